@@ -1,7 +1,7 @@
 /**
  * Resolves a user-supplied reference to an object: first by full ID, then by name, then by unique
- * ID prefix. The order and the error messages match Docker's (see cases 240 and 272 of `npm run
- * compare`).
+ * ID prefix. The order and the error messages match Docker's (see recordings 240 and 272 of `npm
+ * run compare`).
  */
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'

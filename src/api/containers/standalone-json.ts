@@ -1,4 +1,7 @@
-/** Converts standalone containers to Docker's API format. Source: docker-traffic 053, 054. */
+/**
+ * Converts standalone containers to Docker's API format. Source: recording 054 of `npm run
+ * compare`.
+ */
 import { join } from 'node:path'
 import type { Endpoint, HostPortRequest } from '../../network/local/local-network.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'

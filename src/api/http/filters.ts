@@ -1,7 +1,7 @@
 /**
  * Parses Docker's `filters` query parameter in both encodings: `{"role":{"manager":true}}` and the
  * older `{"role":["manager"]}`. The values of one key are alternatives, and every key must match.
- * Source: Docker Engine API, `filters`; `npm run compare`: 230, 613, 614.
+ * Source: Docker Engine API, `filters`; recordings 230, 613 and 614 of `npm run compare`.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -67,7 +67,10 @@ export class Filters {
   }
 }
 
-/** The two encodings. As in Go, they are maps rather than structs, so the keys keep their case. */
+/**
+ * Schemas for the two encodings. As in Go, they are maps rather than structs, so the keys keep
+ * their case.
+ */
 const setsByKey = z.record(z.string(), z.record(z.string(), z.boolean()))
 const listsByKey = z.record(z.string(), z.array(z.string()))
 
@@ -85,18 +88,18 @@ function parseText(text: string): Map<string, string[]> {
   }
   const lists = listsByKey.safeParse(readAsGo(listsByKey, parsed))
   if (lists.success) return new Map(Object.entries(lists.data))
-  throw invalidFilters()
+  throw invalidFiltersError()
 }
 
 function parseJson(text: string): unknown {
   try {
     return JSON.parse(text) as unknown
   } catch (cause) {
-    throw invalidFilters(cause)
+    throw invalidFiltersError(cause)
   }
 }
 
-function invalidFilters(cause?: unknown): SwarmError {
+function invalidFiltersError(cause?: unknown): SwarmError {
   return new SwarmError(
     'INVALID_ARGUMENT',
     'filters: must be a JSON object that maps keys to values',

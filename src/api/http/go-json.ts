@@ -2,7 +2,7 @@
  * Reads JSON by the rules of Go's `encoding/json`, on which Docker's clients rely. Field names are
  * matched case-insensitively (Docker's SDK for Python sends `{"Mode":{"global":{}}}`), and `null`
  * means that a field is not set. The request's zod schema defines the known fields. Like Docker,
- * Skein drops all others: if they were kept, they would be returned to clients that reject them. A
+ * Skein drops unknown fields, which would otherwise be returned to clients that reject them. A
  * record in the schema is a user-defined map, whose keys are preserved exactly.
  *
  * Source: `encoding/json/decode.go`, `fold.go`.
@@ -16,7 +16,7 @@ type Definition = z.core.$ZodTypes['_zod']['def']
 type Shape = Readonly<Record<string, Schema>>
 
 /** The zero value that replaces a `null` element of a list or map, by element type. */
-const ZERO: Partial<Record<Definition['type'], unknown>> = {
+const ZERO_VALUES: Partial<Record<Definition['type'], unknown>> = {
   string: '',
   number: 0,
   boolean: false,
@@ -30,28 +30,39 @@ const ZERO: Partial<Record<Definition['type'], unknown>> = {
  * schema.
  */
 export function readAsGo(schema: Schema, value: unknown): unknown {
-  return value === null ? ZERO[definitionOf(schema).type] : read(schema, value, undefined)
+  return value === null ? ZERO_VALUES[definitionOf(schema).type] : read(schema, value, undefined)
 }
 
 /** Matches a `ForceUpdate` too long for a JavaScript number. Some clients use a timestamp there. */
 const LONG_COUNTER = /"ForceUpdate"\s*:\s*\d{16}/i
 
 /**
- * Parses JSON, but keeps such a counter as a string so that no digits are lost: clients add 1 to
- * the value that they read. @throws SyntaxError
+ * Parses JSON, but keeps a very long `ForceUpdate` as a string. No digits may be lost, because
+ * clients add 1 to the value that they read.
+ * @throws SyntaxError
  */
 export function parseJson(text: string): unknown {
   if (!LONG_COUNTER.test(text)) return JSON.parse(text) as unknown
-  return JSON.parse(text, revive) as unknown
+  return JSON.parse(text, reviveLongCounter) as unknown
 }
 
-/** TypeScript's type for `JSON.parse` does not include the reviver's third argument yet. */
-function revive(name: string, value: unknown, context?: { readonly source?: string }): unknown {
+/**
+ * A `JSON.parse` reviver that returns the source text of a very long `ForceUpdate`. `context` is
+ * optional because TypeScript's type for `JSON.parse` does not include that argument yet.
+ */
+function reviveLongCounter(
+  name: string,
+  value: unknown,
+  context?: { readonly source?: string },
+): unknown {
   const isLong = typeof value === 'number' && !Number.isSafeInteger(value)
   return isLong && /^forceupdate$/i.test(name) ? (context?.source ?? value) : value
 }
 
-/** `before` is the value read under another spelling of the same field name. Go merges the two. */
+/**
+ * Normalises one value. `before` is the value that was already read under another spelling of the
+ * same field name. As in Go, the two are merged.
+ */
 function read(schema: Schema, value: unknown, before: unknown): unknown {
   const definition = definitionOf(schema)
   if (definition.type === 'array' && Array.isArray(value)) {

@@ -2,7 +2,7 @@
  * An HTTP server that owns the connections and serialises replies. The caller decides where it
  * listens and supplies the replies.
  *
- * Invariants: a client that disconnects aborts its request; `close` ends open streams, gives
+ * Invariants: when a client disconnects, its request is aborted; `close` ends open streams, gives
  * requests in flight `CLOSE_GRACE_MS` to finish, and leaves no open handles.
  */
 import type { IncomingMessage, Server, ServerResponse as Response } from 'node:http'
@@ -25,8 +25,9 @@ const { createServer, ServerResponse } = process.getBuiltinModule('node:http')
 const CLOSE_GRACE_MS = 3000
 
 /**
- * Uploads have no time limit. Clients keep connections open between polls. Filters that list many
- * objects produce long URLs, hence the large header limit (in bytes).
+ * There is no request timeout, so that uploads can take any time. The keep-alive timeout lets
+ * clients keep connections open between polls. Filters that list many objects produce long URLs,
+ * hence the large header limit (in bytes).
  */
 const HTTP_OPTIONS = {
   requestTimeout: 0,
@@ -41,8 +42,8 @@ interface HttpHandler {
   /** Returns the headers that every reply includes. */
   headers(): Readonly<Record<string, string>>
   /**
-   * Must handle operational errors itself. The signal aborts when the client disconnects or the
-   * server closes.
+   * Returns the reply to a request, and must handle operational errors itself. The signal aborts
+   * when the client disconnects or the server closes.
    */
   handle(message: IncomingMessage, signal: AbortSignal): Promise<Reply>
 }
@@ -116,19 +117,19 @@ export class HttpServer implements AsyncDisposable {
       this.#upgraded.delete(connection)
       disconnect.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
     })
-    // A `close` event always follows an error.
+    // Errors can be ignored, because a `close` event always follows.
     connection.on('error', () => {})
     const signal = AbortSignal.any([disconnect.signal, this.#closing.signal])
     const headers = this.#handler.headers()
     const reply = await this.#handler.handle(message, signal)
     if (reply.type === 'session') {
-      connection.write(upgradedHead({ ...headers, 'Content-Type': reply.contentType }))
+      connection.write(formatUpgradeResponse({ ...headers, 'Content-Type': reply.contentType }))
       await runSession(reply, connection, this.#replyContext(disconnect))
       connection.end()
       return
     }
     const response = new ServerResponse(message)
-    // `ServerResponse` uses only the methods that every duplex stream has.
+    // The cast is safe: `ServerResponse` uses only the methods that every duplex stream has.
     response.assignSocket(connection as Socket)
     response.once('finish', () => connection.end())
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)
@@ -147,7 +148,7 @@ export class HttpServer implements AsyncDisposable {
   }
 }
 
-function upgradedHead(headers: Readonly<Record<string, string>>): string {
+function formatUpgradeResponse(headers: Readonly<Record<string, string>>): string {
   const all = { Connection: 'Upgrade', Upgrade: 'tcp', ...headers }
   const lines = Object.entries(all).map(([name, value]) => `${name}: ${value}\r\n`)
   return `HTTP/1.1 101 UPGRADED\r\n${lines.join('')}\r\n`

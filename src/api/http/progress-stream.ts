@@ -1,6 +1,7 @@
 /**
- * Docker's JSON-lines progress streams for long operations. The status is sent only after the first
- * step, so an immediate failure gets its own HTTP status. Later failures are reported as a line.
+ * Docker's JSON-lines progress streams for long operations. The HTTP status is sent only after the
+ * first step, so an immediate failure gets an error status. A later failure is reported as a line
+ * in the stream.
  */
 import { PassThrough } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
@@ -25,7 +26,7 @@ export async function stepStream(
   const started = Promise.withResolvers<void>()
   const onStep: ProgressHandler = (step) => {
     started.resolve()
-    // Progress counts are only for display, so a slow client can skip some and get later ones.
+    // Progress counts are only for display, so they can be dropped while a slow client catches up.
     const isDroppable = step.progress !== undefined && lines.writableNeedDrain
     if (!isDroppable && !lines.destroyed) lines.write(jsonLine(stepJson(step)))
   }
@@ -58,10 +59,13 @@ function stepJson({ status, id, progress, pushed }: TransferProgress): object {
     return { progressDetail: {}, aux: { Tag, Digest, Size } }
   }
   if (id === undefined) return { status }
-  return { status, ...(isLayer(id) && { progressDetail: progress ?? {} }), id }
+  return { status, ...(isLayerId(id) && { progressDetail: progress ?? {} }), id }
 }
 
-/** Distinguishes layer IDs from the tag, which is the ID on the first line of a pull. */
-function isLayer(id: string): boolean {
+/**
+ * Whether the ID of a progress line is a layer ID. On the first line of a pull, the ID is the tag
+ * instead.
+ */
+function isLayerId(id: string): boolean {
   return /^[0-9a-f]{12}$/.test(id)
 }

@@ -1,7 +1,7 @@
 /**
  * Handlers return their replies as values; only `write-reply.ts` writes to the socket. The docker
- * CLI requires the content type of an error to be exactly `application/json`, so it has no
- * parameters.
+ * CLI requires the content type of an error to be exactly `application/json`, so no parameter such
+ * as `charset` is added.
  */
 import type { Duplex } from 'node:stream'
 import { toHttpError } from './status.ts'
