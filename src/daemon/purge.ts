@@ -55,8 +55,8 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     // No executor works on a full disk, so first delete the data that no container depends on.
     for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
     await using kernel = await HostKernel.probe({ ...components, swarm }, options)
-    // Fall back to the node ID recorded in the kernel if the membership file is damaged, or an
-    // earlier purge was interrupted.
+    // Fall back to the node ID recorded with the host settings if the membership file is damaged,
+    // or an earlier purge was interrupted.
     if (nodeId === '') nodeId = (await kernel.claimedNodeId()) ?? ''
     const executorComponents = { ...components, networks: kernel.taskNetworks, copyLayers }
     const executor = await chooseExecutor(executorComponents, {
