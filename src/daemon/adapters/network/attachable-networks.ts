@@ -71,10 +71,11 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     throw new SwarmError('UNIMPLEMENTED', `network ${spec.Name}: --ip is not supported: ${reason}`)
   }
 
-  async join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
+  async join<T>(readContainer: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
     await this.#opened.promise
-    for (const { network } of read().endpoints.filter(isSwarmEndpoint)) this.#resolveUsable(network)
-    return await (this.#membership?.reporter.claim(read, connect) ?? connect())
+    for (const { network } of readContainer().endpoints.filter(isSwarmEndpoint))
+      this.#resolveUsable(network)
+    return await (this.#membership?.reporter.claim(readContainer, connect) ?? connect())
   }
 
   hold(containerId: string): void {

@@ -3,8 +3,8 @@
  * containers. A container is connected only after its address is stored. All other changes are
  * reported after the fact, and retried until a leader accepts them.
  *
- * A container keeps its attachment across restarts by its restart policy. A crash loop therefore
- * writes nothing, and after a reboot the container can start without a leader.
+ * A container keeps its attachment while its restart policy restarts it. A crash loop therefore
+ * writes nothing to the store, and after a reboot the container can start without a leader.
  *
  * Invariant: each container has at most one change in progress.
  */
@@ -38,7 +38,7 @@ export interface ReporterComponents {
   readonly log: Logger
   /** The containers that are currently connected to networks, by ID. */
   readonly placed: ReadonlyMap<string, ConnectedContainer>
-  /** IDs of containers that are running or will restart. */
+  /** IDs of the containers that keep their address because they are running or will restart. */
   readonly held: ReadonlySet<string>
 }
 
@@ -54,9 +54,9 @@ export class AttachmentReporter {
   constructor(components: ReporterComponents) {
     this.#components = components
     this.#loop = new RetryLoop(components, RETRIES, {
-      isNeeded: () => this.#outdated().length > 0,
+      isNeeded: () => this.#outdatedContainerIds().length > 0,
       attempt: async () => {
-        await Promise.all(this.#outdated().map((id) => this.#sendUpdate(id)))
+        await Promise.all(this.#outdatedContainerIds().map((id) => this.#sendUpdate(id)))
       },
     })
     this.#unsubscribe = components.store.onCommit((commit) => {
@@ -88,14 +88,17 @@ export class AttachmentReporter {
    * Stores the container's attachment, then calls `connect`.
    * @throws NO_LEADER or RESOURCE_EXHAUSTED, among others
    */
-  claim<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
-    return this.#enqueue(read().id, async () => {
-      await this.#claim(read())
+  claim<T>(readContainer: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
+    return this.#enqueue(readContainer().id, async () => {
+      await this.#claim(readContainer())
       return await connect()
     })
   }
 
-  /** Reports any change to a container. Resolves once it is stored, or after a short timeout. */
+  /**
+   * Reports any change to a container's attachment. Resolves once the change is stored, or after a
+   * short timeout.
+   */
   async report(containerId: string): Promise<void> {
     if (this.#pendingUpdate(containerId) === undefined) return
     const timeout = Promise.withResolvers<void>()
@@ -108,12 +111,12 @@ export class AttachmentReporter {
     const stored = this.stored(container.id)
     if (isDeepStrictEqual(this.#buildEndpoint(container, stored?.address ?? ''), stored)) return
     await proposeContended({ propose: (actions) => this.#propose(actions) }, () => {
-      const address = this.stored(container.id)?.address ?? this.#freeAddress()
+      const address = this.stored(container.id)?.address ?? this.#findFreeAddress()
       return [{ type: 'attachContainer', ...this.#buildEndpoint(container, address) }]
     })
   }
 
-  #freeAddress(): string {
+  #findFreeAddress(): string {
     const { store, nodeId } = this.#components
     const node = store.get('nodes', nodeId)
     const usage = node && new NodeUsage(node)
@@ -135,7 +138,7 @@ export class AttachmentReporter {
     return { nodeId, containerId, name, address, networks, nameservers }
   }
 
-  #outdated(): string[] {
+  #outdatedContainerIds(): string[] {
     const { store, nodeId, placed } = this.#components
     const stored = store
       .find('attachments', 'nodeId', nodeId)

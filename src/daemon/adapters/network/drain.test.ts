@@ -45,12 +45,12 @@ const SUBNET = '10.213.47.0/24'
 const SERVICE = 'published'
 const base = await mkdtemp(join(tmpdir(), 'skein-drain-'))
 const rootfs = join(base, 'rootfs')
-const missing = firstMissing('busybox')
-if (missing === undefined) {
+const skipReason = firstMissing('busybox')
+if (skipReason === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)
 }
-const clusterTest = testUnless(missing).serial
+const clusterTest = testUnless(skipReason).serial
 
 test.after.always(() => rm(base, { recursive: true, force: true }))
 
@@ -119,7 +119,7 @@ interface Fixture {
   readonly requests: () => number
   /** Starts a task of the published service and returns its ID. */
   readonly run: () => Promise<string>
-  /** Stops a task. Returns when the stop was requested and when the task ended. */
+  /** Stops a task. Returns the times at which the stop was requested and the task ended. */
   readonly stop: (id: string) => Promise<{ readonly requestedMs: number; readonly endedMs: number }>
 }
 
@@ -128,8 +128,8 @@ function startBalancer(mesh: MeshHost, store: Store, onRequest: () => void) {
   const dialer = new StreamDialer(() => Promise.reject(new Error('nothing connects here')))
   const balancer = new SlowBalancer(UserspaceBalancer.create({ ...components, dialer }))
   const { nodeId } = mesh.self
-  nodes += 1
-  const options = { nodeId, listenAddress: `127.0.47.${nodes}` }
+  nodeCount += 1
+  const options = { nodeId, listenAddress: `127.0.47.${nodeCount}` }
   const network = new NetworkReconciler({ ...components, store, balancer }, options)
   const own = () => network.progress
   const server = new ProgressServer({ ...components, own })
@@ -145,7 +145,7 @@ function startBalancer(mesh: MeshHost, store: Store, onRequest: () => void) {
   return { balancer, own, close }
 }
 
-let nodes = 0
+let nodeCount = 0
 
 async function startAgent(cluster: TestCluster, nodeId: string, balancers: DrainBarrier) {
   const swarm = { nodeId: () => nodeId, addressPools: () => [] }
@@ -156,8 +156,8 @@ async function startAgent(cluster: TestCluster, nodeId: string, balancers: Drain
   )
   const images = singleImageStore(buildTestImage(rootfs))
   const { store } = cluster
-  const parts = { ...components, store, proposer: cluster, images, executor, balancers }
-  const agent = new Agent(parts, { nodeId, dataDirectory })
+  const agentComponents = { ...components, store, proposer: cluster, images, executor, balancers }
+  const agent = new Agent(agentComponents, { nodeId, dataDirectory })
   await agent.start()
   return agent
 }

@@ -1,11 +1,11 @@
 /**
- * Decides once, at daemon start-up, which networking the host's kernel provides: IPVS or nftables
- * load balancing on top of Skein's data plane, or none, along with the reason. Tasks are connected
- * through the data plane if there is one.
+ * Decides once, at daemon start-up, which networking features of the host's kernel to use: IPVS or
+ * nftables load balancing on top of Skein's data plane, or neither. The reason for the choice is
+ * recorded. Tasks are connected through the data plane if there is one.
  *
  * A node that listens on a loopback address is one of several on this host, as in a demo or a test.
- * Such nodes share a kernel, whose ports and marks can belong to only one node, so they balance in
- * userspace.
+ * These nodes share a kernel, whose ports and packet marks can belong to only one node, so they use
+ * the userspace load balancer.
  */
 import type { SwarmSettings } from '../../../runtime/choose-executor.ts'
 import { BridgeTaskNetworks } from '../../../runtime/bridge-task-networks.ts'
@@ -41,14 +41,17 @@ interface KernelComponents {
   readonly log: Logger
   /** The current swarm settings. The node ID is empty outside a swarm. */
   readonly swarm: SwarmSettings
-  /** Called after the host's settings are restored: node-local networks may still need them. */
+  /**
+   * Called after the host's original settings are restored, so that node-local networks can reapply
+   * the settings that they still need.
+   */
   readonly onRestored?: () => Promise<void>
 }
 
 interface KernelOptions {
   readonly dataDirectory: string
   readonly listenAddress: string
-  /** The best driver to try. */
+  /** The preferred driver. If the kernel does not support it, the next best is used. */
   readonly balancer?: 'auto' | DriverChoice['driver']
 }
 
@@ -57,7 +60,7 @@ export interface KernelBalancer extends LoadBalancer {
   remove(): Promise<void>
 }
 
-interface Parts {
+interface KernelState {
   readonly choice: DriverChoice
   /** Whether the kernel can filter the packets that tasks send. */
   readonly guardsPorts: boolean
@@ -73,41 +76,41 @@ interface Parts {
 /** This node's access to the kernel's networking features. */
 export class HostKernel {
   readonly #components: KernelComponents
-  readonly #parts: Parts
+  readonly #state: KernelState
 
-  private constructor(components: KernelComponents, parts: Parts) {
+  private constructor(components: KernelComponents, parts: KernelState) {
     this.#components = components
-    this.#parts = parts
+    this.#state = parts
   }
 
   /** The chosen driver, and why no better one was available. */
   get choice(): DriverChoice {
-    return this.#parts.choice
+    return this.#state.choice
   }
 
   /** Human-readable warnings about the host's settings. */
   get problems(): readonly string[] {
-    return this.#parts.settings.problems
+    return this.#state.settings.problems
   }
 
   /** Whether this host supports encrypted networks. */
   get encrypts(): boolean {
-    return this.#parts.encrypts
+    return this.#state.encrypts
   }
 
   /** Connects tasks through the data plane; undefined if there is none. */
   get networks(): PlaneTaskNetworks | undefined {
-    return this.#parts.kernel?.networks
+    return this.#state.kernel?.networks
   }
 
   /** Connects tasks through the data plane, or through a simple bridge as a fallback. */
   get taskNetworks(): TaskNetworks {
-    return this.networks ?? this.#parts.simple
+    return this.networks ?? this.#state.simple
   }
 
   /** Enables IP forwarding until {@link leave}. @throws NetlinkError, STORAGE_FULL */
   async enableForwarding(): Promise<void> {
-    await this.#parts.settings.forward('ipv4')
+    await this.#state.settings.forward('ipv4')
   }
 
   /** Probes the kernel's capabilities. A missing capability is not an error. */
@@ -142,15 +145,15 @@ export class HostKernel {
    * Returns undefined in userspace mode.
    */
   openCarrier(openStream: CarrierComponents['openStream']): PacketCarrier | undefined {
-    const { kernel } = this.#parts
+    const { kernel } = this.#state
     const { clock, log } = this.#components
     return kernel && new PacketCarrier({ native: kernel.native, clock, log, openStream })
   }
 
   /** Opens the echo socket that tests overlay reachability of other nodes. @throws NetlinkError */
-  openEcho(address: string, onAnswer: (answer: EchoReply) => void): Promise<EchoSocket> {
-    const { kernel } = this.#parts
-    if (kernel !== undefined) return openEcho(kernel.native, { address }, onAnswer)
+  openEcho(address: string, onReply: (answer: EchoReply) => void): Promise<EchoSocket> {
+    const { kernel } = this.#state
+    if (kernel !== undefined) return openEcho(kernel.native, { address }, onReply)
     throw new SwarmError(
       'FAILED_PRECONDITION',
       'overlay: this node uses the userspace load balancer',
@@ -159,14 +162,14 @@ export class HostKernel {
 
   /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */
   async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<Plane | undefined> {
-    const { kernel, settings, guardsPorts } = this.#parts
+    const { kernel, settings, guardsPorts } = this.#state
     if (kernel === undefined) return undefined
     return await Plane.open(kernel.native, { nodeId, settings, guardsPorts, carrier })
   }
 
   /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */
   async openBalancer(nodeId: string): Promise<KernelBalancer | undefined> {
-    const { kernel, choice } = this.#parts
+    const { kernel, choice } = this.#state
     if (kernel === undefined) return undefined
     const { native } = kernel
     const { clock, log } = this.#components
@@ -180,12 +183,12 @@ export class HostKernel {
    * @throws STORAGE_FULL, INTERNAL
    */
   claim(nodeId: string): Promise<void> {
-    return this.#parts.settings.claim(nodeId)
+    return this.#state.settings.claim(nodeId)
   }
 
   /** Returns the ID of the node that may have devices and tables on this host, if any. */
   claimedNodeId(): Promise<string | undefined> {
-    return this.#parts.settings.claimedNodeId()
+    return this.#state.settings.claimedNodeId()
   }
 
   /**
@@ -194,7 +197,7 @@ export class HostKernel {
    * @throws RUNTIME_FAILED listing what could not be removed
    */
   async leave(): Promise<void> {
-    const { kernel, settings } = this.#parts
+    const { kernel, settings } = this.#state
     const nodeId = this.#components.swarm.nodeId() || (await settings.claimedNodeId())
     const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
@@ -238,7 +241,7 @@ export class HostKernel {
 
   /** Removes the current balancer's state, and IPVS state if an earlier daemon used IPVS. */
   async #removeBalancers(native: Native, nodeId: string): Promise<void> {
-    const { choice, settings } = this.#parts
+    const { choice, settings } = this.#state
     const hadIpvs = choice.driver !== 'ipvs' && (await settings.hasChanged(IPVS_TIMEOUTS_NAME))
     const balancers = [
       ...(hadIpvs ? [await this.#openIpvs(native, nodeId)] : []),
@@ -252,7 +255,7 @@ export class HostKernel {
 
   async #openIpvs(native: Native, nodeId: string): Promise<IpvsBalancer> {
     const { clock, log } = this.#components
-    const { choice, settings, missingSchedulers } = this.#parts
+    const { choice, settings, missingSchedulers } = this.#state
     const marks = await NftMarks.open(native, { table: kernelNames(nodeId).balancerTable })
     try {
       const parts = { native, clock, log, marks }
@@ -265,11 +268,14 @@ export class HostKernel {
   }
 }
 
-/** Chooses the best driver that the host and options allow, and reports the missing features. */
+/**
+ * Chooses the best driver that the host and options allow, and reports which optional features are
+ * available.
+ */
 async function selectDriver(
   load: NativeLoad,
   options: KernelOptions,
-): Promise<Pick<Parts, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers'>> {
+): Promise<Pick<KernelState, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers'>> {
   if (isLoopback(options.listenAddress)) {
     const reason = 'the node listens on a loopback address, so other nodes may share this kernel'
     const choice = { driver: 'userspace', reason } as const

@@ -1,7 +1,8 @@
 /**
- * Stores this node's changes to the host in one JSON file in the data directory. The file is
- * written in full and synced before each change, and removed once everything is restored. A damaged
- * file means that unknown settings were changed, so it is an error until an operator deals with it.
+ * Records this node's changes to the host in one JSON file in the data directory. The file is
+ * written in full and synced before each change, and removed once everything is restored. If the
+ * file is damaged, the changed settings are unknown, so reading it fails until an operator deletes
+ * it.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -137,7 +137,7 @@ kernelTest('a record from another boot is ignored', async (t, sandbox) => {
 })
 
 kernelTest(
-  'one setting can be restored alone, and the filter is removed with forwarding',
+  'a single setting can be restored, and restoring forwarding removes the forwarding filter',
   async (t, sandbox) => {
     setUpHost(sandbox)
     const settings = createSettings(sandbox, recordFile(t))

@@ -181,7 +181,7 @@ const balancedFlows: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const datagrams = await datagramClient(udpPort)
   t.teardown(async () => {
     await balancer.close()
-    for (const part of [server, udp, datagrams]) part.close()
+    for (const resource of [server, udp, datagrams]) resource.close()
     tcp.stop()
   })
   const responses = [await finished.request(), await open.request(), await datagrams.request('1')]
@@ -202,19 +202,19 @@ const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     await received.promise
   })
   const broken = rejectionOf(received.promise)
-  const lane = new PacketQueue(systemClock, async (closing) => {
+  const queue = new PacketQueue(systemClock, async (closing) => {
     opened += 1
     const stream = await localMesh.openStream(to, 'packets', {}, { signal: closing })
     started.resolve()
     return stream
   })
-  t.teardown(() => lane.close())
-  lane.send(BLOCK)
+  t.teardown(() => queue.close())
+  queue.send(BLOCK)
   await started.promise
   return async () => {
     t.is((await broken).code, 'UNAVAILABLE')
     await until(() => {
-      lane.send(BLOCK)
+      queue.send(BLOCK)
       return opened > 1
     }, 'the lane tries a new stream')
   }

@@ -15,7 +15,7 @@ import { ignoreProcErrors, findSocketOwner } from '../../../host/socket-process.
 import type { LatestMembership } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
-interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
+interface LocalNetworksDependencies extends Pick<LocalNetworksComponents, 'overlays'> {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -26,18 +26,18 @@ interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
 
 /** Opens the networks. They stay usable when the node leaves a swarm. @throws STORAGE_FULL */
 export async function openLocalNetworks(
-  parts: LocalNetworksParts,
+  dependencies: LocalNetworksDependencies,
   dataDirectory: string,
 ): Promise<NodeLocalNetworks> {
-  return await NodeLocalNetworks.open(buildComponents(parts), { dataDirectory })
+  return await NodeLocalNetworks.open(buildComponents(dependencies), { dataDirectory })
 }
 
 /** Removes the networks' kernel state. Their containers must have stopped. */
 export async function purgeLocalNetworks(
-  parts: LocalNetworksParts,
+  dependencies: LocalNetworksDependencies,
   dataDirectory: string,
 ): Promise<void> {
-  await NodeLocalNetworks.purge(buildComponents(parts), { dataDirectory })
+  await NodeLocalNetworks.purge(buildComponents(dependencies), { dataDirectory })
 }
 
 function buildComponents({
@@ -45,7 +45,7 @@ function buildComponents({
   membership,
   native,
   ...rest
-}: LocalNetworksParts): LocalNetworksComponents {
+}: LocalNetworksDependencies): LocalNetworksComponents {
   return {
     ...rest,
     native,
