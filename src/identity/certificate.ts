@@ -1,8 +1,8 @@
 /**
- * A manager certificate is the root key's signed statement that a peer ID belongs to a manager of
- * this cluster. It has no validity period because clocks cannot be trusted; the replicated
- * membership decides whether it still applies. `serial` (the Raft index or a counter) distinguishes
- * certificates issued to the same peer.
+ * A manager certificate is a statement, signed with the root key, that a peer ID belongs to a
+ * manager of this cluster. It has no validity period because clocks cannot be trusted; the
+ * replicated membership decides whether the certificate is still valid. `serial` (the Raft index or
+ * a counter) distinguishes certificates issued to the same peer.
  */
 import { decode, encode } from 'msgpackr'
 import { errorText, SwarmError } from '../base/errors.ts'

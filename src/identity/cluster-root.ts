@@ -1,8 +1,8 @@
 /**
- * The cluster's root key signs manager certificates. `swarm init` generates it, and it is stored
- * encrypted in the log, where only managers can read it. Every join token contains its digest, so a
- * joining node can authenticate a manager before it sends anything. The digest in the token follows
- * swarmkit's `ca/certificates.go`.
+ * The cluster's root key signs manager certificates. `swarm init` generates the key, which is
+ * stored encrypted in the Raft log so that only managers can read it. Every join token contains a
+ * digest of the public key, so a joining node can authenticate a manager before sending anything to
+ * it. The digest in the token follows swarmkit's `ca/certificates.go`.
  */
 import { createHash } from 'node:crypto'
 import { base36 } from '../base/identifiers.ts'

@@ -24,7 +24,7 @@ import {
   isUsedBy,
   ONE_TIME_TOKENS_MAX,
   withOneTimeSecret,
-  withoutUnused,
+  withoutUnusedSecrets,
   withUsedOneTimeSecret,
   type OneTimeSecret,
 } from './one-time-secrets.ts'
@@ -80,7 +80,7 @@ test('Ed25519 keys match the test vector in RFC 8032', (t) => {
   t.false(verifySignature(new Uint8Array(31), new Uint8Array(0), signature))
 })
 
-test('the node key is created once, is private, and always yields the same IDs', async (t) => {
+test('the node key is created once, in a private file, and always yields the same IDs', async (t) => {
   const path = join(await createTempDirectory(t.teardown), 'node.key')
   const first = await loadOrCreateNodeKey({ path }, systemRandom)
   const second = await loadOrCreateNodeKey({ path }, systemRandom)
@@ -119,16 +119,16 @@ test('invalid tokens are rejected, and the error never contains the secret', (t)
       )
     }),
   )
-  const good = formatJoinToken(new Uint8Array(32), newJoinSecret(systemRandom))
-  const secret = good.slice(-25)
+  const validToken = formatJoinToken(new Uint8Array(32), newJoinSecret(systemRandom))
+  const secret = validToken.slice(-25)
   const bad = [
-    good.replace('SWMTKN', 'TOKEN'),
-    good.replace('-1-', '-2-'),
-    `${good}-x`,
-    `${good}0`,
-    good.slice(0, -1),
-    good.toUpperCase(),
-    good.replace(/-1-./, '-1-'),
+    validToken.replace('SWMTKN', 'TOKEN'),
+    validToken.replace('-1-', '-2-'),
+    `${validToken}-x`,
+    `${validToken}0`,
+    validToken.slice(0, -1),
+    validToken.toUpperCase(),
+    validToken.replace(/-1-./, '-1-'),
     '',
   ]
   for (const text of bad) {
@@ -136,7 +136,7 @@ test('invalid tokens are rejected, and the error never contains the secret', (t)
     t.true(error.message.startsWith('join token: '))
     t.false(error.message.includes(secret))
   }
-  t.deepEqual(parseJoinToken(`  ${good}\n`), parseJoinToken(good))
+  t.deepEqual(parseJoinToken(`  ${validToken}\n`), parseJoinToken(validToken))
 })
 
 test('a certificate identifies its peer and verifies only with its own root key', (t) => {
@@ -186,7 +186,7 @@ test('a join proof is valid only for its own secret, direction, keys and nonces'
   }
 })
 
-test('the proven secret determines the role', (t) => {
+test('the secret that a joining node authenticates with determines its role', (t) => {
   const exchange: JoinExchange = {
     managerPeerId: 'm',
     joinerPeerId: 'j',
@@ -198,14 +198,14 @@ test('the proven secret determines the role', (t) => {
     { role: 'worker', secret: 'b' },
   ]
   const candidates = joinCandidates({ worker: 'w', manager: 'm', once })
-  const proven = (secret: string) => {
+  const matchSecret = (secret: string) => {
     return findMatchingSecret(joinProof(secret, 'joiner', exchange), candidates, exchange)
   }
-  t.deepEqual(proven('w'), { role: 'worker' })
-  t.deepEqual(proven('m'), { role: 'manager' })
-  t.deepEqual(proven('a'), { role: 'manager', oneTimeSecret: 'a' })
-  t.deepEqual(proven('b'), { role: 'worker', oneTimeSecret: 'b' })
-  t.is(proven('c'), undefined)
+  t.deepEqual(matchSecret('w'), { role: 'worker' })
+  t.deepEqual(matchSecret('m'), { role: 'manager' })
+  t.deepEqual(matchSecret('a'), { role: 'manager', oneTimeSecret: 'a' })
+  t.deepEqual(matchSecret('b'), { role: 'worker', oneTimeSecret: 'b' })
+  t.is(matchSecret('c'), undefined)
   t.is(findMatchingSecret(joinProof('m', 'manager', exchange), candidates, exchange), undefined)
   t.is(findMatchingSecret(new Uint8Array(0), candidates, exchange), undefined)
 })
@@ -237,9 +237,9 @@ test('rotation revokes only the unused one-time secrets of that role', (t) => {
   ]
   const joinSecrets = (remaining: readonly OneTimeSecret[]) =>
     remaining.map(({ secret }) => secret).join('')
-  t.is(joinSecrets(withoutUnused(list, { worker: true, manager: false })), 'bc')
-  t.is(joinSecrets(withoutUnused(list, { worker: false, manager: true })), 'ab')
-  t.is(joinSecrets(withoutUnused(list, { worker: false, manager: false })), 'abc')
+  t.is(joinSecrets(withoutUnusedSecrets(list, { worker: true, manager: false })), 'bc')
+  t.is(joinSecrets(withoutUnusedSecrets(list, { worker: false, manager: true })), 'ab')
+  t.is(joinSecrets(withoutUnusedSecrets(list, { worker: false, manager: false })), 'abc')
 })
 
 test('a full list evicts the oldest used one-time secret, but never an unused one', (t) => {
@@ -280,7 +280,7 @@ test('sealed data decrypts only with the same key and purpose, and tampering is 
   )
 })
 
-test('cluster secrets survive encryption, and each ciphertext is different', (t) => {
+test('cluster secrets survive an encryption round trip, and each ciphertext is different', (t) => {
   const key = newDataKey(systemRandom)
   const secrets = {
     rootPrivateKey: systemRandom.bytes(32),
@@ -299,7 +299,7 @@ test('cluster secrets survive encryption, and each ciphertext is different', (t)
   t.false(Buffer.from(ciphertext).includes(secrets.once[0].secret))
 })
 
-test('cluster secrets without one-time tokens decrypt, and malformed ones are rejected', (t) => {
+test('cluster secrets without one-time tokens can be decrypted, and malformed ones are rejected', (t) => {
   const key = newDataKey(systemRandom)
   const old = { rootPrivateKey: systemRandom.bytes(32), workerSecret: 'w', managerSecret: 'm' }
   const encrypt = (value: unknown) => seal(components, key, 'skein cluster secrets', encode(value))

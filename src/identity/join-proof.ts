@@ -4,9 +4,9 @@
  * already shown that each side owns its peer ID, so a proof is valid for one exchange between these
  * two keys. It cannot be relayed to a third party or reflected back.
  *
- * A joining node first identifies its token by a name derived from the secret, and the manager
- * proves that secret. If the node sends no name, as in the first release, the manager sends a proof
- * for each of its secrets. Neither method reveals a token's role.
+ * A joining node first sends a token ID derived from its secret, and the manager proves that it
+ * knows the matching secret. If the node sends no token ID, as in release 0.1.0, the manager sends
+ * a proof for each of its secrets. Neither method reveals a token's role.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { lengthPrefixed } from './fields.ts'
@@ -30,7 +30,10 @@ export interface JoinExchange {
 export interface JoinSecrets {
   readonly worker: string
   readonly manager: string
-  /** Includes used secrets, so that a node that presents one gets a clear error. */
+  /**
+   * The one-time secrets. Used secrets are included, so that a node that presents a used token gets
+   * a clear error.
+   */
   readonly once: readonly OneTimeSecret[]
 }
 
@@ -84,8 +87,8 @@ export function isJoinProof(
 }
 
 /**
- * Returns the candidate that produced the joining node's `proof`, if any. It always tries every
- * candidate.
+ * Returns the candidate whose secret produced the joining node's `proof`, if any. Every candidate
+ * is checked, even after a match.
  */
 export function findMatchingSecret(
   proof: Uint8Array,

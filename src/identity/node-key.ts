@@ -29,7 +29,10 @@ export function nodeKey(seed: Uint8Array): NodeKey {
 
 interface NodeKeyFile {
   readonly path: string
-  /** The operator's unlock key, which may encrypt a manager's key (`cluster/keys/key-lock.ts`). */
+  /**
+   * The operator's unlock key. If it is set, the manager's node key is stored encrypted with it
+   * (`cluster/keys/key-lock.ts`).
+   */
   readonly unlockKey?: Uint8Array | undefined
 }
 

@@ -1,8 +1,8 @@
 /**
  * Secrets of one-time join tokens, each of which admits exactly one node. A used secret stays in
- * the list with the peer ID of its user. That node can then retry if the response was lost, and any
- * other node learns that the token is spent. All functions are pure and return a new list, oldest
- * first.
+ * the list with the peer ID of the node that used it. That node can then retry if the response was
+ * lost, and any other node learns that the token has been used. The functions never modify a list;
+ * they return a new one, ordered oldest first.
  *
  *   created ──► unused ──► used by a peer ──► evicted (when the list is full)
  *                 └──► revoked (its role's token was rotated)
@@ -14,8 +14,8 @@ import type { JoinRole } from './join-token.ts'
 
 /**
  * Maximum number of one-time secrets in a cluster. A join challenge may carry a 34-byte proof for
- * each. When the list is full, the oldest used secret is evicted; if all are unused, creating
- * another one fails.
+ * each of them. When the list is full, the oldest used secret is evicted; if all secrets are
+ * unused, creating another one fails.
  */
 export const ONE_TIME_TOKENS_MAX = 256
 
@@ -27,7 +27,10 @@ export interface OneTimeSecret {
   readonly usedBy?: string
 }
 
-/** Adds a secret. @throws RESOURCE_EXHAUSTED if {@link ONE_TIME_TOKENS_MAX} are unused */
+/**
+ * Adds a secret.
+ * @throws RESOURCE_EXHAUSTED if the list already has {@link ONE_TIME_TOKENS_MAX} unused secrets
+ */
 export function withOneTimeSecret(
   list: readonly OneTimeSecret[],
   added: Pick<OneTimeSecret, 'role' | 'secret'>,
@@ -51,7 +54,7 @@ export function withUsedOneTimeSecret(
 }
 
 /** Removes the unused secrets of the roles whose tokens are being rotated. */
-export function withoutUnused(
+export function withoutUnusedSecrets(
   list: readonly OneTimeSecret[],
   roles: { readonly [R in JoinRole]: boolean },
 ): readonly OneTimeSecret[] {

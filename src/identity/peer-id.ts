@@ -56,9 +56,9 @@ function fromBase58(text: string): Buffer | undefined {
     value = value * 58n + BigInt(position)
   }
   const hex = value.toString(16)
-  const leading = /^1*/.exec(text)?.[0].length ?? 0
+  const leadingZeros = /^1*/.exec(text)?.[0].length ?? 0
   return Buffer.concat([
-    Buffer.alloc(leading),
+    Buffer.alloc(leadingZeros),
     Buffer.from(hex.padStart(hex.length + (hex.length % 2), '0'), 'hex'),
   ])
 }

@@ -1,6 +1,6 @@
 /**
- * Root key rotation. The old root key signs the new public key, so a node that knows any former
- * root, for example after being offline, can follow the chain to the current one.
+ * Root key rotation. The old root key signs the new public key, so a node that only knows an
+ * earlier root key, for example because it was offline, can follow the chain to the current one.
  *
  * An attacker who steals a former root key can sign a different successor. Only nodes that have
  * been offline since before the rotation would accept it, because they cannot know which successor

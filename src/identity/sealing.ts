@@ -1,8 +1,8 @@
 /**
- * Authenticated encryption ("sealing") for data that must not be readable from the log or the disk.
- * It is encrypted with the cluster's data key, which only managers have, using AES-256-GCM and a
- * random nonce. The additional data names the purpose, so one kind of ciphertext cannot be
- * substituted for another.
+ * Authenticated encryption ("sealing") for data that must not be readable from the Raft log or the
+ * disk. The data is encrypted with the cluster's data key, which only managers have, using
+ * AES-256-GCM and a random nonce. The purpose is included as additional authenticated data, so one
+ * kind of ciphertext cannot be substituted for another.
  *
  * Ciphertext layout: version (1 byte) ‖ nonce (12) ‖ encrypted data ‖ tag (16). Random nonces are
  * safe for 2^32 messages per key (NIST SP 800-38D §8.3), far more than a cluster ever encrypts.
@@ -48,7 +48,10 @@ export function newDataKey(random: Random): Uint8Array {
   return random.bytes(DATA_KEY_BYTES)
 }
 
-/** Identifies a data key without revealing it, so that a ciphertext can name its key. */
+/**
+ * Identifies a data key without revealing it, so that the key used for a ciphertext can be
+ * recorded.
+ */
 export function dataKeyFingerprint(dataKey: Uint8Array): string {
   return createHmac('sha256', dataKey)
     .update('skein data key')
@@ -61,7 +64,7 @@ export function readDataKey(path: string): Promise<Uint8Array | undefined> {
   return readKeyFile(path, DATA_KEY_BYTES)
 }
 
-/** Stores the data key at `path`, mode 0600, durably. @throws STORAGE_FULL, INTERNAL */
+/** Writes the data key durably to `path` with mode 0600. @throws STORAGE_FULL, INTERNAL */
 export function writeDataKey(path: string, dataKey: Uint8Array): Promise<void> {
   assert(dataKey.length === DATA_KEY_BYTES, `a data key has ${DATA_KEY_BYTES} bytes`)
   return writeFileDurably(path, dataKey)
@@ -111,11 +114,11 @@ export function sealClusterSecrets(
 export function unsealClusterSecrets(dataKey: Uint8Array, ciphertext: Uint8Array): ClusterSecrets {
   const value: unknown = decode(unseal(dataKey, CLUSTER_SECRETS, ciphertext))
   const once = isRecord(value) ? decodeOneTimeSecrets(value['once']) : undefined
-  const former = isRecord(value) ? decodeKeys(value['formerDataKeys']) : undefined
+  const formerKeys = isRecord(value) ? decodeKeys(value['formerDataKeys']) : undefined
   if (
     !isRecord(value) ||
     once === undefined ||
-    former === undefined ||
+    formerKeys === undefined ||
     !(value['rootPrivateKey'] instanceof Uint8Array) ||
     typeof value['workerSecret'] !== 'string' ||
     typeof value['managerSecret'] !== 'string'
@@ -128,14 +131,14 @@ export function unsealClusterSecrets(dataKey: Uint8Array, ciphertext: Uint8Array
     workerSecret: value['workerSecret'],
     managerSecret: value['managerSecret'],
     once,
-    formerDataKeys: former.map((key) => Uint8Array.from(key)),
+    formerDataKeys: formerKeys.map((key) => Uint8Array.from(key)),
     ...(unlockKey instanceof Uint8Array ? { unlockKey: Uint8Array.from(unlockKey) } : {}),
   }
 }
 
 /** Returns undefined if the value is malformed. */
 function decodeKeys(value: unknown): readonly Uint8Array[] | undefined {
-  // Cluster secrets written by the first release do not have this list.
+  // Cluster secrets written by release 0.1.0 do not have this list.
   if (value === undefined) return []
   if (!Array.isArray(value)) return undefined
   const keys = value.filter((key) => key instanceof Uint8Array)

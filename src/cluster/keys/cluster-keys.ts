@@ -19,7 +19,7 @@ import { formatJoinToken, newJoinSecret } from '../../identity/join-token.ts'
 import {
   withOneTimeSecret,
   withUsedOneTimeSecret,
-  withoutUnused,
+  withoutUnusedSecrets,
 } from '../../identity/one-time-secrets.ts'
 import type { OneTimeSecret } from '../../identity/one-time-secrets.ts'
 import { unsealForNode, sealForNode } from '../../identity/node-encryption.ts'
@@ -311,7 +311,7 @@ export class ClusterKeys {
     return {
       ...(which.worker ? { workerSecret: newJoinSecret(this.#random) } : {}),
       ...(which.manager ? { managerSecret: newJoinSecret(this.#random) } : {}),
-      once: withoutUnused(once, which),
+      once: withoutUnusedSecrets(once, which),
     }
   }
 
