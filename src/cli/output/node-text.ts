@@ -1,7 +1,7 @@
 /**
- * The output of `node inspect --pretty`. It follows Docker's layout, and adds the node's executor
- * and load balancer and why each was chosen. The daemon reports those in engine labels
- * (`skein.executor` …).
+ * The output of `node inspect --pretty`. It follows Docker's layout, with extra lines that name the
+ * node's executor and load balancer and explain why each was chosen. The daemon reports this
+ * information in engine labels such as `skein.executor`.
  */
 import { capitalize, memoryText } from './human.ts'
 import type { NodeJson } from '../client/swarm-api.ts'

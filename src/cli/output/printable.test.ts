@@ -21,15 +21,26 @@ const UNESCAPED = /(?![\n\t])\p{Cc}|\u202E|^FORGED/mu
 const ESCAPED = String.raw`x\u001b]0;title\u0007\u009b2J\u202e\r`
 
 /** Fields that a user, an image or another node can fill with arbitrary text. */
-const FREE_TEXT = new Set(['Name', 'Hostname', 'Image', 'Command', 'Error', 'message', 'note'])
+const FREE_TEXT_FIELDS = new Set([
+  'Name',
+  'Hostname',
+  'Image',
+  'Command',
+  'Error',
+  'message',
+  'note',
+])
 
 function taint(name: string, value: unknown): unknown {
   const isResponseObject = name === '' && !Array.isArray(value)
   if (isResponseObject) return { ...(value as object), Warnings: [HOSTILE] }
-  return typeof value === 'string' && FREE_TEXT.has(name) ? value + HOSTILE : value
+  return typeof value === 'string' && FREE_TEXT_FIELDS.has(name) ? value + HOSTILE : value
 }
 
-/** Starts a real API server behind a proxy that appends hostile text to those fields. */
+/**
+ * Starts a real API server behind a proxy that appends hostile text to the `FREE_TEXT_FIELDS` fields of
+ * every response.
+ */
 async function setUp(t: ExecutionContext) {
   const fixture = await manager()
   const directory = dirname(fixture.socketPath)

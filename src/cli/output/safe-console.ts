@@ -19,6 +19,6 @@ export function safeConsole(device: Console): Console {
  * terminal is escaped unless the template itself contains escape sequences, such as colours.
  */
 export function writeTemplateResult(console: Console, template: string, text: string): void {
-  const isExact = !console.isTerminal || TEMPLATE_ESCAPE.test(template)
-  console.write(text, isExact ? 'verbatim' : undefined)
+  const isVerbatim = !console.isTerminal || TEMPLATE_ESCAPE.test(template)
+  console.write(text, isVerbatim ? 'verbatim' : undefined)
 }

@@ -1,7 +1,7 @@
 /**
- * Prints listings as a table with Docker's columns, as one JSON object per line with Docker's field
- * names, or through a Go template over those fields. Columns are at least 10 characters wide and 3
- * apart, and the last one is not padded.
+ * Prints listings in one of three forms: a table with Docker's columns, one JSON object per line
+ * with Docker's field names, or a Go template applied to those fields. Columns are at least 10
+ * characters wide and 3 characters apart, and the last column is not padded.
  */
 import { printableData, printableLine } from '../../base/printable.ts'
 import { CommandError } from '../parser/command.ts'
@@ -18,8 +18,8 @@ const COLUMN_GAP = 3
 export type Row = Readonly<Record<string, string | boolean>>
 
 /**
- * A column consists of its heading, the field to show (or a function that combines several) and an
- * optional marker for states, which are coloured on a terminal.
+ * A column consists of its heading, the field to show (or a function that combines several fields)
+ * and an optional `'state'` marker. State columns are coloured on a terminal.
  */
 type Column = readonly [heading: string, field: string | ((row: Row) => string), kind?: 'state']
 
@@ -81,7 +81,7 @@ async function templateText(
   return alignColumns(lines.map((line) => line.split('\t')))
 }
 
-/** `CreatedAt` → `CREATED AT` */
+/** Converts a field name to a heading: `CreatedAt` → `CREATED AT`. */
 function toHeading(name: string): string {
   return name.replaceAll(/(?<=[a-z])(?=[A-Z])/g, ' ').toUpperCase()
 }
@@ -110,8 +110,8 @@ function alignColumns(
   lines: readonly (readonly string[])[],
   decorate: (cell: string, column: number) => string = (cell) => cell,
 ): string {
-  const count = Math.max(...lines.map((cells) => cells.length))
-  const widths = Array.from({ length: count }, (_, index) =>
+  const columnCount = Math.max(...lines.map((cells) => cells.length))
+  const widths = Array.from({ length: columnCount }, (_, index) =>
     Math.max(COLUMN_WIDTH_MIN, ...lines.map((cells) => (cells[index] ?? '').length + COLUMN_GAP)),
   )
   const text = (cells: readonly string[]): string =>
