@@ -38,7 +38,7 @@ function taint(name: string, value: unknown): unknown {
 }
 
 /**
- * Starts a real API server behind a proxy that appends hostile text to the `FREE_TEXT_FIELDS` fields of
+ * Starts a real API server behind a proxy that appends hostile text to the free-text fields of
  * every response.
  */
 async function setUp(t: ExecutionContext) {
