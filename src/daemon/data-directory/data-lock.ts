@@ -14,7 +14,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 
 const FILE = 'daemon.lock'
-const CLAIM = `${FILE}.`
+const CLAIM_PREFIX = `${FILE}.`
 
 /** Polling interval while waiting for other processes to withdraw their claims. */
 const POLL_MS = 5
@@ -63,7 +63,7 @@ export async function lockDataDirectory(directory: string): Promise<DataLock> {
 
 async function lock(directory: string): Promise<DataLock> {
   await mkdir(directory, { recursive: true, mode: 0o711 })
-  const claim = join(directory, `${CLAIM}${process.pid}`)
+  const claim = join(directory, `${CLAIM_PREFIX}${process.pid}`)
   const identity = `${process.pid}.${(await readStartTime(process.pid)) ?? ''}`
   await rm(claim, { force: true })
   await symlink(identity, claim)
@@ -85,7 +85,7 @@ async function lock(directory: string): Promise<DataLock> {
 /** Returns the process that holds or is about to take the lock, or undefined if we may take it. */
 async function findCompetitor(directory: string): Promise<LockHolder | undefined> {
   for (;;) {
-    const claims = (await readdir(directory)).filter((name) => name.startsWith(CLAIM))
+    const claims = (await readdir(directory)).filter((name) => name.startsWith(CLAIM_PREFIX))
     const claimants = await Promise.all(claims.map((name) => readHolder(join(directory, name))))
     const others = claimants.filter(
       (claimant) => claimant !== undefined && claimant.pid !== process.pid,
@@ -102,7 +102,7 @@ async function readStartTime(pid: number): Promise<string | undefined> {
   try {
     const stat = await readFile(`/proc/${pid}/stat`, 'utf8')
     const [state, ...fields] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    // A zombie holds nothing, even if its parent has not reaped it yet.
+    // A zombie has exited and holds no lock, even though its parent has not reaped it yet.
     return state === 'Z' ? undefined : fields[18]
   } catch {
     return undefined

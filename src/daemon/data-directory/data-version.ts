@@ -1,9 +1,9 @@
 /**
  * Checks whether this release can read a data directory. A release that changes the layout of any
  * file must raise {@link DATA_VERSION} and record it, with its own release number, before changing
- * anything. Version 1 directories have no version file. An older daemon then refuses to start,
- * because it would mistake unreadable data for corruption, stop containers and remove layers that
- * are in use.
+ * anything. An older daemon then refuses to start. Otherwise it would mistake unreadable data for
+ * corruption, stop containers and remove layers that are in use. Version 1 directories have no
+ * version file.
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -1,7 +1,7 @@
 /**
  * Refuses to start on a full disk. The daemon could not prepare a test container there, so it would
  * conclude that no runtime works and misjudge its running containers. It is better to report the
- * problem and leave them alone.
+ * problem and leave the containers alone.
  */
 import { freeBytes } from '../../host/disk-space.ts'
 import { SwarmError } from '../../base/errors.ts'

@@ -23,14 +23,16 @@ async function run(checks: readonly Check[], name: string): Promise<Finding> {
   return found as Finding
 }
 
-async function directory(t: { teardown(fn: () => Promise<void>): void }): Promise<string> {
+async function createTempDirectory(t: {
+  teardown(fn: () => Promise<void>): void
+}): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skein-doctor-'))
   t.teardown(() => rm(path, { recursive: true }))
   return path
 }
 
 test('the doctor runs every check and gives advice for each one that does not pass', async (t) => {
-  const dataDirectory = join(await directory(t), 'not', 'there')
+  const dataDirectory = join(await createTempDirectory(t), 'not', 'there')
   const findings = await runDoctorChecks({ dataDirectory, listenAddress: '127.0.0.1:0' })
   const checks = findings.map((finding) => finding.check)
   for (const name of ['clock', 'data directory', 'disk latency', 'mesh port', 'control groups']) {
@@ -41,17 +43,17 @@ test('the doctor runs every check and gives advice for each one that does not pa
 })
 
 test('an implausible clock produces a warning', async (t) => {
-  const at = (wallMs: number): Clock => ({ ...systemClock, wallMs: () => wallMs })
+  const clockAt = (wallMs: number): Clock => ({ ...systemClock, wallMs: () => wallMs })
   const levels: string[] = []
   for (const wallMs of [0, Date.UTC(2026, 0, 2), Date.now()]) {
-    levels.push((await run(hostChecks({ clock: at(wallMs) }), 'clock')).level)
+    levels.push((await run(hostChecks({ clock: clockAt(wallMs) }), 'clock')).level)
   }
   t.is(levels[0], 'warn')
   t.is(levels[2], 'pass')
 })
 
 test('missing features are reported on a bare host', async (t) => {
-  const root = await directory(t)
+  const root = await createTempDirectory(t)
   const paths = { proc: '/proc', sys: root, etc: root, path: root }
   const bare = hostChecks({ clock: systemClock }, paths)
   t.regex(
@@ -113,7 +115,7 @@ test('an in-memory data directory is a failure, and a slow disk is a warning', a
   t.is(space.level, 'fail')
   let nowMs = 0
   const slow: Clock = { ...systemClock, monotonicMs: () => (nowMs += 40) }
-  const diskDirectory = await directory(t)
+  const diskDirectory = await createTempDirectory(t)
   const checks = storageChecks({ clock: slow }, { dataDirectory: diskDirectory })
   const latency = await run(checks, 'disk latency')
   t.regex(latency.message, /median 40\.0 ms/)
@@ -130,14 +132,14 @@ test('a single disk stall is a warning even if the median is good', async (t) =>
       return clockReads >= 20 ? clockReads + 2_000 : clockReads
     },
   }
-  const checks = storageChecks({ clock: stalling }, { dataDirectory: await directory(t) })
+  const checks = storageChecks({ clock: stalling }, { dataDirectory: await createTempDirectory(t) })
   const latency = await run(checks, 'disk latency')
   t.is(latency.level, 'warn')
   t.regex(latency.message, /^stalled for 2\.0 s: .*median 1\.0 ms/)
 })
 
 test('the memory check uses the limit of the control group or of an ancestor', async (t) => {
-  const root = await directory(t)
+  const root = await createTempDirectory(t)
   const runCheck = (): Promise<Finding> =>
     run(
       hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root, path: '' }),
@@ -170,7 +172,7 @@ test('the memory check uses the limit of the control group or of an ancestor', a
 })
 
 test('read-only sysctls and a small connection tracking table are reported', async (t) => {
-  const root = await directory(t)
+  const root = await createTempDirectory(t)
   const runCheck = (): Promise<Finding> =>
     run(networkChecks({ listenAddress: '127.0.0.1:0' }, { proc: root }), 'kernel settings')
   const isRoot = process.getuid?.() === 0

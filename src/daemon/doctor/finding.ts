@@ -1,6 +1,9 @@
 /** The types and constructors for the doctor's findings. */
 
-/** `fail` means Skein will not work. `warn` means it works, but with limits or not for long. */
+/**
+ * `fail` means Skein will not work. `warn` means it works, but with limitations or a risk of
+ * failing later.
+ */
 type Level = 'pass' | 'warn' | 'fail'
 
 /** One line of the doctor's report. */

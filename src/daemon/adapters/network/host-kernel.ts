@@ -60,7 +60,7 @@ export interface KernelBalancer extends LoadBalancer {
   remove(): Promise<void>
 }
 
-interface KernelState {
+interface ProbedHost {
   readonly choice: DriverChoice
   /** Whether the kernel can filter the packets that tasks send. */
   readonly guardsPorts: boolean
@@ -76,41 +76,41 @@ interface KernelState {
 /** This node's access to the kernel's networking features. */
 export class HostKernel {
   readonly #components: KernelComponents
-  readonly #state: KernelState
+  readonly #host: ProbedHost
 
-  private constructor(components: KernelComponents, parts: KernelState) {
+  private constructor(components: KernelComponents, dependencies: ProbedHost) {
     this.#components = components
-    this.#state = parts
+    this.#host = dependencies
   }
 
   /** The chosen driver, and why no better one was available. */
   get choice(): DriverChoice {
-    return this.#state.choice
+    return this.#host.choice
   }
 
   /** Human-readable warnings about the host's settings. */
   get problems(): readonly string[] {
-    return this.#state.settings.problems
+    return this.#host.settings.problems
   }
 
   /** Whether this host supports encrypted networks. */
   get encrypts(): boolean {
-    return this.#state.encrypts
+    return this.#host.encrypts
   }
 
   /** Connects tasks through the data plane; undefined if there is none. */
   get networks(): PlaneTaskNetworks | undefined {
-    return this.#state.kernel?.networks
+    return this.#host.kernel?.networks
   }
 
   /** Connects tasks through the data plane, or through a simple bridge as a fallback. */
   get taskNetworks(): TaskNetworks {
-    return this.networks ?? this.#state.simple
+    return this.networks ?? this.#host.simple
   }
 
   /** Enables IP forwarding until {@link leave}. @throws NetlinkError, STORAGE_FULL */
   async enableForwarding(): Promise<void> {
-    await this.#state.settings.forward('ipv4')
+    await this.#host.settings.forward('ipv4')
   }
 
   /** Probes the kernel's capabilities. A missing capability is not an error. */
@@ -130,14 +130,14 @@ export class HostKernel {
         enableForwarding,
       },
     )
-    const parts = { ...(await selectDriver(load, options)), settings, simple }
-    const { choice } = parts
+    const dependencies = { ...(await selectDriver(load, options)), settings, simple }
+    const { choice } = dependencies
     if (choice.driver === 'userspace' || load.type === 'absent') {
-      return new HostKernel(components, parts)
+      return new HostKernel(components, dependencies)
     }
     const { native } = load
     const networks = await PlaneTaskNetworks.open({ native, simple })
-    return new HostKernel(components, { ...parts, kernel: { native, networks } })
+    return new HostKernel(components, { ...dependencies, kernel: { native, networks } })
   }
 
   /**
@@ -145,14 +145,14 @@ export class HostKernel {
    * Returns undefined in userspace mode.
    */
   openCarrier(openStream: CarrierComponents['openStream']): PacketCarrier | undefined {
-    const { kernel } = this.#state
+    const { kernel } = this.#host
     const { clock, log } = this.#components
     return kernel && new PacketCarrier({ native: kernel.native, clock, log, openStream })
   }
 
   /** Opens the echo socket that tests overlay reachability of other nodes. @throws NetlinkError */
   openEcho(address: string, onReply: (answer: EchoReply) => void): Promise<EchoSocket> {
-    const { kernel } = this.#state
+    const { kernel } = this.#host
     if (kernel !== undefined) return openEcho(kernel.native, { address }, onReply)
     throw new SwarmError(
       'FAILED_PRECONDITION',
@@ -162,14 +162,14 @@ export class HostKernel {
 
   /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */
   async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<Plane | undefined> {
-    const { kernel, settings, guardsPorts } = this.#state
+    const { kernel, settings, guardsPorts } = this.#host
     if (kernel === undefined) return undefined
     return await Plane.open(kernel.native, { nodeId, settings, guardsPorts, carrier })
   }
 
   /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */
   async openBalancer(nodeId: string): Promise<KernelBalancer | undefined> {
-    const { kernel, choice } = this.#state
+    const { kernel, choice } = this.#host
     if (kernel === undefined) return undefined
     const { native } = kernel
     const { clock, log } = this.#components
@@ -183,12 +183,12 @@ export class HostKernel {
    * @throws STORAGE_FULL, INTERNAL
    */
   claim(nodeId: string): Promise<void> {
-    return this.#state.settings.claim(nodeId)
+    return this.#host.settings.claim(nodeId)
   }
 
   /** Returns the ID of the node that may have devices and tables on this host, if any. */
   claimedNodeId(): Promise<string | undefined> {
-    return this.#state.settings.claimedNodeId()
+    return this.#host.settings.claimedNodeId()
   }
 
   /**
@@ -197,7 +197,7 @@ export class HostKernel {
    * @throws RUNTIME_FAILED listing what could not be removed
    */
   async leave(): Promise<void> {
-    const { kernel, settings } = this.#state
+    const { kernel, settings } = this.#host
     const nodeId = this.#components.swarm.nodeId() || (await settings.claimedNodeId())
     const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
@@ -241,7 +241,7 @@ export class HostKernel {
 
   /** Removes the current balancer's state, and IPVS state if an earlier daemon used IPVS. */
   async #removeBalancers(native: Native, nodeId: string): Promise<void> {
-    const { choice, settings } = this.#state
+    const { choice, settings } = this.#host
     const hadIpvs = choice.driver !== 'ipvs' && (await settings.hasChanged(IPVS_TIMEOUTS_NAME))
     const balancers = [
       ...(hadIpvs ? [await this.#openIpvs(native, nodeId)] : []),
@@ -255,12 +255,12 @@ export class HostKernel {
 
   async #openIpvs(native: Native, nodeId: string): Promise<IpvsBalancer> {
     const { clock, log } = this.#components
-    const { choice, settings, missingSchedulers } = this.#state
+    const { choice, settings, missingSchedulers } = this.#host
     const marks = await NftMarks.open(native, { table: kernelNames(nodeId).balancerTable })
     try {
-      const parts = { native, clock, log, marks }
+      const dependencies = { native, clock, log, marks }
       const { reason } = choice
-      return await IpvsBalancer.open(parts, { reason, settings, missingSchedulers })
+      return await IpvsBalancer.open(dependencies, { reason, settings, missingSchedulers })
     } catch (error) {
       marks.close()
       throw error
@@ -275,7 +275,7 @@ export class HostKernel {
 async function selectDriver(
   load: NativeLoad,
   options: KernelOptions,
-): Promise<Pick<KernelState, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers'>> {
+): Promise<Pick<ProbedHost, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers'>> {
   if (isLoopback(options.listenAddress)) {
     const reason = 'the node listens on a loopback address, so other nodes may share this kernel'
     const choice = { driver: 'userspace', reason } as const

@@ -1,6 +1,7 @@
 /**
- * The network of one membership: the data plane, balancers and resolver, each of which follows the
- * store. Kernel features are optional, since published ports always work in userspace.
+ * This node's networking while it is in a swarm: the data plane, load balancers and DNS resolver,
+ * each of which is kept in sync with the store. Kernel features are optional, since published ports
+ * always work in userspace.
  *
  * Nothing in the kernel changes until the agent has loaded its tasks, and the kernel state stays in
  * place on shutdown, so upgrading the daemon drops no packets. The state is removed when the node
@@ -36,7 +37,7 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { Keeper } from '../../../host/keeper/keeper.ts'
 import type { KernelBalancer, HostKernel } from './host-kernel.ts'
-import type { TaskPlane } from './plane-task-networks.ts'
+import type { TaskDataPlane } from './plane-task-networks.ts'
 
 export interface MembershipNetworkComponents {
   readonly store: StoreView
@@ -62,7 +63,7 @@ interface MembershipNetworkOptions {
   readonly hasIpv6: boolean
 }
 
-interface KernelParts {
+interface KernelNetworking {
   readonly plane: Plane
   readonly carrier: PacketCarrier | undefined
   readonly balancer: KernelBalancer
@@ -71,17 +72,18 @@ interface KernelParts {
   readonly wireguard: WireguardPaths
 }
 
-/** The running network of a membership. */
+/** The running network components of this node's swarm membership. */
 export class MembershipNetwork {
   readonly #components: MembershipNetworkComponents
   readonly #options: MembershipNetworkOptions
   readonly #balancer: LoadBalancer
   readonly #userspace: UserspaceBalancer
-  readonly #kernel: KernelParts | undefined
+  readonly #kernel: KernelNetworking | undefined
   readonly #network: NetworkReconciler
   readonly #dns: DnsService | undefined
   /**
-   * The subnet that the resolver last moved to. `done` resolves after the move and never rejects.
+   * The subnet whose gateway address the resolver was last told to listen on. `done` resolves once
+   * it has switched to that address, and never rejects.
    */
   #resolverMove: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
     subnet: undefined,
@@ -92,7 +94,7 @@ export class MembershipNetwork {
   private constructor(
     components: MembershipNetworkComponents,
     options: MembershipNetworkOptions,
-    kernel: KernelParts | undefined,
+    kernel: KernelNetworking | undefined,
   ) {
     const { kernel: host, ...shared } = components
     this.#components = components
@@ -113,7 +115,7 @@ export class MembershipNetwork {
     this.#dns = kernel === undefined ? undefined : this.#createDns(kernel)
   }
 
-  /** Opens the kernel's parts, falling back to userspace. See also {@link startServing}. */
+  /** Opens the kernel components, falling back to userspace. See also {@link startServing}. */
   static async start(
     components: MembershipNetworkComponents,
     options: MembershipNetworkOptions,
@@ -123,7 +125,7 @@ export class MembershipNetwork {
 
   /**
    * Starts programming the kernel, load balancing and serving DNS. Call it only once this node's
-   * tasks are known, because any unknown container is cut off.
+   * tasks are known, because a container that is not among them loses its network access.
    */
   startServing(): void {
     this.#kernel?.reconciler.start()
@@ -156,7 +158,10 @@ export class MembershipNetwork {
     return this.#kernel?.wireguard.handleKeyExchange(nodeId, key) ?? ''
   }
 
-  /** Returns the path from this node's containers to another node's, if that node exists. */
+  /**
+   * Returns the path from this node's containers to those of another node, or undefined if that
+   * node does not exist.
+   */
   pathTo(nodeId: string): OverlayPath | undefined {
     const { store } = this.#components
     const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
@@ -224,7 +229,7 @@ export class MembershipNetwork {
     this.#resolverMove = { subnet, done: this.resolver() }
   }
 
-  #createDns(kernel: KernelParts): DnsService {
+  #createDns(kernel: KernelNetworking): DnsService {
     const { store, ownTasks, clock, random, log, keeper } = this.#components
     const { nodeId } = this.#options
     return new DnsService(
@@ -245,11 +250,11 @@ export class MembershipNetwork {
   }
 }
 
-/** Opens the kernel's parts. Returns undefined in userspace mode or if they cannot be opened. */
+/** Opens the kernel components. Returns undefined in userspace mode or if they cannot be opened. */
 async function openKernel(
   components: MembershipNetworkComponents,
   { nodeId }: MembershipNetworkOptions,
-): Promise<KernelParts | undefined> {
+): Promise<KernelNetworking | undefined> {
   const { kernel, store, clock, log, ownTasks, links, exchangeKeys } = components
   let plane: Plane | undefined
   try {
@@ -272,7 +277,7 @@ async function openKernel(
       },
       { nodeId },
     )
-    if (kernel.networks !== undefined) kernel.networks.plane = taskPlane(plane, reconciler)
+    if (kernel.networks !== undefined) kernel.networks.plane = toTaskDataPlane(plane, reconciler)
     return { plane, carrier, balancer, reconciler, paths, wireguard }
   } catch (error) {
     if (!isSwarmError(error)) throw error
@@ -282,9 +287,9 @@ async function openKernel(
   }
 }
 
-/** Wraps the plane so that path selection is notified of each state once it is applied. */
+/** Wraps the data plane so that path selection is notified of each state once it is applied. */
 function withPathUpdates(
-  { paths, wireguard }: Pick<KernelParts, 'paths' | 'wireguard'>,
+  { paths, wireguard }: Pick<KernelNetworking, 'paths' | 'wireguard'>,
   plane: Plane,
 ): AppliedPlane {
   return {
@@ -298,8 +303,8 @@ function withPathUpdates(
   }
 }
 
-/** Adapts the plane to the interface used for connecting tasks. */
-function taskPlane(plane: Plane, reconciler: PlaneReconciler): TaskPlane {
+/** Adapts the data plane to the interface used for connecting tasks. */
+function toTaskDataPlane(plane: Plane, reconciler: PlaneReconciler): TaskDataPlane {
   return {
     ensure: () => reconciler.ensure(),
     guards: (taskId) => plane.guards(taskId),

@@ -23,7 +23,7 @@ function condition(...requested: readonly string[]): ListenCondition {
   return { ports, enough: 'all' }
 }
 
-function texts(ports: readonly ServedPort[]): string[] {
+function formatPorts(ports: readonly ServedPort[]): string[] {
   return ports.map(({ protocol, port }) => `${port}/${protocol}`)
 }
 
@@ -61,8 +61,8 @@ testUnless(missingAddon ?? firstMissing('ipv6'))(
     for (const reader of [openPorts, undefined]) {
       const query = { pid: process.pid, condition: requested, viaLoopback: true }
       const busy = connected.map((port) => `${port}/udp`)
-      t.deepEqual(texts(await findMissingPorts(query, reader)), busy)
-      t.deepEqual(texts(await findMissingPorts({ ...query, viaLoopback: false }, reader)), [
+      t.deepEqual(formatPorts(await findMissingPorts(query, reader)), busy)
+      t.deepEqual(formatPorts(await findMissingPorts({ ...query, viaLoopback: false }, reader)), [
         ...loopback.map((port) => `${port}/tcp`),
         ...busy,
       ])
@@ -84,7 +84,7 @@ kernelTest('ports are read from the process’s own namespace', async (t, { nati
   )
   t.deepEqual(await openPorts?.(query.pid, 'tcp'), [{ port: 8_079, isLoopback: false }])
   t.deepEqual(await openPorts?.(query.pid, 'udp'), [])
-  t.deepEqual(texts(await findMissingPorts({ ...query, pid: process.pid }, openPorts)), [
+  t.deepEqual(formatPorts(await findMissingPorts({ ...query, pid: process.pid }, openPorts)), [
     '8079/tcp',
   ])
 })

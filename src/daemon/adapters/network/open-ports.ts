@@ -13,7 +13,7 @@ import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 /** Matches the text form of addresses in `::ffff:127.0.0.0/104`. */
 const MAPPED_LOOPBACK = /^::ffff:7f[0-9a-f]{2}:/
 
-/** Returns the reader as a component for the agent, or nothing without the addon. */
+/** Returns the agent's `openPorts` dependency, or an empty object if the addon is missing. */
 export function openPortReader(load: NativeLoad): { readonly openPorts?: OpenPortReader } {
   if (load.type === 'absent') return {}
   const { native } = load
@@ -24,7 +24,7 @@ export function openPortReader(load: NativeLoad): { readonly openPorts?: OpenPor
       const ports: OpenPort[] = []
       for (const family of ['ipv4', 'ipv6'] as const) {
         const found = await socket.dump(dumpOpenSockets({ protocol, family }))
-        ports.push(...found.map(decodeOpenSocket).map(openPort))
+        ports.push(...found.map(decodeOpenSocket).map(toOpenPort))
       }
       return ports
     } catch (error) {
@@ -37,7 +37,7 @@ export function openPortReader(load: NativeLoad): { readonly openPorts?: OpenPor
   return { openPorts }
 }
 
-function openPort({ address, port }: OpenSocket): OpenPort {
-  const isIpv4 = address.startsWith('127.')
-  return { port, isLoopback: isIpv4 || address === '::1' || MAPPED_LOOPBACK.test(address) }
+function toOpenPort({ address, port }: OpenSocket): OpenPort {
+  const isIpv4Loopback = address.startsWith('127.')
+  return { port, isLoopback: isIpv4Loopback || address === '::1' || MAPPED_LOOPBACK.test(address) }
 }

@@ -1,5 +1,5 @@
 /**
- * Connects tasks to the kernel data plane using netlink while this node has one, and otherwise
+ * Connects tasks to the kernel data plane using netlink. While this node has no data plane, it
  * falls back to `runtime/bridge-task-networks.ts`. Both use the same device names, so disconnecting
  * and removing work the same way for either.
  */
@@ -12,8 +12,8 @@ import { TaskLinks } from '../../../network/plane/task-links.ts'
 import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
 
 /** The part of a membership's data plane that is needed to connect tasks. */
-export interface TaskPlane {
-  /** Resolves once the plane includes every task that this node knows about. */
+export interface TaskDataPlane {
+  /** Resolves once the data plane includes every task that this node knows about. */
   ensure(): Promise<void>
   /** Whether the packets that the task sends on its bridge port are filtered. */
   guards(taskId: string): boolean
@@ -33,13 +33,13 @@ interface PlaneTaskNetworksComponents {
 
 /** Task networking on a host with the netlink addon. It must be disposed. */
 export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
-  readonly #simple: Pick<TaskNetworks, 'attach'>
+  readonly #fallback: Pick<TaskNetworks, 'attach'>
   readonly #links: TaskLinks
   /** Set by the membership's network while the node uses the kernel data plane. */
-  plane: TaskPlane | undefined
+  plane: TaskDataPlane | undefined
 
   private constructor(components: PlaneTaskNetworksComponents, links: TaskLinks) {
-    this.#simple = components.simple
+    this.#fallback = components.simple
     this.#links = links
   }
 
@@ -50,8 +50,8 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
 
   async attach(taskId: string, networking: TaskNetworking): Promise<string> {
     const { plane } = this
-    if (plane === undefined) return this.#simple.attach(taskId, networking)
-    return this.#links.attach(taskId, await readyLink(taskId, networking, plane))
+    if (plane === undefined) return this.#fallback.attach(taskId, networking)
+    return this.#links.attach(taskId, await prepareLink(taskId, networking, plane))
   }
 
   /** Connects a standalone container whose namespace already exists. @throws SwarmError */
@@ -59,7 +59,7 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     const { plane } = this
     if (plane === undefined)
       throw new SwarmError('UNAVAILABLE', 'overlay: no longer running on this node')
-    await this.#links.plug(id, await readyLink(id, networking, plane), end)
+    await this.#links.plug(id, await prepareLink(id, networking, plane), end)
   }
 
   detach(taskId: string): Promise<void> {
@@ -80,17 +80,17 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
   }
 }
 
-async function readyLink(
+async function prepareLink(
   id: string,
   networking: TaskNetworking,
-  plane: TaskPlane,
+  plane: TaskDataPlane,
 ): Promise<TaskLink> {
   await plane.ensure()
   if (networking.isEncrypted === true && !plane.encrypts) throw cannotEncrypt(id)
   return { ...buildLink(networking, plane), isGuarded: plane.guards(id) }
 }
 
-function buildLink(networking: TaskNetworking, plane: TaskPlane): TaskLink {
+function buildLink(networking: TaskNetworking, plane: TaskDataPlane): TaskLink {
   const { cidr, gateway, bridge, extras, hasIpv6 } = networking
   const [address = ''] = cidr.split('/')
   const mtus = [networking.mtu, plane.mtu].filter((mtu) => mtu !== undefined)
