@@ -13,9 +13,9 @@ import type { LossReason } from './session.ts'
 /** A link's intervals and timeouts. */
 export interface LinkTimers {
   /**
-   * A ping is sent after either side has been silent for this long. It checks that the peer is
-   * alive, and shows that this node is alive to a peer whose own pings are queued behind a long
-   * upload.
+   * A ping is sent after either side has been silent for this long. The ping checks that the peer
+   * is alive. It also shows that this node is alive, in case the peer's own pings are queued behind
+   * a long upload.
    */
   readonly pingIntervalMs: number
   /** A peer that has been silent for this long is considered dead. */
@@ -31,8 +31,8 @@ export interface LinkTimers {
    */
   readonly dialYieldMs: number
   /**
-   * A connection is replaced after this many messages in one direction, because Noise stops at
-   * 2^32.
+   * A connection is replaced after this many messages in one direction, because Noise cannot send
+   * more than 2^32.
    */
   readonly renewAfterMessages: number
 }
@@ -57,7 +57,7 @@ export interface LinkComponents {
   readonly slots: Semaphore
   /** Connects to `address` and verifies that the remote peer is `peerId`. */
   dial(peerId: string, address: string, limit: Deadline): Promise<Connection>
-  /** Connects through other members. Resolves to undefined if none is known to reach the member. */
+  /** Connects through other members. Resolves to undefined if no route to the member is known. */
   tunnel(nodeId: string): Promise<Connection | undefined>
   readonly tunnelSlots: Semaphore
   /** Returns the heartbeat interval for this member if the link is metered, otherwise 0. */

@@ -11,12 +11,14 @@
  *   request. A session near its message limit is superseded in the same way by a new one of its
  *   kind.
  *
- * The link checks liveness itself because a cut cable would otherwise go unnoticed for minutes, and
- * because libp2p's monitor resets connections that are merely busy when its ping is queued behind
- * data. A stall of this process is not the peer's fault, so a stall that has just ended does not
- * count as silence, and a peer is declared dead only after this process has listened for longer
- * than a live peer is ever silent. Earlier stalls do count, since whatever arrived during them has
- * been read. This lets a busy process detect a dead peer too.
+ * The link checks liveness itself, because a cut cable would otherwise go unnoticed for minutes.
+ * libp2p's connection monitor is unsuitable: when its ping is queued behind data, it resets a
+ * connection that is merely busy.
+ *
+ * A stall of this process is not the peer's fault, so a stall that has just ended does not count as
+ * silence, and a peer is declared dead only after this process has listened for longer than a live
+ * peer is ever silent. Earlier stalls do count, since whatever arrived during them has been read.
+ * This lets a busy process detect a dead peer too.
  */
 import type { Connection } from '@libp2p/interface'
 import { errorText, SwarmError } from '../../base/errors.ts'
@@ -44,34 +46,41 @@ const STABLE_SESSION_MS = 2_000
  * links.
  */
 const DIAL_TIMEOUT_EXTENSIONS_MAX = 3
-/** Addresses tried before other links get a turn to dial. The next turn continues with the rest. */
+/**
+ * Number of addresses tried before other links get a turn to dial. The next turn continues with the
+ * remaining addresses.
+ */
 const DIALS_PER_TURN = 2
 /** A connection goes idle after this long without a frame. */
 const IDLE_AFTER_MS = 1_000
 /**
- * An idle period this long is usually ended by a single heartbeat, so the next one starts
- * immediately.
+ * An idle period this long is usually ended by a single heartbeat, so the link goes straight back
+ * to idle mode afterwards.
  */
 const LONG_IDLE_MS = 10_000
 /**
- * Interval between RTT measurements on such a link. A link that has become slow leaves idle mode.
+ * Interval between RTT measurements on a link with long idle periods. A link that has become slow
+ * leaves idle mode.
  */
 const IDLE_MEASURE_MS = 120_000
 /** How long a duplicate session stays open, so that responses in flight can arrive. */
 const DUPLICATE_GRACE_MS = 2_000
 /**
- * Head start that a direct dial gets before a tunnel is tried. The larger peer ID waits twice as
- * long.
+ * Head start that a direct dial gets before a tunnel is tried. The node with the larger peer ID
+ * waits twice as long.
  */
 const TUNNEL_DELAY_MS = 300
 /**
- * Tunnel attempts back off this many times further than dials, because link updates from other
- * members trigger a retry anyway.
+ * The maximum backoff for tunnel attempts is this many times that for dials, because link updates
+ * from other members trigger a retry anyway.
  */
 const TUNNEL_BACKOFF_FACTOR = 3
 /** Maximum time that a slow relay adds to the liveness timeout. */
 const RELAYED_ALLOWANCE_MAX_MS = 500
-/** Overall timeout for opening a tunnel and its streams. Each step also has a shorter one. */
+/**
+ * Overall timeout for opening a tunnel and its streams. Each step also has its own, shorter
+ * timeout.
+ */
 const TUNNEL_STREAMS_TIMEOUT_MS = 8_000
 
 export class Link {
@@ -309,13 +318,13 @@ export class Link {
     const useKeepalives = this.supportsPacing && this.meteredMs === 0
     if (this.#maybeResumeIdle(session, intervals, silentMs)) return
     const sinceMs = this.#components.clock.monotonicMs() - this.#lastPingMs
-    const isUnmeasured = session === this.#current && sinceMs >= intervals.measureAfterMs
-    if (!isUnmeasured && this.#maybeBeginIdle(session, intervals, silentMs, IDLE_AFTER_MS)) return
+    const needsRttSample = session === this.#current && sinceMs >= intervals.measureAfterMs
+    if (!needsRttSample && this.#maybeBeginIdle(session, intervals, silentMs, IDLE_AFTER_MS)) return
     if (useKeepalives) session.sendKeepalive(pingIntervalMs / 2)
     const needsPing =
       silentMs >= pingIntervalMs || (!useKeepalives && session.sinceLastSendMs() >= pingIntervalMs)
     // Avoid repeating a ping that may still be in flight on a slow link.
-    if ((needsPing && sinceMs >= pingIntervalMs / 2) || isUnmeasured) this.#ping(session)
+    if ((needsPing && sinceMs >= pingIntervalMs / 2) || needsRttSample) this.#ping(session)
   }
 
   /** On the first check after a long idle period, returns to idle mode if possible. */
@@ -323,15 +332,16 @@ export class Link {
     const nowMs = this.#components.clock.monotonicMs()
     const wasLong = nowMs - this.#idleSinceMs >= LONG_IDLE_MS
     this.#idleSinceMs = Number.POSITIVE_INFINITY
-    const isMeasured = this.#roundTrips.isSettled && nowMs - this.#lastPingMs < IDLE_MEASURE_MS
-    if (!wasLong || !isMeasured || this.meteredMs > 0) return false
-    // The addon's first keepalive may be half a second away, so send one now.
+    const hasRecentRtt = this.#roundTrips.isSettled && nowMs - this.#lastPingMs < IDLE_MEASURE_MS
+    if (!wasLong || !hasRecentRtt || this.meteredMs > 0) return false
+    // The native addon's first keepalive may be half a second away, so send a keepalive now.
     session.sendKeepalive(0)
     return this.#maybeBeginIdle(session, intervals, silentMs, 0)
   }
 
   /**
-   * Puts the only session into idle mode if that is possible and it has had no frame for `afterMs`.
+   * Puts the session into idle mode if it is the only session, supports that mode and has had no
+   * frame for `afterMs`.
    */
   #maybeBeginIdle(
     session: Session,
@@ -355,7 +365,8 @@ export class Link {
   }
 
   /**
-   * Both ends try to replace a session near its message limit, since only one may be able to dial.
+   * Starts replacing the current session if it is near its message limit. Both ends do this, since
+   * only one of them may be able to dial.
    */
   #renew(): void {
     const current = this.#current
@@ -366,7 +377,10 @@ export class Link {
     attempts.restart(this.#dialDelayMs())
   }
 
-  /** Never true for a 0.1.0 peer, which would keep the old session and close the new one. */
+  /**
+   * Always false for a peer on release 0.1.0, which would keep the old session and close the new
+   * one.
+   */
   #needsRenewal({ messageCount }: Session): boolean {
     return this.supportsPacing && messageCount >= this.#timers.renewAfterMessages
   }
@@ -377,7 +391,8 @@ export class Link {
 
   #dropDuplicates(): void {
     const current = this.#current
-    // Until the peer has responded on the new session, it may still time out waiting for our hello.
+    // Keep the old sessions until the peer has responded on the new one. Until then, the peer may
+    // still time out waiting for our hello.
     if (current?.rttMs === undefined) return
     const now = this.#components.clock.monotonicMs()
     for (const session of this.#sessions.values()) {
@@ -482,7 +497,7 @@ export class Link {
     return this.#self.peerId < this.#member.peerId ? 0 : this.#timers.dialYieldMs
   }
 
-  /** The smaller peer ID goes first, so that only one tunnel is opened. */
+  /** The node with the smaller peer ID goes first, so that only one tunnel is opened. */
   #tunnelDelayMs(): number {
     return this.#self.peerId < this.#member.peerId ? TUNNEL_DELAY_MS : 2 * TUNNEL_DELAY_MS
   }
@@ -516,9 +531,9 @@ export class Link {
   }
 
   /**
-   * Opens a connection and a session on it, and returns false on failure. Once an address has
-   * answered, it gets enough time for a slow link. Otherwise the two sides would keep dropping each
-   * other's dials.
+   * Opens a connection and a session on it, and returns false on failure. Once the connection is
+   * established, the hello gets a timeout long enough for a slow link. Otherwise the two sides
+   * would keep dropping each other's dials.
    */
   async #connect(
     connect: () => Promise<Connection | undefined>,

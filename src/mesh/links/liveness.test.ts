@@ -166,7 +166,7 @@ test.serial('a process exits on its own after closing its mesh', async (t) => {
 })
 
 timedTest.serial('pings keep an idle link up and measure its round-trip time', async (t) => {
-  // A wait may be ended by the response to the previous ping, which is at most two intervals old.
+  // `beat` may return on the response to the previous ping, which is at most two intervals old.
   const deadAfterMs = 3 * PING_WINDOW_MS
   const { mesh, lost, beat } = await createTimedFixture(t, { deadAfterMs })
   for (let beats = 0; beats < 20; beats += 1) await beat()

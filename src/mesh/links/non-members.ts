@@ -1,8 +1,8 @@
 /**
- * Limits the connections of non-members. They exist only for the join protocol, so they must be
- * few, short and limited in streams: each stream can make this process buffer an unread window of
- * 256 KiB, and libp2p's own stream limit is the same for members and non-members. Slots are shared
- * fairly between source addresses, so that no source can lock the others out.
+ * Limits the connections of non-members. Such connections exist only for the join protocol, so
+ * their number, lifetime and stream count are capped: each stream can make this process buffer an
+ * unread window of 256 KiB, and libp2p's own stream limit is the same for members and non-members.
+ * Slots are shared fairly between source addresses, so that no source can lock the others out.
  */
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -10,8 +10,9 @@ import { SwarmError } from '../../base/errors.ts'
 import { rateLimitKey } from '../addresses.ts'
 
 /**
- * Maximum number of connected non-members. A further one evicts the oldest connection of the source
- * that has the most, unless its own source has as many.
+ * Maximum number of connected non-members. At the limit, a new connection evicts the oldest
+ * connection of the source that has the most, unless the new connection's source would then have as
+ * many.
  */
 export const NON_MEMBERS_MAX = 64
 /**
@@ -91,7 +92,7 @@ export class NonMembers {
       const isMember = this.#isMember(connection)
       const reason = isMember
         ? undefined
-        : limitExceeded(connection, this.#clock.monotonicMs() - sinceMs)
+        : disconnectReason(connection, this.#clock.monotonicMs() - sinceMs)
       if (isMember || reason !== undefined) this.#nonMembers.delete(connection.id)
       else this.#scheduleCheck(nonMember, sinceMs)
       if (reason !== undefined) disconnect(connection, reason)
@@ -114,7 +115,8 @@ export class Handshakes {
   readonly #bySource = new Map<string, Set<RawConnection>>()
 
   /**
-   * Counts a handshake until `end` or until it closes. Returns false if its source is at the limit.
+   * Counts a handshake until `end` is called or the connection closes. Returns false if the
+   * connection's source is at the limit.
    */
   begin(raw: RawConnection): boolean {
     const source = rateLimitKey(raw.remoteAddr.toString())
@@ -135,7 +137,7 @@ export class Handshakes {
 }
 
 /** Returns the reason to disconnect a non-member, if it has exceeded a limit. */
-function limitExceeded(connection: Connection, ageMs: number): string | undefined {
+function disconnectReason(connection: Connection, ageMs: number): string | undefined {
   const { length } = connection.streams
   if (length > NON_MEMBER_STREAMS_MAX) return `too many open streams (${length})`
   if (length === 0 && ageMs >= NON_MEMBER_IDLE_TIMEOUT_MS) return 'no stream was opened'

@@ -1,12 +1,12 @@
 /**
  * Discovers the path MTU between two members. The kernel learns it from routers that report the
- * packets they drop, but many routers stay silent. So the other member sends a datagram that must
- * not be fragmented and, if that does not arrive, smaller ones. Only a few sizes are tried, because
- * low-bandwidth links are the ones probed most.
+ * packets they drop, but many routers stay silent. The other member is therefore asked to send a
+ * datagram that must not be fragmented and, if that does not arrive, smaller datagrams. Only a few
+ * sizes are tried, because low-bandwidth links are probed most often.
  *
  * The `mesh.packet` request asks the peer to send a datagram of a given size to a given port. The
- * datagram only ever goes to the address at the other end of the link. The response is its actual
- * size, which never exceeds the MTU of the sender's interface.
+ * datagram only ever goes to the address at the other end of the link. The response gives the
+ * datagram's actual size, which never exceeds the MTU of the sender's interface.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket } from 'node:dgram'
@@ -21,7 +21,7 @@ const METHOD = 'mesh.packet'
 /** IPv6's minimum MTU and Ethernet's MTU. Both include the IP header. */
 const MIN_MTU_BYTES = 1280
 const ETHERNET_BYTES = 1500
-/** Common MTUs in between, as left by tunnels and PPPoE. */
+/** Common MTUs between those two, typical of tunnels and PPPoE. */
 const COMMON_MTU_BYTES = [1400, 1420, 1450, 1480, 1492]
 const PACKET_BYTES_MAX = 65_535
 /** Attempts per size, because a packet can be lost for reasons other than its size. */
@@ -71,9 +71,9 @@ export async function probePath(
   const address = addressOf(mesh, nodeId)
   if (address === undefined) return undefined
   await using socket = await openSocket(address)
-  let arrived = 0
+  let receivedBytes = 0
   socket.udp.on('message', (content, sender) => {
-    if (sender.address === address) arrived = content.length + headerBytes(address)
+    if (sender.address === address) receivedBytes = content.length + headerBytes(address)
   })
   const { port } = socket.udp.address()
   /** Requests a packet of `bytes` and returns the size that arrived, or undefined if none did. */
@@ -85,8 +85,8 @@ export async function probePath(
         { port, bytes },
         { timeoutMs: PROBE_TIMEOUT_MS },
       )
-      if (arrived !== sent) await delay(clock, DATAGRAM_GRACE_MS)
-      if (arrived === sent) return arrived
+      if (receivedBytes !== sent) await delay(clock, DATAGRAM_GRACE_MS)
+      if (receivedBytes === sent) return receivedBytes
     }
     return undefined
   }

@@ -1,7 +1,7 @@
 /**
- * The link features that a peer supports, judging by the format in its hello. They belong to one
- * link and not to the swarm, and the mesh does not depend on the store, so they are listed here
- * rather than in `store/features.ts`.
+ * The link features that a peer supports, judging by the format in its hello. These features apply
+ * to a single link rather than to the swarm, and the mesh does not depend on the store, so they are
+ * listed here rather than in `store/features.ts`.
  */
 
 /** The first format whose nodes support each feature. */
