@@ -57,7 +57,7 @@ export function canonicalTag(reference: ImageReference): string {
   return `${reference.name}:${reference.tag ?? DEFAULT_TAG}`
 }
 
-/** `docker.io/library/web:1` as Docker prints it: `web:1`. */
+/** Shortens a canonical name the way Docker does: `docker.io/library/web:1` becomes `web:1`. */
 export function familiarName(canonical: string): string {
   const hub = `${DEFAULT_HOST}/`
   if (!canonical.startsWith(hub)) return canonical

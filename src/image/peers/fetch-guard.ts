@@ -24,7 +24,7 @@ export interface GuardComponents {
 
 interface FetchRequest {
   readonly digest: Digest
-  /** The index of the peer's replica. Older releases do not send it. */
+  /** The index of the requester's store replica. Older releases do not send it. */
   readonly index?: number | undefined
 }
 
@@ -43,8 +43,8 @@ export class FetchGuard {
   readonly #components: GuardComponents
   readonly #cache = new Map<Digest, ImageDigests>()
 
-  constructor(parts: GuardComponents) {
-    this.#components = parts
+  constructor(components: GuardComponents) {
+    this.#components = components
   }
 
   /** @throws PERMISSION_DENIED when the node `nodeId` has no task that needs the blob */
@@ -75,8 +75,8 @@ export class FetchGuard {
     const { lookup, local } = this.#components
     const all = [...lookup.withDigests(references)]
     const pinned = all.flatMap((reference) => tryParseReference(reference)?.digest ?? [])
-    const others = all.filter((reference) => tryParseReference(reference)?.digest === undefined)
-    return new Set([...pinned, ...(await local.findMatching(others))])
+    const unpinned = all.filter((reference) => tryParseReference(reference)?.digest === undefined)
+    return new Set([...pinned, ...(await local.findMatching(unpinned))])
   }
 
   async #referencedDigests(root: Digest): Promise<ReadonlySet<Digest>> {
@@ -100,7 +100,7 @@ export class FetchGuard {
       const digests = new Set([...indexes, ...images.flatMap(blobsOf), ...layers, ...missing])
       return { digests, absent: missing }
     } catch (error) {
-      // A peer that needs this damaged image will get it from another node.
+      // The image is damaged on this node. A peer that needs it will get it from another node.
       if (!isSwarmError(error)) throw error
       return { digests: new Set(), absent: [root] }
     }

@@ -9,7 +9,7 @@ import type { ImageCost, ImagePeers } from '../ports.ts'
 import { StallWatchdog } from '../stall-watchdog.ts'
 
 const MAX_CONCURRENT_NODES = 4
-/** Timeout for the estimate of one node. */
+/** Timeout for estimating the cost for one node. */
 const NODE_TIMEOUT_MS = 30_000
 
 interface CostComponents {
@@ -18,7 +18,11 @@ interface CostComponents {
   readonly exchange: Pick<LayerExchange, 'estimateCost'>
 }
 
-/** Estimates each node's cost for `layers`, which must all be local. Results follow `nodeIds`. */
+/**
+ * Estimates how many bytes of `layers` each node would fetch, and from which of `holders` (the
+ * nodes that have the image). All the layers must be stored on this node. The results are in the
+ * order of `nodeIds`.
+ */
 export async function estimateTransferCosts(
   { clock, peers, exchange }: CostComponents,
   layers: ReadonlySet<Digest>,

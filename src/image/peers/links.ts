@@ -2,7 +2,8 @@
  * Ranks links by cost. Links carry no explicit cost, so it is inferred: a relayed link uses two
  * hops, and a high round-trip time usually means low bandwidth.
  *
- * - `image.link` (request): returns whichever of the listed nodes the peer has the best link to.
+ * - `image.link` (request): given the nodes that have an image (its holders), returns the holder to
+ *   which the peer has the best link.
  */
 import { z } from 'zod'
 import { bodyDecoder } from './peer-body.ts'
@@ -27,7 +28,7 @@ const decode = bodyDecoder({ linkRequest, linkResponse })
 /** The nearest node that has an image. */
 type NearestHolder = z.infer<typeof linkResponse>
 
-/** Lower is better, and 0 is the minimum. */
+/** Returns the cost of a link. Lower is better, and 0 is the minimum. */
 export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
   return (
     RTT_THRESHOLDS_MS.filter((threshold) => rttMs > threshold).length + (via === undefined ? 0 : 1)

@@ -6,8 +6,8 @@
  * - Peers are tried in random order, which spreads the load over all nodes that have an image.
  * - A failed download resumes from another peer at the same offset. If a blob assembled from two
  *   peers is corrupt, either may be at fault, so each is then tried on its own from the start.
- * - Rounds through all peers continue while they make progress, so a single peer behind a bad link
- *   is eventually enough. A link that breaks mid-download is given some time to recover.
+ * - The fetcher keeps cycling through the peers as long as it makes progress, so even a single peer
+ *   behind a bad link is enough. A link that breaks mid-download is given some time to recover.
  * - A peer that stalls, or sends too much data or data that does not match the digest, is skipped
  *   for the rest of the blob. Only blobs with the expected digest and size are committed.
  */
@@ -85,7 +85,8 @@ export class PeerFetcher implements ImageSource {
   }
 
   /**
-   * Returns false without fetching if other nodes may still request the layer's blob from this one.
+   * Fetches a layer in chunks. Returns false without fetching if some nodes may not support chunked
+   * transfers, because this node then needs the whole blob in order to serve them.
    */
   async fetchLayer(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     if (this.#components.access.needsBlobs) return false
@@ -93,12 +94,13 @@ export class PeerFetcher implements ImageSource {
   }
 
   /**
-   * Resolves `reference` on peers. An assigned name wins over a learned one, and then the higher
+   * Resolves `reference` on peers. A peer on which the name was explicitly assigned takes
+   * precedence over one that only learned the name by fetching the image. Otherwise the higher
    * generation wins.
    * @param hasFallback whether the caller has its own answer; if so, fewer peers are queried, with
    * a shorter timeout
    * @returns undefined if every peer responded that it does not have the image
-   * @throws UNAVAILABLE if no peer had it and some did not respond
+   * @throws UNAVAILABLE if no peer had the image and some did not respond
    */
   async resolve(
     reference: string,
@@ -115,7 +117,7 @@ export class PeerFetcher implements ImageSource {
       const found = decodeBody('resolveResponse', response)
       if (found === null) return false
       const candidate = { ...found, from: peer }
-      if (best === undefined || isBetter(candidate, best)) best = candidate
+      if (best === undefined || takesPrecedence(candidate, best)) best = candidate
       return false
     }
     const isEnough = (): boolean =>
@@ -272,7 +274,8 @@ export class PeerFetcher implements ImageSource {
       }
     } catch (error) {
       if (signal.aborted) throw abortError(`blob ${digest}`, signal)
-      // This node's disk failed. The blob already counts the lost bytes, so it must not be resumed.
+      // Writing to this node's disk failed. The blob's size already includes the lost bytes, so the
+      // download must not be resumed.
       if (isWriting) throw error
       failures.push(`${peer}: ${errorText(error)}`)
       this.#components.log.debug({ peer, blob: digest, err: error }, 'blob download failed')
@@ -321,7 +324,7 @@ export class PeerFetcher implements ImageSource {
     return await this.#components.peers.request(peer, method, body, { signal: watch.signal })
   }
 
-  /** Fisher-Yates shuffle. */
+  /** Returns the peers that are not excluded, in random order (Fisher-Yates shuffle). */
   #shuffledPeers(excluded: ReadonlySet<string>): string[] {
     const peers = this.#components.peers.peers().filter((peer) => !excluded.has(peer))
     for (let last = peers.length - 1; last > 0; last--) {
@@ -359,7 +362,7 @@ async function anySucceeds(
   }
 }
 
-function isBetter(a: PeerResolution, b: PeerResolution): boolean {
+function takesPrecedence(a: PeerResolution, b: PeerResolution): boolean {
   if (a.isLearned !== b.isLearned) return !a.isLearned
   return a.generation > b.generation
 }

@@ -5,7 +5,7 @@
  * - `image.manifest` (request): returns the bytes of one index, manifest or config by digest.
  * - `image.blob` (download): streams one blob from an offset.
  * - `image.pulling` (request): returns whether the peer is about to pull an image from a registry.
- *   A release that does not implement it counts as false (`registry/service-images.ts`).
+ *   Peers on a release without this method count as not pulling (`registry/service-images.ts`).
  *
  * Responses are untrusted, so the requester verifies digests. Requests for content include the
  * index of the requester's store replica (`fetch-guard.ts`).

@@ -17,7 +17,7 @@ export interface ServerComponents {
   readonly content: ContentStore
   readonly local: LocalImages
   readonly guard: Pick<FetchGuard, 'assertMayFetch'>
-  /** Called when a peer requests an image, which suggests that it needs it. */
+  /** Called when a peer requests an image, which suggests that the peer needs that image. */
   readonly onPeerRequest: (digest: Digest) => void
 }
 

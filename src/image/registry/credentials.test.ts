@@ -1,4 +1,4 @@
-/** Credentials go only to the registry they are for and to the token server that it names. */
+/** Credentials are sent only to the registry that they belong to, and to its token server. */
 import test from 'ava'
 import type { RegistryCredentials } from '../ports.ts'
 import { dockerArchive } from '../testing/image-fixtures.ts'

@@ -56,13 +56,13 @@ export function tokenRequest(
  * @throws UNAVAILABLE
  */
 export function parseToken(response: string, subject: string): string {
-  const found = tokenSchema.safeParse(maybeJson(response))
+  const found = tokenSchema.safeParse(tryParseJson(response))
   const token = found.data?.token || found.data?.access_token
   if (token) return token
   throw new SwarmError('UNAVAILABLE', `${subject}: the token server's response contains no token`)
 }
 
-function maybeJson(body: string): unknown {
+function tryParseJson(body: string): unknown {
   try {
     return JSON.parse(body)
   } catch {

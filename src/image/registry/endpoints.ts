@@ -23,7 +23,7 @@ export interface Endpoint {
   readonly host: string
   /** If the protocol is not known, HTTPS is tried first. */
   readonly protocol?: 'http:' | 'https:'
-  /** Whether it may receive the user's credentials. Mirrors may not. */
+  /** Whether the endpoint may receive the user's credentials. False for mirrors. */
   readonly allowsCredentials: boolean
 }
 
@@ -39,8 +39,9 @@ const HUB_ALIASES = new Set([HUB_NAME, 'index.docker.io', 'registry.hub.docker.c
 const SERVER_ADDRESS = /^(?:https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d+)?)(?:\/.*)?$/i
 
 /**
- * Parses a client's server address (`nas`, `https://nas:5000/v2/`, or empty for Docker Hub). Unlike
- * in an image name, a word without a dot is a host. Returns undefined if the address is malformed.
+ * Parses a client's server address (`nas`, `https://nas:5000/v2/`, or empty for Docker Hub). A word
+ * without a dot counts as a host here, although it would not in an image name. Returns undefined if
+ * the address is malformed.
  */
 export function parseServerAddress(address: string): Endpoint | undefined {
   const host = address === '' ? HUB_NAME : SERVER_ADDRESS.exec(address)?.[1]?.toLowerCase()
@@ -48,7 +49,10 @@ export function parseServerAddress(address: string): Endpoint | undefined {
   return HUB_ALIASES.has(host) ? HUB : { host, allowsCredentials: true }
 }
 
-/** Whether `credentials` may be sent to `endpoint`. It must not be a mirror or another registry. */
+/**
+ * Whether the credentials may be sent to `endpoint`. They are never sent to a mirror, or to a
+ * registry other than the one that they belong to.
+ */
 export function maySendCredentials(
   endpoint: Endpoint,
   { serverAddress }: RegistryCredentials,
@@ -74,10 +78,11 @@ export function endpointsFor(host: string, { mirrors }: RegistrySettings): reado
 }
 
 /**
- * Returns the endpoints that a node contacts on its own for a service's image. `web:1` may name an
- * image that a user is about to load, so an unrelated Docker Hub image with that name must not run
- * in its place. The node looks outside the swarm only for a name with a host
- * (`docker.io/library/web:1`), or on a configured mirror.
+ * Returns the endpoints from which a node may automatically pull a service's image. A short name
+ * such as `web:1` may refer to an image that a user is about to load, and an unrelated Docker Hub
+ * image with that name must not run in its place. Short names are therefore only looked up on
+ * configured mirrors. A registry is contacted only if the name has a host
+ * (`docker.io/library/web:1`).
  */
 export function endpointsForService(
   reference: string,

@@ -4,7 +4,7 @@ import { digestHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ProgressHandler } from '../ports.ts'
 
-/** Minimum interval between byte counts for one layer. */
+/** Minimum interval between progress updates for one layer. */
 const REPORT_INTERVAL_MS = 100
 const ID_DIGITS = 12
 
