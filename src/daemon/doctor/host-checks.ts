@@ -80,7 +80,7 @@ async function checkMemory(paths: HostPaths): Promise<Finding> {
   const machine = { limit: totalmem(), free: freemem(), source: '' }
   const limits = [machine, ...(await readCgroupLimits(paths))]
   const { limit, free, source } = limits.reduce((a, b) => (b.free < a.free ? b : a))
-  const message = `${mebibytes(free)} of ${mebibytes(limit)} free${source}`
+  const message = `${formatMebibytes(free)} of ${formatMebibytes(limit)} free${source}`
   if (free >= LOW_MEMORY_BYTES) return pass('memory', message)
   return warn('memory', message, 'the daemon needs about 120 MiB, plus memory for its tasks')
 }
@@ -115,7 +115,7 @@ async function readCgroupLimits({ proc, sys }: HostPaths): Promise<readonly Memo
       const read = async (file: string): Promise<string | undefined> =>
         readOptional(join(root, group, file))
       const limit = Number(await read(files.limit))
-      // Skip `max`, a limit above physical memory, or a missing file.
+      // Skip the group if its limit is `max` or above physical memory, or if the file is missing.
       if (!(limit < totalmem())) continue
       const statistics = (await read('memory.stat')) ?? ''
       const cache = new RegExp(`^${files.cache} (\\d+)`, 'm').exec(statistics)?.[1] ?? 0
@@ -126,7 +126,7 @@ async function readCgroupLimits({ proc, sys }: HostPaths): Promise<readonly Memo
   return found
 }
 
-function mebibytes(bytes: number): string {
+function formatMebibytes(bytes: number): string {
   return `${Math.round(bytes / 1024 ** 2).toLocaleString('en')} MiB`
 }
 
@@ -172,13 +172,13 @@ async function checkCgroups({ sys }: HostPaths): Promise<Finding> {
 async function checkRuntime(paths: HostPaths): Promise<Finding> {
   const check = 'container runtime'
   const found: string[] = []
-  for (const name of RUNTIMES) if (await inPath(name, paths)) found.push(name)
-  const monitor = await inPath('conmon', paths)
+  for (const name of RUNTIMES) if (await isOnPath(name, paths)) found.push(name)
+  const hasConmon = await isOnPath('conmon', paths)
   const advice = 'install crun and conmon (apt install crun conmon)'
   if (found.length === 0) {
     return warn(check, 'neither crun nor runc found: tasks run as plain processes', advice)
   }
-  if (monitor) return pass(check, `${found.join(', ')} with conmon`)
+  if (hasConmon) return pass(check, `${found.join(', ')} with conmon`)
   return warn(
     check,
     `${found.join(', ')} without conmon: a shell script monitors the tasks`,
@@ -203,7 +203,7 @@ async function checkNameServers({ etc }: HostPaths): Promise<Finding> {
   return warn('name servers', message, 'add one to /etc/resolv.conf if the site has a DNS server')
 }
 
-async function inPath(program: string, { path }: HostPaths): Promise<boolean> {
+async function isOnPath(program: string, { path }: HostPaths): Promise<boolean> {
   for (const directory of path.split(delimiter)) {
     try {
       await access(join(directory, program))

@@ -30,7 +30,7 @@ export function networkChecks(
     { name: 'MTU', run: () => checkMtu() },
     { name: 'bridge filter', run: () => checkBridgeFilter() },
     { name: 'host firewall', run: () => checkHostFirewall(paths) },
-    { name: SETTINGS, run: () => checkSettings(paths) },
+    { name: SETTINGS_CHECK, run: () => checkSettings(paths) },
     { name: 'kernel balancing', run: () => checkKernel() },
   ]
 }
@@ -58,23 +58,23 @@ async function checkKernel(): Promise<readonly Finding[]> {
     ...(['addon', 'nftables', 'vxlan', 'ipvs', 'portGuard', 'encryption'] as const),
     ...(['macvlan', 'ipvlan'] as const),
   ]
-  const parts = names.map((name) => {
+  const findings = names.map((name) => {
     const { isAvailable, text } = capabilities[name]
     const check = CHECK_NAMES.get(name) ?? name
     return isAvailable ? pass(check, text) : warn(check, text, advice[name])
   })
   const summary = `${driver} (${reason})`
   const overall =
-    driver === 'userspace' ? warn(KERNEL, summary, advice.root) : pass(KERNEL, summary)
-  return [...parts, overall]
+    driver === 'userspace' ? warn(KERNEL_CHECK, summary, advice.root) : pass(KERNEL_CHECK, summary)
+  return [...findings, overall]
 }
 
 const CHECK_NAMES: ReadonlyMap<string, string> = new Map([
   ['portGuard', 'guard of tasks'],
   ['encryption', 'encrypted networks'],
 ])
-const KERNEL = 'kernel balancing'
-const SETTINGS = 'kernel settings'
+const KERNEL_CHECK = 'kernel balancing'
+const SETTINGS_CHECK = 'kernel settings'
 /**
  * Minimum size of the connection tracking table. A busy service has tens of thousands of entries.
  */
@@ -158,14 +158,14 @@ async function checkSettings({ proc }: Pick<HostPaths, 'proc'>): Promise<Finding
   )
   if (isRoot && !isWritable) {
     const advice = 'mount /proc/sys read-write; otherwise containers have no network'
-    return fail(SETTINGS, `${forwarding} is not writable`, advice)
+    return fail(SETTINGS_CHECK, `${forwarding} is not writable`, advice)
   }
-  const tracked = Number(await readOptional(join(proc, 'sys/net/netfilter/nf_conntrack_max')))
-  if (tracked > 0 && tracked < CONNECTIONS_MIN) {
+  const conntrackMax = Number(await readOptional(join(proc, 'sys/net/netfilter/nf_conntrack_max')))
+  if (conntrackMax > 0 && conntrackMax < CONNECTIONS_MIN) {
     const advice = `raise the limit: sysctl net.netfilter.nf_conntrack_max=${CONNECTIONS_MIN}`
     return warn(
-      SETTINGS,
-      `the kernel tracks at most ${tracked} connections and drops any beyond that`,
+      SETTINGS_CHECK,
+      `the kernel tracks at most ${conntrackMax} connections and drops any beyond that`,
       advice,
     )
   }
@@ -174,9 +174,11 @@ async function checkSettings({ proc }: Pick<HostPaths, 'proc'>): Promise<Finding
   const details = [
     forwards ? 'packet forwarding is on' : 'packet forwarding is off (Skein will enable it)',
     `reverse path filter is ${filter ?? 'unknown'}`,
-    tracked > 0 ? `tracks up to ${tracked} connections` : 'connection tracking not loaded yet',
+    conntrackMax > 0
+      ? `tracks up to ${conntrackMax} connections`
+      : 'connection tracking not loaded yet',
   ]
-  return pass(SETTINGS, details.join(', '))
+  return pass(SETTINGS_CHECK, details.join(', '))
 }
 
 /** Returns the file's contents, or undefined if it is missing or unreadable. */

@@ -57,7 +57,7 @@ async function checkSpace(directory: string): Promise<Finding> {
     return fail(check, message, 'move it to a disk: skein daemon --data-dir DIRECTORY')
   }
   const free = bavail * bsize
-  const message = `${directory}: ${mebibytes(free)} free`
+  const message = `${directory}: ${formatMebibytes(free)} free`
   if (free < FREE_BYTES_MIN)
     return fail(
       check,
@@ -69,7 +69,8 @@ async function checkSpace(directory: string): Promise<Finding> {
 }
 
 /**
- * Reports unencrypted data from releases before 0.2.0, which stays until all nodes are upgraded.
+ * Reports unencrypted data written by releases before 0.2.0. It stays on disk until all nodes are
+ * upgraded.
  */
 function clearTextFindings(directory: string): readonly Finding[] {
   const swarm = join(directory, 'swarm')
@@ -85,7 +86,7 @@ function clearTextFindings(directory: string): readonly Finding[] {
 async function checkLatency(clock: Clock, directory: string): Promise<Finding> {
   const check = 'disk latency'
   const path = await nearestExisting(directory)
-  const times = await syncTimes(clock, path)
+  const times = await measureSyncTimes(clock, path)
   const median = times[Math.floor(times.length / 2)] ?? 0
   const worst = times.at(-1) ?? 0
   const stats = `median ${median.toFixed(1)} ms, worst ${worst.toFixed(1)} ms`
@@ -104,7 +105,7 @@ async function checkLatency(clock: Clock, directory: string): Promise<Finding> {
 }
 
 /** Returns the latencies of the timed writes in milliseconds, sorted in ascending order. */
-async function syncTimes(clock: Clock, directory: string): Promise<number[]> {
+async function measureSyncTimes(clock: Clock, directory: string): Promise<number[]> {
   const path = join(directory, `.skein-doctor-${process.pid}`)
   const flags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL
   const file = await open(path, flags, 0o600)
@@ -136,7 +137,7 @@ async function nearestExisting(directory: string): Promise<string> {
   }
 }
 
-function mebibytes(bytes: number): string {
+function formatMebibytes(bytes: number): string {
   const text = Math.round(bytes / 1024 ** 2).toLocaleString('en')
   return `${text} MiB`
 }

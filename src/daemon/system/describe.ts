@@ -21,7 +21,7 @@ const NANO = 1_000_000_000
 
 /** Describes this machine and its load balancer. An empty hostname defaults to the machine's. */
 export function describeNode(
-  parts: Pick<NodeDescription, 'hostname' | 'balancer'>,
+  fields: Pick<NodeDescription, 'hostname' | 'balancer'>,
   generic: readonly GenericResource[] = [],
 ): Omit<NodeDescription, 'executor'> {
   const limit = process.constrainedMemory()
@@ -35,8 +35,8 @@ export function describeNode(
     },
     engineVersion: packageVersion(),
     engineLabels: {},
-    ...parts,
-    hostname: parts.hostname === '' ? hostname() : parts.hostname,
+    ...fields,
+    hostname: fields.hostname === '' ? hostname() : fields.hostname,
   }
 }
 

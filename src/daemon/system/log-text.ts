@@ -12,20 +12,20 @@ const LEVELS: Readonly<Record<number, string>> = {
 export function textLogStream(): Writable {
   return new Writable({
     write(chunk: Buffer, _encoding, done) {
-      process.stderr.write(textLine(chunk.toString()), () => done())
+      process.stderr.write(formatLine(chunk.toString()), () => done())
     },
   })
 }
 
-function textLine(json: string): string {
+function formatLine(json: string): string {
   const { level, time, msg, ...fields } = JSON.parse(json) as Record<string, unknown>
-  const details = Object.entries(fields).map(([key, value]) => ` ${key}=${valueText(value)}`)
+  const details = Object.entries(fields).map(([key, value]) => ` ${key}=${formatValue(value)}`)
   const name = LEVELS[Number(level)] ?? String(level)
   return `${String(time)} ${name} ${String(msg)}${details.join('')}\n`
 }
 
 /** Formats a field. An error, which pino has serialised, is reduced to its message and code. */
-function valueText(value: unknown): string {
+function formatValue(value: unknown): string {
   if (isError(value)) return JSON.stringify(`${value.message} (${value.code ?? value.type})`)
   const text = typeof value === 'string' ? value : JSON.stringify(value)
   return typeof value === 'string' && /[\s"=]/.test(text) ? JSON.stringify(text) : text

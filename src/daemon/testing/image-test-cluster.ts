@@ -38,8 +38,8 @@ export class ImageTestCluster implements AsyncDisposable {
     const closing = new AsyncDisposableStack()
     const { path } = closing.use(await temporaryDirectory())
     const cluster = new ImageTestCluster(path, closing)
-    const raised = format === 1 ? {} : { format }
-    writeTo(cluster.store, { type: 'create', table: 'cluster', object: clusterDraft(raised) })
+    const formatField = format === 1 ? {} : { format }
+    writeTo(cluster.store, { type: 'create', table: 'cluster', object: clusterDraft(formatField) })
     return cluster
   }
 

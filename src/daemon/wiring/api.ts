@@ -19,14 +19,14 @@ import type { Startup } from './startup.ts'
 import { nodeDescriber } from './swarm.ts'
 import type { Cluster } from './swarm.ts'
 
-/** The results of the earlier steps. */
-interface Node extends Cluster {
+/** The components built by the earlier start-up steps. */
+interface NodeComponents extends Cluster {
   readonly host: Host
   readonly engine: Engine
 }
 
 /** Starts serving registry clients, requests relayed by managers, and the API socket. */
-export async function openApi(startup: Startup, node: Node): Promise<void> {
+export async function openApi(startup: Startup, node: NodeComponents): Promise<void> {
   const { options, base, started, refs } = startup
   const { host, engine, relayListener } = node
   const callers = createCallers(host.native, options.socketPath)
@@ -37,7 +37,8 @@ export async function openApi(startup: Startup, node: Node): Promise<void> {
 
   const components = { ...shared, registryEndpoint }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
-  // Registered after its server, so that relayed requests are reset before the server closes.
+  // The listener is registered after its server and is therefore disposed of first, which resets
+  // relayed requests before the server closes.
   started.use(relayListener)
 
   started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
@@ -49,7 +50,7 @@ export async function openApi(startup: Startup, node: Node): Promise<void> {
 async function openRegistry(
   components: ApiComponents,
   { registryListen, socketPath }: DaemonOptions,
-  { host, engine }: Node,
+  { host, engine }: NodeComponents,
 ): Promise<RegistryServer | undefined> {
   if (registryListen === undefined) return undefined
   const { endpoint } = engine.images
@@ -64,7 +65,7 @@ async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Pro
   else log.warn({ path, reason }, 'could not link the Docker socket to this node')
 }
 
-function buildApiComponents({ options, base }: Startup, node: Node): ApiComponents {
+function buildApiComponents({ options, base }: Startup, node: NodeComponents): ApiComponents {
   const { host, engine, swarm } = node
   const { images, volumes, localNetworks } = engine
   return {
@@ -99,7 +100,7 @@ function buildApiComponents({ options, base }: Startup, node: Node): ApiComponen
 /** The components behind the container routes, which serve tasks and standalone containers. */
 function buildContainerComponents(
   { options, base }: Pick<Startup, 'options' | 'base'>,
-  { engine, swarm }: Node,
+  { engine, swarm }: NodeComponents,
 ): Pick<
   ApiComponents,
   'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'volumeFiles'

@@ -1,7 +1,7 @@
 /**
- * The dependency cycles of the daemon. Components are built in dependency order, but a few of them
- * call back into one that is built later. Such a component receives the `get` function of a forward
- * reference, and must handle `undefined`, which means that the daemon is still starting.
+ * Breaks the daemon's dependency cycles. Components are built in dependency order, but a few need
+ * to call a component that is built later. They receive the `get` function of a forward reference,
+ * and must handle `undefined`, which means that the daemon is still starting.
  */
 import type { ContainerServer } from '../../containers/container-relay.ts'
 import type { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
@@ -21,7 +21,8 @@ class ForwardRef<T> {
 /** Each reference is set once, as soon as its target has been built. */
 export class ForwardRefs {
   /**
-   * Node-local networks need the kernel, which repairs them after restoring the host's settings.
+   * Node-local networks depend on `HostKernel`, which repairs them after it restores the host's
+   * settings.
    */
   readonly localNetworks = new ForwardRef<NodeLocalNetworks>()
   /** Standalone containers need the image store, which must keep the images that they use. */

@@ -9,7 +9,10 @@ export interface Startup {
   readonly options: DaemonOptions
   /** The dependencies that nearly every component takes. */
   readonly base: { readonly clock: Clock; readonly random: Random; readonly log: Logger }
-  /** Each step registers what it starts here. Shutdown disposes of it in reverse order. */
+  /**
+   * Each step registers the resources that it starts here. They are disposed of in reverse order at
+   * shutdown.
+   */
   readonly started: AsyncDisposableStack
   readonly refs: ForwardRefs
 }
