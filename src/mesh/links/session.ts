@@ -105,16 +105,18 @@ export class Session {
   #peerHello: Hello | undefined
   /** Monotonic time at which anything was last received. */
   #lastReceivedMs: number
-  /** When the last frame was received. Other bytes only show that the peer is alive. */
+  /** When the last frame was received. Bytes outside frames only show that the peer is alive. */
   #lastFrameMs: number
-  /** Bytes read from the socket when anything was last received, whether decrypted yet or not. */
+  /**
+   * The socket's `bytesRead` when anything was last received, including bytes not yet decrypted.
+   */
   #receivedBytes = 0
   /** Total reported stall time of this process since anything was last received. */
   #stalledMs = 0
   #upSinceMs = 0
   #rttMs: number | undefined
   /** The send count when `#lastSentMs` was last set. */
-  #sends = 0
+  #sendCount = 0
   #lastSentMs: number
   /** Number of open duplex streams on this connection. */
   #openStreamCount = 0
@@ -163,7 +165,9 @@ export class Session {
     return this.#status
   }
 
-  /** Distinguishes different starts of the same node. Undefined before its hello. */
+  /**
+   * Identifies the peer's current run, and changes when it restarts. Undefined before its hello.
+   */
   get incarnation(): string | undefined {
     return this.#peerHello?.incarnation
   }
@@ -319,13 +323,14 @@ export class Session {
   }
 
   /**
-   * Returns the time since a frame was last sent, with the resolution of the calls to this method.
+   * Returns the time since a frame was last sent. Sends are noticed only when this method is
+   * called, so the result is only as precise as the interval between calls.
    */
   sinceLastSendMs(): number {
     const now = this.#components.clock.monotonicMs()
     const sends = (this.#control?.sends ?? 0) + (this.#raft?.sends ?? 0)
-    if (sends !== this.#sends) this.#lastSentMs = now
-    this.#sends = sends
+    if (sends !== this.#sendCount) this.#lastSentMs = now
+    this.#sendCount = sends
     return now - this.#lastSentMs
   }
 

@@ -37,7 +37,7 @@ function transport(mesh: MeshHost): RaftTransport {
   return new RaftTransport({ mesh, log: components.log })
 }
 
-async function pair(format = 1): Promise<[MeshHost, MeshHost]> {
+async function connectedPair(format = 1): Promise<[MeshHost, MeshHost]> {
   const meshes: [MeshHost, MeshHost] = [
     await loopbackMesh({ format }),
     await loopbackMesh({ format }),
@@ -62,7 +62,7 @@ function heartbeat(commit: number): HeartbeatRequest {
 test.serial(
   'messages arrive in order and unchanged, including large and compressed appends',
   async (t) => {
-    const [a, b] = await pair(2)
+    const [a, b] = await connectedPair(2)
     await using _a = a
     await using _b = b
     const remote = receiver()
@@ -87,7 +87,7 @@ test.serial(
 )
 
 test.serial('queued heartbeats are replaced by the newest', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   const remote = receiver()
@@ -103,7 +103,7 @@ test.serial('queued heartbeats are replaced by the newest', async (t) => {
 })
 
 test.serial('a heartbeat is not blocked by a concurrent snapshot', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   const remote = receiver()
@@ -130,7 +130,7 @@ test.serial('a heartbeat is not blocked by a concurrent snapshot', async (t) => 
 test.serial(
   'a snapshot arrives intact with its metadata, and the send resolves once it is stored',
   async (t) => {
-    const [a, b] = await pair()
+    const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
     const remote = receiver()
@@ -157,7 +157,7 @@ test.serial(
 test.serial(
   'the content starts at the receiver’s offset, and is skipped if none is requested',
   async (t) => {
-    const [a, b] = await pair()
+    const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
     const remote = receiver()
@@ -187,7 +187,7 @@ test.serial(
 )
 
 test.serial('sending a snapshot fails if it is truncated, rejected or aborted', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   const remote = receiver()
@@ -214,7 +214,7 @@ test.serial('sending a snapshot fails if it is truncated, rejected or aborted', 
 })
 
 test.serial('a peer whose process exits is reported as closed', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   const local = receiver()
   transport(a).start(local.handler)

@@ -206,7 +206,8 @@ async function readOffset(responses: AsyncIterator<Uint8Array>): Promise<number 
 }
 
 /**
- * Waits for the receiver to close its side, which means stored. On failure it resets the stream.
+ * Waits for the receiver to close its side, which means that the snapshot is stored. On failure,
+ * the receiver resets the stream instead.
  */
 async function waitUntilStored(responses: AsyncIterator<Uint8Array>): Promise<void> {
   const step = await responses.next()

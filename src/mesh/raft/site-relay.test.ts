@@ -79,7 +79,7 @@ for (const [failure, respond] of Object.entries(FAILURES)) {
   })
 }
 
-test('a worker cannot make another one fetch entries, or send any as the leader', async (t) => {
+test('a worker cannot make another worker fetch entries, or send entries as the leader', async (t) => {
   const { leaderMesh, relay, workers } = await createSite(t)
   const rogue = attachRelay(relay, leaderMesh)
   const [large, small] = [append(1), append(2, 5)]

@@ -8,9 +8,9 @@
  *
  * Invariant: Raft receives only bytes whose digest arrived on the sender's own link, and attributes
  * them to that sender, so a relay cannot forge anything. If the relay is dead, slow or dishonest,
- * the worker asks the leader, which then stops offering that relay to it for a while. Responses,
- * heartbeats and snapshots are sent directly. An append that cannot be fetched at all is simply
- * lost, and Raft resends it.
+ * the worker asks the leader, which then stops offering that relay to that worker for a while.
+ * Responses, heartbeats and snapshots are sent directly. An append that cannot be fetched at all is
+ * simply lost, and Raft resends it.
  */
 import { encode } from 'msgpackr'
 import type { Clock } from '../../base/clock.ts'
@@ -42,7 +42,7 @@ const RELAYED_BYTES_MAX = CONTROL_MESSAGE_BYTES_MAX / 2
 const RELAY_TIMEOUT_MS = 5_000
 /** Timeout for the leader's response, which crosses the slow link. */
 const LEADER_TIMEOUT_MS = 60_000
-/** How long a relay that failed a worker is not offered to that worker. */
+/** How long a relay is not offered to a worker after failing to deliver an append to it. */
 const EXCLUSION_MS = 5 * 60_000
 /**
  * Maximum number of appends per sender that are waiting for their own or an earlier fetch. Further
@@ -57,7 +57,8 @@ interface SiteRelayComponents {
   /** Returns the member's relayed site, or undefined if it receives everything directly. */
   readonly siteOf: (nodeId: string) => string | undefined
   /**
-   * Whether a member may send log entries. Others cannot make this node cache or fetch anything.
+   * Whether a member may send log entries. Other members cannot make this node cache or fetch
+   * anything.
    */
   readonly mayLead: (nodeId: string) => boolean
 }
@@ -66,7 +67,10 @@ interface SiteRelayComponents {
 export class SiteRelay {
   readonly #components: SiteRelayComponents
   readonly #cache = new AppendCache()
-  /** Worker and relay → monotonic time until which the relay is not offered to the worker. */
+  /**
+   * Maps a worker and relay pair to the monotonic time until which the relay is not offered to the
+   * worker.
+   */
   readonly #excluded = new Map<string, number>()
   /** One queue per sender, because Raft would reject an append that overtakes another. */
   readonly #queues = new Map<string, SerialQueue>()
@@ -141,7 +145,10 @@ export class SiteRelay {
     else this.#deliver?.(from, message)
   }
 
-  /** Fetches run concurrently, so that the delays of a slow relay do not add up. */
+  /**
+   * Queues a message for in-order delivery. Its fetch starts immediately, so that the delays of a
+   * slow relay do not add up.
+   */
   #enqueue(from: string, getMessage: () => Promise<Message | undefined>): void {
     const queue = this.#queues.get(from) ?? new SerialQueue()
     if (queue.size >= QUEUED_APPENDS_MAX) return
@@ -155,7 +162,7 @@ export class SiteRelay {
     })
   }
 
-  async #fetch(source: Source): Promise<AppendRequest | undefined> {
+  async #fetch(source: AppendSource): Promise<AppendRequest | undefined> {
     const { leader, relay } = source
     // A tunnel to the relay might cross the expensive link twice, so use only a direct link.
     const isDirect = this.#components.mesh
@@ -165,7 +172,11 @@ export class SiteRelay {
     return relayed ?? this.#request(leader, LEADER_FETCH_METHOD, source)
   }
 
-  async #request(peer: string, method: string, source: Source): Promise<AppendRequest | undefined> {
+  async #request(
+    peer: string,
+    method: string,
+    source: AppendSource,
+  ): Promise<AppendRequest | undefined> {
     const { mesh, log } = this.#components
     const timeoutMs = method === RELAY_FETCH_METHOD ? RELAY_TIMEOUT_MS : LEADER_TIMEOUT_MS
     try {
@@ -189,7 +200,10 @@ export class SiteRelay {
     return (this.#cache.get(digest) ?? (await this.#cache.waitFor(digest, timeout.signal))).bytes
   }
 
-  /** A failure report affects only the worker that sent it. */
+  /**
+   * Serves an append that a relay failed to deliver. The relay is excluded only for the worker that
+   * reported the failure.
+   */
   #onLeaderFetch(row: RowReader, from: string): Uint8Array {
     const { clock, siteOf } = this.#components
     const [append, relay] = [this.#cache.get(row.string()), row.string()]
@@ -202,7 +216,7 @@ export class SiteRelay {
 }
 
 /** Identifies an append and the nodes that have it. */
-interface Source {
+interface AppendSource {
   readonly digest: string
   readonly relay: string
   readonly leader: string
