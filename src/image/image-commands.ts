@@ -1,6 +1,6 @@
 /**
- * Image commands other than load and pull. Each one operates on this node's images; the image store
- * supplies the callbacks that assign and publish names.
+ * Image commands other than load and pull. Each command operates on this node's images; the image
+ * store supplies the callbacks that assign and publish names.
  */
 import type { Requester } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
@@ -26,7 +26,7 @@ import type { PeerTransfer } from './peers/peer-transfer.ts'
 import { canonicalTag, familiarName, tryParseReference, parseReference } from './oci/reference.ts'
 import type { Retention } from './gc/retention.ts'
 
-/** The parts of the image store that the commands depend on. */
+/** The image store's components and callbacks that the commands depend on. */
 export interface CommandComponents {
   readonly clock: Clock
   readonly log: Logger
@@ -37,7 +37,7 @@ export interface CommandComponents {
   readonly local: LocalImages
   readonly lock: CollectionLock
   /**
-   * Returns the hooks for assigning names.
+   * Returns the callbacks that are needed to assign names to images.
    * @throws SHUTTING_DOWN
    */
   readonly naming: () => LoadOptions
@@ -46,21 +46,24 @@ export interface CommandComponents {
     named: ReadonlyMap<string, Digest>,
     requester: Requester | undefined,
   ) => Promise<readonly string[]>
-  /** Queries other nodes for the cost of transferring layers; undefined without peers. */
+  /**
+   * Queries other nodes to estimate how many bytes a transfer of the given layers would take.
+   * Undefined if the store has no peers.
+   */
   readonly costs: PeerTransfer['estimateCosts'] | undefined
   /** Deletes unreferenced content and returns the number of bytes freed. */
   readonly collect: () => Promise<number>
 }
 
 export class LocalImageCommands implements ImageCommands {
-  readonly #store: CommandComponents
+  readonly #components: CommandComponents
 
-  constructor(store: CommandComponents) {
-    this.#store = store
+  constructor(components: CommandComponents) {
+    this.#components = components
   }
 
   async inspect(reference: string): Promise<ImageDetails | undefined> {
-    const { local } = this.#store
+    const { local } = this.#components
     const found = await local.lookup(reference)
     return found && (await local.details(found.digest))
   }
@@ -69,7 +72,7 @@ export class LocalImageCommands implements ImageCommands {
     references: readonly string[],
     { platform }: { readonly platform?: string | undefined } = {},
   ): Promise<AsyncIterable<Uint8Array>> {
-    const { parts, local, retention } = this.#store
+    const { parts, local, retention } = this.#components
     const requested = platform === undefined ? undefined : parsePlatform(platform)
     const images: SavedImage[] = []
     for (const [digest, names] of await this.#resolveNames(references)) {
@@ -100,7 +103,7 @@ export class LocalImageCommands implements ImageCommands {
       requester,
     }: Parameters<ImageCommands['import']>[1],
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }> {
-    const { clock, log, parts, local, lock, naming, publish, collect } = this.#store
+    const { clock, log, parts, local, lock, naming, publish, collect } = this.#components
     const namingOptions = {
       ...naming(),
       name: name === undefined ? undefined : parseNewName(name),
@@ -121,7 +124,7 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   async tag(reference: string, name: string, requester?: Requester): Promise<readonly string[]> {
-    const { parts, local, lock, naming, publish } = this.#store
+    const { parts, local, lock, naming, publish } = this.#components
     const tag = parseNewName(name)
     const namingOptions = naming()
     const { named } = await lock.shared(async () => {
@@ -138,20 +141,22 @@ export class LocalImageCommands implements ImageCommands {
     reference: string,
     options: Parameters<ImageCommands['costs']>[1],
   ): Promise<readonly ImageCost[]> {
-    const { parts, local, costs } = this.#store
+    const { parts, local, costs } = this.#components
     const found = await local.lookup(reference)
     const image = found && local.primaryImage(await local.tree(found.digest))
     if (image === undefined) throw noSuchImage(reference)
-    const missing = image.config.rootfs.diff_ids.find((diffId) => !parts.layers.isIndexed(diffId))
-    if (missing !== undefined || costs === undefined) {
-      const reason = `layer ${missing ?? ''} is stored in a form that can only be transferred whole`
+    const unindexedLayer = image.config.rootfs.diff_ids.find(
+      (diffId) => !parts.layers.isIndexed(diffId),
+    )
+    if (unindexedLayer !== undefined || costs === undefined) {
+      const reason = `layer ${unindexedLayer ?? ''} is stored in a form that can only be transferred whole`
       throw new SwarmError('FAILED_PRECONDITION', `image "${reference}": ${reason}`)
     }
     return await costs(new Set(image.config.rootfs.diff_ids), options)
   }
 
   async prune(options: Parameters<ImageCommands['prune']>[0]): Promise<PrunedImages> {
-    const { parts, local, lookup, retention, collect } = this.#store
+    const { parts, local, lookup, retention, collect } = this.#components
     const needed = await retention.requiredImages()
     if (needed === undefined) {
       const reason = 'this node is not in a swarm, or the swarm has no leader'
@@ -187,7 +192,7 @@ export class LocalImageCommands implements ImageCommands {
     reference: string,
     options: Parameters<Images['remove']>[1] = {},
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
-    const { parts, local, lookup, retention, collect } = this.#store
+    const { parts, local, lookup, retention, collect } = this.#components
     const found = await local.lookup(reference)
     if (found === undefined) return await this.#removeStaleName(reference, options.requester)
     const tree = (await local.maybeTree(found.digest)) ?? unreadableTree(found.digest)
@@ -211,14 +216,14 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   /**
-   * Resolves references to images and their names. A name without a tag selects all its tags; an ID
-   * or a digest selects the image without any name.
+   * Resolves references to images and their names. A repository name without a tag selects every
+   * tag in that repository. An ID or a digest selects the image but none of its names.
    * @throws NOT_FOUND
    */
   async #resolveNames(
     references: readonly string[],
   ): Promise<ReadonlyMap<Digest, readonly string[]>> {
-    const { parts, local } = this.#store
+    const { parts, local } = this.#components
     const images = new Map<Digest, string[]>()
     const add = (digest: Digest, name?: string): void => {
       const names = images.get(digest) ?? []
@@ -240,7 +245,7 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   /**
-   * Removes a name that is still registered only by former managers.
+   * Removes a swarm-wide name that a former manager left behind.
    * @throws NOT_FOUND
    */
   async #removeStaleName(
@@ -249,7 +254,7 @@ export class LocalImageCommands implements ImageCommands {
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
     const parsed = tryParseReference(reference)
     const name = parsed?.digest === undefined ? parsed && canonicalTag(parsed) : undefined
-    if (name !== undefined && (await this.#store.names.clear([name], requester))) {
+    if (name !== undefined && (await this.#components.names.clear([name], requester))) {
       return { untagged: [familiarName(name)], deleted: [] }
     }
     throw noSuchImage(reference)
@@ -258,11 +263,11 @@ export class LocalImageCommands implements ImageCommands {
   /** Notifies the swarm that names were removed on this node. */
   async #unpublish(names: readonly string[], requester: Requester | undefined): Promise<void> {
     try {
-      await this.#store.names.publish(requester)
-      await this.#store.names.clear(names, requester)
+      await this.#components.names.publish(requester)
+      await this.#components.names.clear(names, requester)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#store.log.warn(
+      this.#components.log.warn(
         { names, err: errorText(error) },
         'failed to unpublish the names of removed images',
       )

@@ -63,7 +63,7 @@ test('a node fetches an image from a peer and then serves it to others', async (
   t.is((await c.ensure('web:1')).layerDirectories.length, 2)
 })
 
-test('a missing image is NOT_FOUND, or UNAVAILABLE if peers do not respond', async (t) => {
+test('a missing image fails with NOT_FOUND, or with UNAVAILABLE if peers do not respond', async (t) => {
   await using cluster = await createCluster()
   await cluster.store('a')
   const b = await cluster.store('b')
@@ -75,7 +75,7 @@ test('a missing image is NOT_FOUND, or UNAVAILABLE if peers do not respond', asy
   t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'UNAVAILABLE')
 })
 
-test('an aborted lookup fails with the abort reason of its caller', async (t) => {
+test("an aborted lookup fails with the caller's abort reason", async (t) => {
   await using cluster = await createCluster()
   await cluster.store('a')
   const b = await cluster.store('b')
@@ -86,7 +86,10 @@ test('an aborted lookup fails with the abort reason of its caller', async (t) =>
   t.is((await pending).code, 'TIMED_OUT')
 })
 
-/** Whether the layer was sent once, allowing for the piece and chunk lost at each disconnect. */
+/**
+ * Whether the layer was transferred only once. Each disconnect is allowed to waste one partly
+ * received chunk plus 16 KiB.
+ */
 function isSentOnce({ downloads, totalBytes }: PeerNetwork): boolean {
   const disconnects = downloads.filter(({ isTruncated }) => isTruncated).length
   const lostBytes = disconnects * (CHUNK_BYTES.max + 16_384)
@@ -127,7 +130,10 @@ test('a peer that is briefly offline sends the rest when it returns', async (t) 
   t.true(isSentOnce(cluster.network))
 })
 
-/** Speeds up the stall timeout, but not so much that a busy peer appears to have stalled. */
+/**
+ * Factor by which the stall timeout is shortened. It is small enough that a busy peer does not
+ * appear to have stalled.
+ */
 const SPEEDUP = 6
 
 test('a download switches to another peer when one stalls', async (t) => {
@@ -157,7 +163,7 @@ test('a corrupted blob is rejected and fetched from another node', async (t) => 
   t.is(readFileSync(`${ready.layerDirectories[0] ?? ''}/big`).length, 400_000)
 })
 
-test('after corrupted and good pieces are combined, each peer is tried on its own', async (t) => {
+test('each peer is tried on its own if a download mixed corrupted and good data', async (t) => {
   await using cluster = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
   for (const name of ['a', 'b']) await load(await cluster.store(name), tar)
@@ -272,7 +278,7 @@ test('closing the store aborts a running fetch with SHUTTING_DOWN', async (t) =>
   t.is((await rejectionOf(b.ensure('web:1'))).code, 'SHUTTING_DOWN')
 })
 
-test('a peer request with a path, a negative offset or a malformed body is rejected', async (t) => {
+test('a peer request with a path as its digest, a negative offset or no body is rejected', async (t) => {
   await using cluster = await createCluster()
   await load(await cluster.store('a'), dockerArchive(['web:1'], [appLayer]))
   const peers = cluster.network.node('evil')

@@ -1,6 +1,7 @@
 /**
- * Fetches an image from any source: first the documents from the root down, following only the
- * branch for this host's platform, then the layers.
+ * Fetches an image from any source. The documents (indexes, manifest and config) are fetched first,
+ * starting at the root and following only the branch for this host's platform. The layers are
+ * fetched afterwards.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts'
@@ -28,12 +29,12 @@ export interface DocumentRequest {
 }
 
 /**
- * A source of content: other nodes or a registry. It verifies the digest and size of everything
- * that it fetches.
+ * A source of content: other nodes or a registry. A source verifies the digest and size of
+ * everything that it fetches.
  */
 export interface ImageSource {
   /**
-   * Fetches an index, manifest or config of the image `subject` into the store.
+   * Fetches an index, manifest or config into the store. `subject` names the image in errors.
    * @returns false if the source does not have the document
    * @throws UNAVAILABLE, STORAGE_FULL, ABORTED
    */
@@ -44,7 +45,8 @@ export interface ImageSource {
   /** Fetches a blob into the store. @throws UNAVAILABLE, STORAGE_FULL, ABORTED */
   fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void>
   /**
-   * Fetches a layer without downloading its blob. Returns false if the source cannot do that.
+   * Fetches a layer's content by its diff ID instead of downloading the original blob. Returns
+   * false if the source cannot do that.
    * @throws UNAVAILABLE, STORAGE_FULL, ABORTED
    */
   fetchLayer?(diffId: Digest, signal: AbortSignal): Promise<boolean>
@@ -60,14 +62,14 @@ export interface FetchContext {
 }
 
 /**
- * Fetches the parts of the image `digest` that `fetch.host` needs into the store.
+ * Fetches the image `digest` into the store, skipping content that is not for the host's platform.
  * @throws NOT_FOUND, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
-export async function fetchImage(fetch: FetchContext, digest: Digest): Promise<void> {
-  await fetchDocuments(fetch, { type: 'manifest', digest }, 0)
-  const image = selectImage(await readImageTree(fetch.content, digest), fetch.host)
-  if (image === undefined) throw noMatchingPlatform(fetch.subject, fetch.host)
-  const { source, content, signal } = fetch
+export async function fetchImage(context: FetchContext, digest: Digest): Promise<void> {
+  await fetchDocuments(context, { type: 'manifest', digest }, 0)
+  const image = selectImage(await readImageTree(context.content, digest), context.host)
+  if (image === undefined) throw noMatchingPlatform(context.subject, context.host)
+  const { source, content, signal } = context
   await forEachConcurrently(
     layersOf(image),
     MAX_CONCURRENT_DOWNLOADS,
@@ -80,56 +82,56 @@ export async function fetchImage(fetch: FetchContext, digest: Digest): Promise<v
 }
 
 async function fetchDocuments(
-  fetch: FetchContext,
+  context: FetchContext,
   request: DocumentRequest,
   depth: number,
 ): Promise<void> {
   const { digest } = request
-  await fetchDocument(fetch, request)
-  const bytes = await fetch.content.document(digest)
+  await fetchDocument(context, request)
+  const bytes = await context.content.document(digest)
   const document = decodeImageDocument(bytes, `manifest ${digest}`)
   if (document.type === 'manifest') {
     const { digest: config, size } = document.manifest.config
-    await fetchDocument(fetch, { type: 'config', digest: config, size })
+    await fetchDocument(context, { type: 'config', digest: config, size })
     return
   }
   if (depth >= MAX_DEPTH) {
-    throw new SwarmError('INVALID_ARGUMENT', `${fetch.subject}: indexes are nested too deeply`)
+    throw new SwarmError('INVALID_ARGUMENT', `${context.subject}: indexes are nested too deeply`)
   }
-  for (const child of selectBranches(document.index.manifests, fetch)) {
+  for (const child of selectBranches(document.index.manifests, context)) {
     const { digest: childDigest, size } = child
-    await fetchDocuments(fetch, { type: 'manifest', digest: childDigest, size }, depth + 1)
+    await fetchDocuments(context, { type: 'manifest', digest: childDigest, size }, depth + 1)
   }
 }
 
 /** Returns the entry for this host or, failing that, the entries without a platform. */
 function selectBranches(
   entries: readonly Descriptor[],
-  fetch: FetchContext,
+  context: FetchContext,
 ): readonly Descriptor[] {
   const images = entries.filter(mayReferenceImage)
   const withPlatform = images.flatMap((entry) =>
     entry.platform && isImagePlatform(entry.platform) ? [{ entry, platform: entry.platform }] : [],
   )
-  const chosen = choosePlatform(withPlatform, fetch.host)
+  const chosen = choosePlatform(withPlatform, context.host)
   if (chosen !== undefined) return [chosen.entry]
   const withoutPlatform = images
     .filter((entry) => !entry.platform)
     .slice(0, MAX_ENTRIES_WITHOUT_PLATFORM)
-  if (withoutPlatform.length === 0) throw noMatchingPlatform(fetch.subject, fetch.host)
+  if (withoutPlatform.length === 0) throw noMatchingPlatform(context.subject, context.host)
   return withoutPlatform
 }
 
-async function fetchDocument(fetch: FetchContext, request: DocumentRequest): Promise<void> {
+async function fetchDocument(context: FetchContext, request: DocumentRequest): Promise<void> {
   const { digest, size = 0 } = request
   if (size > MAX_DOCUMENT_BYTES) {
-    throw documentTooLarge(`${fetch.subject}: ${digest}`)
+    throw documentTooLarge(`${context.subject}: ${digest}`)
   }
-  if (fetch.content.has(digest) && !(await isIntact(fetch.content, digest))) {
-    await fetch.content.delete(digest)
+  if (context.content.has(digest) && !(await isIntact(context.content, digest))) {
+    await context.content.delete(digest)
   }
-  if (await fetch.source.fetchDocument(request, fetch)) return
-  throw notFound(fetch.subject)
+  if (await context.source.fetchDocument(request, context)) return
+  throw notFound(context.subject)
 }
 
 async function isIntact(content: ContentStore, digest: Digest): Promise<boolean> {

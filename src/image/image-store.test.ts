@@ -57,7 +57,7 @@ test('an ambiguous ID prefix is rejected, and marks every matching image as in u
   }
 })
 
-test('remove untags an image and deletes it and its content with the last tag', async (t) => {
+test('remove untags an image, and deletes the image and its content with the last tag', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   await load(store, dockerArchive(['other:1'], [baseLayer]))
@@ -104,7 +104,7 @@ test('images survive a restart, and files left by a crash are deleted', async (t
   t.is((await store.ensure('web:1')).layerDirectories.length, 1)
 })
 
-test('a process that is killed during a load leaves nothing visible', async (t) => {
+test('a load that is interrupted by SIGKILL leaves no image or files after a restart', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   const large = buildTar([{ path: 'large', content: Buffer.alloc(8 << 20, 1) }, { path: 'z' }])
@@ -162,12 +162,12 @@ test('a cancelled load leaves nothing behind', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const controller = new AbortController()
-  async function* slow(): AsyncGenerator<Uint8Array> {
+  async function* abortAfterArchive(): AsyncGenerator<Uint8Array> {
     yield* stream(dockerArchive(['web:1'], [appLayer]), 1024)
     controller.abort()
     yield new Uint8Array(1024)
   }
-  const work = toArray(store.load(slow(), { signal: controller.signal }))
+  const work = toArray(store.load(abortAfterArchive(), { signal: controller.signal }))
   t.is((await rejectionOf(work)).code, 'ABORTED')
   t.deepEqual(listStoreFiles(directory.path), [])
 })
@@ -184,8 +184,8 @@ testRequiring('root', 'overlays')(
     const { layerDirectories } = await store.ensure('web:1')
     t.is(layerDirectories.length, 4)
     for (const name of ['up', 'work', 'root']) mkdirSync(`${path}/${name}`)
-    const lowers = layerDirectories.toReversed().join(':')
-    const options = `lowerdir=${lowers},upperdir=${path}/up,workdir=${path}/work`
+    const lowerDirectories = layerDirectories.toReversed().join(':')
+    const options = `lowerdir=${lowerDirectories},upperdir=${path}/up,workdir=${path}/work`
     const mount = `mount -t overlay overlay -o ${options} ${path}/root`
     const script = `${mount} && cd ${path}/root && find . | sort`
     const paths = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
