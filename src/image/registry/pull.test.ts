@@ -27,7 +27,7 @@ const gzipped = (tar: Uint8Array): { blob: Uint8Array; tar: Uint8Array; type: st
   type: MEDIA_TYPES.gzipLayer,
 })
 
-function image(...layers: readonly Uint8Array[]): { layout: Layout; root: Blob } {
+function buildImage(...layers: readonly Uint8Array[]): { layout: Layout; root: Blob } {
   const layout = new Layout()
   return { layout, root: layout.image(layers.map(gzipped)) }
 }
@@ -39,7 +39,7 @@ const credentialsFor = (username: string, password: string): RegistryCredentials
 test('a pulled image is stored on the node, with the same progress output as Docker', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
-  const built = image(baseLayer, appLayer)
+  const built = buildImage(baseLayer, appLayer)
   registry.add('shop/web', '1', built)
   const store = await fixture.store()
   const name = `${registry.host}/shop/web:1`
@@ -92,7 +92,7 @@ for (const type of ['basic', 'token'] as const) {
   test(`a registry that requires ${type} authentication receives the credentials`, async (t) => {
     await using registry = await TestRegistry.start()
     await using fixture = await registryFixture()
-    registry.add('web', '1', image(baseLayer))
+    registry.add('web', '1', buildImage(baseLayer))
     registry.authentication = { type, user: 'ann:secret' }
     const store = await fixture.store()
     const name = `${registry.host}/web:1`
@@ -121,7 +121,7 @@ for (const type of ['basic', 'token'] as const) {
 test('an interrupted blob download resumes, and a corrupted blob is discarded', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
-  const built = image(bigLayer)
+  const built = buildImage(bigLayer)
   registry.add('web', '1', built)
   const name = `${registry.host}/web:1`
   const [layer] = [...built.layout.blobs].find(([, content]) => content.length > 500_000) ?? []
@@ -205,11 +205,12 @@ test('a name without a registry is looked up on mirrors, then on Docker Hub', as
   ])
   await rejectionOf(store.ensure('web:1'))
   t.deepEqual(urls, ['http://mirror.test:5000/v2/library/web/manifests/1'])
-  const plain = recordingFetch(() => undefined)
-  const message = (await rejectionOf((await fixture.store({ fetch: plain.fetch })).ensure('web:1')))
-    .message
+  const withoutMirrors = recordingFetch(() => undefined)
+  const message = (
+    await rejectionOf((await fixture.store({ fetch: withoutMirrors.fetch })).ensure('web:1'))
+  ).message
   t.regex(message, /not found on any reachable node/)
-  t.deepEqual(plain.urls, [])
+  t.deepEqual(withoutMirrors.urls, [])
 })
 
 test('only registries configured as insecure are contacted over plain HTTP', async (t) => {
@@ -241,7 +242,7 @@ test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
 test('one node pulls a missing image, and the others fetch it from that node', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
-  const built = image(bigLayer)
+  const built = buildImage(bigLayer)
   registry.add('web', '1', built)
   const network = new PeerNetwork()
   const names = ['a', 'b', 'c']
@@ -258,7 +259,7 @@ test('one node pulls a missing image, and the others fetch it from that node', a
   const layer = [...built.layout.blobs].find(([, content]) => content.length > 500_000)?.[0]
   t.is(registry.count(new RegExp(`blobs/${layer}`)), 1)
 
-  const newer = image(appLayer)
+  const newer = buildImage(appLayer)
   registry.add('web', '1', newer)
   t.is((await stores[1]?.resolve(name))?.digest, newer.root.digest)
   await registry[Symbol.asyncDispose]()
@@ -268,7 +269,7 @@ test('one node pulls a missing image, and the others fetch it from that node', a
 test('an image is not pulled again when a peer finishes its pull between two requests', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
-  const built = image(bigLayer)
+  const built = buildImage(bigLayer)
   registry.add('web', '1', built)
   const pinned = `${registry.host}/web:1@${built.root.digest}`
   const network = new PeerNetwork()
@@ -289,7 +290,7 @@ test('an image is not pulled again when a peer finishes its pull between two req
 test("a service's credentials are used even if an anonymous pull is running concurrently", async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
-  const built = image(baseLayer)
+  const built = buildImage(baseLayer)
   registry.add('web', '1', built)
   registry.authentication = { type: 'basic', user: 'ann:secret' }
   const store = await fixture.store({ peers: new PeerNetwork().node('a') })
@@ -311,7 +312,7 @@ test("a service's credentials are used even if an anonymous pull is running conc
 test('a name assigned on the node takes precedence over the registry', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
-  registry.add('web', '1', image(baseLayer))
+  registry.add('web', '1', buildImage(baseLayer))
   const store = await fixture.store()
   const name = `${registry.host}/web:1`
   await load(store, dockerArchive([name], [appLayer]))

@@ -30,7 +30,7 @@ interface PullImageOptions extends LoadOptions {
 }
 
 /**
- * Pulls an image and tags it. Returns the assigned names, which are empty for a pull by digest.
+ * Pulls an image and tags it. Returns the assigned names. A pull by digest assigns none.
  * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
 export async function pullImage(

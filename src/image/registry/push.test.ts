@@ -72,11 +72,14 @@ test('a multi-platform image is pushed in full if all its platforms are local', 
   const store = await fixture.store()
   const other = { os: 'linux', architecture: 'riscv64' }
   const layout = new Layout()
-  const plain = (tar: Uint8Array): { blob: Uint8Array; tar: Uint8Array; type: string } => {
+  const uncompressed = (tar: Uint8Array): { blob: Uint8Array; tar: Uint8Array; type: string } => {
     return { blob: tar, tar, type: MEDIA_TYPES.layer }
   }
-  const native = { ...layout.image([plain(baseLayer)]), platform: hostPlatform() }
-  const foreign = { ...layout.image([plain(appLayer)], { platform: other }), platform: other }
+  const native = { ...layout.image([uncompressed(baseLayer)]), platform: hostPlatform() }
+  const foreign = {
+    ...layout.image([uncompressed(appLayer)], { platform: other }),
+    platform: other,
+  }
   const root = layout.index([native, foreign])
   const name = `${registry.host}/multi:1`
   const annotations = { 'io.containerd.image.name': name }

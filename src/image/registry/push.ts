@@ -1,8 +1,8 @@
 /**
  * Implements `push`. If some platforms of a multi-platform image are missing on this node, only the
- * image for this host is pushed. Compressed layers are not stored (`image-conversion.ts`), so
- * unless the registry already has them they are recompressed, and the image gets a different digest
- * in the registry.
+ * image for this host is pushed. Nodes do not keep compressed layers (`image-conversion.ts`).
+ * Unless the registry already has the original layers, they are compressed again, which gives the
+ * image a different digest in the registry.
  */
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -46,7 +46,10 @@ interface PushPlan {
   readonly root: Digest
 }
 
-/** Sends an image. @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT, ABORTED */
+/**
+ * Pushes an image to a registry.
+ * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT, ABORTED
+ */
 export async function pushImage(
   { clock, parts, local }: PushComponents,
   reference: string,
@@ -179,7 +182,7 @@ async function findMountSource(
   return undefined
 }
 
-interface Document {
+interface DocumentUpload {
   readonly digest: Digest
   /** The tag or digest to store the document under. */
   readonly name: string
@@ -190,7 +193,7 @@ interface Document {
 async function putDocument(
   content: BlobSource,
   repository: Repository,
-  { digest, name, signal }: Document,
+  { digest, name, signal }: DocumentUpload,
 ): Promise<number> {
   const bytes = new Uint8Array(await content.document(digest))
   const document = decodeImageDocument(bytes, `manifest ${digest}`)

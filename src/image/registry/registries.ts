@@ -49,7 +49,7 @@ export class Registries {
     return this.#findFirst(endpointsFor(host, this.#options), reference, options)
   }
 
-  /** Whether this node would pull `reference` from a registry on its own, for a service. */
+  /** Whether this node would automatically pull `reference` from a registry for a service. */
   canAutoPull(reference: string): boolean {
     return endpointsForService(reference, this.#options).length > 0
   }

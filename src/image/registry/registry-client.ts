@@ -16,7 +16,7 @@ import { basicAuthorization, parseChallenge, parseToken, tokenRequest } from './
 import type { RegistryCredentials } from '../ports.ts'
 import { allowsPlainHttp } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
-import { isCertificateError, responseError, unreachable } from './registry-errors.ts'
+import { isCertificateError, responseError, unreachableError } from './registry-errors.ts'
 
 /** Sends one request. This is `fetch`, or a fake in tests. */
 export type Fetcher = (url: string, init: RequestInit) => Promise<Response>
@@ -142,7 +142,7 @@ export class Repository {
     const origin = await this.#findOrigin(signal)
     let next = url
     for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
-      this.#assertSafe(next, origin)
+      this.#assertAllowedProtocol(next, origin)
       const isSameOrigin = next.origin === new URL(origin).origin
       const authorization = isSameOrigin && this.#authorization
       const response = await this.#send(next, {
@@ -163,8 +163,9 @@ export class Repository {
   }
 
   /**
-   * Only the registry itself may name a token server.
-   * @throws PERMISSION_DENIED if a response from another host asks for credentials
+   * Rejects an authentication challenge from another host. Only the registry itself may specify a
+   * token server.
+   * @throws PERMISSION_DENIED if the response asks for credentials
    */
   async #assertNoChallenge(response: Response, { host }: URL): Promise<void> {
     if (response.status !== 401) return
@@ -190,11 +191,11 @@ export class Repository {
     const { host, protocol } = endpoint
     if (protocol !== undefined) return Promise.resolve(`${protocol}//${host}`)
     if (!allowsPlainHttp(host, options)) return Promise.resolve(`https://${host}`)
-    this.#origin ??= this.#tryTls(signal)
+    this.#origin ??= this.#probeOrigin(signal)
     return this.#origin
   }
 
-  async #tryTls(signal: AbortSignal): Promise<string> {
+  async #probeOrigin(signal: AbortSignal): Promise<string> {
     const { host } = this
     try {
       const init: RequestInit = { signal, redirect: 'manual' }
@@ -225,7 +226,7 @@ export class Repository {
       return true
     }
     const { url, init } = tokenRequest(challenge, credentials)
-    this.#assertSafe(url, await this.#findOrigin(signal))
+    this.#assertAllowedProtocol(url, await this.#findOrigin(signal))
     const response = await this.#send(url, { ...init, signal })
     const text = await this.#readText(response, signal)
     if (!response.ok) throw responseError(this.#errorContext, response, text)
@@ -234,10 +235,10 @@ export class Repository {
   }
 
   /** @throws PERMISSION_DENIED if the registry points to a plain HTTP URL that is not allowed */
-  #assertSafe({ protocol, host }: URL, origin: string): void {
+  #assertAllowedProtocol({ protocol, host }: URL, origin: string): void {
     if (protocol === 'https:' || (protocol === 'http:' && `http://${host}` === origin)) return
-    const isPlain = protocol === 'http:' && origin.startsWith('http:')
-    if (isPlain && allowsPlainHttp(host, this.config.options)) return
+    const isPlainHttp = protocol === 'http:' && origin.startsWith('http:')
+    if (isPlainHttp && allowsPlainHttp(host, this.config.options)) return
     const problem = `redirects to ${protocol}//${host}, which is not encrypted`
     const advice = `if you trust the network, use --insecure-registry ${host}`
     throw new SwarmError('PERMISSION_DENIED', `${this.#describe(problem)}; ${advice}`)
@@ -274,7 +275,7 @@ export class Repository {
   #toSwarmError(error: unknown, signal: AbortSignal | undefined): SwarmError {
     if (isSwarmError(error)) return error
     if (signal?.aborted === true) return abortError(this.config.subject, signal)
-    return unreachable(this.#errorContext, error)
+    return unreachableError(this.#errorContext, error)
   }
 
   #describe(problem: string): string {

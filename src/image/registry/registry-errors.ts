@@ -48,7 +48,7 @@ export function responseError(
 }
 
 /** Returns the error for a registry that did not respond at all. */
-export function unreachable({ subject, host }: ErrorContext, error: unknown): SwarmError {
+export function unreachableError({ subject, host }: ErrorContext, error: unknown): SwarmError {
   const cause = error instanceof Error && error.cause !== undefined ? error.cause : error
   const advice = isCertificateError(error)
     ? 'add its CA certificate to the file in NODE_EXTRA_CA_CERTS and restart the daemon'
@@ -64,7 +64,9 @@ export function isCertificateError(error: unknown): boolean {
   return /CERT|VERIFY/.test(code)
 }
 
-/** Some network errors have a code but no message. */
+/**
+ * Returns the error's message. Falls back to its code, because some network errors have no message.
+ */
 function describeCause(cause: unknown): string {
   const text = errorText(cause)
   return text === '' && cause instanceof Error && 'code' in cause ? String(cause.code) : text
