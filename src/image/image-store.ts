@@ -7,10 +7,10 @@
  *  ensure ─► peers ───────┘                                  └─► ReadyImage
  * ```
  *
- * Invariants: every name in the table points to content on this node; unreferenced content is
- * collected, but never while content is being added (`CollectionLock`); data from peers is trusted
- * only if it matches its digest. How content is fetched (`peer-fetcher.ts`) and stored
- * (`content-store.ts`) can change without touching this file.
+ * Invariants: every name in the tag table points to content on this node; unreferenced content is
+ * garbage-collected, but never while content is being added (`CollectionLock`); data from peers is
+ * trusted only if it matches its digest. This file does not depend on how content is fetched
+ * (`peer-fetcher.ts`) or stored (`content-store.ts`).
  */
 import { mkdir } from 'node:fs/promises'
 import type { Requester } from '../identity/requester.ts'
@@ -62,24 +62,31 @@ import { DEFAULT_UNPACK_LIMITS } from './unpack/layer-unpacker.ts'
 import type { UnpackLimits } from './unpack/layer-unpacker.ts'
 import { UnfinishedImages } from './storage/unfinished-images.ts'
 
-/** Dependencies of the store. Without `peers`, it only knows images loaded on this node. */
+/**
+ * Dependencies of the store. Without `peers`, the store only has the images loaded on this node.
+ */
 export interface ImageComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
   readonly peers?: ImagePeers | undefined
-  /** By default the required images are unknown, so no image is deleted for being unused. */
+  /**
+   * Returns the references of the images that must be kept. If omitted, the required images are
+   * unknown, so no image is deleted for being unused.
+   */
   readonly wanted?: RequiredReferences
-  /** By default names are resolved from this node and its peers. */
+  /** The swarm-wide image names. If omitted, names are resolved from this node and its peers. */
   readonly names?: SwarmNames
-  /** By default other nodes may fetch everything. */
+  /** Controls which images other nodes may fetch. If omitted, they may fetch every image. */
   readonly access?: ImageAccess
   /** HTTP client for registries. Defaults to Node's `fetch`. */
   readonly fetch?: Fetcher
 }
 
 interface ImageOptions {
-  /** Holds `blobs/`, `layers/`, `ingest/` and `images.json`. It is created if missing. */
+  /**
+   * The directory for `blobs/`, `layers/`, `ingest/` and `images.json`. It is created if missing.
+   */
   readonly directory: string
   /** Defaults to this machine's platform. */
   readonly platform?: Platform
@@ -97,7 +104,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly endpoint: ImageEndpoint
   readonly #log: Logger
   readonly #clock: Clock
-  readonly #parts: ImageStorage
+  readonly #storage: ImageStorage
   readonly #local: LocalImages
   readonly #fetcher: PeerFetcher | undefined
   readonly #names: SwarmNames
@@ -122,7 +129,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const { peers, clock, log, names = NO_SWARM_NAMES, access = OPEN_ACCESS } = components
     this.#log = log
     this.#clock = clock
-    this.#parts = parts
+    this.#storage = parts
     const local = new LocalImages(log, parts)
     this.#local = local
     this.#names = names
@@ -217,7 +224,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   /**
    * Shares one preparation among concurrent callers. If the registry denies access to the first
-   * caller, any other caller that has credentials retries with them.
+   * caller, every other caller that has credentials retries with its own.
    */
   async #prepareOnce(
     digest: Digest,
@@ -259,7 +266,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   async list(): Promise<ImageSummary[]> {
     const summaries: ImageSummary[] = []
-    for (const digest of this.#parts.tags.images()) {
+    for (const digest of this.#storage.tags.images()) {
       const summary = await this.#local.summary(digest)
       if (summary !== undefined) summaries.push(summary)
     }
@@ -274,7 +281,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const signal = this.#withCloseSignal(options.signal)
     try {
       const { lines, named } = await this.#lock.shared(() =>
-        loadArchive(this.#parts, this.#local, tar, { signal, ...settings }),
+        loadArchive(this.#storage, this.#local, tar, { signal, ...settings }),
       )
       this.#log.info({ lines }, 'images loaded')
       await this.#collector.dropRedundantBlobs()
@@ -294,7 +301,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const signal = this.#withCloseSignal(options.signal)
     const platform = options.platform === undefined ? undefined : parsePlatform(options.platform)
     const found = await registries.find(reference, { ...options, signal })
-    const parts = { clock: this.#clock, log: this.#log, parts: this.#parts, local: this.#local }
+    const parts = { clock: this.#clock, log: this.#log, parts: this.#storage, local: this.#local }
     const settings = { ...this.#namingOptions(), signal, platform, onStep: options.onStep }
     const named = await this.#retryIfDiskFull(() =>
       this.#lock.shared(() => pullImage(parts, reference, found, settings)),
@@ -312,7 +319,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   async push(reference: string, options: TransferOptions): Promise<void> {
     const repository = this.#requireRegistries().pushRepository(reference, options.credentials)
     const settings = { ...options, repository, signal: this.#withCloseSignal(options.signal) }
-    const parts = { clock: this.#clock, parts: this.#parts, local: this.#local }
+    const parts = { clock: this.#clock, parts: this.#storage, local: this.#local }
     await this.#lock.shared(() => pushImage(parts, reference, settings))
   }
 
@@ -326,7 +333,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', 'images: the store is closed'))
     await this.#preparations.close()
     await this.endpoint.uploads.close()
-    await this.#parts.layers.close()
+    await this.#storage.layers.close()
     await this.#collectorLoop
     await this.#collector.settled()
   }
@@ -335,9 +342,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     await this.close()
   }
 
-  /** Returns the tags that were assigned on this node, excluding those learned by fetching. */
+  /**
+   * Returns the tags that were assigned on this node, excluding those recorded only because an
+   * image was fetched under that name.
+   */
   assignedTags(): ReadonlyMap<string, Tag> {
-    return new Map([...this.#parts.tags.tags()].filter(([, tag]) => !tag.isLearned))
+    return new Map([...this.#storage.tags.tags()].filter(([, tag]) => !tag.isLearned))
   }
 
   /** Returns the platforms of a local image, or an empty list if the image is damaged. */
@@ -348,7 +358,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   /** Resets the generation of local names so that names on managers take precedence over them. */
   async resetGenerations(names: readonly string[]): Promise<void> {
-    await this.#parts.tags.write((table) => {
+    await this.#storage.tags.write((table) => {
       const tags = names.flatMap((name): [string, Tag][] => {
         const tag = table.tags().get(name)
         return tag === undefined ? [] : [[name, { ...tag, generation: 0 }]]
@@ -357,7 +367,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     })
   }
 
-  /** Returns the hooks for assigning names. */
+  /** Returns the callbacks that are needed to assign names to images. */
   #namingOptions(): Omit<LoadOptions, 'signal'> {
     this.#checkOpen()
     return {
@@ -390,11 +400,11 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
     const { digest } = target
-    const isFetched = await this.#maybeFetch(reference, digest, options)
-    const image = imageForHost(await this.#local.tree(digest), this.#parts.host)
-    if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, this.#parts.host)
+    const wasFetched = await this.#fetchIfMissing(reference, digest, options)
+    const image = imageForHost(await this.#local.tree(digest), this.#storage.host)
+    if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, this.#storage.host)
     await this.#unpack(reference, image, options)
-    if (isFetched) {
+    if (wasFetched) {
       await this.#registerFetched(reference, target)
       await this.#collector.unfinished.end(digest)
       await this.#collector.dropRedundantBlobs()
@@ -405,9 +415,13 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   }
 
   /** Fetches the content that this host is missing. Returns whether anything was missing. */
-  async #maybeFetch(reference: string, digest: Digest, options: FetchOptions): Promise<boolean> {
+  async #fetchIfMissing(
+    reference: string,
+    digest: Digest,
+    options: FetchOptions,
+  ): Promise<boolean> {
     const subject = `image "${reference}"`
-    const { content, host } = this.#parts
+    const { content, host } = this.#storage
     const tree = content.has(digest) ? await this.#local.maybeTree(digest) : undefined
     const isPresent = tree !== undefined && imageForHost(tree, host) !== undefined
     const isKnown = (await this.#local.lookup(digest)) !== undefined
@@ -421,32 +435,35 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return true
   }
 
-  /** Unpacks an image. A blob that is corrupted on disk is fetched again, once. */
+  /** Unpacks an image. If a blob is corrupted on disk, fetches it again and retries once. */
   async #unpack(reference: string, image: PlatformImage, options: FetchOptions): Promise<void> {
-    const { content, host } = this.#parts
+    const { content, host } = this.#storage
     try {
-      await unpackImage(this.#parts, image, { signal: options.signal })
+      await unpackImage(this.#storage, image, { signal: options.signal })
     } catch (error) {
       if (!isSwarmError(error, 'STORAGE_CORRUPT') || this.#fetcher === undefined) throw error
       this.#log.warn({ image: image.digest, err: error }, 'refetching damaged layer')
       for (const layer of image.manifest.layers) {
         const diffId = image.config.rootfs.diff_ids[image.manifest.layers.indexOf(layer)]
-        if (diffId !== undefined && this.#parts.layers.has(diffId)) continue
+        if (diffId !== undefined && this.#storage.layers.has(diffId)) continue
         await content.delete(layer.digest)
       }
       const subject = `image "${reference}"`
       await this.#services.fetch(reference, image.digest, { content, host, subject, ...options })
-      await unpackImage(this.#parts, image, { signal: options.signal })
+      await unpackImage(this.#storage, image, { signal: options.signal })
     }
   }
 
-  /** Registers a fetched image, along with its name unless that name was assigned on this node. */
+  /**
+   * Adds a fetched image to the tag table. Also records the name that it was fetched under, unless
+   * that name was assigned on this node.
+   */
   async #registerFetched(reference: string, { digest, generation }: TagTarget): Promise<void> {
     const parsed = tryParseReference(reference)
     const isNamed =
       parsed !== undefined && (parsed.tag !== undefined || parsed.digest === undefined)
     const name = isNamed ? canonicalTag(parsed) : undefined
-    await this.#parts.tags.write((table) => {
+    await this.#storage.tags.write((table) => {
       const isAssigned = name !== undefined && table.tags().get(name)?.isLearned === false
       if (name === undefined || isAssigned) return { addImages: [digest] }
       const tag = { digest, generation, isLearned: true }

@@ -1,8 +1,8 @@
 /**
  * Resolves image names. If the swarm's managers have an image with the name, every node uses that
  * image. Otherwise the name resolves to the image most recently tagged with it on any responding
- * node. A name that a node only learned by fetching may be stale, so it is used only when no other
- * node responds.
+ * node. A name is "learned" if a node has it only because it fetched an image under that name. A
+ * learned name may be stale, so it is used only when no other node responds.
  */
 import { isSwarmError } from '../base/errors.ts'
 import type { Digest } from './oci/digest.ts'
@@ -27,10 +27,11 @@ export interface Resolution {
   /** If undefined, the platforms are those of this node's copy. */
   readonly platforms?: readonly ImagePlatform[]
   /**
-   * Set if no manager has an image with this name. Identifies the node that resolved it, if known.
+   * Set if no manager has an image with this name. Identifies the node that resolved the name, if
+   * known.
    */
   readonly origin?: { readonly nodeId?: string }
-  /** True if the name was only learned by fetching and was not assigned on any responding node. */
+  /** True if the name is only known from an earlier fetch, and no responding node assigned it. */
   readonly isLearned?: boolean
   /** Set if a registry resolved the reference. */
   readonly manifest?: RemoteDescriptor
@@ -39,17 +40,17 @@ export interface Resolution {
 const NEVER_ABORTED = new AbortController().signal
 
 export class NameLookup {
-  readonly #parts: LookupComponents
+  readonly #components: LookupComponents
 
-  constructor(parts: LookupComponents) {
-    this.#parts = parts
+  constructor(components: LookupComponents) {
+    this.#components = components
   }
 
   /** Returns the managers' image for `reference`, if `reference` is a name. */
   findManaged(reference: string): ManagedImage | undefined {
     const parsed = tryParseReference(reference)
     if (parsed === undefined || parsed.digest !== undefined) return undefined
-    return this.#parts.names.get(canonicalTag(parsed))
+    return this.#components.names.get(canonicalTag(parsed))
   }
 
   /**
@@ -65,7 +66,7 @@ export class NameLookup {
   }
 
   /**
-   * Resolves the image to prepare.
+   * Resolves `reference` to the image that this node should fetch and unpack.
    * @throws NOT_FOUND, UNAVAILABLE, INVALID_ARGUMENT
    */
   async resolveTarget(reference: string, signal?: AbortSignal): Promise<TagTarget> {
@@ -73,14 +74,14 @@ export class NameLookup {
     if (pinned !== undefined) return { digest: pinned, generation: 0 }
     const managed = this.findManaged(reference)
     if (managed !== undefined) return managed
-    const localImage = await this.#parts.local.lookup(reference)
+    const localImage = await this.#components.local.lookup(reference)
     if (localImage !== undefined && localImage.tag?.isLearned !== true)
       return { digest: localImage.digest, generation: 0 }
     const peerResult = await this.#queryPeers(reference, localImage, signal)
     if (peerResult !== undefined && isNewer(peerResult, localImage)) return peerResult
     if (localImage !== undefined)
       return { digest: localImage.digest, generation: localImage.tag?.generation ?? 0 }
-    // A malformed reference is reported as such, not as an image that was not found.
+    // Parse the reference so that a malformed one fails with INVALID_ARGUMENT, not NOT_FOUND.
     parseReference(reference)
     throw notFound(`image "${reference}"`)
   }
@@ -92,7 +93,7 @@ export class NameLookup {
   async resolve(reference: string, signal?: AbortSignal): Promise<Resolution | undefined> {
     const managed = this.findManaged(reference)
     if (managed !== undefined) return managed
-    const { local, names } = this.#parts
+    const { local, names } = this.#components
     const localImage = await local.lookup(reference)
     const peerResult = await this.#queryPeers(reference, localImage, signal)
     if (peerResult !== undefined && isNewer(peerResult, localImage)) {
@@ -110,18 +111,21 @@ export class NameLookup {
 
   /** Returns the image that `name` currently refers to, according to the peers that respond. */
   async latest(name: string): Promise<TagTarget | undefined> {
-    const managed = this.#parts.names.get(name)
+    const managed = this.#components.names.get(name)
     if (managed !== undefined) return managed
     return await this.#tryQueryPeers(name, NEVER_ABORTED)
   }
 
-  /** Unreachable peers are not an error if this node can resolve the reference itself. */
+  /**
+   * Queries peers for `reference`. Unreachable peers are not an error if this node can resolve the
+   * reference itself.
+   */
   async #queryPeers(
     reference: string,
     localImage: LocalImage | undefined,
     signal: AbortSignal = NEVER_ABORTED,
   ): Promise<PeerResolution | undefined> {
-    if (localImage === undefined) return await this.#parts.fetcher?.resolve(reference, signal)
+    if (localImage === undefined) return await this.#components.fetcher?.resolve(reference, signal)
     // An ID or a digest identifies the same image on every node.
     return localImage.tag === undefined ? undefined : await this.#tryQueryPeers(reference, signal)
   }
@@ -131,7 +135,7 @@ export class NameLookup {
     signal: AbortSignal,
   ): Promise<PeerResolution | undefined> {
     try {
-      return await this.#parts.fetcher?.resolve(reference, signal, true)
+      return await this.#components.fetcher?.resolve(reference, signal, true)
     } catch (error) {
       if (isSwarmError(error, 'UNAVAILABLE')) return undefined
       throw error

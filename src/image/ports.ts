@@ -19,7 +19,7 @@ interface ImageHealthcheck {
 
 /** A directory of an image whose owner and mode differ from those in its topmost layer. */
 export interface DirectoryAttributes {
-  /** A byte string without a leading slash. */
+  /** The directory's path as a byte string, without a leading slash. */
   readonly path: string
   readonly uid: number
   readonly gid: number
@@ -36,7 +36,7 @@ export interface ReadyImage {
   readonly isCopyOnly?: boolean
   /** Attributes to apply to directories in the container's root filesystem. */
   readonly directories?: readonly DirectoryAttributes[]
-  /** The image's own defaults (OCI image config, `config` member). */
+  /** The image's default container settings (the `config` field of the OCI image config). */
   readonly config: {
     readonly entrypoint: readonly string[]
     readonly command: readonly string[]
@@ -71,7 +71,7 @@ export interface ImageSummary {
   readonly id: string
   /** Digest of the index or manifest. */
   readonly digest: string
-  /** `web:1`, normalised to the short form that Docker prints. */
+  /** The image's names in the short form that Docker prints, such as `web:1`. */
   readonly tags: readonly string[]
   readonly sizeBytes: number
   readonly createdAt: string
@@ -101,9 +101,9 @@ export interface ResolvedImage {
   readonly digest: string
   readonly platforms: readonly ImagePlatform[]
   /**
-   * Set if the swarm's managers define names but have no image with this one. The image is then the
-   * one loaded on node `nodeId` or, without `nodeId`, the one that this node previously fetched
-   * under the name.
+   * Set if the swarm's managers define image names but have no image with this name. If `nodeId` is
+   * set, the image is the one loaded on that node. Otherwise it is the image that this node
+   * previously fetched under the name.
    */
   readonly origin?: { readonly nodeId?: string }
   /** Set if a registry resolved the reference. */
@@ -113,7 +113,7 @@ export interface ResolvedImage {
 export interface RegistryCredentials {
   readonly username: string
   readonly password: string
-  /** A token that `docker login` received in exchange for a password, used instead of it. */
+  /** A token that `docker login` received in exchange for a password. It replaces the password. */
   readonly identityToken: string
   /** A bearer token that is sent to the registry as is. */
   readonly registryToken: string
@@ -194,9 +194,9 @@ export interface ImageDetails extends ImageSummary {
   readonly comment: string
   /** Defaults for the image's containers, in Docker's format. */
   readonly config: NonNullable<ConfigDocument['config']>
-  /** Lowest first. */
+  /** The image's layers, lowest first. */
   readonly layers: readonly ImageLayer[]
-  /** Newest first. */
+  /** The build history, newest first. */
   readonly history: readonly ImageHistoryEntry[]
 }
 
@@ -217,8 +217,9 @@ export interface ImageCommands {
    */
   inspect(reference: string): Promise<ImageDetails | undefined>
   /**
-   * Returns an archive that any container engine can load. `web` selects all its tags, and an ID
-   * selects the image without its names. Content is read lazily as the stream is consumed.
+   * Returns an archive that any container engine can load. A name without a tag, such as `web`,
+   * selects all tags of that repository; an ID selects the image but none of its names. Content is
+   * read lazily as the stream is consumed.
    * @throws NOT_FOUND, INVALID_ARGUMENT
    */
   save(
@@ -245,8 +246,8 @@ export interface ImageCommands {
     },
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }>
   /**
-   * Estimates the cost of transferring a local image to each of `nodeIds`. `holders` are the nodes
-   * that have a copy. Only the data needed for the comparison is fetched.
+   * Estimates how many bytes it would take to transfer a local image to each of `nodeIds`.
+   * `holders` are the nodes that have a copy. Only the data needed for the estimate is fetched.
    * @throws NOT_FOUND if this node does not have the image
    */
   costs(
@@ -287,7 +288,7 @@ export interface Images {
    *   STORAGE_FULL, INVALID_ARGUMENT
    */
   ensure(reference: string, options?: RegistryOptions): Promise<ReadyImage>
-  /** Resolves a reference to a summary if this node has it. */
+  /** Returns a summary of the image that `reference` refers to, if this node has that image. */
   find(reference: string): Promise<ImageSummary | undefined>
   /** Like `find`, but also queries peers and then a registry. The content need not be local. */
   resolve(reference: string, options?: RegistryOptions): Promise<ResolvedImage | undefined>
@@ -301,7 +302,8 @@ export interface Images {
     options?: { readonly signal?: AbortSignal; readonly requester?: Requester },
   ): AsyncIterable<string>
   /**
-   * Removes a tag, and the image with its last tag. Returns Docker's `Untagged`/`Deleted` lines.
+   * Removes a tag, and deletes the image if that was its last tag. Returns the values for Docker's
+   * `Untagged` and `Deleted` lines.
    */
   remove(
     reference: string,
@@ -326,14 +328,17 @@ export interface ImageCost {
   readonly nodeId: string
   /** Bytes that would cross the node's link; undefined if unknown. */
   readonly bytes?: number
-  /** The holder of the image that has the best link to this node. */
+  /** Among the nodes that have the image, the one with the best link to `nodeId`. */
   readonly from?: string
   readonly link?: ImageLink
   /** The reason why the estimate is incomplete. */
   readonly problem?: string
 }
 
-/** How `image/` reaches other nodes; `daemon/` builds it from the mesh. */
+/**
+ * The interface through which `image/` reaches other nodes. `daemon/` implements it on top of the
+ * mesh.
+ */
 export interface ImagePeers {
   /** Returns the IDs of the nodes that are currently reachable. */
   peers(): readonly string[]

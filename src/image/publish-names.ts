@@ -1,4 +1,4 @@
-/** Publishes the names that images receive on this node to the swarm. */
+/** Tells the swarm about the image names that were assigned on this node. */
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { SwarmNames } from './swarm-ports.ts'

@@ -2,8 +2,8 @@
  * Deduplicates concurrent calls for the same operation.
  *
  * Invariant: at most one run per key is active at a time. When one caller cancels, the run
- * continues for the others. When all have cancelled, it is aborted, and a later caller starts a new
- * one.
+ * continues for the others. When all callers have cancelled, the run is aborted, and a later caller
+ * starts a new run.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 

@@ -6,8 +6,8 @@ import { SwarmError } from '../base/errors.ts'
 const STALL_TIMEOUT_MS = 15_000
 
 /**
- * Time without progress after which a partial download is abandoned until the next attempt.
- * Connections can pause, and establishing a new link then takes a few seconds.
+ * Time without progress after which a partial download is abandoned until the next attempt. It
+ * allows for a connection that stalls and takes a few seconds to re-establish.
  */
 export const RESUME_TIMEOUT_MS = 15_000
 

@@ -14,8 +14,8 @@ export interface ManagedImage {
 /** Swarm-wide image names, in canonical form: `docker.io/library/web:1`. */
 export interface SwarmNames {
   /**
-   * Whether managers define names. False outside a swarm, and while the swarm includes an older
-   * release.
+   * Whether the managers define image names for the whole swarm. False outside a swarm, and while
+   * any node runs an older release.
    */
   readonly isEnabled: boolean
   /** Returns the newest image with this name on any manager. */
@@ -24,8 +24,8 @@ export interface SwarmNames {
   assertCapacity(names: Iterable<string>): void
   /**
    * Publishes this node's image names if it is a manager. Returns false if the swarm could not be
-   * updated, in which case they are published as soon as possible. The argument identifies the user
-   * who added or removed names.
+   * updated, in which case the names are published as soon as possible. `requester` identifies the
+   * user who added or removed names.
    */
   publish(requester?: Requester): Promise<boolean>
   /**
@@ -47,11 +47,14 @@ export const NO_SWARM_NAMES: SwarmNames = {
 
 /** Decides which images other nodes may fetch from this one. */
 export interface ImageAccess {
-  /** Current index of the replicated store that decides access. Peer requests include it. */
+  /**
+   * This node's current index in the replicated store, on which access decisions are based.
+   * Requests to peers include this index.
+   */
   readonly index: number
   /** Returns the references that `nodeId` may fetch, or undefined if it may fetch every image. */
   neededBy(nodeId: string): ReadonlySet<string> | undefined
-  /** Resolves when the store has caught up to `index`, or after a timeout. */
+  /** Resolves when the replicated store has caught up to `index`, or after a timeout. */
   waitForIndex(index: number): Promise<void>
   /** Whether some nodes may lack the `layerTransfer` feature and can only request blobs. */
   readonly needsBlobs: boolean
