@@ -45,7 +45,7 @@ test.serial(
       spawnSync(SKEIN, ['--host', `unix://${fresh.socket}`, 'swarm', 'restore', backup], {
         ...{ input, encoding: 'utf8', timeout: 60_000 },
       })
-    t.regex(restore('wrong').stderr, /backup: the key is wrong/)
+    t.regex(restore('wrong').stderr, /cannot decrypt the backup: the key is wrong/)
     const { status, stdout, stderr } = restore(key)
     t.is(status, 0, stderr)
     t.is(stdout, 'network inner\nsecret password\nservice app\n')

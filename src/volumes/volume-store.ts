@@ -208,7 +208,9 @@ export class VolumeStore implements NodeVolumes {
     if (isExternalVolume(options)) throw mountedStorageError(name)
     if (!(await this.#users.activeVolumes()).has(name)) return
     const users = (await this.#users.buildLookup())(name).join(', ')
-    const message = `volume ${name} is in use - [${users}]; stop its containers or scale its service to 0 first`
+    const message =
+      `volume ${name} is in use - [${users}]; ` +
+      'stop its containers or scale its service to 0 first'
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
 

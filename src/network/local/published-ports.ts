@@ -229,6 +229,7 @@ function isSamePort(a: HostPort, b: HostPort): boolean {
 
 /** Scripts match on "port is already allocated", which is Docker's wording. */
 function portTakenError({ hostPort, protocol }: HostPort, holder: string | undefined): SwarmError {
-  const message = `cannot publish ${hostPort}/${protocol}: port is already allocated to ${holder ?? 'another program'}`
+  const owner = holder ?? 'another program'
+  const message = `cannot publish ${hostPort}/${protocol}: port is already allocated to ${owner}`
   return new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -27,7 +27,8 @@ interface RestoreJson {
 export const backup: Command = {
   usage: '[OPTIONS] FILE',
   short:
-    'Back up services, networks, configs and secrets to an encrypted file. Every backup gets a new key, and an existing file is replaced.',
+    'Back up services, networks, configs and secrets to an encrypted file. ' +
+    'Every backup gets a new key, and an existing file is replaced.',
   minimum: 1,
   maximum: 1,
   flags: [{ name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' }],

@@ -163,7 +163,8 @@ function quorumProblem(
   const Reason =
     count === 1
       ? 'the swarm has only one manager'
-      : `${count - unreachable.length} of ${count} managers are reachable; one more failure loses the quorum`
+      : `${count - unreachable.length} of ${count} managers are reachable; ` +
+        'one more failure loses the quorum'
   const Advice =
     count < 3
       ? 'run at least three managers: skein node promote NODE'
@@ -251,7 +252,7 @@ function adviceFor(
   name: string,
   { ContainerSpec, Placement }: ServiceJson['Spec']['TaskTemplate'],
 ): string {
-  if (/image .*not found|on no node|No such image/.test(reason)) {
+  if (/image .*not found|No such image/.test(reason)) {
     return `load an archive that contains ${ContainerSpec.Image.split('@', 1)[0]}: skein image load --input FILE`
   }
   if (reason.includes('(skein.volumes=pin)')) {
