@@ -14,12 +14,12 @@ const FROZEN_CLOCK = { monotonicMs: () => 0 }
 interface SimulatedLink {
   readonly bytesPerMs: number
   readonly delayMs: number
-  /** Both ends process arrivals only this often. */
+  /** The interval at which both ends process arriving data, which simulates busy CPUs. */
   readonly busyMs?: number
 }
 
 /** Keeps the window full, and returns the bytes delivered and the last queueing delay. */
-function run(
+function simulate(
   window: CongestionWindow,
   { bytesPerMs, delayMs, busyMs = 1 }: SimulatedLink,
   durationMs: number,
@@ -52,38 +52,38 @@ function run(
 test('on a slow link a heartbeat waits less than 0.7 s, and the link stays saturated', (t) => {
   for (const bytesPerMs of [32, 128, 1_250]) {
     const window = new CongestionWindow(FROZEN_CLOCK)
-    const { bytes, queueMs } = run(window, { bytesPerMs, delayMs: 25 }, 60_000)
+    const { bytes, queueMs } = simulate(window, { bytesPerMs, delayMs: 25 }, 60_000)
     t.true(bytes > 0.95 * bytesPerMs * 60_000, `${bytes} at ${bytesPerMs}`)
     t.true(queueMs < 700, `${queueMs} ms at ${bytesPerMs}`)
   }
   const slowest = new CongestionWindow(FROZEN_CLOCK)
-  run(slowest, { bytesPerMs: 8, delayMs: 25 }, 60_000)
+  simulate(slowest, { bytesPerMs: 8, delayMs: 25 }, 60_000)
   t.true(slowest.limitBytes < 1.5 * WINDOW_BYTES_MIN)
 })
 
 test('CPUs that are busy for 0.1 s at a time leave the window open', (t) => {
   const window = new CongestionWindow(FROZEN_CLOCK)
-  const { bytes } = run(window, { bytesPerMs: 100_000, delayMs: 1, busyMs: 100 }, 20_000)
+  const { bytes } = simulate(window, { bytesPerMs: 100_000, delayMs: 1, busyMs: 100 }, 20_000)
   t.true(window.limitBytes >= SMALL_WINDOW_BYTES)
   t.true(bytes > 2_000 * 20_000, `${bytes}`)
 })
 
 test('CPU stalls of a second do not count as queueing if the kernel reports none', (t) => {
   const window = new CongestionWindow(FROZEN_CLOCK, () => 0)
-  run(window, { bytesPerMs: 100_000, delayMs: 1, busyMs: 1_000 }, 60_000)
+  simulate(window, { bytesPerMs: 100_000, delayMs: 1, busyMs: 1_000 }, 60_000)
   t.is(window.limitBytes, WINDOW_BYTES_MAX)
 })
 
 test('on a medium-speed link the queue settles near the target', (t) => {
   const window = new CongestionWindow(FROZEN_CLOCK)
-  const { bytes, queueMs } = run(window, { bytesPerMs: 8_000, delayMs: 10 }, 20_000)
+  const { bytes, queueMs } = simulate(window, { bytesPerMs: 8_000, delayMs: 10 }, 20_000)
   t.true(bytes > 0.95 * 8_000 * 20_000)
   t.true(queueMs > TARGET_DELAY_MS / 2 && queueMs < TARGET_DELAY_MS * 1.5, `${queueMs} ms`)
 })
 
 test('on a fast link with high latency the window opens fully', (t) => {
   const window = new CongestionWindow(FROZEN_CLOCK)
-  run(window, { bytesPerMs: 100_000, delayMs: 150 }, 10_000)
+  simulate(window, { bytesPerMs: 100_000, delayMs: 150 }, 10_000)
   t.is(window.limitBytes, WINDOW_BYTES_MAX)
 })
 
@@ -107,7 +107,7 @@ test('waiters are served in order as bytes are released', async (t) => {
 test('the window restarts after an idle period, since the link may have become slow', (t) => {
   let nowMs = 0
   const window = new CongestionWindow({ monotonicMs: () => nowMs })
-  run(window, { bytesPerMs: 100_000, delayMs: 1 }, 200)
+  simulate(window, { bytesPerMs: 100_000, delayMs: 1 }, 200)
   window.release(window.inFlightBytes)
   nowMs += IDLE_RESET_MS
   t.is(window.limitBytes, WINDOW_BYTES_MAX)

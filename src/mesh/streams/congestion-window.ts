@@ -1,17 +1,18 @@
 /**
  * Limits the bytes that the byte streams of one connection may have in flight. Everything on a
  * connection shares one queue in the kernel and on the network, and a long queue delays heartbeats.
- * So all streams together keep little more in flight than the link carries in `TARGET_DELAY_MS`.
+ * The total in flight across all streams is therefore kept close to what the link carries in
+ * `TARGET_DELAY_MS`.
  *
  * Each acknowledgement gives a delay sample. The smallest sample is the link's base delay, and the
  * rest is queueing. The window grows or shrinks in proportion to how far the queueing delay is
  * below or above the target. Source: RFC 6817 (LEDBAT), without its handling of packet loss.
  *
- * A busy CPU at either end looks like queueing, and a smaller window would make it worse. So the
- * window also consults the kernel, whose measurements do not include process delays. In case the
- * kernel has no measurement, a small window tolerates a longer queue: it still carries 2.5 MB/s
- * with both ends busy for 0.1 s at a time, while a heartbeat on a slow link waits less than 0.7 s,
- * which is below every timeout.
+ * A busy CPU at either end looks like queueing, and shrinking the window would only make matters
+ * worse. The window therefore also consults the kernel, whose measurements do not include process
+ * delays. Because the kernel may have no measurement, a small window also tolerates a longer queue.
+ * Such a window still carries 2.5 MB/s with both ends busy for 0.1 s at a time, while a heartbeat
+ * on a slow link waits less than 0.7 s, which is below every timeout.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SEND_BYTES_MAX } from './frames.ts'
@@ -20,7 +21,10 @@ import { SEND_BYTES_MAX } from './frames.ts'
 export const TARGET_DELAY_MS = 100
 /** Target queueing delay when the window is small. */
 const SMALL_TARGET_DELAY_MS = 300
-/** Bounds of the window, and the threshold for a small one. It starts at the minimum. */
+/**
+ * Bounds of the window, and the size up to which it counts as small. The window starts at the
+ * minimum.
+ */
 export const WINDOW_BYTES_MIN = 16 * 1024
 export const SMALL_WINDOW_BYTES = 256 * 1024
 export const WINDOW_BYTES_MAX = 2 * 1024 * 1024

@@ -15,7 +15,7 @@ export interface Hello {
   readonly nodeId: string
   /** Differs for each start of a node, so that the sessions of a dead process can be dropped. */
   readonly incarnation: string
-  /** The newest format that this node can read (`store/format.ts`). The first release omits it. */
+  /** The newest format that this node can read (`store/format.ts`). Release 0.1.0 omits it. */
   readonly format: number
 }
 

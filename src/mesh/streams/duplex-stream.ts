@@ -4,8 +4,9 @@
  * the same way in both cases.
  *
  * Memory is bounded by credit: the writer never sends more than `STREAM_CREDIT_BYTES` beyond what
- * the reader has consumed, and the stream is reset if it does. libp2p's own `pause()` is not used
- * because Yamux ignores a call made inside `resume()` and then resets the stream.
+ * the reader has consumed, and the reader resets the stream if the writer exceeds that. libp2p's
+ * own `pause()` is not used because Yamux ignores a `pause()` made during `resume()` and then
+ * resets the stream.
  */
 import { encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
@@ -80,7 +81,7 @@ export class DuplexStream implements Duplex {
   }
 
   /**
-   * Sends the header on the opening side. Resolves once the peer has found a handler.
+   * Sends the header from the initiating side. Resolves once the peer has found a handler.
    * @throws the peer's error
    */
   async sendHeader(streamHeader: StreamHeader): Promise<void> {
@@ -103,7 +104,7 @@ export class DuplexStream implements Duplex {
     return streamHeader
   }
 
-  /** Confirms to the opener that a handler has taken the stream. */
+  /** Confirms to the initiator that a handler has taken the stream. */
   accept(): void {
     this.#writer.send(encodeDuplexFrame(FRAME_KIND.accepted, NO_BODY))
   }
@@ -178,7 +179,7 @@ export class DuplexStream implements Duplex {
     this.#onBytes()
     try {
       for (const frame of this.#reader.push(data.subarray())) this.#onFrame(frame)
-      this.#acknowledgeArrived()
+      this.#acknowledgeReceived()
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.abort(error)
@@ -232,11 +233,14 @@ export class DuplexStream implements Duplex {
     this.#wakeReader()
   }
 
-  #acknowledgeArrived(): void {
+  #acknowledgeReceived(): void {
     if (this.#receivedBytes > 0) this.#acknowledge()
   }
 
-  /** No acknowledgement is needed once the peer has ended its side or the stream is gone. */
+  /**
+   * Acknowledges the bytes received and consumed so far, unless the peer has ended its side or the
+   * stream is gone.
+   */
   #acknowledge(): void {
     if (this.#outcome !== undefined || this.#stream.writeStatus !== 'writable') return
     const counts = { receivedBytes: this.#receivedBytes, consumedBytes: this.#consumedBytes }
