@@ -1,4 +1,7 @@
-/** The third start-up step: swarm membership, and the services that run while the node has one. */
+/**
+ * The third start-up step: swarm membership, and the services that run while the node is in a
+ * swarm.
+ */
 import { Swarm } from '../../cluster/swarm.ts'
 import { RelayListener } from '../../containers/container-relay.ts'
 import type { Executor } from '../../runtime/executor.ts'
@@ -49,14 +52,18 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
     options,
   ).finally(() => engine.overlays.onOpened())
   started.defer(() => swarm.close())
-  // Registered after the swarm, so that waiting tasks are released before the swarm closes.
+  // The API socket is registered after the swarm and is therefore disposed of first, which releases
+  // waiting tasks before the swarm closes.
   started.use(engine.apiSocket)
   refs.swarm.set(swarm)
   if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
   return { swarm, relayListener }
 }
 
-/** A node that is not in a swarm may have stopped halfway through joining or leaving one. */
+/**
+ * Cleans up a node that is not in a swarm, in case it stopped halfway through joining or leaving
+ * one.
+ */
 async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): Promise<void> {
   keeper?.clearNames()
   await engine.localNetworks.leaveSwarm()
@@ -64,7 +71,10 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
   if ((await kernel.claimedNodeId()) !== undefined) await kernel.leaveOrWarn()
 }
 
-/** Returns a function, because the executor and the host's addresses can change at run time. */
+/**
+ * Returns a function that builds the node's current description. The executor and the host's
+ * addresses can change at run time.
+ */
 export function nodeDescriber(
   { hostname, genericResources }: DaemonOptions,
   { kernel }: Host,

@@ -18,9 +18,15 @@ export const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
     print: { arity: [0, ARITY_MAX], call: print },
     println: { arity: [0, ARITY_MAX], call: printLine },
     printf: { arity: [1, ARITY_MAX], call: printFormat },
-    html: { arity: [0, ARITY_MAX], call: (...values) => escapeWith(print(...values), HTML) },
-    js: { arity: [0, ARITY_MAX], call: (...values) => escapeWith(print(...values), JAVASCRIPT) },
-    urlquery: { arity: [0, ARITY_MAX], call: (...values) => urlQuery(print(...values)) },
+    html: {
+      arity: [0, ARITY_MAX],
+      call: (...values) => escapeWith(print(...values), HTML_ESCAPES),
+    },
+    js: {
+      arity: [0, ARITY_MAX],
+      call: (...values) => escapeWith(print(...values), JAVASCRIPT_ESCAPES),
+    },
+    urlquery: { arity: [0, ARITY_MAX], call: (...values) => escapeUrlQuery(print(...values)) },
     eq: {
       arity: [2, ARITY_MAX],
       call: (left, ...others) => others.some((right) => isEqual(left, right)),
@@ -82,7 +88,7 @@ function isLess(left: Value, right: Value): boolean {
   throw new TemplateError('these values cannot be ordered')
 }
 
-const HTML: Readonly<Record<string, string>> = {
+const HTML_ESCAPES: Readonly<Record<string, string>> = {
   '"': '&#34;',
   "'": '&#39;',
   '&': '&amp;',
@@ -91,7 +97,7 @@ const HTML: Readonly<Record<string, string>> = {
   '\0': '\xef\xbf\xbd',
 }
 
-const JAVASCRIPT: Readonly<Record<string, string>> = {
+const JAVASCRIPT_ESCAPES: Readonly<Record<string, string>> = {
   '\\': String.raw`\\`,
   "'": String.raw`\'`,
   '"': String.raw`\"`,
@@ -111,6 +117,6 @@ function escapeWith(text: string, escapes: Readonly<Record<string, string>>): st
   return text.replaceAll(/[^]/g, (character) => escapes[character] ?? character)
 }
 
-function urlQuery(bytes: string): string {
+function escapeUrlQuery(bytes: string): string {
   return new URLSearchParams([['', fromByteString(bytes)]]).toString().slice(1)
 }

@@ -16,7 +16,7 @@ export interface Token {
     | 'sign'
   /** The token's text. Fields omit the dot, and strings are unquoted. */
   readonly text: string
-  /** The offset in the template at which the token's action starts. */
+  /** The offset in the template at which the enclosing action (`{{…}}`) starts. */
   readonly action: number
   /** Whether white space precedes the token. */
   readonly hasSpaceBefore: boolean
@@ -50,12 +50,12 @@ export interface Position {
 export function tokenize(source: string, position: Position): Token[] {
   const tokens: Token[] = []
   let at = 0
-  let isTrimmed = false
+  let shouldTrimStart = false
   for (;;) {
     const begin = source.indexOf(BEGIN, at)
     const raw = source.slice(at, begin === -1 ? undefined : begin)
     const hasTrimMarker = begin !== -1 && /^-[ \t\r\n]/.test(source.slice(begin + 2, begin + 4))
-    const left = isTrimmed ? raw.replace(/^[ \t\r\n]+/, '') : raw
+    const left = shouldTrimStart ? raw.replace(/^[ \t\r\n]+/, '') : raw
     const text = hasTrimMarker ? trimEnd(left) : left
     if (text !== '') tokens.push({ kind: 'text', text, action: at, hasSpaceBefore: false })
     if (begin === -1) return tokens
@@ -63,12 +63,15 @@ export function tokenize(source: string, position: Position): Token[] {
     const contentStart = begin + BEGIN.length + (hasTrimMarker ? 1 : 0)
     const end =
       endOfComment(source, contentStart) ?? readAction(source, contentStart, begin, tokens)
-    isTrimmed = source[end - END.length - 1] === '-'
+    shouldTrimStart = source[end - END.length - 1] === '-'
     at = end
   }
 }
 
-/** Scans from the end, because a regular expression would take quadratic time on long text. */
+/**
+ * Removes trailing white space. Uses a loop, because a regular expression would take quadratic time
+ * on long text.
+ */
 function trimEnd(text: string): string {
   let length = text.length
   while (length > 0 && ' \t\r\n'.includes(text.charAt(length - 1))) length -= 1

@@ -163,14 +163,14 @@ export class Parser {
       const pipe = type === 'block' ? this.#parsePipe() : undefined
       this.#expectEnd()
       const variables = this.#variables
-      const ranges = this.#rangeDepth
+      const rangeDepth = this.#rangeDepth
       this.#variables = ['$']
       this.#rangeDepth = 0
       const { steps, closing } = this.#parseSteps()
       if (closing !== 'end') throw new TemplateError(`${type} without end`)
       this.#expectEnd()
       this.#variables = variables
-      this.#rangeDepth = ranges
+      this.#rangeDepth = rangeDepth
       this.#defined.set(name, steps)
       return type === 'block' ? [{ type: 'template', action, name, pipe }] : []
     })
@@ -243,7 +243,7 @@ export class Parser {
       case 'number':
         return { type: 'constant', value: parseNumber(token.text) }
       case 'character':
-        return { type: 'constant', value: characterValue(token.text) }
+        return { type: 'constant', value: parseCharacter(token.text) }
       case 'field':
         return { type: 'field', of: { type: 'dot' }, name: token.text }
       case 'variable':
@@ -325,8 +325,8 @@ function parseNumber(text: string): bigint | number {
   }
 }
 
-/** A character constant evaluates to its code point. */
-function characterValue(quoted: string): bigint {
+/** Parses a character constant, which evaluates to its code point. */
+function parseCharacter(quoted: string): bigint {
   const [character = '', ...others] = fromByteString(unquote(quoted))
   if (others.length > 0)
     throw new TemplateError('a character constant must contain exactly one character')

@@ -27,7 +27,7 @@ export function formatOutput(value: Value): string {
 function formatDefault(value: Value): string {
   if (value === undefined) return '<nil>'
   if (typeof value === 'string') return value
-  if (typeof value === 'number') return floatText(value, 'g')
+  if (typeof value === 'number') return formatFloat(value, 'g')
   if (typeof value !== 'object') return String(value)
   return formatComposite(value, formatDefault)
 }
@@ -84,9 +84,9 @@ export function printFormat(format: Value, ...values: readonly Value[]): string 
     const width = resolveWidth(widthText)
     const precision = resolveWidth(precisionText) ?? (match.includes('.') ? 0 : undefined)
     if (used >= values.length) return `%!${verb}(MISSING)`
-    const isLeft = width !== undefined && width < 0
+    const isLeftAligned = width !== undefined && width < 0
     const directive = {
-      flags: isLeft ? `${flags}-` : flags,
+      flags: isLeftAligned ? `${flags}-` : flags,
       width: width === undefined ? undefined : Math.abs(width),
       precision,
       verb,
@@ -103,7 +103,7 @@ function formatValue(value: Value, directive: Directive): string {
   const isComposite = typeof value === 'object'
   if (isComposite && verb !== 'p')
     return formatComposite(value, (item) => formatValue(item, directive))
-  const text = verbText(value, directive)
+  const text = formatScalar(value, directive)
   if (text === undefined) return `%!${verb}(${typeName(value)}=${formatDefault(value)})`
   const isNumber = typeof value === 'bigint' || typeof value === 'number'
   const signed = isNumber ? withSign(text, flags) : text
@@ -118,25 +118,25 @@ function withSign(text: string, flags: string): string {
   return flags.includes(' ') ? ` ${text}` : text
 }
 
-/** Widths count characters, not bytes. */
+/** Pads text to the directive's width, which counts characters rather than bytes. */
 function pad(text: string, { width = 0, flags }: Directive): string {
   const fill = ' '.repeat(Math.max(0, width - Array.from(fromByteString(text)).length))
   return flags.includes('-') ? text + fill : fill + text
 }
 
-function verbText(value: Value, directive: Directive): string | undefined {
+function formatScalar(value: Value, directive: Directive): string | undefined {
   const { verb } = directive
   if (value === undefined) return verb === 'v' ? '<nil>' : undefined
   if (typeof value === 'boolean') return verb === 'v' || verb === 't' ? String(value) : undefined
-  if (typeof value === 'string') return stringText(value, directive)
-  if (typeof value === 'bigint') return integerText(value, directive)
+  if (typeof value === 'string') return formatString(value, directive)
+  if (typeof value === 'bigint') return formatInteger(value, directive)
   if (typeof value !== 'number') return undefined
   if (!'vgGeEfF'.includes(verb)) return undefined
-  const text = floatText(value, verb.toLowerCase(), directive.precision)
+  const text = formatFloat(value, verb.toLowerCase(), directive.precision)
   return verb === 'G' || verb === 'E' ? text.toUpperCase() : text
 }
 
-function stringText(value: string, { verb, precision, flags }: Directive): string | undefined {
+function formatString(value: string, { verb, precision, flags }: Directive): string | undefined {
   const truncated =
     precision === undefined
       ? value
@@ -169,7 +169,10 @@ const BASES: Readonly<Record<string, readonly [base: number, prefix: string]>> =
   X: [16, '0x'],
 }
 
-function integerText(value: bigint, { verb, precision = 0, flags }: Directive): string | undefined {
+function formatInteger(
+  value: bigint,
+  { verb, precision = 0, flags }: Directive,
+): string | undefined {
   if (verb === 'c') return encodeCodePoint(Number(value))
   if (verb === 'q') return quote(encodeCodePoint(Number(value)), "'")
   if (verb === 'U') return `U+${value.toString(16).toUpperCase().padStart(4, '0')}`
@@ -183,7 +186,7 @@ function integerText(value: bigint, { verb, precision = 0, flags }: Directive): 
 }
 
 /** Formats a float. Any verb other than `e` or `f` is treated as `g`. */
-function floatText(value: number, verb: string, precision?: number): string {
+function formatFloat(value: number, verb: string, precision?: number): string {
   const digits = Math.min(precision ?? 6, PRECISION_MAX)
   if (verb === 'e') return twoDigitExponent(value.toExponential(digits))
   if (verb === 'f') return value.toFixed(digits)
