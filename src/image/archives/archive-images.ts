@@ -30,23 +30,31 @@ import type { Descriptor, DockerArchiveDocument } from '../oci/oci-document.ts'
 import { DEFAULT_TAG, canonicalTag, tryParseReference, parseReference } from '../oci/reference.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 
-/** One image of an archive, checked to be complete for at least one platform. */
+/** An image in an archive. It has been checked to be complete for at least one platform. */
 export interface ArchiveImage {
   readonly tree: ImageTree
   /** Canonical tags; empty for an untagged image. */
   readonly tags: readonly string[]
-  /** The tag of an image without a repository. */
+  /**
+   * The image's reference annotation, which may be a tag without a repository, such as `latest`.
+   */
   readonly bareTag?: string | undefined
 }
 
 /** Names by config digest, from `manifest.json`. */
 type DockerNames = ReadonlyMap<Digest, readonly string[]>
 
-/** Holds the image's canonical name. */
+/** Annotation for the image's canonical name. */
 export const NAME_ANNOTATION = 'io.containerd.image.name'
-/** Holds the image's original digest if the archive stores its layers in a different form. */
+/**
+ * Annotation for the image's original digest, set if the archive stores its layers in a different
+ * form.
+ */
 export const DIGEST_ANNOTATION = 'skein.image.digest'
-/** Holds the image's tag, or whatever reference was passed to the tool that wrote the archive. */
+/**
+ * Annotation for the image's tag, or whatever reference was passed to the tool that wrote the
+ * archive.
+ */
 export const REFERENCE_ANNOTATION = 'org.opencontainers.image.ref.name'
 
 /**
@@ -57,7 +65,7 @@ export async function readArchiveImages(archive: Archive): Promise<ArchiveImage[
   const index = await archive.readFile('index.json')
   const docker = await archive.readFile('manifest.json')
   if (index !== undefined) {
-    const names = docker === undefined ? new Map() : dockerNames(archive, docker)
+    const names = docker === undefined ? new Map() : readDockerNames(archive, docker)
     return readLayout(archive, index, names)
   }
   if (docker !== undefined) return readDockerArchive(archive, decodeDockerArchive(docker))
@@ -97,12 +105,15 @@ async function readLayoutImage(
   requireComplete(archive, archivedTree)
   const tree = (await readOriginalTree(archive, descriptor)) ?? archivedTree
   const configs = tree.images.map((image) => image.manifest.config.digest)
-  const fromDocker = configs.flatMap((config) => names.get(config) ?? [])
+  const dockerTags = configs.flatMap((config) => names.get(config) ?? [])
   const bareTag = descriptor.annotations?.[REFERENCE_ANNOTATION]
-  return { tree, tags: layoutTags(descriptor, fromDocker), bareTag }
+  return { tree, tags: layoutTags(descriptor, dockerTags), bareTag }
 }
 
-/** Returns the image as it was before it was saved, if the archive includes those documents. */
+/**
+ * Returns the image as it was before `save` converted its layers, if the archive includes the
+ * original manifests and indexes.
+ */
 async function readOriginalTree(
   archive: Archive,
   { annotations }: Descriptor,
@@ -114,10 +125,10 @@ async function readOriginalTree(
   return tree.images.some(({ isComplete }) => isComplete) ? tree : undefined
 }
 
-function layoutTags(descriptor: Descriptor, fromDocker: readonly string[]): string[] {
+function layoutTags(descriptor: Descriptor, dockerTags: readonly string[]): string[] {
   const name = descriptor.annotations?.[NAME_ANNOTATION]
   if (name !== undefined) return [canonicalTag(parseReference(name))]
-  if (fromDocker.length > 0) return [...fromDocker]
+  if (dockerTags.length > 0) return [...dockerTags]
   const reference = descriptor.annotations?.[REFERENCE_ANNOTATION]
   if (reference === undefined || isBareTag(reference)) return []
   return [canonicalTag(parseReference(reference))]
@@ -139,7 +150,10 @@ function requireBlob(archive: Archive, descriptor: Descriptor): void {
   if (size !== descriptor.size) throw invalidArchive(`blob ${descriptor.digest} has the wrong size`)
 }
 
-/** Throws an error that names the missing content unless at least one platform is complete. */
+/**
+ * Checks that at least one platform is complete. Otherwise throws an error that names the missing
+ * content.
+ */
 function requireComplete(archive: Archive, tree: ImageTree): void {
   if (tree.images.some(({ isComplete }) => isComplete)) return
   const missing = tree.images
@@ -150,7 +164,7 @@ function requireComplete(archive: Archive, tree: ImageTree): void {
   throw invalidArchive(`content of ${digest} is missing or damaged`)
 }
 
-function dockerNames(archive: Archive, bytes: Uint8Array): DockerNames {
+function readDockerNames(archive: Archive, bytes: Uint8Array): DockerNames {
   const names = new Map<Digest, readonly string[]>()
   for (const image of decodeDockerArchive(bytes)) {
     const config = archive.file(image.Config)
@@ -200,7 +214,7 @@ async function generateManifest(
   return encodeManifest(toDescriptor(MEDIA_TYPES.config, config), layers)
 }
 
-/** Returns undefined if manifests have no media type for the layer's compression format. */
+/** Returns the layer's media type, or undefined if its compression format has no media type. */
 async function layerMediaType(layer: StagedBlob): Promise<string | undefined> {
   const format = detectFormat(await layer.head(MAGIC_BYTES))
   if (format === 'xz' || format === 'bzip2') return undefined

@@ -21,7 +21,7 @@ async function save(
 const listMembers = (tar: Buffer): string[] =>
   execFileSync('tar', ['-t'], { input: tar }).toString().trim().split('\n')
 
-test('saved images share their layers, keep names and digests, and load again', async (t) => {
+test('saved images share their layers, keep their names and digests, and can be loaded again', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(`${directory.path}/a`)
   await load(store, dockerArchive(['web:1', 'web:2', 'other:1'], [baseLayer, appLayer]))

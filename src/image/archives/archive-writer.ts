@@ -4,10 +4,10 @@
  * are written.
  *
  * For a multi-platform image, the archive contains the platforms that are complete on this node.
- * The index is unchanged, so the image keeps its digest. Layers that are only stored as plain tars
- * are saved in that form under a new manifest. The original documents are included too and
- * referenced by an annotation, so Skein restores the original digest on load. Sources: OCI
- * image-spec `image-layout.md`; moby `image/tarexport/save.go`.
+ * The index is unchanged, so the image keeps its digest. Layers that are only stored as
+ * uncompressed tars are saved in that form, under a new manifest. The original manifests and
+ * indexes are included too and are referenced by an annotation, so Skein restores the original
+ * digest on load. Sources: OCI image-spec `image-layout.md`; moby `image/tarexport/save.go`.
  */
 import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
@@ -63,9 +63,9 @@ export function archiveDocuments(images: readonly ListedImage[]): ReadonlyMap<st
     Layers: manifest.layers.map(({ digest }) => blobPath(digest)),
   }))
   return new Map([
-    ['oci-layout', json({ imageLayoutVersion: '1.0.0' })],
-    ['index.json', json({ schemaVersion: 2, mediaType: MEDIA_TYPES.index, manifests })],
-    ['manifest.json', json(docker)],
+    ['oci-layout', encodeJson({ imageLayoutVersion: '1.0.0' })],
+    ['index.json', encodeJson({ schemaVersion: 2, mediaType: MEDIA_TYPES.index, manifests })],
+    ['manifest.json', encodeJson(docker)],
   ])
 }
 
@@ -82,24 +82,24 @@ export async function* writeArchive(
   const blobs = new Map<Digest, BlobSource>()
   for (const image of images) {
     const { names } = image
-    const form = await toWritableForm(content, image)
-    const root = await describeRoot(form.content, form.tree.digest)
+    const writable = await toWritableForm(content, image)
+    const root = await describeRoot(writable.content, writable.tree.digest)
     const annotations = { [DIGEST_ANNOTATION]: image.tree.digest }
-    const isConverted = form.tree.digest !== image.tree.digest
+    const isConverted = writable.tree.digest !== image.tree.digest
     listed.push({
       root: isConverted ? { ...root, annotations } : root,
-      manifest: form.image.manifest,
+      manifest: writable.image.manifest,
       names,
     })
-    const complete = form.tree.images.filter((candidate) => candidate.isComplete)
+    const complete = writable.tree.images.filter((candidate) => candidate.isComplete)
     const originals = isConverted ? image.tree.images.map(({ digest }) => digest) : []
-    const all = [
-      ...form.tree.indexes,
+    const digests = [
+      ...writable.tree.indexes,
       ...complete.flatMap(blobsOf),
       ...image.tree.indexes,
       ...originals,
     ]
-    for (const digest of all) blobs.set(digest, form.content)
+    for (const digest of digests) blobs.set(digest, writable.content)
   }
   for (const [path, bytes] of archiveDocuments(listed)) yield tarMember({ path }, bytes)
   for (const [digest, source] of blobs) yield* blobMember(source, digest)
@@ -143,6 +143,6 @@ async function* blobMember(content: BlobSource, digest: Digest): AsyncGenerator<
   yield tarPadding(sizeBytes)
 }
 
-function json(value: unknown): Uint8Array {
+function encodeJson(value: unknown): Uint8Array {
   return Buffer.from(JSON.stringify(value))
 }

@@ -1,7 +1,7 @@
 /**
- * Stages the outer tar of a `load`. Every file becomes a blob in `ingest/` and is hashed as it
- * arrives. As a result no file is trusted by its name, nothing is buffered in memory, and nothing
- * enters the store until the whole archive has been parsed.
+ * Stages the archive that is passed to `load`. Every file in it becomes a blob in `ingest/` and is
+ * hashed as it arrives. As a result, file names are never trusted to describe the content, nothing
+ * is buffered in memory, and nothing enters the store until the whole archive has been parsed.
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { documentTooLarge } from '../storage/content-store.ts'

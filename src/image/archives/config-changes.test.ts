@@ -63,7 +63,7 @@ test('changes may contain comments, CRLF and line continuations', (t) => {
   t.deepEqual(applyChanges([]), {})
 })
 
-test('an invalid instruction is rejected with the expected syntax', (t) => {
+test('the error for an invalid instruction describes the expected syntax', (t) => {
   t.regex(
     errorFor('RUN make'),
     /change RUN: unsupported instruction; use one of CMD, ENTRYPOINT, ENV, .*WORKDIR/,

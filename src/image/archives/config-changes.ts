@@ -110,8 +110,8 @@ function parseHealthcheck(argument: string): NonNullable<ImageDefaults['Healthch
 
 function parseHealthOption(option: string): readonly [string, number] {
   const [, name = '', text = ''] = /^--([^=]+)=(.*)$/.exec(option) ?? []
-  const [field, read] = HEALTH_OPTIONS.get(name.toLowerCase()) ?? []
-  const value = read?.(text) ?? NaN
+  const [field, parse] = HEALTH_OPTIONS.get(name.toLowerCase()) ?? []
+  const value = parse?.(text) ?? NaN
   if (field !== undefined && !Number.isNaN(value)) return [field, value]
   const validOptions = [...HEALTH_OPTIONS.keys()].map((item) => `--${item}`).join(', ')
   throw invalidChange(

@@ -3,8 +3,8 @@
  * the file name or media type wrong.
  *
  * A cap on the output size stops decompression bombs. The compression ratio is not capped, because
- * legitimate files full of zeros would exceed any cap; layers store those as holes. A zstd window
- * is at most 128 MiB.
+ * legitimate files full of zeros would exceed any cap; layers store such files as sparse files. A
+ * zstd window is limited to 128 MiB.
  */
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'

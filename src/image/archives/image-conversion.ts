@@ -1,8 +1,8 @@
 /**
- * Converts an image so that its layers are exported in different blobs from those in its manifest.
- * This is needed because compressed blobs are not kept (`layer-store.ts`). The config and content
- * are unchanged, so the ID stays the same; manifests and indexes are rewritten, so the digest
- * changes.
+ * Converts an image so that its layers can be exported in blobs other than those that its manifest
+ * lists. This is needed because the original compressed blobs are not kept (`layer-store.ts`). The
+ * config and content are unchanged, so the image ID stays the same; manifests and indexes are
+ * rewritten, so the digest changes.
  */
 import type { ContentStore } from '../storage/content-store.ts'
 import { sha256 } from '../oci/digest.ts'
@@ -20,7 +20,10 @@ export interface BlobSource extends BlobReader {
 /** A layer of an image, identified by both its blob digest and its diff ID. */
 export type ImageLayer = ReturnType<typeof layersOf>[number]
 
-/** Whether every layer of the tree's complete images is stored as the blob in its manifest. */
+/**
+ * Whether the store has the original blob, as listed in the manifest, for every layer of the tree's
+ * complete images.
+ */
 export function hasOriginalBlobs(content: BlobReader, { images }: ImageTree): boolean {
   return images
     .filter(({ isComplete }) => isComplete)
@@ -66,8 +69,8 @@ export async function convertImage(
 }
 
 /**
- * Describes the layer's original blob if it is stored. Otherwise describes the uncompressed tar,
- * which is always available.
+ * Returns the descriptor of the layer's original blob if that blob is stored. Otherwise returns the
+ * descriptor of the uncompressed tar, which is always available.
  */
 export function describeStoredLayer(
   content: BlobReader,

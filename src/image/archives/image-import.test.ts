@@ -48,7 +48,7 @@ test('an imported tar becomes a single-layer image, whatever its compression', a
   t.deepEqual(await load(other, saved), ['Loaded image: shop/web:1'])
 })
 
-test('an import can be untagged and for another platform', async (t) => {
+test('an imported image can be untagged and can target another platform', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const { id } = await store.commands.import(stream(baseLayer), { platform: 'linux/riscv64' })

@@ -47,13 +47,13 @@ interface ImportResult {
  * @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED …
  */
 export async function importFiles(
-  parts: ImageStorage,
+  storage: ImageStorage,
   local: LocalImages,
   tar: AsyncIterable<Uint8Array>,
   options: ImportOptions,
 ): Promise<ImportResult> {
   const defaults = applyChanges(options.changes)
-  const archive = Archive.empty(parts.content)
+  const archive = Archive.empty(storage.content)
   try {
     const { layer, diffId } = await stageLayer(archive, tar, options.signal)
     const document = buildConfig(diffId, defaults, options)
@@ -65,7 +65,7 @@ export async function importFiles(
     const tree = await readImageTree(archive, digest)
     const tags = options.name === undefined ? [] : [options.name]
     const images = [{ tree, tags }]
-    const { named } = await commitImages(parts, local, { archive, images }, options)
+    const { named } = await commitImages(storage, local, { archive, images }, options)
     return { id: config.digest, named }
   } finally {
     await archive.discard()
@@ -78,7 +78,7 @@ async function stageLayer(
   signal: AbortSignal | undefined,
 ): Promise<{ readonly layer: StagedBlob; readonly diffId: Digest }> {
   const hash = createHash('sha256')
-  const files = async function* (): AsyncGenerator<Uint8Array, void> {
+  const tarChunks = async function* (): AsyncGenerator<Uint8Array, void> {
     for await (const chunk of decompress(tar, { subject, maxOutputBytes: MAX_LAYER_BYTES })) {
       if (signal?.aborted === true) throw abortError(subject, signal)
       hash.update(chunk)
@@ -86,7 +86,7 @@ async function stageLayer(
     }
   }
   const gzip = createGzip()
-  const piping = pipeline(files(), gzip)
+  const piping = pipeline(tarChunks(), gzip)
   // `addStream` gets the same error from gzip. This only prevents an unhandled rejection.
   piping.catch(() => undefined)
   const layer = await archive.addStream(gzip as AsyncIterable<Uint8Array>)
