@@ -41,8 +41,8 @@ interface Transfer {
 export class RegistrySource implements ImageSource {
   readonly #components: SourceComponents
 
-  constructor(parts: SourceComponents) {
-    this.#components = parts
+  constructor(components: SourceComponents) {
+    this.#components = components
   }
 
   async fetchDocument(
@@ -108,7 +108,8 @@ export class RegistrySource implements ImageSource {
   }
 
   /**
-   * Appends data from one request and returns the reason why it ended.
+   * Makes one request and appends its data to the blob. Returns the error to report if the blob is
+   * still incomplete.
    * @throws errors that a retry cannot fix
    */
   async #attempt(transfer: Transfer, signal: AbortSignal): Promise<SwarmError> {

@@ -1,6 +1,6 @@
 /**
  * Obtains service images that no node has yet. A registry resolves the name, one node pulls the
- * image, and the other nodes fetch it from that one.
+ * image, and the other nodes fetch it from that node.
  *
  * To elect the puller, each node that needs the image draws a random ticket and queries the others.
  * A node that is already pulling wins; otherwise the lowest ticket does. Two nodes may both pull if
@@ -41,7 +41,7 @@ export interface ServiceImageComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
-  /** Undefined, like {@link fetcher}, if there are no other nodes. */
+  /** Undefined if there are no other nodes. The same applies to {@link fetcher}. */
   readonly peers: ImagePeers | undefined
   readonly fetcher: PeerFetcher | undefined
   readonly lookup: NameLookup
@@ -56,9 +56,9 @@ export interface ServiceFetch extends Omit<FetchContext, 'source'> {
 
 interface Ticket {
   readonly number: number
-  /** This node has queried the others and won the right to pull. */
+  /** Whether this node has queried the others and won the right to pull. */
   hasWon: boolean
-  /** This node has yielded to another one. */
+  /** Whether this node has left the pull to a peer with a lower ticket. */
   hasYielded: boolean
 }
 
@@ -66,9 +66,9 @@ export class ServiceImages {
   readonly #components: ServiceImageComponents
   readonly #tickets = new Map<Digest, Ticket>()
 
-  constructor(parts: ServiceImageComponents) {
-    this.#components = parts
-    parts.peers?.handle(METHODS.pulling, (body) => {
+  constructor(components: ServiceImageComponents) {
+    this.#components = components
+    components.peers?.handle(METHODS.pulling, (body) => {
       const { digest, ticket } = decodeBody('pullingRequest', body)
       return Promise.resolve(this.#hasPriority(digest, ticket))
     })
@@ -92,8 +92,8 @@ export class ServiceImages {
   }
 
   /**
-   * Like `NameLookup.resolve`, but queries a registry if no node knows the reference or the nodes
-   * only learned it by fetching.
+   * Like `NameLookup.resolve`, but queries a registry if no node knows the reference. It also does
+   * so if the name was never assigned on a node, but only learned by fetching the image.
    * @throws the registry's error if no node has an answer
    */
   async resolve(
@@ -123,13 +123,13 @@ export class ServiceImages {
   async fetch(reference: string, digest: Digest, fetch: ServiceFetch): Promise<void> {
     const { clock, fetcher, registries } = this.#components
     const deadlineMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
-    const fromPeers = async (): Promise<void> => {
+    const fetchFromPeers = async (): Promise<void> => {
       if (fetcher === undefined) throw notFound(fetch.subject)
       await fetchImage({ ...fetch, source: fetcher }, digest)
     }
     for (let round = 0; ; round += 1) {
       try {
-        return await fromPeers()
+        return await fetchFromPeers()
       } catch (error) {
         if (!isMissing(error) || registries?.canAutoPull(reference) !== true) throw error
       }
@@ -137,7 +137,7 @@ export class ServiceImages {
       if (await this.#drawTicket(digest, { signal: fetch.signal, mayWait })) {
         try {
           // A peer may have finished its pull since it was asked for the image.
-          return await fromPeers()
+          return await fetchFromPeers()
         } catch (error) {
           if (!isMissing(error)) throw error
           return await this.#pull(registries, reference, { digest, fetch })

@@ -38,7 +38,7 @@ const UPLOAD_CHUNK_BYTES = 8 << 20
 /** Number of consecutive failures after which an upload is abandoned. */
 const FAILURES_MAX = 4
 const RETRY_DELAY_MS = 1_000
-const BYTES_HEADERS = { 'Content-Type': 'application/octet-stream' }
+const BINARY_HEADERS = { 'Content-Type': 'application/octet-stream' }
 
 /**
  * Uploads a blob unless the repository already has it.
@@ -68,7 +68,7 @@ export async function uploadBlob(
   const final = await sendChunks(parts, upload, session)
   const commitUrl = new URL(final.uploadUrl)
   commitUrl.searchParams.set('digest', digest)
-  const request = { method: 'PUT', headers: BYTES_HEADERS, body: () => final.piece, signal }
+  const request = { method: 'PUT', headers: BINARY_HEADERS, body: () => final.piece, signal }
   const finished = await repository.request(commitUrl.href, request)
   await finished.body?.cancel()
   progress.report('Pushed')
@@ -100,7 +100,7 @@ async function sendChunks(
     const piece = await readChunk(content, digest, offset)
     if (offset + piece.length >= size) return { uploadUrl: next, piece }
     const range = `${offset}-${offset + piece.length - 1}`
-    const headers = { ...BYTES_HEADERS, 'Content-Range': range }
+    const headers = { ...BINARY_HEADERS, 'Content-Range': range }
     const request = { method: 'PATCH', headers, body: () => piece, signal }
     try {
       next = await readLocation(repository, await repository.request(next, request))

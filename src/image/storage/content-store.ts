@@ -4,7 +4,7 @@
  * Invariants: every file under `blobs/` is complete and was hashed as it was written. It is created
  * by write → fsync → rename → directory fsync. Files in `ingest/` belong to the running process or
  * are left over from a crash, and are deleted on open. Everything else (manifests, tags, layers)
- * can be verified against the blob names. The plain tar of a layer also counts as a blob;
+ * can be verified against the blob names. The uncompressed tar of a layer also counts as a blob;
  * `layer-store.ts` reproduces it from the layer's files.
  */
 import { createHash } from 'node:crypto'
@@ -12,7 +12,7 @@ import { createReadStream } from 'node:fs'
 import { mkdir, open, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import type { Hash } from 'node:crypto'
-import { setImmediate as turn } from 'node:timers/promises'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { DiskReserve } from './disk-reserve.ts'
@@ -165,7 +165,7 @@ export class ContentStore {
     }
   }
 
-  /** Stores a small blob, durably. @throws STORAGE_FULL */
+  /** Durably stores a small blob. @throws STORAGE_FULL */
   async add(bytes: Uint8Array): Promise<Digest> {
     const blob = await this.stage()
     try {
@@ -176,7 +176,7 @@ export class ContentStore {
     }
   }
 
-  /** Makes a staged blob part of the store, durably. @throws STORAGE_FULL */
+  /** Durably adds a staged blob to the store. @throws STORAGE_FULL */
   async commit(blob: StagedBlob): Promise<Digest> {
     const { digest, sizeBytes } = blob
     try {
@@ -228,7 +228,7 @@ export class StagedBlob {
     return this.#sizeBytes
   }
 
-  /** The digest of the content. Nothing can be appended once it has been read. */
+  /** The digest of the content. Nothing can be appended after this getter has been called. */
   get digest(): Digest {
     this.#digest ??= digestFromHex(this.#hash.digest('hex'))
     return this.#digest
@@ -252,7 +252,7 @@ export class StagedBlob {
     for (let remaining = sizeBytes; remaining > 0; remaining -= ZEROS.length) {
       this.#hash.update(ZEROS.subarray(0, Math.min(remaining, ZEROS.length)))
       // Yield to the event loop, since a hole may be gigabytes long.
-      await turn()
+      await nextTurn()
     }
     this.#sizeBytes += sizeBytes
     await this.#handle.truncate(this.#sizeBytes)

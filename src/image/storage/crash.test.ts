@@ -1,7 +1,7 @@
 /**
  * Tests that a store killed at any point of a load or fetch stays consistent and resumes its work.
- * `SKEIN_ROUNDS` sets the number of kills. A seed reproduces a run as far as the machine's timing
- * allows.
+ * `SKEIN_ROUNDS` sets the number of kills. The seed makes a run reproducible, apart from
+ * differences in the machine's timing.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,7 +16,10 @@ import { dockerArchive, buildTar, temporaryDirectory } from '../testing/image-fi
 import { load, open } from '../testing/store-helpers.ts'
 
 const ROUNDS = Number(process.env['SKEIN_ROUNDS'] ?? 2)
-/** Maximum lifetime of a process. It grows each round until a process finishes. */
+/**
+ * Initial limit on how long the child process may run before it is killed. The limit grows each
+ * round until a process finishes.
+ */
 const INITIAL_LIFETIME_MS = 500
 const MAX_LIFETIME_MS = 60_000
 /** With this factor, a machine that is ten times slower needs ten more rounds. */

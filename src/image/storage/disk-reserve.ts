@@ -1,15 +1,17 @@
 /**
  * Keeps images from using the last free space on the disk, which is reserved for the Raft log. A
- * node whose log cannot grow stops participating, and if one large image fills the disks of most
- * managers, the whole swarm stops.
+ * node whose log cannot grow stops participating in Raft, and if one large image fills the disks of
+ * most managers, the whole swarm stops.
  */
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { SwarmError } from '../../base/errors.ts'
 
-/** Maximum bytes written between free-space checks. It is smaller than the reserve. */
+/** Maximum bytes written between free-space checks. This is smaller than the reserve. */
 const CHECK_INTERVAL_BYTES = 8 * 1024 ** 2
 
-/** Check at least this many times while the free space is used up, which matters on small disks. */
+/**
+ * Minimum number of checks before the remaining free space is used up. This matters on small disks.
+ */
 const CHECKS_MIN = 4
 
 /** Enforces the reserve on the filesystem that contains a directory. */

@@ -3,9 +3,9 @@ import test from 'ava'
 import { inheritedAttributes } from './inherited-attributes.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 
-test('a directory without an entry inherits from the nearest lower layer', async (t) => {
+test('a directory without an archive entry inherits from the nearest lower layer', async (t) => {
   await using temporary = await temporaryDirectory()
-  /** A layer with directories of these modes; 0 stands for a directory without an entry. */
+  /** Creates a layer with the given directory modes. Mode 0 means "no archive entry". */
   const layer = (name: string, modes: Readonly<Record<string, number>>) => {
     const directory = `${temporary.path}/${name}`
     for (const [path, mode] of Object.entries(modes)) {

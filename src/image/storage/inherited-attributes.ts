@@ -1,8 +1,8 @@
 /**
- * Determines the owner and mode of directories that occur in several layers. overlayfs and a copy
- * both use those of the topmost layer. However, an archive may contain files in a directory without
- * an entry for the directory itself. It must then keep its attributes from the lower layers, so
- * that `/tmp`, for example, stays world-writable.
+ * Determines the owner and mode of directories that occur in several layers. Both overlayfs and
+ * layer copying take them from the topmost layer. However, an archive may contain files in a
+ * directory without having an entry for the directory itself. Such an "implied" directory must keep
+ * its attributes from the lower layers, so that `/tmp`, for example, stays world-writable.
  */
 import { lstatSync } from 'node:fs'
 import type { Stats } from 'node:fs'
@@ -39,7 +39,10 @@ export function inheritedAttributes(layers: readonly LayerFiles[]): readonly Dir
   })
 }
 
-/** Stats a directory in a layer. Returns `hidden` if it or a parent is not a directory there. */
+/**
+ * Stats `path` in a layer. Returns `hidden` if the path or one of its parents exists in that layer
+ * but is not a directory.
+ */
 function statDirectory(directory: string, path: string): Stats | 'hidden' | undefined {
   const parts = path.split('/')
   let stats: Stats | undefined

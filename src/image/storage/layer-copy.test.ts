@@ -40,8 +40,8 @@ const layer = fc.array(fc.tuple(path, change), { maxLength: 8 }).map((changes): 
   return tree
 })
 
-/** Writes a layer with whiteouts as overlayfs devices or, if `isPlain`, as `.wh.` files. */
-function write(directory: string, tree: Layer, isPlain: boolean): void {
+/** Writes a layer. Whiteouts are overlayfs device nodes, or `.wh.` files if `isPlain` is set. */
+function writeLayer(directory: string, tree: Layer, isPlain: boolean): void {
   mkdirSync(directory)
   for (const [entryPath, entry] of tree) {
     const fullPath = `${directory}/${entryPath}`
@@ -107,7 +107,7 @@ test('copying layers has the same result as applying their changes in order', as
     const directory = `${temporary.path}/${(run += 1)}`
     mkdirSync(`${directory}/root`, { recursive: true })
     for (const [index, [tree, isPlain]] of stack.entries()) {
-      write(`${directory}/${index}`, tree, isPlain)
+      writeLayer(`${directory}/${index}`, tree, isPlain)
     }
     const directories = stack.map((_, index) => `${directory}/${index}`)
     await copyLayers(directories, `${directory}/root`, NEVER_ABORTED)

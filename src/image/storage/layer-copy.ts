@@ -3,9 +3,9 @@
  * copy, because hard links would let it modify the image.
  *
  * A layer is applied in two steps: first the files that it hides or replaces are removed from the
- * target, then its own files are copied. Whiteouts are either in overlayfs format or use the
- * archive's names (`unpack/layer-writer.ts`), and are not part of the result. After the first step
- * every parent in the target is a real directory, so a symlink in the image cannot escape the
+ * target, then its own files are copied. Whiteouts are either in overlayfs format or `.wh.` files
+ * as in the archive (`unpack/layer-writer.ts`), and are not part of the result. After the first
+ * step every parent in the target is a real directory, so a symlink in the image cannot escape the
  * target.
  */
 import type { Dirent, Stats } from 'node:fs'
@@ -17,7 +17,7 @@ import type { LayerCopier } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../unpack/whiteout-names.ts'
 
-/** Timeout for copying one layer, enough for 16 GiB on a slow board. */
+/** Timeout for copying one layer, enough for 16 GiB on a slow single-board computer. */
 const COPY_TIMEOUT_MS = 60 * 60_000
 
 const OPAQUE_ATTRIBUTES = ['trusted.overlay.opaque', 'user.overlay.opaque'] as const
@@ -36,7 +36,7 @@ export const copyLayers: LayerCopier = async (layerDirectories, target, signal) 
   }
 }
 
-interface MergeParts {
+interface MergeContext {
   readonly layer: string
   readonly target: string
   readonly hasXattr: HasAttribute
@@ -44,19 +44,20 @@ interface MergeParts {
 }
 
 /**
- * Paths are relative to both trees. They are latin1 byte strings, since names need not be UTF-8.
+ * Merges one layer into the target. Paths are relative to the roots of both trees. They are latin1
+ * byte strings, since file names need not be UTF-8.
  */
 class LayerMerge {
-  readonly #parts: MergeParts
+  readonly #context: MergeContext
   readonly #whiteouts: string[] = []
 
-  constructor(parts: MergeParts) {
-    this.#parts = parts
+  constructor(context: MergeContext) {
+    this.#context = context
   }
 
   /** Removes the entries of the target that this directory of the layer hides or replaces. */
   async removeShadowed(directory: string, isInTarget: boolean): Promise<void> {
-    const { layer, target, hasXattr, signal } = this.#parts
+    const { layer, target, hasXattr, signal } = this.#context
     signal.throwIfAborted()
     const path = joinPath(layer, directory)
     const entries = await readdir(path, { withFileTypes: true, encoding: 'latin1' })
@@ -85,19 +86,22 @@ class LayerMerge {
       if (hasLower && name !== OPAQUE_NAME) await this.#remove(`${directory}/${hidden}`)
       return
     }
-    if (entry.isCharacterDevice() && (await lstat(joinPath(this.#parts.layer, path))).rdev === 0) {
+    if (
+      entry.isCharacterDevice() &&
+      (await lstat(joinPath(this.#context.layer, path))).rdev === 0
+    ) {
       this.#whiteouts.push(path)
       if (hasLower) await this.#remove(path)
       return
     }
-    const lower = hasLower ? await maybeStat(joinPath(this.#parts.target, path)) : undefined
+    const lower = hasLower ? await lstatIfExists(joinPath(this.#context.target, path)) : undefined
     const isKept = lower?.isDirectory() === entry.isDirectory()
     if (lower !== undefined && !isKept) await this.#remove(path)
     if (entry.isDirectory()) await this.removeShadowed(path, lower !== undefined && isKept)
   }
 
   #remove(path: string): Promise<void> {
-    return rm(joinPath(this.#parts.target, path), { recursive: true, force: true })
+    return rm(joinPath(this.#context.target, path), { recursive: true, force: true })
   }
 }
 
@@ -105,7 +109,7 @@ function joinPath(root: string, path: string): Buffer {
   return Buffer.concat([Buffer.from(root), Buffer.from(path, 'latin1')])
 }
 
-async function maybeStat(path: Buffer): Promise<Stats | undefined> {
+async function lstatIfExists(path: Buffer): Promise<Stats | undefined> {
   try {
     return await lstat(path)
   } catch (error) {
@@ -114,7 +118,10 @@ async function maybeStat(path: Buffer): Promise<Stats | undefined> {
   }
 }
 
-/** cp(1) keeps owners, times, attributes, holes and hard links, and shares blocks where it can. */
+/**
+ * Copies a layer with cp(1), which preserves owners, times, attributes, holes and hard links, and
+ * shares blocks where possible.
+ */
 async function copyTree(layer: string, target: string, signal: AbortSignal): Promise<void> {
   const options = ['--archive', '--reflink=auto', '--remove-destination', '--no-target-directory']
   const argv = ['cp', ...options, '--', layer, target]
