@@ -104,7 +104,7 @@ test('frames written in one turn are coalesced into one send', async (t) => {
   t.is(new FrameReader(10).push(fake.sent[0] ?? new Uint8Array(0)).length, 5)
 })
 
-test('nothing is sent on a congested stream, and the latest heartbeat then goes first', async (t) => {
+test('a congested stream sends nothing, and sends the latest heartbeat first once it drains', async (t) => {
   const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 100 })
   fake.writableNeedsDrain = true
@@ -182,10 +182,10 @@ test('host:port and multiaddrs convert in both directions', (t) => {
     ['fd00::1', '/ip6/fd00::1/tcp/2377', '[fd00::1]:2377'],
     ['node-1.example.org:80', '/dns/node-1.example.org/tcp/80', 'node-1.example.org:80'],
   ]
-  for (const [text, address, back] of cases) {
+  for (const [text, address, formatted] of cases) {
     t.is(buildMultiaddr(parseHostPort(text)), address)
     t.is(multiaddr(address).toString(), address)
-    t.is(formatHostPort(parseMultiaddr(`${address}/p2p/12D3KooWx`)), back)
+    t.is(formatHostPort(parseMultiaddr(`${address}/p2p/12D3KooWx`)), formatted)
   }
   t.is(buildMultiaddr(parseHostPort('fe80::1%eth0')), '/dns6/fe80::1%eth0/tcp/2377')
   for (const bad of [

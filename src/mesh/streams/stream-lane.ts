@@ -1,7 +1,7 @@
 /**
  * The accepting side of byte streams. It finds the handler and ties the stream's lifetime to the
- * handler's promise. If that resolves, this side ends and further incoming data is dropped. If it
- * rejects, the remote reader receives the error after the data sent so far.
+ * handler's promise. If the promise resolves, this side ends and further incoming data is dropped.
+ * If the promise rejects, the remote reader receives the error after the data sent so far.
  */
 import { errorText, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'

@@ -32,7 +32,7 @@ import {
 
 const MIB = 1024 * 1024
 
-async function pair(): Promise<[MeshHost, MeshHost]> {
+async function connectedPair(): Promise<[MeshHost, MeshHost]> {
   const meshes: [MeshHost, MeshHost] = [await loopbackMesh(), await loopbackMesh()]
   connectAll(meshes)
   await waitUntilConnected(meshes)
@@ -46,7 +46,7 @@ async function collect(source: AsyncIterable<Uint8Array>): Promise<Buffer> {
 }
 
 test.serial('bytes flow both ways, and each side sees the other’s end of stream', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   const sent = systemRandom.bytes(200_000)
@@ -68,15 +68,15 @@ test.serial('bytes flow both ways, and each side sees the other’s end of strea
 })
 
 test.serial('a stream without a handler is rejected with UNIMPLEMENTED', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   t.is((await rejectionOf(a.openStream(b.self.nodeId, 'absent', null))).code, 'UNIMPLEMENTED')
   t.is((await rejectionOf(a.openStream('nobody', 'absent', null))).code, 'UNAVAILABLE')
 })
 
-test.serial('a handler’s error reaches the reader after the data before it', async (t) => {
-  const [a, b] = await pair()
+test.serial('a handler’s error reaches the reader after the data sent before it', async (t) => {
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   b.handleStream('half', async (_header, stream) => {
@@ -98,7 +98,7 @@ test.serial('a handler’s error reaches the reader after the data before it', a
 })
 
 test.serial('an aborted stream throws on both sides', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   const remoteError = Promise.withResolvers<Error & { readonly code?: string }>()
@@ -113,7 +113,7 @@ test.serial('an aborted stream throws on both sides', async (t) => {
 })
 
 test.serial('a lost connection is never mistaken for the end of a stream', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   b.handleStream('source', async (_header, stream) => {
     await stream.write(new Uint8Array(1_000))
@@ -129,7 +129,7 @@ test.serial('a lost connection is never mistaken for the end of a stream', async
 test.serial(
   'a slow reader blocks the writer, memory stays bounded, and nothing is lost',
   async (t) => {
-    const [a, b] = await pair()
+    const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
     b.handle('ping', () => Promise.resolve('pong'))
@@ -167,7 +167,7 @@ test.serial(
 )
 
 test.serial('a thousand streams to one node can be open at the same time', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   b.handleStream('echo', async (_header, stream) => {
@@ -187,7 +187,7 @@ test.serial('a thousand streams to one node can be open at the same time', async
 })
 
 test.serial('a slow stream blocks neither other streams nor requests', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   b.handle('ping', () => Promise.resolve('pong'))
@@ -215,7 +215,7 @@ test.serial('a slow stream blocks neither other streams nor requests', async (t)
 })
 
 test.serial('a reader that pauses repeatedly receives everything', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   b.handleStream('source', async (_header, stream) => {
@@ -234,7 +234,7 @@ test.serial('a reader that pauses repeatedly receives everything', async (t) => 
 })
 
 test.serial('a handler that returns early does not block its writer', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   b.handleStream('short', async (_header, stream) => {
@@ -247,7 +247,7 @@ test.serial('a handler that returns early does not block its writer', async (t) 
 })
 
 test.serial('opening a stream fails if its signal is aborted', async (t) => {
-  const [a, b] = await pair()
+  const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
   b.handleStream('x', () => Promise.resolve())
@@ -260,7 +260,7 @@ test.serial('opening a stream fails if its signal is aborted', async (t) => {
 test.serial(
   'closed() distinguishes a loss from a normal end, even after the last read',
   async (t) => {
-    const [a, b] = await pair()
+    const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
     b.handleStream('empty', () => Promise.resolve())

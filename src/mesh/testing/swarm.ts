@@ -10,7 +10,10 @@ import { createMesh, type MeshHost, type MeshOptions } from '../mesh.ts'
 /** The system clock and random source, with logging disabled. */
 export const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 
-/** Generous, because loopback loses nothing and a slow dial only means a busy machine. */
+/**
+ * A generous dial timeout, because loopback loses nothing and a slow dial only means a busy
+ * machine.
+ */
 const DIAL_TIMEOUT_MS = 30_000
 
 /** Starts a mesh on 127.0.0.1 with a new key. */

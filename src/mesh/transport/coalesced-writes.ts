@@ -1,9 +1,9 @@
 /**
  * Makes a libp2p connection write less often, on both sides of the encrypter:
- * - Below it, each encrypted message is sent in one system call. libp2p would pass its pieces
- *   (length, ciphertext, tag) to the socket separately, costing a call and a packet each. Joining
- *   them costs a copy of at most 64 KiB.
- * - Above it, the multiplexer's window updates wait for the next frame
+ * - Below the encrypter, each encrypted message is sent in one system call. libp2p would pass the
+ *   pieces (length, ciphertext, tag) to the socket separately, costing a call and a packet each.
+ *   Joining them costs a copy of at most 64 KiB.
+ * - Above the encrypter, the multiplexer's window updates wait for the next frame
  *   (`delayed-window-updates.ts`).
  *
  * Two other per-message costs are also removed: the error that Noise's decoder throws and catches

@@ -3,7 +3,7 @@ import { DelayedWindowUpdates } from './delayed-window-updates.ts'
 
 const WINDOW_BYTES = 1000
 
-function update(stream: number, length: number, flags = 0): Uint8Array {
+function windowUpdateFrame(stream: number, length: number, flags = 0): Uint8Array {
   const frame = new Uint8Array(12)
   const view = new DataView(frame.buffer)
   frame[1] = 1
@@ -26,27 +26,27 @@ const hex = (...frames: readonly Uint8Array[]): string => Buffer.concat(frames).
 
 test('window updates wait for the next frame and are summed per stream', (t) => {
   const { credit: updates, sent } = setUp()
-  t.is(updates.send(update(1, 10)), undefined)
-  t.is(updates.send(update(3, 5)), undefined)
-  t.is(updates.send(update(1, 20)), undefined)
+  t.is(updates.send(windowUpdateFrame(1, 10)), undefined)
+  t.is(updates.send(windowUpdateFrame(3, 5)), undefined)
+  t.is(updates.send(windowUpdateFrame(1, 20)), undefined)
   t.deepEqual(sent, [])
   const data = Uint8Array.from([0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 42])
   t.true(updates.send(data))
-  t.deepEqual(sent, [hex(update(1, 30), update(3, 5), data)])
+  t.deepEqual(sent, [hex(windowUpdateFrame(1, 30), windowUpdateFrame(3, 5), data)])
   t.true(updates.send(data))
   t.is(sent[1], hex(data))
 })
 
 test('updates are sent once they reach a quarter of a window', (t) => {
   const { credit: updates, sent } = setUp()
-  t.is(updates.send(update(1, 249)), undefined)
-  t.true(updates.send(update(2, 1)))
-  t.deepEqual(sent, [hex(update(1, 249), update(2, 1))])
+  t.is(updates.send(windowUpdateFrame(1, 249)), undefined)
+  t.true(updates.send(windowUpdateFrame(2, 1)))
+  t.deepEqual(sent, [hex(windowUpdateFrame(1, 249), windowUpdateFrame(2, 1))])
 })
 
 test('stream opens and closes, pings and go-aways are not delayed', (t) => {
   const { credit: updates, sent } = setUp()
-  for (const flags of [1, 2, 4, 8]) updates.send(update(1, 0, flags))
+  for (const flags of [1, 2, 4, 8]) updates.send(windowUpdateFrame(1, 0, flags))
   updates.send(Uint8Array.from([0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 9]))
   updates.send(Uint8Array.from([0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]))
   t.is(sent.length, 6)
