@@ -19,7 +19,9 @@ import type { Value } from './value.ts'
 export interface TemplateContext extends Partial<TemplateFunctions> {
   /** The initial value of dot. Any `functions` are added to the built-in ones. */
   readonly data: Value
-  /** Set if the template is secret. Errors then give a line number instead of quoting it. */
+  /**
+   * Set if the template is secret. Errors then give a line number instead of quoting the template.
+   */
   readonly isSecret?: boolean
 }
 

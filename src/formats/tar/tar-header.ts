@@ -65,7 +65,10 @@ const MODE_MASK = 0o7777
 const XATTR_KEYWORD = 'SCHILY.xattr.'
 const SPARSE_MAP = 'GNU.sparse.map'
 /** The first version of the sparse format repeats these keywords once per extent. */
-const SPARSE_PARTS: ReadonlySet<string> = new Set(['GNU.sparse.offset', 'GNU.sparse.numbytes'])
+const SPARSE_EXTENT_KEYWORDS: ReadonlySet<string> = new Set([
+  'GNU.sparse.offset',
+  'GNU.sparse.numbytes',
+])
 /** The largest user or group ID that the kernel accepts. */
 const MAX_ID = 0xffff_fffe
 /** Later timestamps are clamped to this one, in the year 2514. */
@@ -128,7 +131,7 @@ export function decodeHeader(block: Uint8Array, extensions: ExtensionHeaders): T
     extensions.longPath ??
     headerPath(block)
   const type = entryType(typeFlag(block), path)
-  const sparse = type === 'file' ? sparseHeader(block, pax) : undefined
+  const sparse = type === 'file' ? decodeSparseHeader(block, pax) : undefined
   return {
     type,
     path: checkNoNul(path),
@@ -179,7 +182,7 @@ export function decodePax(body: Uint8Array): PaxRecords {
     if (length === 0 || !isComplete) throw badTar('PAX header is malformed')
     const keyword = latin1(body.subarray(space + 1, equals))
     const value = body.slice(equals + 1, end - 1)
-    if (SPARSE_PARTS.has(keyword)) map.push(latin1(value))
+    if (SPARSE_EXTENT_KEYWORDS.has(keyword)) map.push(latin1(value))
     else records.set(keyword, value)
     offset = end
   }
@@ -218,7 +221,7 @@ function decodeNumber(
 ): number {
   const bytes = block.subarray(field[0], field[1])
   const first = bytes[0] ?? 0
-  if ((first & 0x80) !== 0) return base256(bytes, fieldName)
+  if ((first & 0x80) !== 0) return decodeBase256(bytes, fieldName)
   const digits = latin1(bytes)
     .replace(/[\0 ]+$/, '')
     .replace(/^[\0 ]+/, '')
@@ -227,7 +230,7 @@ function decodeNumber(
   return Number.parseInt(digits, 8)
 }
 
-function base256(bytes: Uint8Array, fieldName: string): number {
+function decodeBase256(bytes: Uint8Array, fieldName: string): number {
   const isNegative = ((bytes[0] ?? 0) & 0x40) !== 0
   if (isNegative && fieldName === 'time') return 0
   let value = BigInt((bytes[0] ?? 0) & 0x3f)
@@ -276,11 +279,14 @@ function extendedAttributes(pax: PaxRecords): Map<string, Uint8Array> {
 
 const EXTENT_BYTES = 24
 const NUMBER_BYTES = 12
-/** The offset and number of extents in a header and in a continuation block. */
+/**
+ * The layout of the extent list in a header and in a continuation block: its offset, its number of
+ * slots, and the offset of the flag that says whether another block follows.
+ */
 const HEADER_EXTENTS = { offset: 386, count: 4, more: 482 } as const
 const BLOCK_EXTENTS = { offset: 0, count: 21, more: 504 } as const
 
-function sparseHeader(block: Uint8Array, pax: PaxRecords): SparseHeader | undefined {
+function decodeSparseHeader(block: Uint8Array, pax: PaxRecords): SparseHeader | undefined {
   if (typeFlag(block) === 'S') {
     const { extents, hasMore } = decodeExtents(block, HEADER_EXTENTS)
     const sizeBytes = decodeNumber(block, FIELDS.sparseSize, 'size')

@@ -140,9 +140,15 @@ test('binary attribute values, long names and non-UTF-8 names are preserved', (t
 })
 
 test('base-256 numbers are read, and rejected if negative or too large', (t) => {
-  t.is(read(withUid([0x80, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]))[0]?.entry.uid, 0x7fff_ffff)
-  t.regex(errorMessage(withUid([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])), /out of range/)
-  t.regex(errorMessage(withUid([0x80, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])), /out of range/)
+  t.is(read(archiveWithUid([0x80, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]))[0]?.entry.uid, 0x7fff_ffff)
+  t.regex(
+    errorMessage(archiveWithUid([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])),
+    /out of range/,
+  )
+  t.regex(
+    errorMessage(archiveWithUid([0x80, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])),
+    /out of range/,
+  )
 })
 
 test('malformed archives are rejected with a reason', (t) => {
@@ -154,12 +160,12 @@ test('malformed archives are rejected with a reason', (t) => {
   t.regex(errorMessage(good.subarray(0, 100)), /truncated/)
   t.regex(errorMessage(Buffer.from('hello '.repeat(200))), /not a tar archive/)
   t.regex(errorMessage(new Uint8Array()), /not a tar/)
-  t.regex(errorMessage(rawMember('x', '9999999999 path=a\n')), /PAX/)
-  t.regex(errorMessage(rawMember('x', '11 path=a\nxx')), /PAX/)
-  t.regex(errorMessage(rawMember('x', '10 path=a\0')), /PAX/)
-  t.regex(errorMessage(rawMember('x', '13 path=a\0bc\n')), /NUL/)
-  t.regex(errorMessage(rawMember('x', '12 size=-44\n')), /size/)
-  t.regex(errorMessage(rawMember('V', '')), /not supported/)
+  t.regex(errorMessage(archiveWithMetadata('x', '9999999999 path=a\n')), /PAX/)
+  t.regex(errorMessage(archiveWithMetadata('x', '11 path=a\nxx')), /PAX/)
+  t.regex(errorMessage(archiveWithMetadata('x', '10 path=a\0')), /PAX/)
+  t.regex(errorMessage(archiveWithMetadata('x', '13 path=a\0bc\n')), /NUL/)
+  t.regex(errorMessage(archiveWithMetadata('x', '12 size=-44\n')), /size/)
+  t.regex(errorMessage(archiveWithMetadata('V', '')), /not supported/)
   t.regex(
     errorMessage(Buffer.concat(Array.from({ length: 9 }, () => metadata('L', 'a')))),
     /too many/,
@@ -176,7 +182,7 @@ test('a metadata header that claims more than 1 MiB is rejected before it is rea
 
 test('holes count as content, so a small archive cannot fill a disk', (t) => {
   const size = '36 GNU.sparse.size=9007199254740991\n'
-  t.throws(() => read(rawMember('x', size)), { code: 'RESOURCE_EXHAUSTED' })
+  t.throws(() => read(archiveWithMetadata('x', size)), { code: 'RESOURCE_EXHAUSTED' })
 })
 
 test('the number of entries is limited', (t) => {
@@ -189,7 +195,7 @@ test('an empty archive of two zero blocks is an empty layer', (t) => {
   t.deepEqual(read(Buffer.alloc(1024)), [])
 })
 
-function withUid(bytes: readonly number[]): Buffer {
+function archiveWithUid(bytes: readonly number[]): Buffer {
   const header = Buffer.from(tarHeader({ path: 'a' }))
   header.set(bytes, 108)
   writeChecksum(header)
@@ -197,6 +203,6 @@ function withUid(bytes: readonly number[]): Buffer {
 }
 
 /** Builds a metadata member of type `flag`, followed by an ordinary file. */
-function rawMember(flag: string, body: string): Buffer {
+function archiveWithMetadata(flag: string, body: string): Buffer {
   return Buffer.concat([metadata(flag, body), tarHeader({ path: 'after' }), tarEnd()])
 }

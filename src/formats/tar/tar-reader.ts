@@ -136,7 +136,8 @@ export class TarReader {
   }
 
   /**
-   * Marks the end of the input. Without `needsEndMarker`, it may end after any entry.
+   * Marks the end of the input. Unless `needsEndMarker` is set, the archive may end after any
+   * entry.
    * @throws INVALID_ARGUMENT if the archive is truncated
    */
   finish({ needsEndMarker = false } = {}): void {
@@ -240,7 +241,7 @@ export class TarReader {
     if (flag === 'x') this.#pax = decodePax(body)
     else if (flag === 'L') this.#longPath = untilNul(body)
     else if (flag === 'K') this.#longLink = untilNul(body)
-    // A global header ('g') is checked and dropped, as Go's reader (and so Docker) does.
+    // A global header ('g') is validated and then ignored, as in Go's reader, which Docker uses.
     else {
       decodePax(body)
       this.#metadataHeaders--

@@ -19,7 +19,10 @@ export interface SparseHeader {
   readonly sizeBytes: number
   /** The extents listed in the header itself. */
   readonly extents: readonly Extent[]
-  /** The location of the rest of the map. */
+  /**
+   * Where the rest of the map is stored: in continuation blocks, at the start of the content, or
+   * `none` if the header lists all extents.
+   */
   readonly rest: 'none' | 'blocks' | 'content'
 }
 
@@ -32,7 +35,7 @@ export type FileSegment =
 export class SparseContent {
   readonly #sizeBytes: number
   readonly #extents: readonly Extent[]
-  #next = 0
+  #extentIndex = 0
   #position = 0
 
   /** @throws INVALID_ARGUMENT if the map is inconsistent with the sizes */
@@ -57,7 +60,7 @@ export class SparseContent {
   *push(bytes: Uint8Array): Generator<FileSegment, void> {
     let input = bytes
     while (input.length > 0) {
-      const extent = this.#extents[this.#next]
+      const extent = this.#extents[this.#extentIndex]
       // Cannot happen, because the constructor compared the sizes.
       if (extent === undefined) return
       yield* this.#yieldHoleUpTo(extent.offset)
@@ -66,7 +69,7 @@ export class SparseContent {
       yield { type: 'data', bytes: part }
       input = input.subarray(part.length)
       this.#position += part.length
-      if (this.#position === end) this.#next += 1
+      if (this.#position === end) this.#extentIndex += 1
     }
   }
 
@@ -89,7 +92,7 @@ export class SparseContent {
 
 /** Maximum number of extents in one file. Only a hostile archive has more. */
 const EXTENTS_MAX = 1_000_000
-/** Maximum length of a line in a map: a 64-bit number. */
+/** Maximum length of a line in a map: the number of decimal digits in a 64-bit number. */
 const LINE_DIGITS_MAX = 20
 
 /** Appends extents to a file's list. @throws INVALID_ARGUMENT if there are too many */
@@ -100,20 +103,20 @@ export function addExtents(extents: Extent[], additions: readonly Extent[]): voi
 
 /** Parses a version 1.0 map block by block. It has one decimal number per line. */
 export class SparseMapParser {
-  #text = ''
+  #partialLine = ''
   readonly #numbers: number[] = []
 
   /** Consumes a block, and returns the map once it is complete. @throws INVALID_ARGUMENT */
   push(block: Uint8Array): readonly Extent[] | undefined {
-    const lines = (this.#text + Buffer.from(block).toString('latin1')).split('\n')
-    this.#text = lines.pop() ?? ''
+    const lines = (this.#partialLine + Buffer.from(block).toString('latin1')).split('\n')
+    this.#partialLine = lines.pop() ?? ''
     for (const line of lines) {
       this.#numbers.push(parseSparseNumber(line))
       const [count = 0] = this.#numbers
       if (count > EXTENTS_MAX) throw badTar('a sparse file has too many extents')
       if (this.#numbers.length === 1 + 2 * count) return toExtents(this.#numbers.slice(1))
     }
-    if (this.#text.length > LINE_DIGITS_MAX) throw malformed()
+    if (this.#partialLine.length > LINE_DIGITS_MAX) throw malformedMapError()
     return undefined
   }
 }
@@ -131,9 +134,9 @@ export function toExtents(numbers: readonly number[]): readonly Extent[] {
 export function parseSparseNumber(text: string): number {
   const value = Number(text)
   if (/^[0-9]+$/.test(text) && Number.isSafeInteger(value)) return value
-  throw malformed()
+  throw malformedMapError()
 }
 
-function malformed(): SwarmError {
+function malformedMapError(): SwarmError {
   return badTar('the map of a sparse file is malformed')
 }
