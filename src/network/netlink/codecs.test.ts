@@ -26,7 +26,7 @@ import {
 } from './rtnetlink/neighbour.ts'
 import { NetlinkError, errnoName } from './netlink-error.ts'
 import { addElements, decodeElements } from './netfilter/nft-element.ts'
-import { addressField, fieldsBytes, portField } from './netfilter/nft-field.ts'
+import { addressField, concatFields, portField } from './netfilter/nft-field.ts'
 import { decodeAddress, decodeRoute, newRoute, setAddress } from './rtnetlink/route.ts'
 import { decodeRule, newRule } from './rtnetlink/rule.ts'
 import { decodeOpenSocket, dumpOpenSockets } from './sock-diag.ts'
@@ -327,8 +327,8 @@ test("map element requests match nft's, and dumps are decoded", (t) => {
   const theirs = recorded('elements').find(isElements)
   if (theirs === undefined) throw new Error('expected an element')
   const expected = {
-    key: fieldsBytes(key),
-    data: fieldsBytes(data),
+    key: concatFields(key),
+    data: concatFields(data),
     isIntervalEnd: false,
     verdict: undefined,
   }

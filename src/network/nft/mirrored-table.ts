@@ -11,7 +11,7 @@ import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements, flushElements } from '../netlink/netfilter/nft-element.ts'
 import type { KernelElement, NftElement } from '../netlink/netfilter/nft-element.ts'
-import { fieldsBytes } from '../netlink/netfilter/nft-field.ts'
+import { concatFields } from '../netlink/netfilter/nft-field.ts'
 import { StepSlices } from '../time-slices.ts'
 import { KernelRules } from './kernel-rules.ts'
 import type { NftTarget } from './kernel-rules.ts'
@@ -242,5 +242,5 @@ function elementKey({ key, data, isIntervalEnd }: NftElement): string {
 }
 
 function hex(fields: readonly Uint8Array[]): string {
-  return Buffer.from(fieldsBytes(fields)).toString('hex')
+  return Buffer.from(concatFields(fields)).toString('hex')
 }

@@ -8,7 +8,7 @@ import type { Backend, VirtualServer } from '../ports.ts'
 import { diffPlacements, stillDropped } from './difference.ts'
 import type { DroppedTarget } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
-import { fieldsBytes } from '../netlink/netfilter/nft-field.ts'
+import { concatFields } from '../netlink/netfilter/nft-field.ts'
 import { maglevTable } from '../servers/maglev.ts'
 import { DRAINING_SLOTS, compileServer, frontendFamily } from './placement.ts'
 import { distributeSlots, slotCounts } from './slots.ts'
@@ -204,9 +204,9 @@ test('elements round-trip through the codec', (t) => {
       { type: 'slot', frontend, slot: DRAINING_SLOTS + 3, target } as const,
     ]) {
       const { key, data } = encodeElement(element)
-      const bytes = data !== undefined && !('verdict' in data) ? fieldsBytes(data) : undefined
+      const bytes = data !== undefined && !('verdict' in data) ? concatFields(data) : undefined
       const verdict = data !== undefined && 'verdict' in data ? data : undefined
-      const read = { key: fieldsBytes(key), isIntervalEnd: false }
+      const read = { key: concatFields(key), isIntervalEnd: false }
       const kernel = { ...read, data: bytes, verdict }
       t.deepEqual(decodeElement({ map: mapOf(element), family }, kernel), element)
     }

@@ -19,7 +19,7 @@ import { readElements } from './nft-element-reader.ts'
 import type { NftElement } from './nft-element.ts'
 import {
   addressField,
-  fieldsBytes,
+  concatFields,
   interfaceField,
   numberField,
   portField,
@@ -76,7 +76,7 @@ kernelTest('added elements show up in nft and are read back unchanged', async (t
   t.regex(shown, /"eth0" : jump reject_all/)
   t.regex(shown, /"eth1" : drop/)
   const [slotRead] = await elementsOf(socket, { table, set: 'slots' })
-  t.deepEqual(slotRead?.key, fieldsBytes(key))
+  t.deepEqual(slotRead?.key, concatFields(key))
   const verdicts = await elementsOf(socket, { table, set: 'ways' })
   t.deepEqual(
     verdicts.map((element) => `${element.verdict?.verdict} ${element.verdict?.chain}`).toSorted(),
@@ -102,7 +102,7 @@ kernelTest(
     t.is(read.length, 16_000)
     t.deepEqual(
       read.map((element) => Buffer.from(element.key).toString('hex')).toSorted(),
-      all.map((element) => Buffer.from(fieldsBytes(element.key)).toString('hex')).toSorted(),
+      all.map((element) => Buffer.from(concatFields(element.key)).toString('hex')).toSorted(),
     )
     await change(
       socket,

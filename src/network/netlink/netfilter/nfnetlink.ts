@@ -1,6 +1,6 @@
 /**
- * The parts that netfilter's subsystems share: message types with the subsystem in the high byte, a
- * 4-byte header (family, version and resource), and batches. Source:
+ * Message formats that all netfilter subsystems share: message types with the subsystem in the high
+ * byte, a 4-byte header (family, version and resource), and batches. Source:
  * `include/uapi/linux/netfilter/nfnetlink.h`.
  */
 import { Attributes } from '../attributes.ts'

@@ -1,10 +1,11 @@
 /**
  * Reads complete nf_tables sets and maps.
  *
- * The kernel stores large sets in hash tables, which a worker resizes after the transaction that
- * filled them. A multi-message dump resumes by skipping as many elements as it has already returned
- * (`nft_rhash_walk`). A resize between two messages reorders the elements, so the dump repeats some
- * and misses others. The kernel does not flag this, because the ruleset has not changed.
+ * The kernel stores large sets in hash tables, which a kernel worker thread resizes after the
+ * transaction that filled them. A multi-message dump resumes by skipping as many elements as it has
+ * already returned (`nft_rhash_walk`). A resize between two messages reorders the elements, so the
+ * dump repeats some and misses others. The kernel does not flag the dump as inconsistent, because
+ * the ruleset has not changed.
  *
  * The total count is still correct, so every missed element implies a duplicate. A dump that
  * contains a duplicate is therefore retried. `NetlinkSocket.dump` handles concurrent changes by
@@ -35,10 +36,10 @@ export async function readElements(
   set: NftSetRef,
 ): Promise<KernelElement[]> {
   const request = dumpElements(set)
-  for (let read = 1; read <= ELEMENT_READS_MAX; read += 1) {
+  for (let attempt = 1; attempt <= ELEMENT_READS_MAX; attempt += 1) {
     const elements = await decodeUnique(await socket.dump(request))
     if (elements !== undefined) return elements
-    await sleep(RESIZE_MS * read)
+    await sleep(RESIZE_MS * attempt)
   }
   throw new NetlinkError('EINTR', request.operation, 'the set was resized during every read')
 }
@@ -52,7 +53,7 @@ async function decodeUnique(
   const seen = new Set<string>()
   for (const message of messages) {
     for (const element of decodeElements(message)) {
-      seen.add(identity(element))
+      seen.add(uniqueKey(element))
       elements.push(element)
       await slices.maybeYield()
     }
@@ -61,7 +62,7 @@ async function decodeUnique(
 }
 
 /** Returns a unique key for an element. The end of one range may equal the start of the next. */
-function identity({ key, isIntervalEnd }: KernelElement): string {
+function uniqueKey({ key, isIntervalEnd }: KernelElement): string {
   return `${latin1(key)}${isIntervalEnd ? ')' : '['}`
 }
 

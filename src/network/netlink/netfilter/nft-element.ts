@@ -14,7 +14,7 @@ import {
   nfnetlinkHeader,
   nfnetlinkType,
 } from './nfnetlink.ts'
-import { fieldsBytes } from './nft-field.ts'
+import { concatFields } from './nft-field.ts'
 import {
   DATA_ATTR,
   ELEMENT_ATTR,
@@ -25,10 +25,13 @@ import {
   VERDICT_ATTR,
   VERDICT_CODE,
 } from './nft-layout.ts'
-import { setText } from './nftables.ts'
+import { formatSetRef } from './nftables.ts'
 import type { NftSetRef } from './nftables.ts'
 
-/** A list's length field has 16 bits, and the largest element is smaller than 200 bytes. */
+/**
+ * Maximum number of elements per message. The length field of an element list has 16 bits, and the
+ * largest element is smaller than 200 bytes.
+ */
 const ELEMENTS_PER_MESSAGE = 300
 
 /** The value of an element in a verdict map. */
@@ -55,7 +58,10 @@ export interface KernelElement {
   readonly verdict: Verdict | undefined
 }
 
-/** Adds elements. Identical ones are kept; an existing key with another value gives EEXIST. */
+/**
+ * Adds elements. An element that already exists is left unchanged. Fails with EEXIST if a key
+ * already exists with a different value.
+ */
 export function addElements(set: NftSetRef, elements: readonly NftElement[]): NetlinkRequest[] {
   return elementRequests(set, elements, {
     verb: 'add elements to',
@@ -76,7 +82,7 @@ export function deleteElements(set: NftSetRef, elements: readonly NftElement[]):
 /** Removes all elements. */
 export function flushElements(set: NftSetRef): NetlinkRequest {
   return {
-    operation: `flush nft set ${setText(set)}`,
+    operation: `flush nft set ${formatSetRef(set)}`,
     type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, NFT_MSG.deleteElement),
     flags: 0,
     body: (writer) => writeSetRef(writer, set),
@@ -86,7 +92,7 @@ export function flushElements(set: NftSetRef): NetlinkRequest {
 /** A `dump` request for a set's elements. Fails with ENOENT if there is no such set. */
 export function dumpElements(set: NftSetRef): NetlinkRequest {
   return {
-    operation: `list elements of ${setText(set)}`,
+    operation: `list elements of ${formatSetRef(set)}`,
     type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, NFT_MSG.getElement),
     flags: NLM_F_DUMP,
     body: (writer) => writeSetRef(writer, set),
@@ -131,7 +137,7 @@ function elementRequests(
   for (let start = 0; start < elements.length; start += ELEMENTS_PER_MESSAGE) {
     const chunk = elements.slice(start, start + ELEMENTS_PER_MESSAGE)
     requests.push({
-      operation: `${options.verb} nft set ${setText(set)}`,
+      operation: `${options.verb} nft set ${formatSetRef(set)}`,
       type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, options.command),
       flags: options.flags,
       body: (writer) => {
@@ -163,7 +169,7 @@ function writeElement(writer: MessageWriter, element: NftElement): void {
 }
 
 function writeValue(writer: MessageWriter, type: number, fields: readonly Uint8Array[]): void {
-  writer.nested(type, () => writer.bytesOf(DATA_ATTR.value, fieldsBytes(fields)))
+  writer.nested(type, () => writer.bytesOf(DATA_ATTR.value, concatFields(fields)))
 }
 
 function writeData(writer: MessageWriter, data: readonly Uint8Array[] | Verdict): void {

@@ -3,9 +3,9 @@
  * socket of protocol `netfilter`: send changes atomically with
  * `NetlinkSocket.transaction(NFNL_SUBSYS_NFTABLES, …)` and reads with `dump`.
  *
- * Rules, chains and sets are not encoded here, because they are static and loaded once with `nft -f
- * -`. Only elements change at run time. Over netlink each takes a tenth of a millisecond, whereas
- * an `nft` process would read the whole ruleset first. Source:
+ * Rules, chains and sets are not encoded here, because they are static and loaded once with `nft`.
+ * Only elements change at run time. Changing an element over netlink takes a tenth of a
+ * millisecond, whereas an `nft` process would read the whole ruleset first. Source:
  * `include/uapi/linux/netfilter/nf_tables.h`, `net/netfilter/nf_tables_api.c`.
  */
 import { required } from '../attributes.ts'
@@ -75,6 +75,6 @@ export function dumpRules(table: NftTable): NetlinkRequest {
 }
 
 /** Formats a set for messages, as in `ipv4 skein slots`. */
-export function setText({ table, set }: NftSetRef): string {
+export function formatSetRef({ table, set }: NftSetRef): string {
   return `${table.family} ${table.name} ${set}`
 }

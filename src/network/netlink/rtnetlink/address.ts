@@ -30,7 +30,8 @@ export function addressBytes(address: string): Uint8Array {
 }
 
 /**
- * Three times as fast as ipaddr.js, which matters for tables with tens of thousands of addresses.
+ * Parses a valid IPv4 address. This is three times as fast as ipaddr.js, which matters for tables
+ * with tens of thousands of addresses.
  */
 function ipv4Bytes(address: string): Uint8Array {
   const bytes = new Uint8Array(4)

@@ -29,7 +29,7 @@ export interface Link {
   /** Whether the device has a carrier. */
   readonly isRunning: boolean
   readonly mtu: number
-  /** Empty if the device has none. */
+  /** Empty if the device has no MAC address. */
   readonly macAddress: string
   /** For example `veth` or `bridge`; undefined for hardware and loopback devices. */
   readonly kind: string | undefined
@@ -102,14 +102,14 @@ function decodeBridgePort(port: Attributes): Required<BridgePortChanges> {
 /** Decodes the first fields of `struct rtnl_link_stats64`, which have 64 bits each. */
 function decodeStats(bytes: Uint8Array): LinkStats {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  const at = (index: number): number =>
+  const counterAt = (index: number): number =>
     8 * index + 8 <= view.byteLength ? hostOrder.u64(view, 8 * index) : 0
   return {
-    rxPackets: at(0),
-    txPackets: at(1),
-    rxBytes: at(2),
-    txBytes: at(3),
-    rxErrors: at(4),
-    txErrors: at(5),
+    rxPackets: counterAt(0),
+    txPackets: counterAt(1),
+    rxBytes: counterAt(2),
+    txBytes: counterAt(3),
+    rxErrors: counterAt(4),
+    txErrors: counterAt(5),
   }
 }

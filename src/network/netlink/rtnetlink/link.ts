@@ -51,15 +51,15 @@ interface LinkOptions {
   readonly macAddress?: string
   /** Index of the bridge to attach the device to. */
   readonly master?: number
-  /** Whether the device starts up. Defaults to true. */
+  /** Whether the device is brought up when it is created. Defaults to true. */
   readonly up?: boolean
   /** A file descriptor for the namespace in which to create the device. */
   readonly netnsFd?: number
 }
 
 /**
- * The other end of a veth pair. It starts down, because the kernel cannot bring it up before the
- * pair exists.
+ * The other end of a veth pair. It is initially down, because the kernel cannot bring it up before
+ * the pair exists.
  */
 type VethPeer = Pick<LinkOptions, 'name' | 'mtu' | 'macAddress' | 'netnsFd'>
 
@@ -148,7 +148,7 @@ export function newLink(options: LinkOptions, kind: LinkKind): NetlinkRequest {
 export function setLink(link: LinkRef, changes: LinkChanges): NetlinkRequest {
   if (changes.newName !== undefined) checkName(changes.newName)
   return {
-    operation: `change device ${refText(link)}`,
+    operation: `change device ${formatLinkRef(link)}`,
     type: RTM.newLink,
     flags: 0,
     body: (writer) => {
@@ -166,7 +166,7 @@ export function setLink(link: LinkRef, changes: LinkChanges): NetlinkRequest {
 /** Deletes a device and, for a veth, its peer. Fails with ENODEV if it does not exist. */
 export function deleteLink(link: LinkRef): NetlinkRequest {
   return {
-    operation: `delete device ${refText(link)}`,
+    operation: `delete device ${formatLinkRef(link)}`,
     type: RTM.deleteLink,
     flags: 0,
     body: (writer) => writeRef(writer, link),
@@ -176,7 +176,7 @@ export function deleteLink(link: LinkRef): NetlinkRequest {
 /** Reads one device. `request` returns a single message, or fails with ENODEV. */
 export function getLink(link: LinkRef): NetlinkRequest {
   return {
-    operation: `read device ${refText(link)}`,
+    operation: `read device ${formatLinkRef(link)}`,
     type: RTM.getLink,
     flags: 0,
     body: (writer) => writeRef(writer, link),
@@ -311,12 +311,12 @@ function writeBoolean(writer: MessageWriter, type: number, value: boolean | unde
   if (value !== undefined) writer.u8(type, value ? 1 : 0)
 }
 
-function refText(link: LinkRef): string {
+function formatLinkRef(link: LinkRef): string {
   return typeof link === 'number' ? String(link) : `"${link}"`
 }
 
 function checkName(name: string): void {
-  const isShort = name.length > 0 && Buffer.byteLength(name) <= LINK_NAME_BYTES_MAX
-  if (isShort && !/[\s/:\0]/.test(name) && name !== '.' && name !== '..') return
+  const hasValidLength = name.length > 0 && Buffer.byteLength(name) <= LINK_NAME_BYTES_MAX
+  if (hasValidLength && !/[\s/:\0]/.test(name) && name !== '.' && name !== '..') return
   throw new SwarmError('INVALID_ARGUMENT', `device name "${name}" is empty, too long or malformed`)
 }
