@@ -6,7 +6,7 @@ import { gzipSync } from 'node:zlib'
 import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
 import { sha256 } from '../../src/image/oci/digest.ts'
 import { Layout, dockerArchive, json, buildTar } from '../../src/image/testing/image-fixtures.ts'
-import { metadata } from '../../src/image/testing/tar-blocks.ts'
+import { extensionEntry } from '../../src/image/testing/tar-blocks.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
 const MIB = 2 ** 20
@@ -106,13 +106,13 @@ export const REQUESTS: LimitCases<Call> = {
   ],
   'a layer of 17 GiB': [
     () => {
-      const hole = metadata('x', `31 GNU.sparse.size=${17 * 2 ** 30}\n`)
+      const hole = extensionEntry('x', `31 GNU.sparse.size=${17 * 2 ** 30}\n`)
       return load(dockerArchive(['large:1'], [Buffer.concat([hole, LAYER])]))
     },
     /more than 17179869184 bytes/,
   ],
   'an archive of 65 GiB': [
-    () => load(Buffer.concat([metadata('x', `20 size=${65 * 2 ** 30}\n`), LAYER])),
+    () => load(Buffer.concat([extensionEntry('x', `20 size=${65 * 2 ** 30}\n`), LAYER])),
     /more than 68719476736 bytes/,
   ],
   'directories 300 deep': [

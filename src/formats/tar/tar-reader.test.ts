@@ -16,7 +16,7 @@ import * as fc from 'fast-check'
 import { isSwarmError } from '../../base/errors.ts'
 import { buildTar, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import type { Member } from '../../image/testing/image-fixtures.ts'
-import { metadata, writeChecksum } from '../../image/testing/tar-blocks.ts'
+import { extensionEntry, writeChecksum } from '../../image/testing/tar-blocks.ts'
 import type { TarEntry } from './tar-header.ts'
 import { TarReader } from './tar-reader.ts'
 import { tarEnd, tarHeader } from './tar-writer.ts'
@@ -167,7 +167,7 @@ test('malformed archives are rejected with a reason', (t) => {
   t.regex(errorMessage(archiveWithMetadata('x', '12 size=-44\n')), /size/)
   t.regex(errorMessage(archiveWithMetadata('V', '')), /not supported/)
   t.regex(
-    errorMessage(Buffer.concat(Array.from({ length: 9 }, () => metadata('L', 'a')))),
+    errorMessage(Buffer.concat(Array.from({ length: 9 }, () => extensionEntry('L', 'a')))),
     /too many/,
   )
 })
@@ -204,5 +204,5 @@ function archiveWithUid(bytes: readonly number[]): Buffer {
 
 /** Builds a metadata member of type `flag`, followed by an ordinary file. */
 function archiveWithMetadata(flag: string, body: string): Buffer {
-  return Buffer.concat([metadata(flag, body), tarHeader({ path: 'after' }), tarEnd()])
+  return Buffer.concat([extensionEntry(flag, body), tarHeader({ path: 'after' }), tarEnd()])
 }

@@ -4,11 +4,11 @@
  * needed to reassemble its tar (`chunks/stored-layer.ts`). A layer with that data is *indexed* and
  * does not need a blob.
  *
- * Invariants: a layer is unpacked into `layers/new-<random>`, synced, marked, synced again and only
- * then renamed into place, so a directory named after a digest is always complete. Directories that
- * a crash left under another name or without a marker are deleted on open. Layers are immutable and
- * shared by images and containers. The directories above `diff/` have mode 0700, which keeps host
- * users away from setuid files in images.
+ * Invariants: a layer is unpacked into `layers/new-<random>` and synced. Its marker is then written
+ * and synced, and only then is the directory renamed into place, so a directory named after a
+ * digest is always complete. Directories that a crash left under another name or without a marker
+ * are deleted on open. Layers are immutable and shared by images and containers. The directories
+ * above `diff/` have mode 0700, which keeps host users away from setuid files in images.
  */
 import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
 import { z } from 'zod'
@@ -35,23 +35,23 @@ interface LayerComponents {
 
 const MARKER_NAME = 'layer.json'
 /**
- * Marker versions: the layer can be mounted by overlayfs, or has plain whiteouts and must be
- * copied.
+ * Marker versions. In version 1, overlayfs can mount the layer. In version 2, its whiteouts are
+ * plain `.wh.` files, so it must be copied.
  */
 const MOUNTABLE_VERSION = 1
-const PLAIN_VERSION = 2
+const COPY_ONLY_VERSION = 2
 const FILES_NAME = 'diff'
 const TEMPORARY_NAME_BYTES = 8
 const DIRECTORY_MODE = 0o700
 const FILES_MODE = 0o755
 /**
  * Number of layer indexes cached in memory. Each can take several hundred kilobytes, which matters
- * on small boards.
+ * on single-board computers.
  */
 const CACHED_LAYERS_MAX = 6
 
 const markerSchema = z.object({
-  version: z.union([z.literal(MOUNTABLE_VERSION), z.literal(PLAIN_VERSION)]),
+  version: z.union([z.literal(MOUNTABLE_VERSION), z.literal(COPY_ONLY_VERSION)]),
   diffId: z.string(),
   mode: z.enum(['overlay', 'user']),
   entries: z.int().nonnegative(),
@@ -72,8 +72,8 @@ export class LayerStore {
   /** Complete layers by diff_id. */
   readonly #markers = new Map<Digest, Marker>()
   /**
-   * Indexed layers that were unpacked as root while this daemon is rootless, or vice versa. They
-   * are only good for reproducing their tars until they are unpacked again.
+   * Indexed layers that were unpacked as root while this daemon is rootless, or vice versa. Until
+   * they are unpacked again, they can only be used to reproduce their tars.
    */
   readonly #otherModeMarkers = new Map<Digest, Marker>()
   /** Recently read indexed layers, least recently used first. */
@@ -100,7 +100,7 @@ export class LayerStore {
     return this.#markers.has(diffId)
   }
 
-  /** Sum of the layer's file contents in bytes; undefined if it is not unpacked. */
+  /** Returns the total size of the layer's files in bytes, or undefined if it is not unpacked. */
   sizeOf(diffId: Digest): number | undefined {
     return this.#markers.get(diffId)?.sizeBytes
   }
@@ -115,7 +115,10 @@ export class LayerStore {
     return this.#markers.get(diffId)?.version === MOUNTABLE_VERSION
   }
 
-  /** Returns the directories that contain files but have no entry (`inherited-attributes.ts`). */
+  /**
+   * Returns the directories that contain files but have no entry of their own in the layer's
+   * archive (`inherited-attributes.ts`).
+   */
   impliedDirectoriesOf(diffId: Digest): readonly string[] {
     return this.#markers.get(diffId)?.impliedDirectories ?? []
   }
@@ -257,13 +260,13 @@ export class LayerStore {
       if (systemCode(error) === 'ENOENT') return undefined
       throw asStorageError(`layer ${diffId}`, error)
     }
-    const marker = markerSchema.safeParse(maybeJson(text))
+    const marker = markerSchema.safeParse(tryParseJson(text))
     return marker.success && marker.data.diffId === diffId ? marker.data : undefined
   }
 
   async #unpack(source: LayerSource, signal: AbortSignal): Promise<void> {
     const directory = `${this.#directory}/new-${this.#temporaryName()}`
-    const started = this.#components.clock.monotonicMs()
+    const startedMs = this.#components.clock.monotonicMs()
     try {
       await mkdir(directory, { mode: DIRECTORY_MODE })
       await mkdir(`${directory}/${FILES_NAME}`)
@@ -281,7 +284,7 @@ export class LayerStore {
         signal,
       )
       const marker: Marker = {
-        version: summary.plainMarks === 0 ? MOUNTABLE_VERSION : PLAIN_VERSION,
+        version: summary.plainMarks === 0 ? MOUNTABLE_VERSION : COPY_ONLY_VERSION,
         diffId: source.diffId,
         mode: unpackMode(),
         entries: summary.entries,
@@ -293,7 +296,7 @@ export class LayerStore {
         for (const name of Object.keys(INDEX_FILES)) await rm(`${directory}/${name}`)
       }
       await this.#publish(directory, source.diffId, marker)
-      const durationMs = Math.round(this.#components.clock.monotonicMs() - started)
+      const durationMs = Math.round(this.#components.clock.monotonicMs() - startedMs)
       const fields = { layer: source.diffId, tarBytes, ...summary, durationMs }
       this.#components.log.info(fields, 'layer unpacked')
     } catch (error) {
@@ -327,7 +330,7 @@ export class LayerStore {
   }
 }
 
-function maybeJson(text: string): unknown {
+function tryParseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {

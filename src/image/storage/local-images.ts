@@ -40,19 +40,19 @@ const ID_PATTERN = /^(?:sha256:)?[0-9a-f]{1,64}$/
 
 export class LocalImages {
   readonly #log: Logger
-  readonly #parts: ImageStorage
+  readonly #storage: ImageStorage
   readonly #trees = new Map<Digest, ImageTree>()
 
-  constructor(log: Logger, parts: ImageStorage) {
+  constructor(log: Logger, storage: ImageStorage) {
     this.#log = log
-    this.#parts = parts
+    this.#storage = storage
   }
 
   /** Returns the tree of an image. The result is cached. */
   async tree(digest: Digest): Promise<ImageTree> {
     const cached = this.#trees.get(digest)
     if (cached !== undefined) return cached
-    const tree = await readImageTree(this.#parts.content, digest)
+    const tree = await readImageTree(this.#storage.content, digest)
     this.#trees.set(digest, tree)
     return tree
   }
@@ -107,7 +107,7 @@ export class LocalImages {
     return {
       id: image.manifest.config.digest,
       digest,
-      tags: this.#parts.tags.namesOf(digest).map(familiarName),
+      tags: this.#storage.tags.namesOf(digest).map(familiarName),
       sizeBytes: this.#layerSizes(image).reduce((sum, size) => sum + size, 0),
       createdAt: config.created ?? NO_DATE,
       labels: config.config?.Labels ?? {},
@@ -134,12 +134,12 @@ export class LocalImages {
 
   /** The image that represents a tree: this host's, otherwise the first complete one. */
   primaryImage(tree: ImageTree): PlatformImage | undefined {
-    return imageForHost(tree, this.#parts.host) ?? tree.images.find((image) => image.isComplete)
+    return imageForHost(tree, this.#storage.host) ?? tree.images.find((image) => image.isComplete)
   }
 
   /** Builds the {@link ReadyImage}. All layers must already be unpacked. */
   toReadyImage(image: PlatformImage): ReadyImage {
-    const { layers } = this.#parts
+    const { layers } = this.#storage
     const diffIds = distinctLayers(image)
     const directories = inheritedAttributes(
       diffIds.map((id) => ({
@@ -152,7 +152,7 @@ export class LocalImages {
       ...(directories.length === 0 ? {} : { directories }),
       layerDirectories: diffIds.map((diffId) => layers.filesDirectory(diffId)),
       ...(diffIds.every((diffId) => layers.isMountable(diffId)) ? {} : { isCopyOnly: true }),
-      config: readyConfig(image),
+      config: toReadyConfig(image),
     }
   }
 
@@ -164,14 +164,14 @@ export class LocalImages {
       return (await this.#rootsContaining(digest)).length === 0 ? [] : [{ digest }]
     }
     const name = parsed === undefined ? undefined : canonicalTag(parsed)
-    const tag = name === undefined ? undefined : this.#parts.tags.tags().get(name)
+    const tag = name === undefined ? undefined : this.#storage.tags.tags().get(name)
     if (name !== undefined && tag !== undefined) return [{ digest: tag.digest, name, tag }]
-    return ID_PATTERN.test(reference) ? this.#byId(reference) : []
+    return ID_PATTERN.test(reference) ? this.#findById(reference) : []
   }
 
   /** Returns the images that have this digest, or contain a manifest or index with it. */
   async #rootsContaining(digest: Digest): Promise<readonly Digest[]> {
-    const roots = this.#parts.tags.images()
+    const roots = this.#storage.tags.images()
     if (roots.has(digest)) return [digest]
     const found: Digest[] = []
     for (const root of roots) {
@@ -182,10 +182,10 @@ export class LocalImages {
     return found
   }
 
-  async #byId(reference: string): Promise<readonly LocalImage[]> {
+  async #findById(reference: string): Promise<readonly LocalImage[]> {
     const prefix = isDigest(reference) ? digestHex(reference) : reference.replace(/^sha256:/, '')
     const found: LocalImage[] = []
-    for (const root of this.#parts.tags.images()) {
+    for (const root of this.#storage.tags.images()) {
       const images = (await this.maybeTree(root))?.images ?? []
       const ids = [root, ...images.map(({ manifest }) => manifest.config.digest)]
       if (ids.some((id) => digestHex(id).startsWith(prefix))) found.push({ digest: root })
@@ -195,7 +195,7 @@ export class LocalImages {
 
   #layerSizes({ manifest, config }: PlatformImage): readonly number[] {
     return config.rootfs.diff_ids.map(
-      (diffId, index) => this.#parts.layers.sizeOf(diffId) ?? manifest.layers[index]?.size ?? 0,
+      (diffId, index) => this.#storage.layers.sizeOf(diffId) ?? manifest.layers[index]?.size ?? 0,
     )
   }
 }
@@ -225,7 +225,7 @@ function distinctLayers(image: PlatformImage): Digest[] {
   return diffIds.filter((diffId, index) => diffIds.lastIndexOf(diffId) === index)
 }
 
-function readyConfig(image: PlatformImage): ReadyImage['config'] {
+function toReadyConfig(image: PlatformImage): ReadyImage['config'] {
   const config = image.config.config ?? {}
   return {
     entrypoint: config.Entrypoint ?? [],

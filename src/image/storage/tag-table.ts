@@ -3,17 +3,17 @@
  * the whole file.
  *
  * A name is either *assigned* on this node (by `load`) or *learned* (the image was fetched from a
- * peer under that name). A learned name may be stale, so peers are consulted first, and it is used
- * only when none can be reached. `generation` counts the assignments of a name that this node knew
- * of, so the later of two conflicting answers wins without relying on clocks.
+ * peer under that name). A learned name may be stale, so it is used only when no peer can be
+ * reached. `generation` counts how many times the name has been assigned, as far as this node
+ * knows. When two nodes disagree about a name, the higher generation wins, so no clocks are needed.
  *
  * `nameless` lists the images that were loaded without a name. In an older file without this list,
  * they cannot be told apart from images that lost their name, so all untagged images count as
  * nameless.
  *
- * `served` lists the images that other engines pushed to or pulled from this node (`endpoint/`).
- * Those engines request layers by compressed digest, and a compressed blob cannot be reproduced
- * from unpacked files.
+ * `served` lists the images that other container engines pushed to or pulled from this node
+ * (`endpoint/`). Those engines request layers by compressed digest, and a compressed blob cannot be
+ * reproduced from unpacked files.
  */
 import { readFile } from 'node:fs/promises'
 import { z } from 'zod'

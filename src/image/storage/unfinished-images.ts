@@ -1,8 +1,8 @@
 /**
  * Records the images that are being fetched, as one empty file each in
  * `<directory>/unfinished/<hex>`, so that their partial content survives a daemon restart. A caller
- * that needs an image keeps requesting it; an hour after the last request, its content may be
- * collected. Time while the machine is off does not count.
+ * that needs an image keeps requesting it. An hour after the last request, the image's content may
+ * be garbage-collected. Time during which the machine is off does not count.
  */
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
@@ -36,7 +36,7 @@ export class UnfinishedImages {
     if (isNew) await writeFile(this.#pathOf(digest), '')
   }
 
-  /** Removes an image that is complete or no longer needed. */
+  /** Removes the record of an image that is complete or no longer needed. */
   async end(digest: Digest): Promise<void> {
     this.#requestedMs.delete(digest)
     await rm(this.#pathOf(digest), { force: true })

@@ -31,7 +31,7 @@ export async function temporaryDirectory(): Promise<TemporaryDirectory> {
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true, force: true }) }
 }
 
-/** A tar of `members`. */
+/** Builds a tar of `members`. */
 export function buildTar(members: readonly Member[]): Buffer {
   const parts = members.map(({ content = '', ...member }) =>
     tarMember(member, typeof content === 'string' ? Buffer.from(content) : content),
@@ -56,7 +56,7 @@ export async function toArray<T>(items: AsyncIterable<T>): Promise<T[]> {
   return list
 }
 
-/** An image config for these uncompressed layers. */
+/** Builds an image config for the layers with these diff IDs. */
 export function buildConfig(
   diffIds: readonly Digest[],
   extra: {
@@ -133,13 +133,13 @@ export class Layout {
     return this.add(mediaType, json({ mediaType, ...document }))
   }
 
-  /** Adds an index over `manifests`. */
+  /** Adds an index that lists `manifests`. */
   index(manifests: readonly object[]): Blob {
     const document = { schemaVersion: 2, mediaType: MEDIA_TYPES.index, manifests }
     return this.add(MEDIA_TYPES.index, json(document))
   }
 
-  /** The whole layout as a tar. */
+  /** Returns the whole layout as a tar. */
   tar(manifests: readonly object[], extra: readonly Member[] = []): Buffer {
     return buildTar([
       { path: 'oci-layout', content: json({ imageLayoutVersion: '1.0.0' }) },
@@ -152,7 +152,7 @@ export class Layout {
   }
 }
 
-/** JSON as bytes. */
+/** Encodes a value as JSON bytes. */
 export function json(value: unknown): Buffer {
   return Buffer.from(JSON.stringify(value))
 }

@@ -58,7 +58,7 @@ export class PeerNetwork {
       peers: () => this.#peersOf(name),
       request: async (to, method, body, { signal }) => {
         signal.throwIfAborted()
-        if (this.#reachableNode(to).isHanging) await aborted(signal)
+        if (this.#reachableNode(to).isHanging) await rejectOnAbort(signal)
         const handler = this.#reachableNode(to).requests.get(method)
         assert(handler !== undefined, `no handler for ${method}`)
         return structuredClone(await handler(structuredClone(body), name))
@@ -117,7 +117,7 @@ export class PeerNetwork {
     assert(handler !== undefined, `no handler for ${call.method}`)
     const download: Download = { from: call.to, to: call.name, bytes: 0, isTruncated: false }
     this.downloads.push(download)
-    if (node.isStalling) await aborted(signal)
+    if (node.isStalling) await rejectOnAbort(signal)
     for await (const chunk of handler(structuredClone(call.body), call.name)) {
       for (let offset = 0; offset < chunk.length; offset += 16_384) {
         signal.throwIfAborted()
@@ -153,7 +153,7 @@ export class PeerNetwork {
   }
 }
 
-async function aborted(signal: AbortSignal): Promise<void> {
+async function rejectOnAbort(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort')
   signal.throwIfAborted()
 }

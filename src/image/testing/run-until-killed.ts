@@ -1,7 +1,8 @@
 /**
  * A program for the crash test that loads an archive, or fetches its image from another store,
- * until it is killed. Usage: `run-until-killed.ts load|fetch DIRECTORY SEED ARCHIVE`. It prints
- * `ready`, and then `done` with the number of bytes fetched if it finishes.
+ * until it is killed. Usage: `run-until-killed.ts load|fetch DIRECTORY SEED ARCHIVE`, where SEED is
+ * the directory of the other store. It prints `ready`, and then `done` with the number of bytes
+ * fetched if it finishes.
  */
 import { createReadStream } from 'node:fs'
 import { systemClock } from '../../base/clock.ts'

@@ -14,7 +14,7 @@ export const baseLayer = buildTar([
   { path: 'etc/name', content: 'base' },
   { path: 'etc/gone', content: 'gone' },
 ])
-/** Deletes one file of the base layer and adds another. */
+/** A layer that deletes one file of the base layer and adds another. */
 export const appLayer = buildTar([
   { path: 'etc/.wh.gone' },
   { path: 'app', content: 'app', mode: 0o755 },

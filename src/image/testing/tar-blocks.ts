@@ -2,7 +2,7 @@
 import { tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
 
 /** Builds an extension entry of type `flag`, which applies to the next entry. */
-export function metadata(flag: string, body: string): Buffer {
+export function extensionEntry(flag: string, body: string): Buffer {
   const content = Buffer.from(body)
   const header = Buffer.from(tarHeader({ path: 'meta', sizeBytes: content.length }))
   header.write(flag, 156)

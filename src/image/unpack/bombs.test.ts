@@ -8,7 +8,7 @@ import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import test from 'ava'
-import { metadata, writeChecksum } from '../testing/tar-blocks.ts'
+import { extensionEntry, writeChecksum } from '../testing/tar-blocks.ts'
 import { buildTar, temporaryDirectory } from '../testing/image-fixtures.ts'
 import { startUnpacking } from '../testing/unpack-child.ts'
 import { tarEnd, tarHeader, tarMember } from '../../formats/tar/tar-writer.ts'
@@ -94,7 +94,7 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
   'a sparse map that is one endless number': [
     endless(
       Buffer.concat([
-        metadata('x', sparseText.join('')),
+        extensionEntry('x', sparseText.join('')),
         tarHeader({ path: 'f', sizeBytes: 2 ** 32 }),
       ]),
       () => ones,
@@ -104,7 +104,7 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
   'a file that is one hole of eight pebibytes': [
     [
       Buffer.concat([
-        metadata('x', '36 GNU.sparse.size=9007199254740991\n'),
+        extensionEntry('x', '36 GNU.sparse.size=9007199254740991\n'),
         tarMember({ path: 'f' }),
       ]),
     ],
