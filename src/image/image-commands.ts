@@ -145,9 +145,9 @@ export class LocalImageCommands implements ImageCommands {
     const found = await local.lookup(reference)
     const image = found && local.primaryImage(await local.tree(found.digest))
     if (image === undefined) throw noSuchImage(reference)
-    const unindexed = image.config.rootfs.diff_ids.find((diffId) => !parts.layers.isIndexed(diffId))
-    if (unindexed !== undefined || costs === undefined) {
-      const reason = `layer ${unindexed ?? ''} is stored in a form that can only be transferred whole`
+    const missing = image.config.rootfs.diff_ids.find((diffId) => !parts.layers.isIndexed(diffId))
+    if (missing !== undefined || costs === undefined) {
+      const reason = `layer ${missing ?? ''} is stored in a form that can only be transferred whole`
       throw new SwarmError('FAILED_PRECONDITION', `image "${reference}": ${reason}`)
     }
     return await costs(new Set(image.config.rootfs.diff_ids), options)

@@ -31,7 +31,7 @@ import {
 } from '../testing/store-helpers.ts'
 import { decodeWithTool } from './tool-decoder.ts'
 
-function missingTool(need: string): { need: string; reason: string } | undefined {
+function checkToolInstalled(need: string): { need: string; reason: string } | undefined {
   const isInstalled = spawnSync(need, ['--version'], { input: '' }).error === undefined
   return isInstalled ? undefined : { need, reason: 'it is not installed' }
 }
@@ -97,7 +97,7 @@ for (const [name, pack] of [
   ['bzip2', (tar: Buffer) => execFileSync('bzip2', ['-c'], { input: tar })],
 ] as const) {
   const testIfInstalled = testUnless(
-    ['gzip', 'plain', 'zstd'].includes(name) ? undefined : missingTool(name),
+    ['gzip', 'plain', 'zstd'].includes(name) ? undefined : checkToolInstalled(name),
   )
   testIfInstalled(`an OCI layout with gzip and zstd layers loads from a ${name} tar`, async (t) => {
     await using directory = await temporaryDirectory()
@@ -116,7 +116,7 @@ for (const [name, pack] of [
   })
 }
 
-const xzTest = testUnless(missingTool('xz'))
+const xzTest = testUnless(checkToolInstalled('xz'))
 
 xzTest('xz layers load, and damaged data or a missing xz tool is reported', async (t) => {
   await using directory = await temporaryDirectory()
@@ -129,8 +129,11 @@ xzTest('xz layers load, and damaged data or a missing xz tool is reported', asyn
   const damaged = Buffer.from(blob).fill(0, 40, 60)
   const error = await rejectionOf(load(store, dockerArchive(['web:2'], [damaged], { diffIds })))
   t.regex(error.message, /layer sha256:\w+: xz data is damaged/)
-  const absent = decodeWithTool(stream(blob), 'xz', { subject: 'web.tar', path: directory.path })
-  t.deepEqual(await rejectionOf(toArray(absent)), {
+  const decodedWithoutTool = decodeWithTool(stream(blob), 'xz', {
+    subject: 'web.tar',
+    path: directory.path,
+  })
+  t.deepEqual(await rejectionOf(toArray(decodedWithoutTool)), {
     code: 'FAILED_PRECONDITION',
     message:
       'web.tar: compressed with xz, which is not installed on this node: ' +
@@ -138,7 +141,7 @@ xzTest('xz layers load, and damaged data or a missing xz tool is reported', asyn
   })
 })
 
-test('an OCI archive may name an image, or only its tag', async (t) => {
+test("an OCI archive may give an image's full name or only its tag", async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const layout = new Layout()
@@ -230,18 +233,18 @@ test('layers are found through links inside the archive', async (t) => {
   t.deepEqual(await load(store, tar), ['Loaded image: web:1'])
 })
 
-function build(make: (layout: Layout) => readonly object[]): Buffer {
+function buildLayoutArchive(make: (layout: Layout) => readonly object[]): Buffer {
   const layout = new Layout()
   return layout.tar(make(layout))
 }
 
 /** Returns archives that must be rejected, each with its expected error. */
 function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
-  const good = { blob: appLayer, tar: appLayer, type: MEDIA_TYPES.layer }
+  const validLayer = { blob: appLayer, tar: appLayer, type: MEDIA_TYPES.layer }
   const foreign = 'application/vnd.docker.image.rootfs.foreign.diff.tar.gzip'
   const mismatched = buildTar([{ path: 'other', content: 'x' }])
-  const missing = (layout: Layout): object[] => {
-    const image = layout.image([good])
+  const imageWithoutLayer = (layout: Layout): object[] => {
+    const image = layout.image([validLayer])
     layout.drop(sha256(appLayer))
     return [image]
   }
@@ -281,30 +284,37 @@ function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
       dockerArchive(['web:1'], [buildTar([{ path: '.wh.' }])]),
       /does not name a file/,
     ],
-    'has schema 1': [build((layout) => [layout.manifest({ schemaVersion: 1 })]), /schema 1/],
+    'has schema 1': [
+      buildLayoutArchive((layout) => [layout.manifest({ schemaVersion: 1 })]),
+      /schema 1/,
+    ],
     'has a foreign layer': [
-      build((layout) => [layout.image([{ ...good, type: foreign }])]),
+      buildLayoutArchive((layout) => [layout.image([{ ...validLayer, type: foreign }])]),
       /foreign/,
     ],
     'has an unknown layer type': [
-      build((layout) => [layout.image([{ ...good, type: 'application/x' }])]),
+      buildLayoutArchive((layout) => [layout.image([{ ...validLayer, type: 'application/x' }])]),
       /media type/,
     ],
-    'is missing a layer': [build(missing), /missing or damaged/],
+    'is missing a layer': [buildLayoutArchive(imageWithoutLayer), /missing or damaged/],
     'is an index and a manifest': [
-      build((layout) => [layout.manifest({ schemaVersion: 2, manifests: [], layers: [] })]),
+      buildLayoutArchive((layout) => [
+        layout.manifest({ schemaVersion: 2, manifests: [], layers: [] }),
+      ]),
       /neither an index nor a manifest/,
     ],
     'declares a wrong size': [
-      build((layout) => [{ ...layout.image([good]), size: 5 }]),
+      buildLayoutArchive((layout) => [{ ...layout.image([validLayer]), size: 5 }]),
       /wrong size/,
     ],
     'references a missing blob': [
-      build(() => [{ mediaType: MEDIA_TYPES.manifest, digest: sha256(appLayer), size: 1 }]),
+      buildLayoutArchive(() => [
+        { mediaType: MEDIA_TYPES.manifest, digest: sha256(appLayer), size: 1 },
+      ]),
       /missing or damaged/,
     ],
     'has a digest that is a path': [
-      build(() => [
+      buildLayoutArchive(() => [
         { mediaType: MEDIA_TYPES.manifest, digest: 'sha256:../../../etc/passwd', size: 1 },
       ]),
       /sha256 digest/,

@@ -1,9 +1,9 @@
 /**
  * Implements `load`, which adds the images of an archive to this node.
  *
- * The order is: stage and parse everything, commit blobs, unpack layers, and write names last. A
- * bad archive therefore changes nothing visible, and the caller collects any blobs that were
- * already committed.
+ * The steps are: stage and parse the whole archive, commit the blobs, unpack the layers, and
+ * finally write the names. A bad archive therefore changes nothing visible, and the caller
+ * garbage-collects any blobs that were already committed.
  */
 import { Archive } from './archive.ts'
 import { readArchiveImages } from './archive-images.ts'
@@ -41,22 +41,22 @@ export interface LoadOptions {
   readonly resolveLatest: LatestResolver
   /** Called with all names before they are assigned. Throws if they are not allowed. */
   readonly validateNames: (names: Iterable<string>) => void
-  /** Called with each image before it gets its names. */
+  /** Called with each image's digest before its names are assigned. */
   readonly onUse: (digest: Digest) => void
   readonly signal?: AbortSignal
 }
 
 /** Loads an archive. @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED … */
 export async function loadArchive(
-  parts: ImageStorage,
+  storage: ImageStorage,
   local: LocalImages,
   tar: AsyncIterable<Uint8Array>,
   options: LoadOptions,
 ): Promise<LoadResult> {
-  const archive = await Archive.stage(parts.content, tar, options.signal)
+  const archive = await Archive.stage(storage.content, tar, options.signal)
   try {
     const images = await readArchiveImages(archive)
-    return await commitImages(parts, local, { archive, images }, options)
+    return await commitImages(storage, local, { archive, images }, options)
   } finally {
     await archive.discard()
   }
@@ -64,21 +64,21 @@ export async function loadArchive(
 
 /** Adds the images of a staged archive to this node and assigns their names. */
 export async function commitImages(
-  parts: ImageStorage,
+  storage: ImageStorage,
   local: LocalImages,
   { archive, images }: { readonly archive: Archive; readonly images: readonly ArchiveImage[] },
   options: LoadOptions,
 ): Promise<LoadResult> {
-  const known = await verifiedLayerPairs(parts, local)
-  for (const { tree } of images) await commitTree(parts, { archive, known }, tree, options.signal)
+  const known = await verifiedLayerPairs(storage, local)
+  for (const { tree } of images) await commitTree(storage, { archive, known }, tree, options.signal)
   local.clearCache()
   for (const { tree } of images) options.onUse(tree.digest)
-  return await nameImages(parts, local, images, options)
+  return await nameImages(storage, local, images, options)
 }
 
 /** Commits the complete images of a tree, for every platform. */
 async function commitTree(
-  parts: ImageStorage,
+  storage: ImageStorage,
   { archive, known }: LoadContext,
   tree: ImageTree,
   signal: AbortSignal | undefined,
@@ -89,7 +89,7 @@ async function commitTree(
     await archive.commit(image.manifest.config.digest)
     const layersByPair = new Map(layersOf(image).map((layer) => [pairKey(layer), layer]))
     await forEachConcurrently([...layersByPair.values()], MAX_CONCURRENT_LAYERS, (layer) =>
-      commitLayer(parts, { archive, known }, { layer, signal }),
+      commitLayer(storage, { archive, known }, { layer, signal }),
     )
     for (const pair of layersByPair.keys()) known.add(pair)
   }
@@ -102,16 +102,16 @@ interface LoadContext {
 }
 
 async function commitLayer(
-  parts: ImageStorage,
+  storage: ImageStorage,
   { archive, known }: LoadContext,
   { layer, signal }: { readonly layer: ImageLayer; readonly signal: AbortSignal | undefined },
 ): Promise<void> {
-  const { content, layers } = parts
+  const { content, layers } = storage
   const { digest, diffId } = layer
   if (signal?.aborted === true) throw abortError(`layer ${diffId}`, signal)
   if (!layers.has(diffId)) {
     if (!(await archive.commit(digest))) await archive.commit(diffId)
-    await layers.ensure(layerSource(parts, layer), signal)
+    await layers.ensure(layerSource(storage, layer), signal)
     return
   }
   const blob = archive.blob(digest)
@@ -140,7 +140,7 @@ function pairKey({ digest, diffId }: ImageLayer): string {
 
 /** Unpacks all layers of an image whose blobs are stored, calling `onUnpacked` for each blob. */
 export async function unpackImage(
-  parts: ImageStorage,
+  storage: ImageStorage,
   image: PlatformImage,
   options: {
     readonly signal?: AbortSignal | undefined
@@ -148,12 +148,15 @@ export async function unpackImage(
   } = {},
 ): Promise<void> {
   await forEachConcurrently(layersOf(image), MAX_CONCURRENT_LAYERS, async (layer) => {
-    await parts.layers.ensure(layerSource(parts, layer), options.signal)
+    await storage.layers.ensure(layerSource(storage, layer), options.signal)
     options.onUnpacked?.(layer.digest)
   })
 }
 
-/** Reads a layer from its original blob if that is stored, and from its plain tar otherwise. */
+/**
+ * Returns a source that reads a layer from its original blob if that blob is stored, and from its
+ * uncompressed tar otherwise.
+ */
 export function layerSource(
   { content }: ImageStorage,
   { digest, diffId }: ImageLayer,
@@ -164,7 +167,7 @@ export function layerSource(
 
 /** Registers images whose content is stored, and assigns their names. */
 export async function nameImages(
-  parts: ImageStorage,
+  storage: ImageStorage,
   local: LocalImages,
   images: readonly ArchiveImage[],
   { resolveLatest, validateNames }: LoadOptions,
@@ -176,8 +179,8 @@ export async function nameImages(
   for (const name of names.keys()) latest.set(name, await resolveLatest(name))
   const lines: string[] = []
   for (const [name, digest] of names)
-    lines.push(...(await renamingLines(parts, local, name, digest)))
-  await parts.tags.write((table) => ({
+    lines.push(...(await renameMessages(storage, local, name, digest)))
+  await storage.tags.write((table) => ({
     addImages: images.map(({ tree }) => tree.digest),
     addNameless: images.filter(({ tags }) => tags.length === 0).map(({ tree }) => tree.digest),
     setTags: new Map(
@@ -187,27 +190,30 @@ export async function nameImages(
       }),
     ),
   }))
-  for (const image of images) lines.push(...loadedLines(local, image))
+  for (const image of images) lines.push(...loadedMessages(local, image))
   return { lines, named: names }
 }
 
-/** Returns the next generation, or the current one if the name already refers to this image. */
+/**
+ * Returns the generation to record for a name: the highest known generation if the name already
+ * refers to this image, and the next one otherwise.
+ */
 function nextGeneration(digest: Digest, known: readonly (TagTarget | undefined)[]): number {
-  const all = known.filter((target) => target !== undefined)
-  const highest = Math.max(0, ...all.map((target) => target.generation))
-  const latest = all.filter((target) => target.generation === highest)
+  const targets = known.filter((target) => target !== undefined)
+  const highest = Math.max(0, ...targets.map((target) => target.generation))
+  const latest = targets.filter((target) => target.generation === highest)
   const isSame = latest.length > 0 && latest.every((target) => target.digest === digest)
   return isSame ? highest : highest + 1
 }
 
 /** Returns Docker's message for a name that moves from another image. */
-async function renamingLines(
-  parts: ImageStorage,
+async function renameMessages(
+  storage: ImageStorage,
   local: LocalImages,
   name: string,
   digest: Digest,
 ): Promise<string[]> {
-  const old = parts.tags.tags().get(name)
+  const old = storage.tags.tags().get(name)
   if (old === undefined || old.digest === digest || old.isLearned) return []
   const id = (await local.summary(old.digest))?.id ?? old.digest
   const shortName = familiarName(name)
@@ -216,7 +222,7 @@ async function renamingLines(
   ]
 }
 
-function loadedLines(local: LocalImages, { tree, tags, bareTag }: ArchiveImage): string[] {
+function loadedMessages(local: LocalImages, { tree, tags, bareTag }: ArchiveImage): string[] {
   if (tags.length > 0) return tags.map((tag) => `Loaded image: ${familiarName(tag)}`)
   const id = local.primaryImage(tree)?.manifest.config.digest ?? tree.digest
   const loaded = `Loaded image ID: ${id}`

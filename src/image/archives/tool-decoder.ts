@@ -11,8 +11,8 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { systemCode } from '../../base/storage-error.ts'
 
 /**
- * Output of `xz -9` needs 65 MiB to decompress. Data that exceeds this limit is reported as
- * damaged.
+ * Memory limit for `xz`. Data compressed with `xz -9` needs 65 MiB to decompress. Data that needs
+ * more than the limit is reported as damaged.
  */
 const XZ_MEMORY_FLAG = '--memlimit-decompress=256MiB'
 

@@ -1,7 +1,7 @@
 /**
  * Maps a changed region of a layer to the corresponding region of its previous version. The two
- * versions share most chunks in the same order, so the data between the same pair of shared chunks
- * is probably an older version of the same file.
+ * versions share most chunks in the same order, so the base data that lies between the same two
+ * shared chunks is probably an older version of the same file.
  */
 import { DICTIONARY_BYTES_MAX } from './transfer/frame.ts'
 import type { ChunkRun } from './transfer/frame.ts'
@@ -29,25 +29,30 @@ export class Alignment {
       const key = chunkKey(base, chunk)
       positions.set(key, positions.has(key) ? undefined : chunk)
     }
-    const common = Array.from(target.sizes, (_, chunk) => positions.get(chunkKey(target, chunk)))
-    this.#baseStarts = new Uint32Array(common.length)
-    this.#baseEnds = new Uint32Array(common.length)
+    const basePositions = Array.from(target.sizes, (_, chunk) =>
+      positions.get(chunkKey(target, chunk)),
+    )
+    this.#baseStarts = new Uint32Array(basePositions.length)
+    this.#baseEnds = new Uint32Array(basePositions.length)
     for (const range of [streamRange(target, 0), streamRange(target, target.sizes.length)]) {
       const baseRange = streamRange(base, range.isMetadata ? 0 : base.sizes.length)
       let after = baseRange.start
       for (let chunk = range.start; chunk < range.end; chunk++) {
         this.#baseStarts[chunk] = after
-        after = (common[chunk] ?? after - 1) + 1
+        after = (basePositions[chunk] ?? after - 1) + 1
       }
       let before = baseRange.end
       for (let chunk = range.end - 1; chunk >= range.start; chunk--) {
-        before = common[chunk] ?? before
+        before = basePositions[chunk] ?? before
         this.#baseEnds[chunk] = before
       }
     }
   }
 
-  /** Returns the base chunks that best correspond to a run of the target, if there are any. */
+  /**
+   * Returns the base chunks that best correspond to a run of target chunks, for use as a
+   * compression dictionary. Returns undefined if there are none.
+   */
   dictionaryFor({ first, count }: ChunkRun): ChunkRun | undefined {
     const range = streamRange(
       this.#base,
@@ -92,7 +97,7 @@ export class Alignment {
   }
 }
 
-/** Returns the range of the stream that contains `chunk`: metadata or content. */
+/** Returns the range of chunk numbers of the stream (metadata or content) that contains `chunk`. */
 function streamRange(
   { sizes, metadataCount }: LayerIndex,
   chunk: number,

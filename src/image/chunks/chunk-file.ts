@@ -1,7 +1,8 @@
 /**
- * Stores the chunks of a partial layer. Compressed runs are appended to one file, each after a
- * header with its first chunk, chunk count and length. An incomplete run left by a crash is
- * truncated on open, so the download resumes where it stopped.
+ * Stores the chunks of a partly downloaded layer. Runs of consecutive chunks are compressed and
+ * appended to one file. Each run is preceded by a header with its first chunk number, chunk count
+ * and compressed length. An incomplete run left by a crash is truncated when the file is opened, so
+ * the download resumes where it stopped.
  */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -23,7 +24,7 @@ interface StoredRun extends ChunkRun {
   readonly compressedBytes: number
 }
 
-/** Stores runs and reads their chunks. */
+/** An append-only file of compressed runs, from which single chunks can be read. */
 export class ChunkFile {
   readonly #file: FileHandle
   readonly #index: LayerIndex

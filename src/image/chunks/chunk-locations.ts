@@ -9,10 +9,15 @@ import type { LayerIndex } from './layer-index.ts'
 import { lastAtMost, prefixSums } from './offsets.ts'
 import { VarintReader, encodeVarints } from './varint.ts'
 
-/** Maximum decompressed size of the encoded locations: half a million long paths. */
+/**
+ * Maximum decompressed size of the encoded locations. It is enough for half a million long paths.
+ */
 const LOCATIONS_BYTES_MAX = 2 ** 30
 
-/** The node-local details that the index, which is identical on every node, leaves out. */
+/**
+ * Where a layer's chunks are stored on this node. This is kept out of the layer index, which is
+ * identical on every node.
+ */
 export interface ChunkLocations {
   /** Compressed size of each metadata chunk, in order. */
   readonly metadataBytes: readonly number[]
@@ -51,7 +56,7 @@ export class ContentMap {
   readonly #metadataCount: number
   /** Offset of each file in the content stream, followed by the end of the last file. */
   readonly #fileStarts: Float64Array
-  /** The same offsets for the content chunks. */
+  /** Offset of each content chunk in the content stream, followed by the end of the last chunk. */
   readonly #chunkStarts: Float64Array
 
   constructor({ runs, sizes, metadataCount }: LayerIndex, { paths }: ChunkLocations) {

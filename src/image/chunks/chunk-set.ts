@@ -1,6 +1,6 @@
 /** A bitmap of a layer's chunks, in the form that nodes exchange. */
 
-/** A set of chunk numbers below a bound. */
+/** A set of chunk numbers from 0 up to, but excluding, the layer's chunk count. */
 export class ChunkSet {
   /** The wire format. The first chunk is the lowest bit of the first byte. */
   readonly bytes: Uint8Array

@@ -12,7 +12,10 @@ import { createHash } from 'node:crypto'
 /** Chunk sizes in bytes. The last chunk of a stream may be smaller than `min`. */
 export const CHUNK_BYTES = { min: 4 << 10, average: 16 << 10, max: 64 << 10 } as const
 
-/** Hash bits that must be zero at a boundary: strict below the average size, loose above it. */
+/**
+ * Masks of the hash bits that must be zero at a boundary. The strict mask applies below the average
+ * chunk size, and the loose mask above it.
+ */
 const STRICT_MASK = highBits(16)
 const LOOSE_MASK = highBits(12)
 

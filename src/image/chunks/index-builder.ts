@@ -1,7 +1,7 @@
 /**
- * Builds a layer's index while the layer is unpacked, and saves the tar metadata that the unpacked
- * files do not hold. The result must be verified before use, because no other copy of the layer is
- * kept.
+ * Builds a layer's index while the layer is unpacked, and saves the tar metadata that cannot be
+ * recovered from the unpacked files. The result must be verified before use, because no other copy
+ * of the layer is kept.
  */
 import { createHash } from 'node:crypto'
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
@@ -18,7 +18,7 @@ import { tarSteps } from './tar-assembly.ts'
 
 /** A non-empty file in the layer. */
 export interface FileWithContent {
-  /** Byte string without a leading slash. */
+  /** The file's path as a byte string, without a leading slash. */
   readonly path: string
   readonly sizeBytes: number
 }
@@ -33,7 +33,7 @@ export class IndexBuilder {
   readonly #paths: string[] = []
   readonly #runs: number[] = [0]
 
-  /** The argument is the descriptor of an open, empty file. */
+  /** `metadataFile` is the descriptor of an open, empty file. */
   constructor(metadataFile: number) {
     this.#metadataFile = metadataFile
   }
@@ -51,19 +51,19 @@ export class IndexBuilder {
    * chunks do not depend on the preceding data.
    */
   addContent(bytes: Uint8Array, { path, sizeBytes }: FileWithContent): void {
-    const isNew = this.#runs.length % 2 === 1
-    if (isNew) {
+    const isStartOfFile = this.#runs.length % 2 === 1
+    if (isStartOfFile) {
       if (sizeBytes >= CHUNK_BYTES.average) this.#content.forceBoundary()
       this.#runs.push(0)
       this.#paths.push(path)
     }
     this.#runs[this.#runs.length - 1] = (this.#runs.at(-1) ?? 0) + bytes.length
     this.#content.write(bytes)
-    const isLast = this.#runs.at(-1) === sizeBytes
-    if (isLast && sizeBytes >= CHUNK_BYTES.average) this.#content.forceBoundary()
+    const isEndOfFile = this.#runs.at(-1) === sizeBytes
+    if (isEndOfFile && sizeBytes >= CHUNK_BYTES.average) this.#content.forceBoundary()
   }
 
-  /** Call once, at the end of the tar. */
+  /** Returns the finished index and chunk locations. Call it once, at the end of the tar. */
   finish(): { readonly index: LayerIndex; readonly locations: ChunkLocations } {
     this.#metadata.forceBoundary()
     this.#content.forceBoundary()
