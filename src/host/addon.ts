@@ -34,7 +34,9 @@ export interface Native {
     headSequence: number,
     timeoutMs: number,
   ): Promise<Uint8Array>
-  /** Joins a multicast group. Delivery starts with the first call that passes a callback. */
+  /**
+   * Joins a multicast group. Events are delivered once any call on this socket passes a callback.
+   */
   subscribe(
     socket: NativeSocket,
     group: number,
@@ -48,20 +50,24 @@ export interface Native {
   /**
    * Opens an ICMP echo socket bound to an IPv4 address in the namespace. `send` expects the
    * destination address followed by the message. `receive` delivers ten bytes per reply: sender,
-   * packet length, identifier and sequence number. The handle works only with these two and
+   * packet length, identifier and sequence number. The handle works only with `send`, `receive` and
    * `close`.
    */
   openPing(netns: string | null, address: string): Promise<NativeSocket>
   /**
-   * Delivers the frames that the kernel sends through the device. Each has a `virtio_net_hdr`, and
-   * the combined length precedes both as a big-endian u32.
+   * Delivers the frames that the kernel sends through the device. Each frame is preceded by a
+   * `virtio_net_hdr`, and before that by the combined length of header and frame as a big-endian
+   * u32.
    */
   receive(device: NativeSocket, onFrames: (bytes: Uint8Array, errno: number) => void): void
   /** Writes a frame with its header but no length prefix. Returns 0, or an errno. */
   send(device: NativeSocket, frame: Uint8Array): number
   /** Stops deliveries, and fails a running exchange with ECANCELED. */
   close(socket: NativeSocket): void
-  /** Reads a small file from inside a namespace, since `/proc/sys/net` depends on the reader. */
+  /**
+   * Reads a small file from inside a namespace, since the contents of `/proc/sys/net` depend on the
+   * reader's namespace.
+   */
   readFile(netns: string | null, path: string): Promise<Uint8Array>
   /** Writes an existing file inside a namespace, in one call. */
   writeFile(netns: string | null, path: string, bytes: Uint8Array): Promise<void>

@@ -19,7 +19,10 @@ export interface KernelNames {
   readonly vxlan: string
   /** The device for traffic that must be encrypted before it leaves the node. */
   readonly encrypted: string
-  /** The in-kernel alternative: the WireGuard device, and the VXLAN device that runs over it. */
+  /**
+   * The in-kernel alternative to `encrypted`: the WireGuard device, and the VXLAN device
+   * (`inWireguard`) that runs over it.
+   */
   readonly wireguard: string
   readonly inWireguard: string
   /** The nftables table, in the families `ip`, `ip6` and `bridge`. */
@@ -91,7 +94,7 @@ export function localVethName(containerId: string, networkId: string): string {
   return `skc${sha256Hex(`${containerId} ${networkId}`).slice(0, TASK_ID_DIGITS)}`
 }
 
-/** Returns the MAC address of a node's devices that lead to other nodes. */
+/** Returns the MAC address of the devices that connect a node to other nodes. */
 export function nodeMac(nodeId: string): string {
   return localMac(nodeId)
 }
@@ -106,7 +109,10 @@ export function taskMac(cidr: string): string {
   return localMac(cidr)
 }
 
-/** Returns the number that marks a node's routing rules. It is never 0, which the kernel drops. */
+/**
+ * Returns the number that identifies a node's routing rules. It is never 0, because the kernel does
+ * not keep a value of 0.
+ */
 export function ruleOwnerMark(bridge: string): number {
   return Number.parseInt(sha256Hex(`rules ${bridge}`).slice(0, 7), 16) + 1
 }

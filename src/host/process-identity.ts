@@ -40,7 +40,7 @@ export function isAlive(identity: ProcessIdentity): boolean {
 
 /**
  * Whether the node went down after the process started. That is true if the machine has rebooted,
- * or if the node runs in a container whose init process is younger than this process.
+ * or if the node runs in a container whose init process started later than the given process.
  */
 export function predatesNodeRestart({ bootId: boot, startTime }: ProcessIdentity): boolean {
   if (boot !== bootId()) return true
@@ -53,7 +53,7 @@ export function signalProcess(identity: ProcessIdentity, signalNumber: number): 
   return kill(identity.pid, signalNumber)
 }
 
-/** Kills the remaining members of the process group that an ended task led. */
+/** Kills the remaining members of a finished task's process group. */
 export function killOrphans(identity: ProcessIdentity): void {
   if (identity.bootId !== bootId()) return
   if (isAlive(identity)) killGroup(identity.pid)

@@ -55,7 +55,10 @@ export function programBytes(path: string): Uint8Array {
   return readFileSync(new URL(`../../${path}`, import.meta.url))
 }
 
-/** The dynamic linker needs a file, which can be deleted as soon as it is loaded. */
+/**
+ * Loads an addon from memory. The dynamic linker needs a file, so this writes a temporary one and
+ * deletes it as soon as it is loaded.
+ */
 function loadBytes(bytes: Uint8Array, name: string, parent: string): unknown {
   const directory = mkdtempSync(join(parent, 'skein-'))
   try {

@@ -43,7 +43,7 @@ export function toolEnvironment(): Record<string, string> {
 }
 
 /**
- * Runs `argv` and resolves whatever its exit code.
+ * Runs `argv` and resolves to its result, even if the exit code is not 0.
  * @throws UNAVAILABLE if it cannot be started; ABORTED
  */
 export async function runCommand(
@@ -53,14 +53,15 @@ export async function runCommand(
   const { input, cwd, signal, timeoutMs = COMMAND_TIMEOUT_MS } = options
   const environment = toolEnvironment()
   const request = { argv, environment, input, cwd, timeoutMs }
-  const isPlain = signal === undefined && options.descriptors === undefined
-  const result = isPlain ? await maybeRunProgram(request) : undefined
+  const canUseAddon = signal === undefined && options.descriptors === undefined
+  const result = canUseAddon ? await maybeRunProgram(request) : undefined
   if (result === undefined) return spawnCommand(argv, options)
   return { code: result.code, stdout: result.output, stderr: result.errors }
 }
 
 /**
- * Uses `child_process`, which supports abort signals and descriptors and works without the addon.
+ * Runs `argv` with `child_process`, which supports abort signals and descriptors and works without
+ * the addon.
  */
 function spawnCommand(argv: readonly string[], options: CommandOptions): Promise<CommandResult> {
   const [file = '', ...args] = argv
@@ -84,7 +85,7 @@ function spawnCommand(argv: readonly string[], options: CommandOptions): Promise
     child.once('close', (code) => {
       resolve({ code: code ?? undefined, stdout: stdout(), stderr: stderr() })
     })
-    // If a tool exits without reading its input, its exit code counts and not the broken pipe.
+    // Ignore the broken pipe if a tool exits without reading its input. Only its exit code matters.
     child.stdin?.on('error', () => {})
     child.stdin?.end(options.input)
   })

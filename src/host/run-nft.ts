@@ -32,7 +32,7 @@ async function run(args: readonly string[], input: string, netns?: string): Prom
   const result = await start([...enter, 'nft', ...args], input)
   const { code, stdout, stderr } = result
   if (code === 0) return stdout
-  if (code === NOT_FOUND) throw notInstalled()
+  if (code === NOT_FOUND) throw notInstalledError()
   const status = code === undefined ? 'was killed' : `exit code ${code}`
   throw new SwarmError('RUNTIME_FAILED', `nft: ${stderr.trim() || status}`)
 }
@@ -41,11 +41,11 @@ async function start(argv: readonly string[], input: string): Promise<CommandRes
   try {
     return await runCommand(argv, { input, timeoutMs: NFT_TIMEOUT_MS })
   } catch (error) {
-    throw isSwarmError(error, 'UNAVAILABLE') ? notInstalled(error) : error
+    throw isSwarmError(error, 'UNAVAILABLE') ? notInstalledError(error) : error
   }
 }
 
-function notInstalled(cause?: unknown): SwarmError {
+function notInstalledError(cause?: unknown): SwarmError {
   return new SwarmError('UNAVAILABLE', 'nft could not be started; install the nftables package', {
     cause,
   })

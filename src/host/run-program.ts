@@ -40,7 +40,10 @@ interface Runner {
   ): Promise<readonly [code: number, output: Buffer, errors: Buffer]>
 }
 
-/** Returns undefined without the addon. @throws UNAVAILABLE if the program cannot be started */
+/**
+ * Runs a program through the addon, or returns undefined if the addon is missing.
+ * @throws UNAVAILABLE if the program cannot be started
+ */
 export function maybeRunProgram(request: ProgramRequest): Promise<ProgramResult> | undefined {
   const runner = maybeRunner()
   return runner === undefined ? undefined : runProgram(runner, request)
@@ -76,7 +79,10 @@ function nulTerminated(strings: readonly string[]): Uint8Array {
   return new TextEncoder().encode(strings.map((text) => `${text}\0`).join(''))
 }
 
-/** Retries loading a missing addon on every call, which costs far less than running a program. */
+/**
+ * Returns the addon, or undefined if it is missing. Loading is retried on every call, which is far
+ * cheaper than running a program.
+ */
 function maybeRunner(): Runner | undefined {
   try {
     return loadAddon(ADDON_PATH) as Runner

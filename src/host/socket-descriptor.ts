@@ -1,10 +1,10 @@
 /**
  * Reaches into Node's private socket handle to get the file descriptor, which the addon needs, and
- * to control who reads from it. Node has no public API for either.
+ * to stop and resume Node's own reading from the socket. Node has no public API for either.
  */
 import type { Server, Socket } from 'node:net'
 
-/** Returns undefined if the socket is closed. */
+/** Returns the socket's file descriptor, or undefined if the socket is closed. */
 export function descriptorOf(socket: Socket | Server): number | undefined {
   const { _handle: handle } = socket as { readonly _handle?: { readonly fd?: number } | null }
   return handle?.fd === undefined || handle.fd < 0 ? undefined : handle.fd

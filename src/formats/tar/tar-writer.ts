@@ -24,7 +24,7 @@ export interface TarMember {
   readonly sizeBytes?: number
 }
 
-const FLAGS: Readonly<Record<TarEntryType, string>> = {
+const TYPE_FLAGS: Readonly<Record<TarEntryType, string>> = {
   file: '0',
   hardlink: '1',
   symlink: '2',
@@ -92,26 +92,26 @@ function paxRecord(keyword: string, value: Uint8Array): Uint8Array {
   return Buffer.concat([Buffer.from(String(length)), rest])
 }
 
-function headerBlock(member: TarMember, flag = FLAGS[member.type ?? 'file']): Uint8Array {
+function headerBlock(member: TarMember, flag = TYPE_FLAGS[member.type ?? 'file']): Uint8Array {
   const block = Buffer.alloc(BLOCK_BYTES)
-  const octal = (value: number, offset: number, width: number): void => {
+  const writeOctal = (value: number, offset: number, width: number): void => {
     const digits = Math.min(value, 8 ** (width - 1) - 1).toString(8)
     block.write(digits.padStart(width - 1, '0'), offset, 'latin1')
   }
   const defaultMode = member.type === 'directory' ? DEFAULT_DIRECTORY_MODE : DEFAULT_FILE_MODE
   const { path, linkPath } = encodeNames(member)
   block.set(path.subarray(0, NAME_BYTES), 0)
-  octal(member.mode ?? defaultMode, 100, 8)
-  octal(member.uid ?? 0, 108, 8)
-  octal(member.gid ?? 0, 116, 8)
-  octal(member.sizeBytes ?? 0, 124, 12)
-  octal(member.modifiedSeconds ?? 0, 136, 12)
+  writeOctal(member.mode ?? defaultMode, 100, 8)
+  writeOctal(member.uid ?? 0, 108, 8)
+  writeOctal(member.gid ?? 0, 116, 8)
+  writeOctal(member.sizeBytes ?? 0, 124, 12)
+  writeOctal(member.modifiedSeconds ?? 0, 136, 12)
   block.fill(' ', 148, 156)
   block.write(flag, 156, 'latin1')
   block.set(linkPath.subarray(0, NAME_BYTES), 157)
   block.write('ustar\x0000', 257, 'latin1')
-  octal(member.major ?? 0, 329, 8)
-  octal(member.minor ?? 0, 337, 8)
+  writeOctal(member.major ?? 0, 329, 8)
+  writeOctal(member.minor ?? 0, 337, 8)
   const checksum = block.reduce((sum, byte) => sum + byte, 0)
   block.write(`${checksum.toString(8).padStart(6, '0')}\0 `, 148, 'latin1')
   return block

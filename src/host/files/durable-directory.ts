@@ -5,7 +5,7 @@ import { syncPath } from '../../base/durable-file.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { runTool } from '../run-command.ts'
 
-/** Long enough to write gigabytes to a slow memory card. */
+/** Timeout for `sync`, long enough to write gigabytes to a slow memory card. */
 const SYNC_TIMEOUT_MS = 60 * 60_000
 
 /** Creates a directory and its missing parents. */
