@@ -1,7 +1,8 @@
 /**
  * The only file that configures libp2p: TCP, Noise and Yamux. The mesh implements liveness,
- * reconnection, discovery and limits itself, because libp2p's monitor resets busy connections, it
- * gives up on a lost peer after half a minute, and its limits are designed for an open network.
+ * reconnection, discovery and limits itself, because libp2p resets busy connections in its
+ * connection monitor, gives up on a lost peer after half a minute, and has limits designed for an
+ * open network.
  *
  * The gate rejects a non-member's connection as soon as Noise has authenticated its key, unless the
  * join lane is open and has capacity. The dial still succeeds on the rejected side, so every
@@ -42,25 +43,25 @@ export const READ_BUFFER_BYTES_MAX = 4 * 1024 * 1024
 /** Larger than every writer's own limit. A stream that exceeds it has a bug and is reset. */
 export const WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
 /**
- * Maximum open streams per peer, such as one per proxied client connection
+ * Maximum open streams per peer. There may be one for each proxied client connection
  * (`read-buffer-limiter.ts`).
  */
 const STREAMS_PER_CONNECTION_MAX = 16_384
 /** Enough for 1,000 members dialled from both sides, plus non-members. */
 const CONNECTIONS_MAX = 2_100
 /**
- * Maximum new connections per second from one address. Many nodes may share one behind NAT or on a
- * test host.
+ * Maximum new connections per second from one address. Many nodes may share an address behind NAT
+ * or on a test host.
  */
 const CONNECTIONS_PER_SECOND_PER_ADDRESS_MAX = 64
 /** Maximum number of connections in their handshake, from all sources. */
 const PENDING_CONNECTIONS_MAX = 4 * HANDSHAKES_PER_SOURCE_MAX
 /**
- * Timeout for the handshake and stream negotiation. Their kilobyte each way takes seconds on some
- * links.
+ * Timeout for the handshake and stream negotiation. They exchange a kilobyte in each direction,
+ * which takes seconds on some links.
  */
 export const UPGRADE_TIMEOUT_MS = 10_000
-/** Longer than the callers' own timeouts, which can follow the handshake's progress. */
+/** Longer than the callers' own timeouts, which can be extended as the handshake progresses. */
 const DIAL_TIMEOUT_MS = 60_000
 
 interface HostOptions {
@@ -158,7 +159,7 @@ function listenError(addresses: readonly string[], cause: unknown): SwarmError {
 /** A libp2p node that exposes its connection upgrader. */
 type SkeinNode = Libp2p<{ readonly internals: { readonly upgrader: Upgrader } }>
 
-interface NodeParts {
+interface NodeComponents {
   readonly privateKey: PrivateKey
   readonly gater: GateHooks
   readonly keepalives: IdleKeepalives
@@ -166,7 +167,7 @@ interface NodeParts {
 
 function createNode(
   options: HostOptions,
-  { privateKey, gater, keepalives }: NodeParts,
+  { privateKey, gater, keepalives }: NodeComponents,
 ): Promise<SkeinNode> {
   return createLibp2p({
     privateKey,
@@ -226,12 +227,12 @@ function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
 }
 
 /** The state that a host manages besides libp2p. */
-interface HostParts {
+interface HostComponents {
   readonly keepalives: IdleKeepalives
   readonly readLimiter: ReadBufferLimiter
 }
 
-function wrapNode(node: SkeinNode, { keepalives, readLimiter }: HostParts): Host {
+function wrapNode(node: SkeinNode, { keepalives, readLimiter }: HostComponents): Host {
   const { upgrader } = node.services.internals
   return {
     addresses: () => node.getMultiaddrs().map((address) => withoutPeerId(address.toString())),

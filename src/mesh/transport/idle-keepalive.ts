@@ -1,9 +1,10 @@
 /**
  * Idle mode for a connection that has no traffic. Both ends send only keepalives, which are empty
- * messages encrypted in advance for each direction. The addon (`native/quiet.c`) writes ours and
- * compares incoming bytes with the peer's, so no JavaScript runs. Anything else that arrives stays
- * in the socket to be read normally, and sending anything ends idle mode first. To libp2p the
- * keepalives are ordinary messages, so either end can be in idle mode independently.
+ * messages encrypted in advance for each direction. The native addon (`native/quiet.c`) writes our
+ * keepalives and compares incoming bytes with the keepalives expected from the peer, so no
+ * JavaScript runs. Anything else that arrives stays in the socket to be read normally, and sending
+ * anything ends idle mode first. To libp2p the keepalives are ordinary messages, so either end can
+ * be in idle mode independently.
  */
 import { Socket } from 'node:net'
 import type { Connection, MessageStream } from '@libp2p/interface'
@@ -15,11 +16,14 @@ import { CapturingCrypto, type TransportCiphers } from './transport-cipher.ts'
 
 /** Number of keepalives prepared at a time, enough for half a minute on a fast link. */
 const DEFAULT_BATCH_SIZE = 64
-/** Number prepared after an idle period used them all, since such a link may stay idle for days. */
+/**
+ * Number of keepalives prepared after an idle period has used up a whole batch, since that link may
+ * stay idle for days.
+ */
 const MAX_BATCH_SIZE = 512
 /**
- * On a metered link, the second end sends slightly later so that its keepalive also acknowledges
- * the first. On other links all keepalives are sent together, so the process wakes only once.
+ * On a metered link, one end sends slightly later so that its keepalive also acknowledges the other
+ * end's. On other links all keepalives are sent together, so the process wakes only once.
  */
 const SECOND_SENDER_DELAY_MS = 30
 const METERED_THRESHOLD_MS = 5_000
@@ -168,8 +172,9 @@ export class IdleKeepalive {
   }
 
   /**
-   * Enters idle mode, unless data is waiting to be sent. `isSecond` means that the peer sends first
-   * where the order matters. `onEnd` receives how long the peer has been silent by then.
+   * Enters idle mode, unless data is waiting to be sent. If `isSecond` is set, this end sends its
+   * keepalives just after the peer's on a metered link. `onEnd` is called when idle mode ends, with
+   * how long the peer has been silent.
    */
   begin(
     intervals: KeepaliveIntervals,

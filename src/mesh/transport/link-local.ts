@@ -1,7 +1,7 @@
 /**
  * Accepts connections from link-local addresses (`fe80::1%eth0`). Node includes the interface in
- * the remote address, which libp2p cannot parse. It would close the connection, and the caller
- * would see an encryption failure.
+ * the remote address, which libp2p cannot parse. libp2p would close the connection, and the
+ * dialling peer would see an encryption failure.
  */
 import type { Socket, Server } from 'node:net'
 import type { Transport } from '@libp2p/interface'

@@ -1,8 +1,8 @@
 /**
  * Limits the memory that unread streams use on one connection. Each stream can buffer a full
- * window. That is harmless for a few streams, and when there are thousands, such as proxied client
- * connections, most are idle. So the total is checked only on connections with many streams, and
- * the streams with the largest buffers are reset first.
+ * window, which is harmless while there are few streams. When there are thousands, as with proxied
+ * client connections, most of them are idle. The total is therefore checked only on connections
+ * with many streams, and the streams with the largest buffers are reset first.
  */
 import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'

@@ -3,9 +3,10 @@
  * (`native/tcp.c`).
  *
  * - **Small segments.** A router that silently drops oversized packets lets the first small packets
- *   through and then nothing. So both ends send segments that fit IPv6's minimum MTU. Either end
- *   can request this for both directions when it connects or listens, so only one of them needs to
- *   support it. Unlike the system's `tcp_mtu_probing`, it does not affect other programs.
+ *   through and then stalls the connection. To avoid this, both ends send segments that fit IPv6's
+ *   minimum MTU. Either end can request this for both directions when it connects or listens, so
+ *   only one end needs to support it. Unlike the system's `tcp_mtu_probing`, this does not affect
+ *   other programs.
  * - **Kernel statistics** of a connection: delay, retransmissions and byte counts.
  *
  * Without the addon, or when dialling a DNS name, connections use Node's defaults.

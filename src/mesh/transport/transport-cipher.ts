@@ -151,7 +151,10 @@ export class CapturingCrypto {
     return this.#captured
   }
 
-  /** Captures the key and counter during a probe call. Returns undefined for a normal call. */
+  /**
+   * Captures the key and counter during a call made by `#captureFrom`. Returns undefined for a
+   * normal call.
+   */
   #capture([, nonce, , key]: readonly [Bytes, Uint8Array, Uint8Array, Uint8Array, ...unknown[]]):
     | Uint8Array
     | undefined {

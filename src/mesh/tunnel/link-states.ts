@@ -1,12 +1,12 @@
 /**
  * Tracks which members are linked to each other, as announced by this node's neighbours. Whenever
- * its links change, a node sends its neighbours the members to which it has no direct link or, if
- * that list is shorter, those to which it has one. In a full mesh the list is empty, and one dead
- * node among a thousand costs one ID per neighbour.
+ * its links change, a node sends its neighbours the shorter of two lists: the members to which it
+ * has no direct link, or the members to which it has one. In a full mesh the list is empty, and one
+ * dead node among a thousand adds just one ID to each announcement.
  *
- * An announcement is valid for as long as the direct session with its sender, whose liveness is
- * checked several times a second. It is only a hint: a wrong one just makes a tunnel fail with an
- * error.
+ * An announcement stays valid for as long as the direct session with its sender lasts. That
+ * session's liveness is checked several times a second. An announcement is only a hint: if it is
+ * wrong, a tunnel just fails with an error.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -16,7 +16,7 @@ import { asFields, integerField, stringField } from '../streams/control-message.
 /** A member with a direct session. */
 export interface Neighbour {
   readonly nodeId: string
-  /** Distinguishes different starts of the member. */
+  /** Identifies the member's current run, and changes when it restarts. */
   readonly incarnation: string
   readonly rttMs: number | undefined
 }
@@ -44,20 +44,23 @@ interface LinkStatesComponents {
   readonly send: SendAnnouncement
 }
 
-interface Claim {
+interface Announcement {
   readonly epoch: string
   readonly sequence: number
-  /** `only` means linked to these members, and `allBut` linked to all members except these. */
+  /**
+   * `only` means that the sender is linked to exactly the members in `ids`, and `allBut` that it is
+   * linked to all members except those.
+   */
   readonly kind: 'only' | 'allBut'
   readonly ids: ReadonlySet<string>
 }
 
-/** This node's announcements and its neighbours' claims. */
+/** Sends this node's announcements and stores those of its neighbours. */
 export class LinkStates {
   readonly #components: LinkStatesComponents
-  /** Distinguishes different starts of this node. */
+  /** Identifies this node's current run, and changes when it restarts. */
   readonly #epoch: string
-  readonly #claims = new Map<string, Claim>()
+  readonly #announcements = new Map<string, Announcement>()
   /** The last announcement sent to each neighbour, and the incarnation that it was sent to. */
   readonly #lastSent = new Map<
     string,
@@ -76,7 +79,8 @@ export class LinkStates {
   /** Call when links or members have changed. */
   changed(): void {
     const neighbours = this.#neighbourIds()
-    for (const id of this.#claims.keys()) if (!neighbours.has(id)) this.#claims.delete(id)
+    for (const id of this.#announcements.keys())
+      if (!neighbours.has(id)) this.#announcements.delete(id)
     for (const id of this.#lastSent.keys()) if (!neighbours.has(id)) this.#lastSent.delete(id)
     this.#schedule(ANNOUNCE_COALESCE_MS)
   }
@@ -86,18 +90,19 @@ export class LinkStates {
    * @throws INVALID_ARGUMENT
    */
   record(nodeId: string, body: unknown): boolean {
-    const claim = decodeClaim(body)
-    const previous = this.#claims.get(nodeId)
-    const stale = previous?.epoch === claim.epoch && previous.sequence >= claim.sequence
-    if (!stale) this.#claims.set(nodeId, claim)
+    const announcement = decodeAnnouncement(body)
+    const previous = this.#announcements.get(nodeId)
+    const stale =
+      previous?.epoch === announcement.epoch && previous.sequence >= announcement.sequence
+    if (!stale) this.#announcements.set(nodeId, announcement)
     return !stale
   }
 
   /** Whether `neighbour` has announced a direct link to `target`. */
   claims(neighbour: string, target: string): boolean {
-    const claim = this.#claims.get(neighbour)
-    if (claim === undefined || neighbour === target) return false
-    return claim.ids.has(target) === (claim.kind === 'only')
+    const announcement = this.#announcements.get(neighbour)
+    if (announcement === undefined || neighbour === target) return false
+    return announcement.ids.has(target) === (announcement.kind === 'only')
   }
 
   close(): void {
@@ -134,7 +139,8 @@ export class LinkStates {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#components.log.debug({ peer: id, err: errorText(error) }, 'could not announce links')
-      // An older neighbour will never support the method. Any other is retried.
+      // A neighbour on an older release will never support the method. Any other failure is
+      // retried.
       if (error.code === 'UNIMPLEMENTED' || this.#lastSent.get(id)?.sequence !== body.sequence)
         return
       this.#lastSent.delete(id)
@@ -146,7 +152,7 @@ export class LinkStates {
     return new Set(this.#components.neighbours().map(({ nodeId }) => nodeId))
   }
 
-  #localLinks(): { readonly kind: Claim['kind']; readonly ids: readonly string[] } {
+  #localLinks(): { readonly kind: Announcement['kind']; readonly ids: readonly string[] } {
     const linked = this.#neighbourIds()
     const missing = this.#components.members().filter((id) => !linked.has(id))
     if (missing.length <= linked.size) return { kind: 'allBut', ids: missing.toSorted() }
@@ -154,7 +160,7 @@ export class LinkStates {
   }
 }
 
-function decodeClaim(body: unknown): Claim {
+function decodeAnnouncement(body: unknown): Announcement {
   const fields = asFields(body)
   const { kind, ids } = fields
   if (kind !== 'only' && kind !== 'allBut') {
