@@ -73,7 +73,7 @@ function cacheTtl(packet: DecodedPacket): number {
 }
 
 function withTtls(packet: DecodedPacket, remaining: (ttlS: number) => number): Packet {
-  const shorten = <T extends { type: string }>(records: readonly T[] | undefined): T[] =>
+  const adjustTtls = <T extends { type: string }>(records: readonly T[] | undefined): T[] =>
     (records ?? []).map((record) =>
       'ttl' in record && record.type !== 'OPT'
         ? { ...record, ttl: remaining(Number(record.ttl)) }
@@ -81,8 +81,8 @@ function withTtls(packet: DecodedPacket, remaining: (ttlS: number) => number): P
     )
   return {
     ...packet,
-    answers: shorten(packet.answers),
-    authorities: shorten(packet.authorities),
-    additionals: shorten(packet.additionals),
+    answers: adjustTtls(packet.answers),
+    authorities: adjustTtls(packet.authorities),
+    additionals: adjustTtls(packet.additionals),
   }
 }

@@ -1,11 +1,11 @@
 /**
- * Runs the node's resolver on the gateway address of the node's subnet, where its containers expect
- * it, as soon as the bridge has that address. If the port cannot be bound, because it is in use or
- * the address does not exist yet, it retries on a timer. Containers that start in the meantime use
- * the host's name servers.
+ * Runs the node's resolver. Containers expect it on the gateway address of the node's subnet, so it
+ * starts listening as soon as the bridge has that address. If binding fails, because the port is in
+ * use or the address does not exist yet, the service retries on a timer. Containers that start in
+ * the meantime use the host's name servers.
  *
  * If there is a keeper, it opens the port and answers queries while this daemon is down. Every name
- * change is pushed to it shortly after it happens, even if nobody queries the name.
+ * change is pushed to the keeper shortly after it happens, even if nobody queries the name.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
@@ -112,7 +112,7 @@ export class DnsService {
     if (this.#components.keeper === undefined) return
     this.#syncTimer ??= this.#components.clock.after(KEEPER_SYNC_MS, () => {
       this.#syncTimer = undefined
-      // This only reads, so it cannot fail.
+      // A refresh only reads state, so it cannot fail.
       void this.#names.refresh()
     })
   }
@@ -185,7 +185,7 @@ export class DnsService {
     return [`udp ${address} ${port}`, `tcp ${address} ${port}`]
   }
 
-  /** Returns the names, brought up to date. */
+  /** Refreshes the names and returns them. */
   async currentNames(): Promise<Names> {
     await this.#names.refresh()
     return this.#names

@@ -74,7 +74,10 @@ async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): 
   return { store, port: resolver.port, servers, advance }
 }
 
-/** Retries because the kernel picks a free UDP port, whose TCP counterpart may be in use. */
+/**
+ * Starts a resolver, with retries: the kernel picks a free UDP port, but the TCP port with the same
+ * number may be in use.
+ */
 async function listen(components: ResolverComponents): Promise<Resolver> {
   for (let attempt = 1; ; attempt += 1) {
     try {
@@ -266,14 +269,18 @@ test('a server that gives no valid response is skipped', async (t) => {
 test('failing servers are skipped, and a stale response is preferred to a failure', async (t) => {
   const fixture = await start(t)
   const failing = await startUpstream(t, () => [], { rcode: 2 })
-  const closed = await startUpstream(t, () => [], { rcode: 5 })
-  const old = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 0, data: '192.0.2.8' }], {
-    isWithoutEdns: true,
-  })
-  fixture.servers.push(failing.address, closed.address, old.address)
+  const refusing = await startUpstream(t, () => [], { rcode: 5 })
+  const withoutEdns = await startUpstream(
+    t,
+    (name) => [{ type: 'A', name, ttl: 0, data: '192.0.2.8' }],
+    {
+      isWithoutEdns: true,
+    },
+  )
+  fixture.servers.push(failing.address, refusing.address, withoutEdns.address)
   const name = 'example.org'
   t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.8'])
-  t.is(old.queries, 2, 'the query is retried without EDNS')
+  t.is(withoutEdns.queries, 2, 'the query is retried without EDNS')
   fixture.servers.pop()
   t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.8'])
   t.is(rcode(await sendQuery(fixture, FRONT, { name: 'other.org' })), 'SERVFAIL')
@@ -314,7 +321,7 @@ test('DNSSEC flags are passed to the upstream server and back to the client', as
   t.is(server.queries, 2, 'different flags are cached separately')
 })
 
-test('the addresses of 30 tasks fit in the smallest datagram', (t) => {
+test('the addresses of 30 tasks fit in a 512-byte datagram', (t) => {
   const name = 'tasks.web'
   const answers = Array.from({ length: 30 }, (_, i): Answer => {
     return { type: 'A', name, ttl: 1, data: `192.0.2.${i}` }

@@ -18,7 +18,7 @@ export interface NameKeeper {
   renew(): void
   /** Sets an entry in the table, or removes it if `value` is undefined. */
   set(key: string, value: string | undefined): void
-  /** See `renew`. */
+  /** Switches to the table that `renew` started. */
   ready(): void
   /** Selects which process answers queries. */
   setResponder(to: 'daemon' | 'keeper'): void
@@ -37,7 +37,10 @@ const SERVERS_MAX = 3
 export class KeeperNameSync implements NamesListener {
   readonly #keeper: NameKeeper
   readonly #ipv6Of: ((address: string) => string | undefined) | undefined
-  /** The last entries sent for networks (`w`) and callers (`c`), which arrive as full sets. */
+  /**
+   * The last entries sent for networks (`w`) and callers (`c`). Both are reported as full sets,
+   * which are compared with these entries to find the changes.
+   */
   #sent = { w: new Map<string, string>(), c: new Map<string, string>() }
 
   constructor(keeper: NameKeeper, ipv6Of?: (address: string) => string | undefined) {

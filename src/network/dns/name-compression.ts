@@ -1,15 +1,15 @@
 /**
- * DNS name compression. A record whose name repeats the question's or an earlier record's is
- * written as a pointer, so that 20 addresses of a service fit in the smallest datagram. Source: RFC
- * 1035, 4.1.4.
+ * DNS name compression. If a record's name already appears in the question or an earlier record, it
+ * is written as a pointer, so that 20 addresses of a service fit in a 512-byte datagram. Source:
+ * RFC 1035, 4.1.4.
  */
 
 const HEADER_BYTES = 12
 const QUESTION_COUNT_OFFSET = 4
 /** Size of a question's type and class. */
-const QUESTION_END_BYTES = 4
+const QUESTION_FIELDS_BYTES = 4
 /** Size of a record's type, class, TTL and data length. */
-const RECORD_BYTES = 10
+const RECORD_FIELDS_BYTES = 10
 const LENGTH_OFFSET = 8
 const POINTER = 0xc000
 /** A pointer can only refer to offsets below this. */
@@ -18,8 +18,8 @@ const POINTER_OFFSET_LIMIT = 0x4000
 const POINTER_BYTES = 2
 
 /**
- * Compresses a message. `original` must not contain pointers, which holds for dns-packet's
- * `encode`.
+ * Compresses a message. `original` must not contain pointers; the output of dns-packet's `encode`
+ * never does.
  */
 export function compressNames(original: Buffer): Buffer {
   const message = Buffer.from(original)
@@ -32,7 +32,7 @@ export function compressNames(original: Buffer): Buffer {
   ) {
     const end = endOfName(original, from)
     offsets.set(nameAt(original, from, end), from)
-    from = end + QUESTION_END_BYTES
+    from = end + QUESTION_FIELDS_BYTES
   }
   let to = from
   while (from < original.length) {
@@ -45,7 +45,7 @@ export function compressNames(original: Buffer): Buffer {
       if (to < POINTER_OFFSET_LIMIT) offsets.set(name, to)
       to += original.copy(message, to, from, end)
     }
-    const next = end + RECORD_BYTES + original.readUInt16BE(end + LENGTH_OFFSET)
+    const next = end + RECORD_FIELDS_BYTES + original.readUInt16BE(end + LENGTH_OFFSET)
     to += original.copy(message, to, end, next)
     from = next
   }

@@ -17,7 +17,7 @@ import { isIpv6Network } from '../../store/ipv6.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { Claims } from './claims.ts'
-import { annexId, containerNames, withAnnexes } from './container-names.ts'
+import { containerScopeId, containerNames, indexNetworkScopes } from './container-names.ts'
 import { mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
 import type { NameEntry, ServiceNames, NameContext } from './service-names.ts'
 
@@ -216,7 +216,7 @@ export class Names {
     if (this.#isAllStale) {
       this.#isAllStale = false
       this.#ownTasks.markStale()
-      this.#networks = withAnnexes(store.list('networks'))
+      this.#networks = indexNetworkScopes(store.list('networks'))
       this.#listener?.onNetworks(this.#networks)
       for (const { id } of store.list('services')) this.#stale.add(id)
       for (const { id } of store.list('attachments')) this.#stale.add(id)
@@ -261,7 +261,7 @@ export class Names {
       ? configured
       : configured.filter((address) => isOnAny(networks, address))
     const outside = canReachOutside || servers.length > 0
-    const annexes = networkIds.map(annexId).filter((id) => this.#networks.has(id))
+    const annexes = networkIds.map(containerScopeId).filter((id) => this.#networks.has(id))
     return {
       taskId: task.id,
       networkIds: [...networkIds, ...annexes],
