@@ -164,8 +164,8 @@ export class Driver<R> implements TransportHandler {
   }
 
   #newSnapshotManager(options: limits.ResolvedRaftOptions, recovered: Recovered): SnapshotManager {
-    const parts = { ...this.#components, cache: this.#cache }
-    return new SnapshotManager(parts, options, {
+    const dependencies = { ...this.#components, cache: this.#cache }
+    return new SnapshotManager(dependencies, options, {
       newest: recovered.snapshot,
       hooks: {
         position: () => ({ ...this.#applier.snapshotPosition, membership: this.membership }),
@@ -301,7 +301,10 @@ export class Driver<R> implements TransportHandler {
     else this.act(() => this.core.step(message))
   }
 
-  /** Applies committed entries first, since an unapplied membership change blocks a campaign. */
+  /**
+   * Handles a `timeoutNow` message once the committed entries are applied, because an unapplied
+   * membership change would block the campaign.
+   */
   async #campaignAfterApplying(message: Message): Promise<void> {
     await Promise.resolve() // Let the pending turn deliver what was just committed.
     await this.#applier.drained()
@@ -362,7 +365,10 @@ export class Driver<R> implements TransportHandler {
     this.#hooks.onTick()
   }
 
-  /** No ticks are skipped while calls or reads are pending, or while metrics are collected. */
+  /**
+   * Returns how many ticks the ticker may skip. None are skipped while calls or reads are pending,
+   * or while metrics are collected.
+   */
   #idleTicks(): number {
     const isBusy = !this.calls.isEmpty || !this.reads.isIdle
     return isBusy || this.#components.metrics !== undefined || this.#canCampaignAlone()
@@ -371,8 +377,9 @@ export class Driver<R> implements TransportHandler {
   }
 
   /**
-   * Reports whether this member is the only voter and can campaign without waiting. With leases it
-   * must wait, because it may have granted one to a leader that has since been removed.
+   * Reports whether this member is the only voter and can campaign without waiting. With lease
+   * reads it must wait, because it may have granted a lease to a leader that has since been
+   * removed.
    */
   #canCampaignAlone(): boolean {
     return this.role !== 'leader' && !this.#options.leaseReads && this.#members.isOnlyVoter
@@ -396,7 +403,7 @@ export class Driver<R> implements TransportHandler {
   /** Routes messages to the storage threads, the local core or other members. */
   #deliver(messages: readonly Message[]): void {
     const sorted = sortMessages(messages, this.#members.self)
-    // Send to peers first, because the commit waits for their writes.
+    // Send to peers first, because entries cannot be committed until the peers have written them.
     for (const [peer, group] of sorted.toOthers) this.#deferredCommits.send(peer, group)
     for (const message of sorted.toWrite) this.#writer.enqueue(message)
     for (const message of sorted.toSelf) this.core.step(message)
@@ -446,9 +453,17 @@ export class Driver<R> implements TransportHandler {
 
   async #install(metadata: SnapshotMetadata, hardState: HardState): Promise<void> {
     const { proposals, snapshots } = this
-    const driverParts = { transfers: this.#transfers, applier: this.#applier, cache: this.#cache }
-    const parts = { ...driverParts, components: this.#components, members: this.#members }
-    const stored = await install({ ...parts, proposals, snapshots }, metadata, hardState)
+    const driverDependencies = {
+      transfers: this.#transfers,
+      applier: this.#applier,
+      cache: this.#cache,
+    }
+    const dependencies = {
+      ...driverDependencies,
+      components: this.#components,
+      members: this.#members,
+    }
+    const stored = await install({ ...dependencies, proposals, snapshots }, metadata, hardState)
     this.emitter.onSnapshot('snapshotInstalled', stored)
     this.#onNewMembers()
     this.#hooks.onApplied()

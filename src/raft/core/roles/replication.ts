@@ -15,9 +15,9 @@ export function dataBytes(entries: readonly ProposedEntry[]): number {
 }
 
 /**
- * Appends proposals to the leader's log and acknowledges them to itself once they are durable.
- * Returns false and appends nothing if that would exceed `maxUncommittedBytes`. A proposal is
- * always accepted if it is empty or nothing is uncommitted.
+ * Appends proposals to the leader's log. The leader sends itself an acknowledgement once they are
+ * durable. Returns false and appends nothing if the proposals would exceed `maxUncommittedBytes`. A
+ * proposal is always accepted if it is empty or if the log has no uncommitted data.
  */
 export function appendEntries(
   raft: Raft,
@@ -52,7 +52,8 @@ export function appendEntries(
 
 /** Acknowledges to `to` that the log matches up to `index`, once the write completes. */
 export function sendAcceptance(raft: Raft, to: PeerId, index: Index): void {
-  // No spread here: on this hot path it would cost more than the rest of building the message.
+  // Avoid spreading `raft.envelope()`: on this hot path, the spread would cost more than the rest
+  // of building the message.
   raft.send({
     type: 'appResp',
     from: raft.id,
@@ -66,7 +67,10 @@ export function sendAcceptance(raft: Raft, to: PeerId, index: Index): void {
   })
 }
 
-/** Commits the highest index on a quorum if it is from this term. Returns whether it advanced. */
+/**
+ * Commits the highest index that a quorum has stored, provided that its entry is from this term.
+ * Returns whether the commit index advanced.
+ */
 export function maybeCommit(raft: Raft): boolean {
   return raft.log.maybeCommit({ term: raft.term, index: raft.tracker.committedIndex() })
 }
@@ -118,8 +122,9 @@ function trySend(
 }
 
 /**
- * Returns no entries while the window is full. An empty append is still sent, so that a follower
- * whose messages were all lost can reject it and be probed again (`stuck-follower`).
+ * Returns the next entries to send, or none while the in-flight window is full. An empty append is
+ * still sent in that case, so that a follower whose messages were all lost can reject it and be
+ * probed again (see the `stuck-follower` scenario).
  */
 function entriesToSend(raft: Raft, progress: Progress): ReturnType<typeof raft.log.entries> {
   if (progress.mode === 'replicate' && progress.inflights.full) return []

@@ -24,7 +24,8 @@ export function startTransfer(
   }
   if (to === raft.id) return emitTransfer(raft, 'toSelf', to)
   emitTransfer(raft, 'started', to)
-  // Voters will ignore leases for the target's campaign, however late its request arrives.
+  // Give up the lease: voters ignore it when the target campaigns, however late the target's vote
+  // request arrives.
   leader.reads.forfeitLease()
   raft.electionElapsed = 0
   leader.transferee = to
