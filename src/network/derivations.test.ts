@@ -10,7 +10,7 @@ import { Names } from './dns/names.ts'
 import { DesiredPlacements } from './ipvs/desired-placements.ts'
 import { DesiredFrontends } from './nftables/desired-frontends.ts'
 import { PlaneDerivation } from './plane/plane-derivation.ts'
-import { elementText } from './nft/set-element.ts'
+import { formatElement } from './nft/set-element.ts'
 import {
   encryptedElements,
   memberElements,
@@ -177,7 +177,7 @@ class MemberTable {
     if (reachability !== this.#reachability) this.texts = memberTexts(desired)
     this.#reachability = reachability
     for (const { set, element, isDesired } of touchedElements(desired, 'ipv4', touched)) {
-      const text = `${set} ${elementText(element)}`
+      const text = `${set} ${formatElement(element)}`
       if (isDesired) this.texts.add(text)
       else this.texts.delete(text)
     }
@@ -185,8 +185,8 @@ class MemberTable {
 }
 
 function memberTexts(desired: DesiredDataPlane): Set<string> {
-  const members = [...memberElements(desired, 'ipv4')].map(elementText)
-  const encrypted = [...encryptedElements(desired, 'ipv4')].map(elementText)
+  const members = [...memberElements(desired, 'ipv4')].map(formatElement)
+  const encrypted = [...encryptedElements(desired, 'ipv4')].map(formatElement)
   return new Set([
     ...members.map((text) => `members ${text}`),
     ...encrypted.map((text) => `encrypted ${text}`),

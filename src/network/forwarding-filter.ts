@@ -10,7 +10,7 @@ import { runNft } from '../host/run-nft.ts'
 import type { Native } from '../host/addon.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { KernelRules } from './nft/kernel-rules.ts'
-import { removalScript, setRules } from './nft/table-rules.ts'
+import { removalScript, buildSetRules } from './nft/table-rules.ts'
 import type { SetRules } from './nft/table-rules.ts'
 import type { AddressFamily } from './ports.ts'
 
@@ -59,5 +59,5 @@ export function forwardingFilter(native?: Native, netns?: string): ForwardingFil
 
 function buildRules(family: AddressFamily): SetRules<'routed'> {
   const sets = { routed: { key: ['ifname'] } } as const
-  return setRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
+  return buildSetRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
 }

@@ -11,7 +11,7 @@
  */
 import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
-import { setRules } from '../nft/table-rules.ts'
+import { buildSetRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
 import type { PacketMark } from './placement.ts'
 
@@ -66,7 +66,7 @@ ${rules}
 
 /** Returns the rules for a table with the given name. */
 export function markRules(name: string): SetRules<MarkMap> {
-  return setRules({ family: 'inet', name }, { sets: MARK_MAPS, chains: CHAINS })
+  return buildSetRules({ family: 'inet', name }, { sets: MARK_MAPS, chains: CHAINS })
 }
 
 /** Returns the map and set elements that install a mark. */

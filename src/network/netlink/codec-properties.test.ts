@@ -21,7 +21,7 @@ import { decodeTableName } from './netfilter/nftables.ts'
 import { decodeAddress, decodeRoute } from './rtnetlink/route.ts'
 import { decodeRule } from './rtnetlink/rule.ts'
 import { decodeConnection as decodeOwner, decodeOpenSocket } from './sock-diag.ts'
-import { recordings, first, encoded, IPVS, WEB, DNS6, PLAIN } from './testing/recorded.ts'
+import { recordings, first, roundTrip, IPVS, WEB, DNS6, PLAIN_OPTIONS } from './testing/recorded.ts'
 
 const decoders: readonly ((message: NetlinkMessage) => unknown)[] = [
   decodeService,
@@ -123,7 +123,7 @@ test('services and destinations round-trip', (t) => {
       const timeoutSeconds = (seconds >>> 1) + 1 > 0x7fff_ffff ? 1 : (seconds >>> 1) + 1
       const expected =
         prefixBits === null ? plain : { ...plain, persistence: { timeoutSeconds, prefixBits } }
-      const read = decodeService(encoded(newService(IPVS, { key: service, options: expected })))
+      const read = decodeService(roundTrip(newService(IPVS, { key: service, options: expected })))
       t.deepEqual({ key: read.key, options: read.options }, { key: service, options: expected })
     }),
   )
@@ -172,7 +172,10 @@ test('a batch larger than the initial buffer round-trips', (t) => {
   const count = 5000
   for (let index = 0; index < count; index += 1) {
     const address = `10.${(index >> 8) & 255}.${index & 255}.1`
-    writer.message(newService(IPVS, { key: { ...WEB, address }, options: PLAIN }), index + 1)
+    writer.message(
+      newService(IPVS, { key: { ...WEB, address }, options: PLAIN_OPTIONS }),
+      index + 1,
+    )
   }
   const messages = readMessages(writer.bytes)
   t.is(messages.length, count)
@@ -187,6 +190,6 @@ test('a batch larger than the initial buffer round-trips', (t) => {
     }
   }
   writer.clear()
-  writer.message(newService(IPVS, { key: DNS6, options: PLAIN }), 1)
+  writer.message(newService(IPVS, { key: DNS6, options: PLAIN_OPTIONS }), 1)
   t.deepEqual(decodeService(first(readMessages(writer.bytes))).key, DNS6)
 })

@@ -30,7 +30,15 @@ import { addressField, concatFields, portField } from './netfilter/nft-field.ts'
 import { decodeAddress, decodeRoute, newRoute, setAddress } from './rtnetlink/route.ts'
 import { decodeRule, newRule } from './rtnetlink/rule.ts'
 import { decodeOpenSocket, dumpOpenSockets } from './sock-diag.ts'
-import { recorded, first, encoded, IPVS, WEB, DNS6, PLAIN } from './testing/recorded.ts'
+import {
+  recordedMessages,
+  first,
+  roundTrip,
+  IPVS,
+  WEB,
+  DNS6,
+  PLAIN_OPTIONS,
+} from './testing/recorded.ts'
 
 const DIRECT: DestinationOptions = {
   forwarding: 'direct',
@@ -40,7 +48,7 @@ const DIRECT: DestinationOptions = {
 }
 
 const SERVICES: readonly [string, ServiceKey, ServiceOptions][] = [
-  ['service-tcp', WEB, PLAIN],
+  ['service-tcp', WEB, PLAIN_OPTIONS],
   [
     'service-udp6',
     DNS6,
@@ -56,7 +64,7 @@ const SERVICES: readonly [string, ServiceKey, ServiceOptions][] = [
     'service-mark',
     { type: 'mark', mark: 7, family: 'ipv4' },
     {
-      ...PLAIN,
+      ...PLAIN_OPTIONS,
       scheduler: 'lc',
       onePacket: true,
       persistence: { timeoutSeconds: 60, prefixBits: 24 },
@@ -66,8 +74,8 @@ const SERVICES: readonly [string, ServiceKey, ServiceOptions][] = [
 
 for (const [name, key, options] of SERVICES) {
   test(`our request for ${name} matches ipvsadm's`, (t) => {
-    const theirs = first(recorded(name))
-    const ours = encoded(newService(IPVS, { key, options }))
+    const theirs = first(recordedMessages(name))
+    const ours = roundTrip(newService(IPVS, { key, options }))
     t.is(ours.type, theirs.type)
     t.is(ours.payload.getUint8(0), theirs.payload.getUint8(0), 'command')
     for (const message of [theirs, ours]) {
@@ -116,8 +124,8 @@ function destinationAttributes(message: NetlinkMessage): Map<number, string> {
 
 for (const [name, service, address, port, options] of DESTINATIONS) {
   test(`our request for ${name} matches ipvsadm's`, (t) => {
-    const theirs = first(recorded(name))
-    const ours = encoded(newDestination(IPVS, { service, key: { address, port }, options }))
+    const theirs = first(recordedMessages(name))
+    const ours = roundTrip(newDestination(IPVS, { service, key: { address, port }, options }))
     t.is(ours.payload.getUint8(0), theirs.payload.getUint8(0), 'command')
     const expected = destinationAttributes(theirs)
     const sent = destinationAttributes(ours)
@@ -130,22 +138,22 @@ for (const [name, service, address, port, options] of DESTINATIONS) {
 }
 
 test("our deletion and timeout requests match ipvsadm's", (t) => {
-  const deletion = encoded(
+  const deletion = roundTrip(
     deleteDestination(IPVS, { service: WEB, key: { address: '10.32.1.7', port: 8080 } }),
   )
-  const expected = first(recorded('delete-destination'))
+  const expected = first(recordedMessages('delete-destination'))
   t.is(deletion.payload.getUint8(0), expected.payload.getUint8(0))
   t.is(destinationAttributes(deletion).get(2), destinationAttributes(expected).get(2))
   const mark = { type: 'mark', mark: 7, family: 'ipv4' } as const
-  const service = first(recorded('delete-service'))
-  t.is(encoded(deleteService(IPVS, mark)).payload.getUint8(0), service.payload.getUint8(0))
+  const service = first(recordedMessages('delete-service'))
+  t.is(roundTrip(deleteService(IPVS, mark)).payload.getUint8(0), service.payload.getUint8(0))
   const timeouts = { tcpSeconds: 8100, tcpFinSeconds: 0, udpSeconds: 45 }
-  t.deepEqual(decodeTimeouts(first(recorded('timeouts'))), timeouts)
-  t.deepEqual(decodeTimeouts(encoded(setTimeouts(IPVS, timeouts))), timeouts)
+  t.deepEqual(decodeTimeouts(first(recordedMessages('timeouts'))), timeouts)
+  t.deepEqual(decodeTimeouts(roundTrip(setTimeouts(IPVS, timeouts))), timeouts)
 })
 
 test('decoded kernel tables match the configuration given to ipvsadm', (t) => {
-  const services = recorded('list-0')
+  const services = recordedMessages('list-0')
     .filter((message) => message.type === IPVS)
     .map(decodeService)
   const byScheduler = (scheduler: string) =>
@@ -157,7 +165,7 @@ test('decoded kernel tables match the configuration given to ipvsadm', (t) => {
     t.is(service?.stats.connections, 0)
   }
   const destinations = ['list-1', 'list-2']
-    .flatMap(recorded)
+    .flatMap(recordedMessages)
     .filter((message) => message.type === IPVS)
     .map(decodeDestination)
   t.is(destinations.length, 3)
@@ -165,7 +173,7 @@ test('decoded kernel tables match the configuration given to ipvsadm', (t) => {
     const found = destinations.find((each) => each.key.address === address)
     t.like(found, { key: { address, port }, ...options, activeConnections: 0 })
   }
-  const replies = recorded('list-timeouts').filter((message) => message.type === IPVS)
+  const replies = recordedMessages('list-timeouts').filter((message) => message.type === IPVS)
   t.deepEqual(replies.map(decodeTimeouts), [
     { tcpSeconds: 8100, tcpFinSeconds: 120, udpSeconds: 45 },
   ])
@@ -173,7 +181,7 @@ test('decoded kernel tables match the configuration given to ipvsadm', (t) => {
 
 test('invalid services and destinations are rejected before they reach the kernel', (t) => {
   const service =
-    (key: ServiceKey, options = PLAIN) =>
+    (key: ServiceKey, options = PLAIN_OPTIONS) =>
     () =>
       newService(IPVS, { key, options })
   const destination =
@@ -188,9 +196,9 @@ test('invalid services and destinations are rejected before they reach the kerne
     service({ ...WEB, port: 0 }),
     service({ ...WEB, port: 65_536 }),
     service({ type: 'mark', mark: 0, family: 'ipv4' }),
-    service(WEB, { ...PLAIN, scheduler: 'x;y' }),
-    service(WEB, { ...PLAIN, persistence: { timeoutSeconds: 0, prefixBits: 32 } }),
-    service(WEB, { ...PLAIN, persistence: { timeoutSeconds: 9, prefixBits: 33 } }),
+    service(WEB, { ...PLAIN_OPTIONS, scheduler: 'x;y' }),
+    service(WEB, { ...PLAIN_OPTIONS, persistence: { timeoutSeconds: 0, prefixBits: 32 } }),
+    service(WEB, { ...PLAIN_OPTIONS, persistence: { timeoutSeconds: 9, prefixBits: 33 } }),
     destination({ weight: 65_536 }),
     destination({ weight: -1 }),
     destination({ weight: 1.5 }),
@@ -200,7 +208,10 @@ test('invalid services and destinations are rejected before they reach the kerne
     t.like(t.throws(call), { code: 'INVALID_ARGUMENT' })
   }
   t.notThrows(
-    service({ ...WEB, port: 0 }, { ...PLAIN, persistence: { timeoutSeconds: 9, prefixBits: 32 } }),
+    service(
+      { ...WEB, port: 0 },
+      { ...PLAIN_OPTIONS, persistence: { timeoutSeconds: 9, prefixBits: 32 } },
+    ),
   )
 })
 
@@ -214,11 +225,11 @@ test('socket queries match those of `ss`, and the kernel replies are decoded', (
   for (const [name, expected] of Object.entries(sockets)) {
     const protocol = name.startsWith('tcp') ? 'tcp' : 'udp'
     const family = name.endsWith('4') ? 'ipv4' : 'ipv6'
-    const theirs = first(recorded(`sockets-${name}`))
-    const ours = encoded(dumpOpenSockets({ protocol, family }))
+    const theirs = first(recordedMessages(`sockets-${name}`))
+    const ours = roundTrip(dumpOpenSockets({ protocol, family }))
     t.deepEqual([ours.type, ours.flags], [theirs.type, theirs.flags])
     t.deepEqual(payloadBytes(ours), payloadBytes(theirs))
-    const found = recorded(`reply-sockets-${name}`).map(decodeOpenSocket)
+    const found = recordedMessages(`reply-sockets-${name}`).map(decodeOpenSocket)
     const texts = found.map(({ address, port }) => `${address}:${port}`)
     t.deepEqual(texts.toSorted(), expected.toSorted(), name)
   }
@@ -233,50 +244,53 @@ function payloadBytes({ payload }: NetlinkMessage): Uint8Array {
 test("link requests match iproute2's, and replies decode to the values it shows", (t) => {
   const macAddress = '02:aa:00:00:00:01'
   const vxlan = { id: 42, port: 4789, local: '192.168.50.1', learning: false }
-  const theirs = decodeLink(first(recorded('vxlan')))
+  const theirs = decodeLink(first(recordedMessages('vxlan')))
   const options = { name: 'vx7', mtu: 1450, macAddress, up: false }
-  const ours = decodeLink(encoded(newLink(options, { kind: 'vxlan', ...vxlan })))
+  const ours = decodeLink(roundTrip(newLink(options, { kind: 'vxlan', ...vxlan })))
   t.deepEqual(ours, theirs)
   t.like(ours, { name: 'vx7', mtu: 1450, macAddress, kind: 'vxlan' })
   t.like(ours.vxlan, vxlan)
-  t.like(decodeLink(first(recorded('link-reply'))), {
+  t.like(decodeLink(first(recordedMessages('link-reply'))), {
     name: 'vx7',
     mtu: 1450,
     macAddress,
     kind: 'vxlan',
     isUp: true,
   })
-  t.like(decodeLink(first(recorded('link-reply'))).vxlan, vxlan)
+  t.like(decodeLink(first(recordedMessages('link-reply'))).vxlan, vxlan)
 
   const bridge = newLink({ name: 'br7', up: false }, { kind: 'bridge', multicastSnooping: false })
-  t.deepEqual(decodeLink(encoded(bridge)), decodeLink(first(recorded('bridge'))))
+  t.deepEqual(decodeLink(roundTrip(bridge)), decodeLink(first(recordedMessages('bridge'))))
   const peer = { name: 'p1', macAddress: '02:00:00:00:00:09' }
-  const veth = encoded(newLink({ name: 'p0', mtu: 1400, up: false }, { kind: 'veth', peer }))
+  const veth = roundTrip(newLink({ name: 'p0', mtu: 1400, up: false }, { kind: 'veth', peer }))
   const decodePeer = (message: NetlinkMessage): (string | undefined)[] => {
     const info = new Attributes(message.payload, 16).nested(18)
     const inner = info?.nested(2)?.nested(1, 16)
     return [info?.text(1), inner?.text(3), macText(inner?.bytes(1) ?? new Uint8Array())]
   }
   t.deepEqual(decodePeer(veth), ['veth', 'p1', '02:00:00:00:00:09'])
-  t.deepEqual(decodePeer(first(recorded('veth'))), decodePeer(veth))
+  t.deepEqual(decodePeer(first(recordedMessages('veth'))), decodePeer(veth))
 
-  const port = decodeLink(first(recorded('port-reply')))
+  const port = decodeLink(first(recordedMessages('port-reply')))
   t.is(port.bridgePort?.isolated, true)
-  const master = first(recorded('master'))
+  const master = first(recordedMessages('master'))
   const index = master.payload.getInt32(4, true)
   const bridgeIndex = new Attributes(master.payload, 16).u32(10) ?? 0
-  t.deepEqual(encoded(setLink(index, { master: bridgeIndex })).payload, master.payload)
-  const isolated = new Attributes(encoded(setBridgePort(index, { isolated: true })).payload, 16)
-  t.deepEqual(isolated.bytes(12), new Attributes(first(recorded('isolated')).payload, 16).bytes(12))
+  t.deepEqual(roundTrip(setLink(index, { master: bridgeIndex })).payload, master.payload)
+  const isolated = new Attributes(roundTrip(setBridgePort(index, { isolated: true })).payload, 16)
+  t.deepEqual(
+    isolated.bytes(12),
+    new Attributes(first(recordedMessages('isolated')).payload, 16).bytes(12),
+  )
 })
 
 test("address, route, rule, neighbour and forwarding requests match iproute2's", (t) => {
-  const address = first(recorded('address'))
+  const address = first(recordedMessages('address'))
   const { link, prefix } = decodeAddress(address)
   t.is(prefix, '10.32.1.1/24')
-  t.deepEqual(decodeAddress(encoded(setAddress({ link, prefix }))), { link, prefix })
+  t.deepEqual(decodeAddress(roundTrip(setAddress({ link, prefix }))), { link, prefix })
 
-  const onlink = decodeRoute(first(recorded('onlink')))
+  const onlink = decodeRoute(first(recordedMessages('onlink')))
   t.deepEqual(onlink, {
     destination: '10.32.2.0/24',
     gateway: '10.32.2.0',
@@ -286,15 +300,15 @@ test("address, route, rule, neighbour and forwarding requests match iproute2's",
     table: 254,
     protocol: 77,
   })
-  t.deepEqual(decodeRoute(encoded(newRoute(onlink))), onlink)
-  t.deepEqual(decodeRoute(first(recorded('route-reply'))), onlink)
-  const local = decodeRoute(first(recorded('local')))
+  t.deepEqual(decodeRoute(roundTrip(newRoute(onlink))), onlink)
+  t.deepEqual(decodeRoute(first(recordedMessages('route-reply'))), onlink)
+  const local = decodeRoute(first(recordedMessages('local')))
   t.like(local, { destination: '10.96.0.0/16', type: 'local', source: '10.32.1.1', table: 255 })
-  t.deepEqual(decodeRoute(encoded(newRoute(local))), local)
-  t.deepEqual(first(recorded('local')).payload.getUint8(6), 254, 'scope host')
-  t.deepEqual(encoded(newRoute(local)).payload.getUint8(6), 254, 'scope host')
+  t.deepEqual(decodeRoute(roundTrip(newRoute(local))), local)
+  t.deepEqual(first(recordedMessages('local')).payload.getUint8(6), 254, 'scope host')
+  t.deepEqual(roundTrip(newRoute(local)).payload.getUint8(6), 254, 'scope host')
 
-  const rule = decodeRule(first(recorded('rule')))
+  const rule = decodeRule(first(recordedMessages('rule')))
   if (rule === undefined) throw new Error('expected a rule that selects a table')
   t.deepEqual(rule, {
     family: 'ipv4',
@@ -304,19 +318,19 @@ test("address, route, rule, neighbour and forwarding requests match iproute2's",
     mark: 2,
     mask: 0xff,
   })
-  t.deepEqual(decodeRule(encoded(newRule(rule))), rule)
-  const rules = recorded('rule-reply').filter((message) => message.type === 32)
+  t.deepEqual(decodeRule(roundTrip(newRule(rule))), rule)
+  const rules = recordedMessages('rule-reply').filter((message) => message.type === 32)
   t.true(rules.map(decodeRule).some((each) => each?.table === 1002 && each.inDevice === 'br7'))
 
-  const neighbour = decodeNeighbour(first(recorded('neighbour')))
+  const neighbour = decodeNeighbour(first(recordedMessages('neighbour')))
   if (neighbour === undefined) throw new Error('expected a neighbour')
   t.like(neighbour, { address: '10.32.2.0', macAddress: '02:aa:00:00:00:02', isPermanent: true })
-  t.deepEqual(decodeNeighbour(encoded(setNeighbour(neighbour))), neighbour)
-  const entry = decodeForwardingEntry(first(recorded('fdb')))
+  t.deepEqual(decodeNeighbour(roundTrip(setNeighbour(neighbour))), neighbour)
+  const entry = decodeForwardingEntry(first(recordedMessages('fdb')))
   const { macAddress, destination = '' } = entry
   t.is(destination, '192.168.50.2')
   const ours = setForwardingEntry({ link: entry.link, macAddress, destination })
-  t.deepEqual(encoded(ours).payload, first(recorded('fdb')).payload)
+  t.deepEqual(roundTrip(ours).payload, first(recordedMessages('fdb')).payload)
 })
 
 test("map element requests match nft's, and dumps are decoded", (t) => {
@@ -324,7 +338,7 @@ test("map element requests match nft's, and dumps are decoded", (t) => {
   const data = [addressField('10.32.1.7')]
   const [request] = addElements({ table: { family: 'ipv4', name: 't' }, set: 'm' }, [{ key, data }])
   if (request === undefined) throw new Error('expected a request')
-  const theirs = recorded('elements').find(isElements)
+  const theirs = recordedMessages('elements').find(isElements)
   if (theirs === undefined) throw new Error('expected an element')
   const expected = {
     key: concatFields(key),
@@ -333,10 +347,10 @@ test("map element requests match nft's, and dumps are decoded", (t) => {
     verdict: undefined,
   }
   t.deepEqual(decodeElements(theirs), [expected])
-  t.deepEqual(decodeElements(encoded(request)), [expected])
+  t.deepEqual(decodeElements(roundTrip(request)), [expected])
   t.deepEqual(
     ['elements-reply-0', 'elements-reply-1']
-      .flatMap(recorded)
+      .flatMap(recordedMessages)
       .filter(isElements)
       .flatMap(decodeElements),
     [expected],
@@ -363,7 +377,7 @@ test('a connection is deleted using the tuple bytes that were read', (t) => {
     destination: '10.96.0.1',
     destinationPort: 80,
   })
-  const sent = new Attributes(encoded(deleteConnection(connection)).payload, 4)
+  const sent = new Attributes(roundTrip(deleteConnection(connection)).payload, 4)
   t.deepEqual(sent.bytes(2), connection.replyBytes)
   t.false(sent.has(1), 'a later connection may have the same original tuple')
   t.is(sent.u32be(12), 9)

@@ -34,12 +34,12 @@ import {
 import { decodeRule, deleteRule, dumpRules, newRule } from './rtnetlink/rule.ts'
 import { NetlinkSocket } from './socket.ts'
 import { readSysctl, writeSysctl } from './sysctl.ts'
-import { kernelTest, requireLink, openIn } from './testing/sandbox.ts'
+import { kernelTest, requireLink, openSocketIn } from './testing/sandbox.ts'
 
 kernelTest(
   'devices of every kind are created as requested, according to iproute2',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge', multicastSnooping: false }))
     const bridge = await requireLink(socket, 'br0')
     const vxlan = { kind: 'vxlan', id: 4242, port: 4789, local: '192.168.50.1' } as const
@@ -86,7 +86,7 @@ kernelTest(
 kernelTest(
   'a veth peer is created in another namespace and configured from outside',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     const inner = await sandbox.addNetns()
     const netnsFd = openSync(inner, 'r')
     try {
@@ -115,7 +115,7 @@ kernelTest(
 kernelTest(
   'a device can be changed and deleted, and a missing one gives ENODEV',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     await socket.request(newLink({ name: 'a0', up: false }, { kind: 'bridge' }))
     const macAddress = '02:00:00:00:00:77'
     await socket.request(
@@ -139,7 +139,7 @@ kernelTest(
 )
 
 kernelTest('bridge ports are isolated', async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
+  await using socket = await openSocketIn(sandbox)
   await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
   const master = (await requireLink(socket, 'br0')).index
   await socket.request(newLink({ name: 'p0', master }, { kind: 'veth', peer: { name: 'p1' } }))
@@ -154,7 +154,7 @@ kernelTest('bridge ports are isolated', async (t, sandbox) => {
 })
 
 kernelTest('addresses of both families are set, listed and deleted', async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
+  await using socket = await openSocketIn(sandbox)
   await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
   const link = (await requireLink(socket, 'br0')).index
   for (const prefix of ['10.32.1.1/24', 'fd00:32:1::1/64']) {
@@ -182,7 +182,7 @@ kernelTest('addresses of both families are set, listed and deleted', async (t, s
 kernelTest(
   'onlink routes, local routes with a source and tables above 255 work',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     await socket.request(setLink('lo', { up: true }))
     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
     const link = (await requireLink(socket, 'br0')).index
@@ -249,7 +249,7 @@ kernelTest(
 )
 
 kernelTest("an error includes the kernel's explanation", async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
+  await using socket = await openSocketIn(sandbox)
   const error = await t.throwsAsync(() =>
     socket.request(newRoute({ destination: '10.1.0.0/16', gateway: '10.99.0.1' })),
   )
@@ -261,7 +261,7 @@ kernelTest("an error includes the kernel's explanation", async (t, sandbox) => {
 kernelTest(
   'rules that match a device and a mark are created, listed and deleted',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     const rule = {
       family: 'ipv4',
       table: 1002,
@@ -289,7 +289,7 @@ kernelTest(
 kernelTest(
   'neighbours and forwarding entries for 200 peers are added in one batch',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     await socket.request(newLink({ name: 'vx0' }, { kind: 'vxlan', id: 42, port: 4789 }))
     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
     const link = (await requireLink(socket, 'vx0')).index

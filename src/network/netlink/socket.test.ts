@@ -15,14 +15,14 @@ import { ADDON_PATH } from '../../host/program-files.ts'
 import type { Native } from '../../host/addon.ts'
 import { RTNLGRP } from './rtnetlink/route-layout.ts'
 import { NetlinkSocket } from './socket.ts'
-import { kernelTest, requireLink, openIn } from './testing/sandbox.ts'
+import { kernelTest, requireLink, openSocketIn } from './testing/sandbox.ts'
 
 const openDescriptors = (): number => readdirSync('/proc/self/fd').length
 
 kernelTest(
   'link events arrive in order and stop when the subscription is closed',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     const seen: string[] = []
     const lost: unknown[] = []
     const monitor = await NetlinkMonitor.open(
@@ -49,7 +49,7 @@ kernelTest(
 )
 
 kernelTest('a slow reader is notified that events were lost', async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
+  await using socket = await openSocketIn(sandbox)
   await socket.request(newLink({ name: 'e0' }, { kind: 'bridge' }))
   const raw = await sandbox.native.open(0, sandbox.netns, 4096, 0)
   const errors: number[] = []
@@ -79,7 +79,7 @@ kernelTest(
     }))
     const error = await t.throwsAsync(() => socket.batch(requests))
     t.like(error, { errno: 'ENOBUFS', code: 'RESOURCE_EXHAUSTED' })
-    await using other = await openIn(sandbox)
+    await using other = await openSocketIn(sandbox)
     t.is(
       (await other.dump(dumpLinks())).map(decodeLink).filter((l) => l.kind === 'bridge').length,
       200,
@@ -89,7 +89,7 @@ kernelTest(
 )
 
 kernelTest('requests on one socket stay in order and get their own replies', async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
+  await using socket = await openSocketIn(sandbox)
   const names = Array.from({ length: 100 }, (_, index) => `l${index}`)
   const created = names.map((name) =>
     socket.request(newLink({ name, up: false }, { kind: 'bridge' })),
@@ -105,7 +105,7 @@ kernelTest('requests on one socket stay in order and get their own replies', asy
 kernelTest(
   'a cancelled request fails with ABORTED, and the next one succeeds',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox)
+    await using socket = await openSocketIn(sandbox)
     const before = AbortSignal.abort()
     t.like(await t.throwsAsync(() => socket.request(getLink('lo'), { signal: before })), {
       code: 'ABORTED',
@@ -194,7 +194,7 @@ kernelTest('10,000 sockets and exchanges leak no descriptors or memory', async (
   await round(1000)
   const [descriptors, rssBytes] = [openDescriptors(), process.memoryUsage.rss()]
   await round(9000)
-  await using socket = await openIn(sandbox)
+  await using socket = await openSocketIn(sandbox)
   for (let index = 0; index < 10_000; index += 1) await socket.request(getLink('lo'))
   t.true(openDescriptors() <= descriptors + 4, `${openDescriptors()} after ${descriptors}`)
   const grownBytes = process.memoryUsage.rss() - rssBytes

@@ -1,6 +1,7 @@
 /**
- * One of our tables in the kernel. Its rules are current if the version set exists and no rules
- * were added or removed. A table from an older daemon, or one that was modified, is replaced.
+ * Reads and writes one of our nftables tables in the kernel. The table's rules are current if it
+ * contains the empty set that marks their version, and no rules were added or removed. A table that
+ * an older daemon created, or that another program modified, is replaced.
  */
 import { runNft } from '../../host/run-nft.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'

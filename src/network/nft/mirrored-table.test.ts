@@ -1,8 +1,8 @@
 /** Tests changing, repairing and adopting tables with static rules in this machine's kernel. */
-import { kernelTest, openIn } from '../netlink/testing/sandbox.ts'
+import { kernelTest, openSocketIn } from '../netlink/testing/sandbox.ts'
 import { MirroredTable } from './mirrored-table.ts'
 import type { SetType } from './set-element.ts'
-import { setRules } from './table-rules.ts'
+import { buildSetRules } from './table-rules.ts'
 
 const SETS = {
   ranges: { key: ['address'], isInterval: true },
@@ -18,24 +18,26 @@ const CHAINS = `  chain filter {
 
 const TABLE = { family: 'ipv4', name: 'skein_test' } as const
 const rulesWith = (chains = CHAINS) =>
-  setRules(TABLE, { sets: SETS, chains, addressType: 'ipv4_addr' })
+  buildSetRules(TABLE, { sets: SETS, chains, addressType: 'ipv4_addr' })
 
 const range = (text: string) => ({ key: [text] })
 const member = (last: number) => ({ key: ['7', `10.0.0.${last}`] })
-const touched = (last: number, isDesired: boolean) =>
+const memberUpdate = (last: number, isDesired: boolean) =>
   ({ set: 'members', element: member(last), isDesired }) as const
 
 kernelTest(
   'a table follows the desired state, and external changes are repaired',
   async (t, sandbox) => {
-    await using socket = await openIn(sandbox, 'netfilter')
+    await using socket = await openSocketIn(sandbox, 'netfilter')
     const { netns, run } = sandbox
     const list = (): string => run('nft -s list table ip skein_test')
     const table = new MirroredTable({ socket, netns }, rulesWith())
     const fullSets = { ranges: [range('10.1.0.0-10.1.0.255')], members: [member(1), member(2)] }
     t.is(await table.change({ fullSets }), 1)
     t.is(await table.change({ fullSets }), 0)
-    await table.change({ updates: [touched(1, false), touched(2, true), touched(3, true)] })
+    await table.change({
+      updates: [memberUpdate(1, false), memberUpdate(2, true), memberUpdate(3, true)],
+    })
     t.regex(list(), /0x00000007 \. 10\.0\.0\.2/)
     t.regex(list(), /0x00000007 \. 10\.0\.0\.3/)
     t.notRegex(list(), /10\.0\.0\.1\b/)
@@ -48,7 +50,7 @@ kernelTest(
     t.is(await table.check(), 0)
 
     const before = list()
-    const damages = [
+    const tamperCommands = [
       `nft 'delete element ip skein_test members { 7 . 10.0.0.2 }'`,
       `nft 'add element ip skein_test members { 7 . 10.0.0.9 }'`,
       'nft flush set ip skein_test ranges',
@@ -56,14 +58,14 @@ kernelTest(
       'nft add rule ip skein_test filter drop',
       'nft delete table ip skein_test',
     ]
-    for (const damage of damages) {
-      run(damage)
-      t.true((await table.check()) > 0, damage)
-      t.deepEqual(sortedLines(list()), sortedLines(before), damage)
+    for (const command of tamperCommands) {
+      run(command)
+      t.true((await table.check()) > 0, command)
+      t.deepEqual(sortedLines(list()), sortedLines(before), command)
     }
-    // After an unnoticed external change, the next change fails and the table is read again.
+    // After an unnoticed external change, the next write fails, so the table is read again.
     run('nft flush set ip skein_test members')
-    await table.change({ updates: [touched(2, false)] })
+    await table.change({ updates: [memberUpdate(2, false)] })
     t.is(await table.check(), 0)
     t.true(await table.remove())
     t.false(await table.remove())
@@ -71,15 +73,15 @@ kernelTest(
 )
 
 kernelTest('a new daemon adopts matching rules and replaces different ones', async (t, sandbox) => {
-  await using socket = await openIn(sandbox, 'netfilter')
+  await using socket = await openSocketIn(sandbox, 'netfilter')
   const target = { socket, netns: sandbox.netns }
   const list = (): string => sandbox.run('nft -a list table ip skein_test')
   const fullSets = { members: [member(1)] }
   await new MirroredTable(target, rulesWith()).change({ fullSets })
   const before = list()
-  const again = new MirroredTable(target, rulesWith())
-  await again.ensure()
-  t.is(await again.change({ fullSets }), 0)
+  const restarted = new MirroredTable(target, rulesWith())
+  await restarted.ensure()
+  t.is(await restarted.change({ fullSets }), 0)
   t.is(list(), before)
   const newer = new MirroredTable(target, rulesWith(CHAINS.replace('drop', 'accept')))
   await newer.ensure()

@@ -4,8 +4,9 @@
  *
  * Invariants: the cached view of the kernel is only trusted if the last change succeeded; otherwise
  * the table is read and compared. Outdated rules are replaced together with all elements, so no
- * packet ever sees a partial table. A restarted daemon adopts the table that it finds, and a table
- * from another version stays in force until the first change. Calls must not overlap.
+ * packet ever sees a partial table. A restarted daemon adopts the table that it finds. A table
+ * created by another version stays in force until the first call to `change`. Calls must not
+ * overlap.
  */
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
@@ -15,7 +16,7 @@ import { concatFields } from '../netlink/netfilter/nft-field.ts'
 import { StepSlices } from '../time-slices.ts'
 import { KernelRules } from './kernel-rules.ts'
 import type { NftTarget } from './kernel-rules.ts'
-import { elementText, encodeElement } from './set-element.ts'
+import { formatElement, encodeElement } from './set-element.ts'
 import type { SetElement, SetType } from './set-element.ts'
 import type { SetRules } from './table-rules.ts'
 
@@ -24,14 +25,17 @@ const ELEMENTS_PER_SLICE = 150
 
 /** A change to a table. Sets that are not mentioned stay unchanged. */
 interface TableChange<Name extends string> {
-  /** The complete new contents of sets. */
+  /** The complete new contents of each listed set. */
   readonly fullSets?: Readonly<Partial<Record<Name, Iterable<SetElement>>>>
   /** Individual elements to add or remove. */
-  readonly updates?: readonly TouchedElement<Name>[]
+  readonly updates?: readonly ElementUpdate<Name>[]
 }
 
-/** An element that may have been added or removed. */
-export interface TouchedElement<Name extends string> {
+/**
+ * A request to add an element to a set (if `isDesired`) or to remove it. It has no effect if the
+ * set is already in that state.
+ */
+export interface ElementUpdate<Name extends string> {
   readonly set: Name
   readonly element: SetElement
   readonly isDesired: boolean
@@ -59,7 +63,7 @@ export class MirroredTable<Name extends string> {
     this.#desired = new Map((Object.keys(rules.sets) as Name[]).map((name) => [name, new Map()]))
   }
 
-  /** Makes the next change compare against the kernel. */
+  /** Stops trusting the cached view, so that the next change compares against the kernel. */
   forget(): void {
     this.#isInSync = false
   }
@@ -118,17 +122,17 @@ export class MirroredTable<Name extends string> {
     for (const [set, elements] of entriesOf(fullSets)) {
       const [before, after] = [this.#elementsOf(set), new Map<string, SetElement>()]
       for (const element of elements) {
-        after.set(elementText(element), element)
+        after.set(formatElement(element), element)
         await this.#slices.maybeYield()
       }
       this.#desired.set(set, after)
       differences.push({ set, removed: without(before, after), added: without(after, before) })
     }
-    for (const [set, touched] of Map.groupBy(updates, (entry) => entry.set)) {
+    for (const [set, setUpdates] of Map.groupBy(updates, (entry) => entry.set)) {
       const elements = this.#elementsOf(set)
       const [removed, added]: [SetElement[], SetElement[]] = [[], []]
-      for (const { element, isDesired } of touched) {
-        const text = elementText(element)
+      for (const { element, isDesired } of setUpdates) {
+        const text = formatElement(element)
         if (elements.has(text) === isDesired) continue
         if (isDesired) elements.set(text, element)
         else elements.delete(text)
@@ -144,7 +148,7 @@ export class MirroredTable<Name extends string> {
     const differences: SetDifference<Name, NftElement>[] = []
     for (const set of this.#desired.keys()) {
       const current = await this.#indexByBytes(
-        kernelElements(this.#typeOf(set), await this.#kernel.read(set)),
+        toNftElements(this.#typeOf(set), await this.#kernel.read(set)),
       )
       const expected = await this.#indexByBytes(
         await this.#encode(set, this.#elementsOf(set).values()),
@@ -164,7 +168,8 @@ export class MirroredTable<Name extends string> {
       if (removed.length + added.length === 0) continue
       const set = { table: this.#rules.table, set: name }
       if (this.#typeOf(name).isInterval === true) {
-        // Both ends of a range must change together; these sets are small.
+        // Rewrite the whole set, because both ends of a range must change together. Interval sets
+        // are small.
         const all = await this.#encode(name, this.#elementsOf(name).values())
         requests.push(flushElements(set), ...addElements(set, all))
       } else requests.push(...deleteElements(set, removed), ...addElements(set, added))
@@ -222,7 +227,7 @@ function without<T>(left: ReadonlyMap<string, T>, right: ReadonlyMap<string, unk
   return [...left].filter(([id]) => !right.has(id)).map(([, value]) => value)
 }
 
-function kernelElements(type: SetType, elements: readonly KernelElement[]): NftElement[] {
+function toNftElements(type: SetType, elements: readonly KernelElement[]): NftElement[] {
   return elements
     .filter(({ key, isIntervalEnd }) => {
       // nft adds an interval end at zero to close the gap below the first range.

@@ -43,7 +43,7 @@ export interface SetElement {
 }
 
 /** Formats an element in nft syntax. */
-export function elementText(element: SetElement): string {
+export function formatElement(element: SetElement): string {
   const key = element.key.join(' . ')
   return element.data === undefined ? key : `${key} : ${element.data}`
 }

@@ -42,20 +42,20 @@ export interface SetRules<Name extends string> extends TableRules {
   readonly script: (elements: (set: Name) => string) => string
 }
 
-/** Builds a table from its sets and the text of its chains, which has one rule per line. */
-export function setRules<Name extends string>(
+/** Builds a table's rules from its sets and the text of its chains, which has one rule per line. */
+export function buildSetRules<Name extends string>(
   table: ManagedTable,
-  parts: {
+  definition: {
     readonly sets: Readonly<Record<Name, SetType>>
     readonly chains: string
     /** The nft type of `address` fields. Only needed if a set has such a field. */
     readonly addressType?: string
   },
 ): SetRules<Name> {
-  const { sets, chains, addressType = '' } = parts
+  const { sets, chains, addressType = '' } = definition
   const names = Object.keys(sets) as Name[]
   const formatSet = (name: Name, elements = ''): string =>
-    setText({ name, type: sets[name], addressType }, elements)
+    formatSetDeclaration({ name, type: sets[name], addressType }, elements)
   const text = [...names.map((name) => formatSet(name)), chains].join('\n')
   const versionSet = `version_${rulesDigest(text)}`
   const rules = { table, versionSet, ruleCount: countRules(chains) }
@@ -93,7 +93,7 @@ export function countRules(text: string): number {
   return statements.filter((token) => !/^(?:\}?$|type |policy |set |map )/.test(token)).length
 }
 
-function setText(
+function formatSetDeclaration(
   set: { readonly name: string; readonly type: SetType; readonly addressType: string },
   elements: string,
 ): string {

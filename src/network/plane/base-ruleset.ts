@@ -50,7 +50,7 @@
  */
 import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
-import { setRules } from '../nft/table-rules.ts'
+import { buildSetRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
 import { PLANE_SETS } from './plane-elements.ts'
 import type { IpFamily, SetName } from './plane-elements.ts'
@@ -65,7 +65,7 @@ const PEER_MAC_SUFFIX = '@ll,80,16'
 export function buildBaseRuleset(names: KernelNames, family: IpFamily): SetRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
   const chains = buildChains(names, FAMILY_SYNTAX[family])
-  return setRules({ family, name: names.table }, { sets: PLANE_SETS, chains, addressType })
+  return buildSetRules({ family, name: names.table }, { sets: PLANE_SETS, chains, addressType })
 }
 
 /**

@@ -18,7 +18,7 @@ import type { Protocol } from '../netlink/socket.ts'
 import type { Scheduler } from '../ports.ts'
 import { findLink } from './devices.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
-import { elementText } from '../nft/set-element.ts'
+import { formatElement } from '../nft/set-element.ts'
 import { PLANE_SETS } from './plane-elements.ts'
 import { buildGuardRuleset } from './firewall/port-guard.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
@@ -199,7 +199,7 @@ async function probeNft(netns: string): Promise<void> {
   const script = ruleset.script((set) => {
     const type = PLANE_SETS[set]
     const key = type.key.map((field) => examples[field])
-    return elementText('data' in type ? { key, data: examples[type.data] } : { key })
+    return formatElement('data' in type ? { key, data: examples[type.data] } : { key })
   })
   await runNft(script, netns)
 }

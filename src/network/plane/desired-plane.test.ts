@@ -24,7 +24,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { PLANE_SETS, memberElements, planeElements } from './plane-elements.ts'
 import { PLANE_VERIFY_MS, PlaneReconciler } from './plane-reconciler.ts'
 import type { PlaneReport } from './plane.ts'
-import { elementText, encodeElement } from '../nft/set-element.ts'
+import { formatElement, encodeElement } from '../nft/set-element.ts'
 import { FAILURE_RETRY_MS } from '../store-follower.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
 import { buildDesiredDataPlane } from './desired-plane.ts'
@@ -238,7 +238,7 @@ test('tasks with the same networks share a profile, and ranges are merged', (t) 
   fixture.task('c', [], { address: '10.32.1.4' })
   const ipv4Elements = planeElements(fixture.desired(), 'ipv4')
   t.deepEqual(ipv4Elements.virtual, [{ key: ['10.96.0.0-10.96.1.255'] }])
-  t.deepEqual(ipv4Elements.inside.map(elementText), [
+  t.deepEqual(ipv4Elements.inside.map(formatElement), [
     '10.32.1.0-10.32.2.255',
     '10.96.0.0-10.96.1.255',
   ])
@@ -250,7 +250,7 @@ test('tasks with the same networks share a profile, and ranges are merged', (t) 
   t.deepEqual(ipv4Elements.peers[0]?.data, String(0x0a20_0200))
   const ipv6Elements = planeElements(fixture.desired(), 'ipv6')
   t.regex(
-    ipv6Elements.virtual.map(elementText).join(),
+    ipv6Elements.virtual.map(formatElement).join(),
     /^fd\w\w:\w+:\w+::a60:0-fd\w\w:\w+:\w+::a60:1ff$/,
   )
   const reached = [...memberElements(fixture.desired(), 'ipv6')]
@@ -269,7 +269,7 @@ test('merging ranges is independent of their order and nesting', (t) => {
       const fixture = new Fixture()
       const desired = { ...fixture.desired(), insideRanges: ranges }
       const merged = planeElements(desired, 'ipv4').inside.map((element) => {
-        const [first, last] = elementText(element)
+        const [first, last] = formatElement(element)
           .split('-')
           .map((text) => ipv4Number(text))
         return { first: first ?? 0, last: last ?? 0 }

@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { isIPv6 } from 'node:net'
-import type { TouchedElement } from '../nft/mirrored-table.ts'
+import type { ElementUpdate } from '../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { formatIpv4, mergedRanges } from '../../base/ipv4.ts'
@@ -192,7 +192,7 @@ export function touchedElements(
   desired: DesiredDataPlane,
   family: IpFamily,
   touched: ReadonlyMap<string, ReadonlySet<string>>,
-): TouchedElement<LargeSet>[] {
+): ElementUpdate<LargeSet>[] {
   const address = addressConverter(desired, family)
   const encrypted = [...(touched.get(ENCRYPTED) ?? [])].map((member) => ({
     set: 'encrypted' as const,

@@ -28,7 +28,7 @@ import {
 import { decodeTableName, deleteTable, dumpTables } from './nftables.ts'
 import type { NetlinkRequest } from '../message-writer.ts'
 import type { NetlinkSocket } from '../socket.ts'
-import { kernelTest, openIn } from '../testing/sandbox.ts'
+import { kernelTest, openSocketIn } from '../testing/sandbox.ts'
 
 const TABLE = { family: 'ipv4', name: 'skein' } as const
 
@@ -60,7 +60,7 @@ kernelTest('added elements show up in nft and are read back unchanged', async (t
     chain reject_all { };
     map slots { type ipv4_addr . inet_proto . inet_service : ipv4_addr; };
     map ways { type ifname : verdict; }; }'`)
-  await using socket = await openIn(sandbox, 'netfilter')
+  await using socket = await openSocketIn(sandbox, 'netfilter')
   const table = TABLE
   const key = [addressField('10.96.0.1'), protocolField('tcp'), portField(80)]
   await change(
@@ -91,7 +91,7 @@ kernelTest(
   async (t, sandbox) => {
     const key = 'typeof ip daddr . meta l4proto . th dport . numgen random mod 16'
     sandbox.run(`nft 'table ip skein { map slots { ${key} : ip daddr . th dport; }; }'`)
-    await using socket = await openIn(sandbox, 'netfilter')
+    await using socket = await openSocketIn(sandbox, 'netfilter')
     const slots = { table: TABLE, set: 'slots' }
     const all: NftElement[] = []
     for (let service = 0; service < 1000; service += 1) {
@@ -120,7 +120,7 @@ kernelTest(
 
 kernelTest('a set that is resized during a dump is read again', async (t, sandbox) => {
   sandbox.run("nft 'table ip skein { set peers { type ipv4_addr; }; }'")
-  await using socket = await openIn(sandbox, 'netfilter')
+  await using socket = await openSocketIn(sandbox, 'netfilter')
   const peers = { table: TABLE, set: 'peers' }
   const all = Array.from({ length: 600 }, (_, index) => ({
     key: [addressField(`10.1.${index >> 8}.${index & 255}`)],
@@ -145,7 +145,7 @@ kernelTest('a set that is resized during a dump is read again', async (t, sandbo
 
 kernelTest('a transaction is atomic and names the message that failed', async (t, sandbox) => {
   sandbox.run("nft 'table ip skein { map peers { type ipv4_addr : mark; }; }'")
-  await using socket = await openIn(sandbox, 'netfilter')
+  await using socket = await openSocketIn(sandbox, 'netfilter')
   const peers = { table: TABLE, set: 'peers' }
   const one = { key: [addressField('10.1.1.1')], data: [numberField(1)] }
   const two = { key: [addressField('10.1.1.2')], data: [numberField(1)] }
@@ -167,7 +167,7 @@ kernelTest('a transaction is atomic and names the message that failed', async (t
 })
 
 kernelTest('connections are read with their real destination and deleted', async (t, sandbox) => {
-  await using route = await openIn(sandbox)
+  await using route = await openSocketIn(sandbox)
   await route.request(setLink('lo', { up: true }))
   sandbox.run(`nft 'table ip nat {
     chain out { type nat hook output priority -100; ip daddr 10.9.9.9 dnat to 127.0.0.1; };
@@ -177,7 +177,7 @@ kernelTest('connections are read with their real destination and deleted', async
   send('10.9.9.9', 5300)
   send('10.9.9.9', 5301)
   send('127.0.0.1', 5302)
-  await using socket = await openIn(sandbox, 'netfilter')
+  await using socket = await openSocketIn(sandbox, 'netfilter')
   const udp = async (): Promise<Connection[]> =>
     (await socket.dump(dumpConnections({ family: 'ipv4' })))
       .map(decodeConnection)
@@ -221,10 +221,10 @@ const FIXED_PORT_SENDER = `
 kernelTest(
   'deleting a connection does not affect a later one with the same original tuple',
   async (t, sandbox) => {
-    await using route = await openIn(sandbox)
+    await using route = await openSocketIn(sandbox)
     await route.request(setLink('lo', { up: true }))
     sandbox.run('ip route add local 10.9.9.0/24 dev lo')
-    await using socket = await openIn(sandbox, 'netfilter')
+    await using socket = await openSocketIn(sandbox, 'netfilter')
     const filter = { family: 'ipv4' } as const
     const sentTo = async (target: string): Promise<Connection | undefined> => {
       sandbox.run(
@@ -247,13 +247,13 @@ kernelTest(
 )
 
 kernelTest('IPv6 connections are read and deleted', async (t, sandbox) => {
-  await using route = await openIn(sandbox)
+  await using route = await openSocketIn(sandbox)
   await route.request(setLink('lo', { up: true }))
   sandbox.run(
     `nft 'table ip6 t { chain c { type filter hook output priority 0; ct state new accept; }; }'`,
   )
   sandbox.run(udpTo('::1', 5300))
-  await using socket = await openIn(sandbox, 'netfilter')
+  await using socket = await openSocketIn(sandbox, 'netfilter')
   const filter = { family: 'ipv6' } as const
   const seen = (await socket.dump(dumpConnections(filter))).map(decodeConnection)
   t.deepEqual(

@@ -2,8 +2,9 @@
  * Requests and replies for addresses and routes. This module is pure. The requests are for a
  * `NetlinkSocket` of protocol `route`.
  *
- * The `protocol` of a route or rule identifies its owner, and a reconciler must only touch its own.
- * Prefixes are strings such as `10.32.1.0/24`. A default route is `0.0.0.0/0` or `::/0`.
+ * The `protocol` of a route or rule identifies its owner, and a reconciler must only touch the
+ * routes and rules that it owns. Prefixes are strings such as `10.32.1.0/24`. A default route is
+ * `0.0.0.0/0` or `::/0`.
  */
 import { AF_INET, AF_INET6, addressBytes, addressText, familyOf, parsePrefix } from './address.ts'
 import type { Prefix } from './address.ts'
@@ -91,13 +92,14 @@ export function dumpAddresses(link = 0): NetlinkRequest {
 export function decodeAddress(message: NetlinkMessage): LinkAddress {
   const header = headerView(message, ADDRESS_HEADER_BYTES)
   const attributes = new Attributes(header, ADDRESS_HEADER_BYTES)
-  // On a point-to-point device ADDRESS is the remote end. LOCAL is ours, and IPv4 always has it.
+  // On a point-to-point device, `IFA_ADDRESS` is the remote end. `IFA_LOCAL` is our own address,
+  // and is always present for IPv4.
   const bytes = attributes.bytes(IFA.local) ?? attributes.bytes(IFA.address)
   const text = addressText(header.getUint8(0), required(bytes, 'address'))
   return { link: hostOrder.u32(header, 4), prefix: `${text}/${header.getUint8(1)}` }
 }
 
-/** Adds a route. Fails with EEXIST if one has the same destination, metric and table. */
+/** Adds a route. Fails with EEXIST if another route has the same destination, metric and table. */
 export function newRoute(route: Route): NetlinkRequest {
   return routeRequest(route, 'add', RTM.newRoute, NLM_F_CREATE | NLM_F_EXCL)
 }
@@ -153,7 +155,7 @@ export function decodeRoute(message: NetlinkMessage): Route {
     const bytes = attributes.bytes(type)
     return bytes === undefined ? undefined : addressText(family, bytes)
   }
-  const any = family === AF_INET6 ? '::' : '0.0.0.0'
+  const anyAddress = family === AF_INET6 ? '::' : '0.0.0.0'
   const fields = {
     link: attributes.u32(RTA.device),
     gateway: address(RTA.gateway),
@@ -162,7 +164,7 @@ export function decodeRoute(message: NetlinkMessage): Route {
     mtu: attributes.nested(RTA.metrics)?.u32(RTAX_MTU),
   }
   return {
-    destination: `${address(RTA.destination) ?? any}/${header.getUint8(1)}`,
+    destination: `${address(RTA.destination) ?? anyAddress}/${header.getUint8(1)}`,
     type: parseRouteType(header.getUint8(7)),
     onlink: (hostOrder.u32(header, 8) & RTNH_F_ONLINK) !== 0,
     table: attributes.u32(RTA.table) ?? header.getUint8(4),

@@ -9,7 +9,7 @@ import type { NetlinkRequest } from '../message-writer.ts'
 import { readMessages } from '../message.ts'
 import type { NetlinkMessage } from '../message.ts'
 
-interface Recorded {
+interface Recording {
   readonly name: string
   readonly command: string
   readonly hex: string
@@ -20,12 +20,12 @@ export const recordings = new Map(
   readFileSync(new URL('../fixtures/recorded.jsonl', import.meta.url), 'utf8')
     .trimEnd()
     .split('\n')
-    .map((line) => JSON.parse(line) as Recorded)
+    .map((line) => JSON.parse(line) as Recording)
     .map((each) => [each.name, Uint8Array.from(Buffer.from(each.hex, 'hex'))] as const),
 )
 
 /** Returns the messages of the named recording. */
-export function recorded(name: string): NetlinkMessage[] {
+export function recordedMessages(name: string): NetlinkMessage[] {
   const bytes = recordings.get(name)
   if (bytes === undefined) throw new Error(`no recording ${name}`)
   return readMessages(bytes)
@@ -39,7 +39,7 @@ export function first(messages: readonly NetlinkMessage[]): NetlinkMessage {
 }
 
 /** Encodes a request and parses it back into a message. */
-export function encoded(request: NetlinkRequest): NetlinkMessage {
+export function roundTrip(request: NetlinkRequest): NetlinkMessage {
   const writer = new MessageWriter()
   writer.message(request, 7)
   return first(readMessages(writer.bytes))
@@ -62,7 +62,7 @@ export const DNS6 = {
   port: 53,
 } as const satisfies ServiceKey
 /** Service options with all optional features off. */
-export const PLAIN: ServiceOptions = {
+export const PLAIN_OPTIONS: ServiceOptions = {
   scheduler: 'wrr',
   onePacket: false,
   schedulerFallback: false,

@@ -73,7 +73,7 @@ export function kernelTest(
 }
 
 /** Opens a socket in the sandbox's namespace. */
-export function openIn(
+export function openSocketIn(
   { native, netns }: Sandbox,
   protocol: Protocol = 'route',
 ): Promise<NetlinkSocket> {

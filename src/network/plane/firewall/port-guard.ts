@@ -20,7 +20,7 @@ import { toIpv6Address } from '../../../store/ipv6.ts'
 import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
-import { setRules } from '../../nft/table-rules.ts'
+import { buildSetRules } from '../../nft/table-rules.ts'
 import type { SetRules } from '../../nft/table-rules.ts'
 import type { DesiredDataPlane } from '../desired-plane.ts'
 
@@ -110,7 +110,10 @@ export class PortGuard {
 
 /** Builds the base ruleset of a node's port guard. */
 export function buildGuardRuleset(names: KernelNames): SetRules<GuardSet> {
-  return setRules({ family: 'bridge', name: names.table }, { sets: GUARD_SETS, chains: CHAINS })
+  return buildSetRules(
+    { family: 'bridge', name: names.table },
+    { sets: GUARD_SETS, chains: CHAINS },
+  )
 }
 
 /** Returns the set elements that list the addresses each port may send from. */
