@@ -19,7 +19,7 @@ const TOKEN = 'a-token'
 /** A registry that stops when it is disposed. */
 export class TestRegistry implements AsyncDisposable {
   readonly blobs = new Map<Digest, Uint8Array>()
-  /** By `path:tag` and `path@digest`. */
+  /** Manifests, keyed by both `path:tag` and `path@digest`. */
   readonly manifests = new Map<string, { readonly mediaType: string; readonly digest: Digest }>()
   /** The request log, such as `GET /v2/web/manifests/1`, including the range if there was one. */
   readonly requests: string[] = []
@@ -73,7 +73,7 @@ export class TestRegistry implements AsyncDisposable {
       /^\/v2\/(.+)\/(manifests|blobs)\/(.*)$/.exec(pathname) ?? []
     if (rest.startsWith('uploads/')) await this.#upload(request, response, { path, searchParams })
     else if (kind === 'manifests' && method === 'PUT') {
-      await this.#store(request, path, rest)
+      await this.#storeManifest(request, path, rest)
       send(response, 201, '')
     } else if (kind === 'manifests') this.#sendManifest(response, path, rest)
     else if (kind === 'blobs') this.#sendBlob(response, rest, headers.range)
@@ -87,8 +87,9 @@ export class TestRegistry implements AsyncDisposable {
     response: ServerResponse,
   ): boolean {
     if (pathname === '/token') {
-      const isKnown = authorization === basic(this.authentication?.user ?? '')
-      send(response, isKnown ? 200 : 401, JSON.stringify({ token: TOKEN }))
+      const hasValidCredentials =
+        authorization === basicAuthorization(this.authentication?.user ?? '')
+      send(response, hasValidCredentials ? 200 : 401, JSON.stringify({ token: TOKEN }))
       return true
     }
     if (this.#isAuthorised(authorization)) return false
@@ -102,10 +103,10 @@ export class TestRegistry implements AsyncDisposable {
   #isAuthorised(authorization: string | undefined): boolean {
     if (this.authentication === undefined) return true
     const { type, user } = this.authentication
-    return authorization === (type === 'token' ? `Bearer ${TOKEN}` : basic(user))
+    return authorization === (type === 'token' ? `Bearer ${TOKEN}` : basicAuthorization(user))
   }
 
-  async #store(request: IncomingMessage, path: string, reference: string): Promise<void> {
+  async #storeManifest(request: IncomingMessage, path: string, reference: string): Promise<void> {
     const content = await readBody(request)
     const digest = sha256(content)
     const mediaType = request.headers['content-type'] ?? ''
@@ -190,7 +191,7 @@ export function send(
   response.writeHead(status, { 'content-length': Buffer.byteLength(body), ...headers }).end(body)
 }
 
-function basic(user: string): string {
+function basicAuthorization(user: string): string {
   return `Basic ${Buffer.from(user).toString('base64')}`
 }
 

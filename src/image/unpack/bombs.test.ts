@@ -1,6 +1,7 @@
 /**
  * Tests archives that would exhaust a node's memory, time or disk, although most compress to a few
- * kilobytes. The unpacker must fail with a reason, using less memory than a small board has.
+ * kilobytes. The unpacker must reject each one with a reason, and use less memory than a small
+ * single-board computer has.
  */
 import type { ChildProcess } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -63,7 +64,7 @@ function sparseHeader(): Uint8Array {
   return header
 }
 
-/** Returns sparse map blocks that each announce another block. */
+/** Returns sparse map blocks, each of which says that another block follows. */
 function mapBlocks(): Uint8Array {
   const block = Buffer.alloc(512)
   for (let position = 0; position < 42; position += 1)
@@ -73,7 +74,7 @@ function mapBlocks(): Uint8Array {
 }
 
 /** Returns sibling directories whose paths are close to the maximum length. */
-function longNames(index: number): Uint8Array {
+function directoriesWithLongNames(index: number): Uint8Array {
   const parent = Array.from({ length: 15 }, () => 'n'.repeat(250)).join('/')
   const members = Array.from({ length: 200 }, (_, position) => {
     return tarMember({ path: `${parent}/${index}-${position}`, type: 'directory' })
@@ -115,7 +116,7 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
     /more than 256 directories deep/,
   ],
   'endless directories with long names': [
-    endless(longNames(0), (index) => longNames(index + 1)),
+    endless(directoriesWithLongNames(0), (index) => directoriesWithLongNames(index + 1)),
     /too many directories with long paths/,
   ],
 }

@@ -21,7 +21,7 @@ import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 
 const SAFE_UMASK = 0o022
 
-/** Errors caused by names and links that no filesystem can hold, which mean a bad archive. */
+/** Errors caused by names and links that no filesystem can hold. They indicate a bad archive. */
 const ARCHIVE_ERRORS: ReadonlySet<string> = new Set([
   'EINVAL',
   'EISDIR',
@@ -43,8 +43,9 @@ async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
   // chroot.
   const input = process.stdin
   flushCompileCache()
-  // The new root has no /proc, so descriptors are named relative to the working directory. Every
-  // such path leads straight into a directory of the layer, where the chroot confines it.
+  // The new root has no /proc, so change into the descriptor directory now and refer to descriptors
+  // by relative paths. Each of these paths leads straight into a directory of the layer, so it is
+  // still confined by the chroot.
   process.chdir(blockingCalls.descriptors)
   const calls = { ...blockingCalls, descriptors: '.' }
   if (request.mode === 'overlay') changeRoot(request.directory)

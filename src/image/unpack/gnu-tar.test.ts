@@ -79,7 +79,7 @@ const FORMATS: Readonly<Record<string, Format>> = {
   v7: { ...OCTAL_LIMITS, options: ['--format=v7'], nameBytes: 20, supportsSpecialFiles: false },
 }
 
-/** Names are byte strings, as everywhere in `image/`. */
+/** Generates a file name as a byte string, which is how `image/` represents all names. */
 function byteString(maxLength: number): fc.Arbitrary<string> {
   const byte = fc.integer({ min: 1, max: 255 }).filter((value) => value !== 0x2f)
   return fc
@@ -93,7 +93,7 @@ function byteString(maxLength: number): fc.Arbitrary<string> {
     .map((bytes) => Buffer.from(bytes).toString('latin1'))
 }
 
-function nodes({ nameBytes, maxId, seconds, supportsSpecialFiles }: Format) {
+function nodeArbitrary({ nameBytes, maxId, seconds, supportsSpecialFiles }: Format) {
   const number = fc.integer({ min: 1, max: 255 })
   const device = fc.constantFrom('characterDevice' as const, 'blockDevice' as const)
   const special = fc.oneof(
@@ -133,7 +133,7 @@ function nodes({ nameBytes, maxId, seconds, supportsSpecialFiles }: Format) {
     xattrs: fc.array(attribute, { maxLength: 2 }),
   })
 }
-type Node = ReturnType<typeof nodes> extends fc.Arbitrary<infer T> ? T : never
+type Node = ReturnType<typeof nodeArbitrary> extends fc.Arbitrary<infer T> ? T : never
 
 const joinPath = (root: string, path: string): Buffer => Buffer.from(`${root}/${path}`, 'latin1')
 
@@ -199,7 +199,7 @@ const getXattr = koffi
   .load(null)
   .func('intptr_t lgetxattr(const void *path, const char *name, void *value, size_t size)')
 
-function xattr(path: Buffer, name: string): string {
+function formatXattr(path: Buffer, name: string): string {
   const value = Buffer.alloc(100)
   const size = Number(getXattr(Buffer.concat([path, Buffer.of(0)]), name, value, value.length))
   return size < 0 ? '' : `${name}=${value.toString('hex', 0, size)}`
@@ -215,11 +215,12 @@ function listTree(root: string): string[] {
     firstNames.set(stat.ino, first)
     const content = stat.isFile() ? sha256(readFileSync(fullPath)) : ''
     const target = stat.isSymbolicLink() ? readlinkSync(fullPath, 'latin1') : ''
-    // Times before 1970 become 1970, as in Docker; Node keeps about a microsecond of others.
+    // Times before 1970 become 1970, as in Docker. Node only keeps other times to about a
+    // microsecond.
     const seconds = Math.max(0, Number(stat.mtimeNs / 100_000n) / 10_000)
     const size = stat.isFile() ? stat.size : 0n
     const fields = [stat.mode.toString(8), stat.uid, stat.gid, size, stat.rdev, seconds, content]
-    const xattrs = XATTRS.map((name) => xattr(fullPath, name))
+    const xattrs = XATTRS.map((name) => formatXattr(fullPath, name))
     const line = [path, ...fields, target, first, ...xattrs].map(String).map(encodeURIComponent)
     const names = stat.isDirectory() ? readdirSync(fullPath, 'latin1').toSorted() : []
     return [
@@ -253,7 +254,7 @@ for (const [name, format] of Object.entries(FORMATS)) {
     await using directory = await temporaryDirectory()
     let count = 0
     const property = fc.asyncProperty(
-      fc.array(nodes(format), { minLength: 1, maxLength: 30 }),
+      fc.array(nodeArbitrary(format), { minLength: 1, maxLength: 30 }),
       fc.integer({ min: 1, max: 100_000 }),
       async (tree, piece) => {
         const fullPath = `${directory.path}/${count++}`

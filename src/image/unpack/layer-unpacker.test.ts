@@ -16,17 +16,20 @@ import { DEFAULT_UNPACK_LIMITS, unpackLayer } from './layer-unpacker.ts'
 import type { UnpackLimits } from './layer-unpacker.ts'
 import type { UnpackReport, UnpackSummary } from './protocol.ts'
 
-/** These tests need chroot, chown and mknod. */
-const asRoot = testRequiring('root').serial
-/** These tests need overlayfs whiteouts. Without support for them, the `.wh.` files are kept. */
-const withWhiteouts = testRequiring('root', 'mounts').serial
+/** Declares a test that needs chroot, chown and mknod. */
+const rootTest = testRequiring('root').serial
+/**
+ * Declares a test that needs overlayfs whiteouts. On hosts without them, the unpacker keeps the
+ * `.wh.` files.
+ */
+const whiteoutTest = testRequiring('root', 'mounts').serial
 
 const NEVER_ABORTED = new AbortController().signal
 const getXattr = koffi
   .load(null)
   .func('intptr_t lgetxattr(const char *path, const char *name, void *value, size_t size)')
 
-function xattr(path: string, name: string): Buffer | undefined {
+function readXattr(path: string, name: string): Buffer | undefined {
   const value = Buffer.alloc(256)
   const size: unknown = getXattr(path, name, value, value.length)
   return typeof size === 'number' && size >= 0 ? value.subarray(0, size) : undefined
@@ -70,14 +73,14 @@ async function unpack(
   }
 }
 
-/** Names, modes, owners, link targets, link counts and times of a tree. */
+/** Lists the names, modes, owners, link targets, link counts and times of a tree. */
 function listTree(path: string): string {
   const format = '%p %M %U:%G %l %n %T@\\n'
   const command = `cd ${path} && find . -printf '${format}' | LC_ALL=C sort`
   return execFileSync('sh', ['-c', command], { encoding: 'utf8' })
 }
 
-asRoot('a tree packed by the system tar is unpacked identically', async (t) => {
+rootTest('a tree packed by the system tar is unpacked identically', async (t) => {
   await using directory = await temporaryDirectory()
   const source = `${directory.path}/source`
   mkdirSync(`${source}/usr/bin`, { recursive: true })
@@ -98,7 +101,7 @@ asRoot('a tree packed by the system tar is unpacked identically', async (t) => {
   t.is(readFileSync(`${root}/usr/bin/alias`, 'utf8'), 'tool')
 })
 
-withWhiteouts('whiteouts are converted for overlayfs and hide lower layers only', async (t) => {
+whiteoutTest('whiteouts are converted for overlayfs and hide lower layers only', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, error } = await unpack(
     directory.path,
@@ -120,16 +123,16 @@ withWhiteouts('whiteouts are converted for overlayfs and hide lower layers only'
   const whiteout = lstatSync(`${root}/a/gone`)
   t.true(whiteout.isCharacterDevice())
   t.is(whiteout.rdev, 0)
-  t.deepEqual(xattr(`${root}/opaque`, 'trusted.overlay.opaque'), Buffer.from('y'))
+  t.deepEqual(readXattr(`${root}/opaque`, 'trusted.overlay.opaque'), Buffer.from('y'))
   t.is(readFileSync(`${root}/opaque/kept`, 'utf8'), 'kept')
   t.is(readFileSync(`${root}/same`, 'utf8'), 'this layer')
-  t.deepEqual(xattr(`${root}/again`, 'trusted.overlay.opaque'), Buffer.from('y'))
-  t.deepEqual(xattr(`${root}/dir`, 'trusted.overlay.opaque'), Buffer.from('y'))
+  t.deepEqual(readXattr(`${root}/again`, 'trusted.overlay.opaque'), Buffer.from('y'))
+  t.deepEqual(readXattr(`${root}/dir`, 'trusted.overlay.opaque'), Buffer.from('y'))
   t.is(readFileSync(`${root}/dir/file`, 'utf8'), 'x')
   t.deepEqual(readdirSync(root).toSorted(), ['a', 'again', 'dir', 'opaque', 'same'])
 })
 
-asRoot('capabilities and user attributes are kept, trusted ones are not', async (t) => {
+rootTest('capabilities and user attributes are kept, trusted ones are not', async (t) => {
   await using directory = await temporaryDirectory()
   const capability = Buffer.from('0100000200040000000000000000000000000000', 'hex')
   const { root, summary } = await unpack(
@@ -150,14 +153,14 @@ asRoot('capabilities and user attributes are kept, trusted ones are not', async 
       },
     ]),
   )
-  t.deepEqual(xattr(`${root}/ping`, 'security.capability'), capability)
-  t.deepEqual(xattr(`${root}/ping`, 'user.note'), Buffer.from([0, 255, 1]))
-  t.is(xattr(`${root}/ping`, 'trusted.overlay.opaque'), undefined)
-  t.is(xattr(`${root}/ping`, 'user.overlay.opaque'), undefined)
+  t.deepEqual(readXattr(`${root}/ping`, 'security.capability'), capability)
+  t.deepEqual(readXattr(`${root}/ping`, 'user.note'), Buffer.from([0, 255, 1]))
+  t.is(readXattr(`${root}/ping`, 'trusted.overlay.opaque'), undefined)
+  t.is(readXattr(`${root}/ping`, 'user.overlay.opaque'), undefined)
   t.is(summary?.skippedXattrs, 3)
 })
 
-asRoot('an attribute that is too large for the filesystem is skipped', async (t) => {
+rootTest('an attribute that is too large for the filesystem is skipped', async (t) => {
   await using directory = await temporaryDirectory()
   const xattrs = { 'user.large': Buffer.alloc(60_000, 'x') }
   const { root, error } = await unpack(
@@ -247,7 +250,7 @@ const ATTACKS: Readonly<
 
 for (const [name, attack] of Object.entries(ATTACKS)) {
   const hidesFiles = attack.members.some(({ path }) => path.includes('.wh.'))
-  const privilegedTest = hidesFiles ? withWhiteouts : asRoot
+  const privilegedTest = hidesFiles ? whiteoutTest : rootTest
   privilegedTest(`a layer that ${name} cannot escape its directory`, async (t) => {
     await using directory = await temporaryDirectory()
     const { root, error } = await unpack(directory.path, buildTar(attack.members))
@@ -274,7 +277,7 @@ for (const [name, attack] of Object.entries(ATTACKS)) {
   })
 }
 
-/** Runs the child in user mode, as another user when this is root. */
+/** Runs the child in user mode, the mode of a rootless daemon. */
 async function unpackAsUser(root: string, tar: Uint8Array): Promise<UnpackReport> {
   const child = startUnpacking(root, { maxEntries: 1000, maxBytes: 1 << 20 })
   child.stdin.on('error', () => undefined)
@@ -299,10 +302,10 @@ test('without root, owners and special bits are dropped and the owner can clean 
   t.is(locked.mode & 0o777, 0o700)
   t.is(locked.uid, process.geteuid?.() ?? 0)
   t.is(lstatSync(`${directory.path}/locked/tool`).mode & 0o7777, 0o711)
-  t.deepEqual(xattr(`${directory.path}/locked`, 'user.overlay.opaque'), Buffer.from('y'))
+  t.deepEqual(readXattr(`${directory.path}/locked`, 'user.overlay.opaque'), Buffer.from('y'))
 })
 
-asRoot('device nodes and hard links to them are skipped', async (t) => {
+rootTest('device nodes and hard links to them are skipped', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, summary } = await unpack(
     directory.path,
@@ -318,7 +321,7 @@ asRoot('device nodes and hard links to them are skipped', async (t) => {
   t.is(summary?.skippedDevices, 3)
 })
 
-asRoot('merged directories that are symbolic links are followed', async (t) => {
+rootTest('merged directories that are symbolic links are followed', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, error } = await unpack(
     directory.path,
@@ -335,7 +338,7 @@ asRoot('merged directories that are symbolic links are followed', async (t) => {
   t.is(readlinkSync(`${root}/bin`), 'usr/bin')
 })
 
-asRoot('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected', async (t) => {
+rootTest('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected', async (t) => {
   await using directory = await temporaryDirectory()
   const tar = buildTar([{ path: 'f', content: 'x'.repeat(100_000) }])
   for (const [index, blob] of [gzipSync(tar), zstdCompressSync(tar)].entries()) {
@@ -360,7 +363,7 @@ asRoot('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected',
   t.is(garbage.error?.code, 'INVALID_ARGUMENT')
 })
 
-asRoot('directories without their own entry are reported as implied', async (t) => {
+rootTest('directories without their own entry are reported as implied', async (t) => {
   await using directory = await temporaryDirectory()
   const tar = buildTar([
     { path: 'tmp/a/file', content: 'x' },
@@ -371,7 +374,7 @@ asRoot('directories without their own entry are reported as implied', async (t) 
   t.deepEqual(summary?.impliedDirectories, ['tmp', 'tmp/a'])
 })
 
-asRoot('decompression bombs are stopped', async (t) => {
+rootTest('decompression bombs are stopped', async (t) => {
   await using directory = await temporaryDirectory()
   const zeros = buildTar([{ path: 'zeros', content: Buffer.alloc(20 << 20) }])
   for (const [name, blob] of [
@@ -394,7 +397,7 @@ asRoot('decompression bombs are stopped', async (t) => {
   t.regex(tooMany.error?.message ?? '', /more than 3 entries/)
 })
 
-asRoot('a zstd frame that requires a window above 128 MiB is rejected', async (t) => {
+rootTest('a zstd frame that requires a window above 128 MiB is rejected', async (t) => {
   await using directory = await temporaryDirectory()
   const tar = Buffer.alloc(1 << 20)
   const params = { [constants.ZSTD_c_windowLog]: 28, [constants.ZSTD_c_contentSizeFlag]: 0 }
@@ -406,7 +409,7 @@ asRoot('a zstd frame that requires a window above 128 MiB is rejected', async (t
   t.is(error?.code, 'INVALID_ARGUMENT')
 })
 
-asRoot('aborting stops the child', async (t) => {
+rootTest('aborting stops the child', async (t) => {
   await using directory = await temporaryDirectory()
   const controller = new AbortController()
   const tar = buildTar([{ path: 'f', content: Buffer.alloc(8 << 20) }])
