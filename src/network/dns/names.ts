@@ -41,7 +41,10 @@ export interface NamedAddresses extends NameEntry {
 /** The task that sent a query. */
 export interface Caller {
   readonly taskId: string
-  /** Networks in the order of the service's spec, then their annexes (`container-names.ts`). */
+  /**
+   * Networks in the order of the service's spec, followed by their container scopes (see
+   * `container-names.ts`).
+   */
   readonly networkIds: readonly string[]
   /** Whether the caller's queries may be forwarded to upstream servers. */
   readonly outside: boolean
@@ -51,7 +54,7 @@ export interface Caller {
 
 /** Receives the changes as names are derived. */
 export interface NamesListener {
-  /** Called with the new entry for a `service-names.ts` key, or undefined if it was removed. */
+  /** Called with the new entry for a key (see `nameKey`), or with undefined if it was removed. */
   onName(key: string, entry: NameEntry | undefined): void
   onReverse(key: string, name: string | undefined): void
   /** Called with the full set of networks. */
@@ -76,11 +79,12 @@ export class Names {
   #callers: ReadonlyMap<string, Caller> = new Map()
   readonly #ownTasks: TaskSnapshot
   /**
-   * Services and attachments to derive again. Removed ones are excluded, as queries may be rare.
+   * IDs of the services and attachments whose names must be derived again. Removed objects are not
+   * kept here, because queries may be rare and their IDs would pile up.
    */
   readonly #stale = new Set<string>()
   #isAllStale = true
-  #running: Promise<void> | undefined
+  #activeRefresh: Promise<void> | undefined
 
   constructor(sources: NamesSources, options: NamesOptions, listener?: NamesListener) {
     this.#sources = sources
@@ -92,7 +96,7 @@ export class Names {
     )
   }
 
-  /** Total number of entries retained. Removed objects leave none behind. */
+  /** Total number of entries retained. An object's entries are dropped when it is removed. */
   get size(): number {
     return this.#forward.size + this.#reverse.size + this.#stale.size
   }
@@ -114,11 +118,11 @@ export class Names {
       this.#isAllStale ||
       this.#ownTasks.isStale ||
       this.#stale.size > 0 ||
-      this.#running !== undefined
+      this.#activeRefresh !== undefined
     ) {
-      const running = (this.#running ??= this.#refresh())
+      const running = (this.#activeRefresh ??= this.#refresh())
       await running
-      if (this.#running === running) this.#running = undefined
+      if (this.#activeRefresh === running) this.#activeRefresh = undefined
     }
   }
 
@@ -222,7 +226,7 @@ export class Names {
       for (const { id } of store.list('attachments')) this.#stale.add(id)
       for (const owner of this.#forward.owners()) this.#stale.add(owner)
     }
-    this.#refreshOwn()
+    this.#refreshOwnTasks()
     // The loop also picks up IDs that are added while it yields.
     for (const id of this.#stale) {
       this.#stale.delete(id)
@@ -231,7 +235,7 @@ export class Names {
     }
   }
 
-  #refreshOwn(): void {
+  #refreshOwnTasks(): void {
     const changed = this.#ownTasks.refresh()
     if (changed === undefined) return
     for (const { serviceId } of changed) this.#stale.add(serviceId)
@@ -251,7 +255,10 @@ export class Names {
     this.#listener?.onCallers(this.#callers)
   }
 
-  /** A caller that is only on internal networks may use only the name servers on those networks. */
+  /**
+   * Builds the caller for a task or attachment. A caller that is only on internal networks may use
+   * only the name servers on those networks.
+   */
   #buildCaller(task: Pick<Task, 'id' | 'networks'>, configured: readonly string[]): Caller {
     const networkIds = (task.networks ?? []).map((attachment) => attachment.networkId)
     const networks = networkIds.flatMap((id) => this.#networks.get(id) ?? [])
@@ -259,12 +266,14 @@ export class Names {
     const canReachOutside = isUnrestricted || networks.some(({ spec }) => spec.Internal !== true)
     const servers = canReachOutside
       ? configured
-      : configured.filter((address) => isOnAny(networks, address))
+      : configured.filter((address) => isInAnySubnet(networks, address))
     const outside = canReachOutside || servers.length > 0
-    const annexes = networkIds.map(containerScopeId).filter((id) => this.#networks.has(id))
+    const containerScopeIds = networkIds
+      .map(containerScopeId)
+      .filter((id) => this.#networks.has(id))
     return {
       taskId: task.id,
-      networkIds: [...networkIds, ...annexes],
+      networkIds: [...networkIds, ...containerScopeIds],
       outside,
       ...(servers.length === 0 ? {} : { servers }),
     }
@@ -293,7 +302,7 @@ export class Names {
   }
 }
 
-function isOnAny(networks: readonly Network[], address: string): boolean {
+function isInAnySubnet(networks: readonly Network[], address: string): boolean {
   const number = parseIpv4(address)
   return networks.some(({ subnet }) => subnet !== undefined && isInRange(number, ipv4Range(subnet)))
 }

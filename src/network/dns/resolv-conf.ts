@@ -17,8 +17,8 @@ export class ResolvConf {
   readonly #clock: Clock
   readonly #path: string
   #servers: readonly string[] = []
-  #changedMs: number | undefined
-  #checkedMs: number | undefined
+  #modifiedAtMs: number | undefined
+  #checkedAtMs: number | undefined
 
   constructor(clock: Clock, path = '/etc/resolv.conf') {
     this.#clock = clock
@@ -28,19 +28,19 @@ export class ResolvConf {
   /** Returns the addresses in order of preference, or none if the file is missing. */
   async servers(): Promise<readonly string[]> {
     const nowMs = this.#clock.monotonicMs()
-    if (this.#checkedMs !== undefined && nowMs - this.#checkedMs < CHECK_INTERVAL_MS)
+    if (this.#checkedAtMs !== undefined && nowMs - this.#checkedAtMs < CHECK_INTERVAL_MS)
       return this.#servers
-    this.#checkedMs = nowMs
+    this.#checkedAtMs = nowMs
     try {
       const { mtimeMs } = await stat(this.#path)
-      if (mtimeMs !== this.#changedMs) {
+      if (mtimeMs !== this.#modifiedAtMs) {
         this.#servers = parseServers(await readFile(this.#path, 'utf8'))
-        this.#changedMs = mtimeMs
+        this.#modifiedAtMs = mtimeMs
       }
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
       this.#servers = []
-      this.#changedMs = undefined
+      this.#modifiedAtMs = undefined
     }
     return this.#servers
   }

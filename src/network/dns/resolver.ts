@@ -22,7 +22,7 @@ import { DATAGRAM_BYTES_MAX, tryDecode } from './upstream.ts'
 export const DNS_PORT = 53
 
 /** Maximum UDP response size if the client does not advertise one (RFC 1035). */
-const DATAGRAM_BYTES = 512
+const DEFAULT_UDP_BYTES = 512
 
 /** Maximum number of concurrent TCP connections, and their idle timeout. */
 const STREAMS_MAX = 256
@@ -76,9 +76,9 @@ export class Resolver {
     const streams = createServer()
     streams.maxConnections = STREAMS_MAX
     try {
-      const isBound = once(datagrams, 'listening')
+      const listening = once(datagrams, 'listening')
       datagrams.bind(sockets === undefined ? { address, port } : { fd: sockets.datagrams })
-      await isBound
+      await listening
       if (sockets === undefined) streams.listen(datagrams.address().port, address)
       else streams.listen({ fd: sockets.streams })
       await once(streams, 'listening')
@@ -104,7 +104,7 @@ export class Resolver {
   }
 
   async #onDatagram(bytes: Buffer, from: RemoteInfo): Promise<void> {
-    const message = await this.#respond(bytes, from.address, datagramSize)
+    const message = await this.#respond(bytes, from.address, maxUdpResponseBytes)
     if (message === undefined) return
     sendDatagram(this.#datagrams, message, from, (error) => {
       if (error !== null)
@@ -150,12 +150,12 @@ export class Resolver {
 }
 
 /** Returns the maximum UDP response size that the client accepts (EDNS). */
-function datagramSize(query: DecodedPacket): number {
+function maxUdpResponseBytes(query: DecodedPacket): number {
   for (const record of query.additionals ?? []) {
     if (record.type !== 'OPT') continue
-    return Math.min(DATAGRAM_BYTES_MAX, Math.max(DATAGRAM_BYTES, record.udpPayloadSize))
+    return Math.min(DATAGRAM_BYTES_MAX, Math.max(DEFAULT_UDP_BYTES, record.udpPayloadSize))
   }
-  return DATAGRAM_BYTES
+  return DEFAULT_UDP_BYTES
 }
 
 /** Encodes a response. If it is too large, drops answers until it fits and sets the TC flag. */

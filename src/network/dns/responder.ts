@@ -5,9 +5,10 @@
  * Rules:
  * - Only this node's tasks get answers. They are identified by source address, which is never
  *   rewritten on the way here.
- * - Names without a dot and `tasks.…` belong to the swarm. They never leak to upstream servers, and
- *   an unknown one fails without delay.
- * - Other names may end in a network name by coincidence, as `metadata.google.internal` does.
+ * - Names without a dot and names that start with `tasks.` belong to the swarm. They never leak to
+ *   upstream servers, and a query for an unknown one fails without delay.
+ * - Other unknown names are forwarded even if they end in a network name, because that may be a
+ *   coincidence, as with `metadata.google.internal`.
  * - A name that the swarm knows has only address records.
  */
 import type { Answer, DecodedPacket, OptAnswer, Packet, Question } from 'dns-packet'
@@ -94,7 +95,7 @@ export class Responder {
   ): Packet | undefined {
     const { name, type } = question
     if (type === 'PTR') {
-      const address = reverseAddress(name) ?? this.#reverseIpv6(name)
+      const address = parseReverseName(name) ?? this.#parseIpv6ReverseName(name)
       const target = address === undefined ? undefined : names.reverse(caller, address)
       if (target === undefined) return undefined
       return authoritativeResponse(query, [{ type, name, ttl: TASK_TTL_S, data: target }])
@@ -120,7 +121,7 @@ export class Responder {
   }
 
   /** Maps an `….ip6.arpa` name to the corresponding IPv4 address in the swarm. */
-  #reverseIpv6(name: string): string | undefined {
+  #parseIpv6ReverseName(name: string): string | undefined {
     const nibbles = /^((?:[0-9a-f]\.){32})ip6\.arpa$/i.exec(name)?.[1]
     if (nibbles === undefined) return undefined
     const bytes = Buffer.from(nibbles.split('.').toReversed().join(''), 'hex')
@@ -129,7 +130,7 @@ export class Responder {
     return isOurs ? ipv4 : undefined
   }
 
-  /** Clients use the first address, so shuffle them to spread the load. */
+  /** Returns the addresses in random order. This spreads the load, since clients use the first. */
   #shuffled(addresses: readonly string[]): string[] {
     const remaining = [...addresses]
     const shuffled: string[] = []
@@ -183,7 +184,7 @@ function isSwarmName(name: string): boolean {
 }
 
 /** `4.3.2.1.in-addr.arpa` → `1.2.3.4` */
-function reverseAddress(name: string): string | undefined {
+function parseReverseName(name: string): string | undefined {
   const match = /^(\d+)\.(\d+)\.(\d+)\.(\d+)\.in-addr\.arpa$/i.exec(name)
   return match === null ? undefined : match.slice(1, 5).toReversed().join('.')
 }

@@ -10,7 +10,10 @@ export function encodeFrame(message: Buffer): Buffer {
   return frame
 }
 
-/** Returns a chunk handler that calls `onMessage` for each full message. It buffers at most one. */
+/**
+ * Returns a chunk handler that calls `onMessage` for each complete message. It buffers at most one
+ * incomplete message.
+ */
 export function createFrameReader(onMessage: (message: Buffer) => void): (chunk: Buffer) => void {
   let buffered: Buffer = Buffer.alloc(0)
   return (chunk) => {

@@ -1,8 +1,8 @@
 /**
  * Queries the host's name servers. Each query uses its own source port and ID, and the response
- * must match both as well as the question. Servers are tried in order until one answers. A
- * truncated response is retried over TCP, and a query is retried without EDNS if the server does
- * not support it. Source: RFC 1035, RFC 5452 §9, RFC 6891 §7, RFC 7766.
+ * must match the port, the ID and the question. Servers are tried in order until one answers. A
+ * query is retried over TCP if the response is truncated, and without EDNS if the server does not
+ * support EDNS. Source: RFC 1035, RFC 5452 §9, RFC 6891 §7, RFC 7766.
  */
 import { createSocket } from 'node:dgram'
 import { connect, isIPv6 } from 'node:net'
@@ -24,7 +24,7 @@ const ROUNDS = 2
 export const DATAGRAM_BYTES_MAX = 1_232
 
 const DNS_PORT = 53
-const IDENTIFIERS = 2 ** 16
+const QUERY_ID_COUNT = 2 ** 16
 
 /** Masks for the flags in a message header. */
 export const FLAGS = {
@@ -38,7 +38,7 @@ export const FLAGS = {
 const DNSSEC_OK = 0x8000
 
 /** Response codes after which the next server is tried. */
-const FAILURES: ReadonlySet<string> = new Set(['SERVFAIL', 'REFUSED'])
+const FAILURE_RCODES: ReadonlySet<string> = new Set(['SERVFAIL', 'REFUSED'])
 /** Response codes from servers that do not support EDNS. */
 const EDNS_UNSUPPORTED: ReadonlySet<string> = new Set(['FORMERR', 'NOTIMP'])
 
@@ -59,7 +59,7 @@ interface QueryOptions {
 
 /** Whether the response reports a server failure or refusal. */
 export function isFailure(packet: DecodedPacket): boolean {
-  return FAILURES.has(rcodeOf(packet))
+  return FAILURE_RCODES.has(rcodeOf(packet))
 }
 
 /** A client for the upstream name servers. */
@@ -119,7 +119,7 @@ export class Upstream {
   #buildQuery(question: Question, { flags = 0, isDnssecOk = false }: QueryOptions): Query {
     return {
       type: 'query',
-      id: this.#components.random.integer(IDENTIFIERS),
+      id: this.#components.random.integer(QUERY_ID_COUNT),
       flags: FLAGS.recursionDesired | flags,
       questions: [question],
       additionals: [edns(isDnssecOk)],
@@ -169,8 +169,8 @@ function queryUdp(server: Server, query: Query, signal: AbortSignal): Promise<De
     signal.addEventListener('abort', onAbort, { once: true })
     socket.once('error', (error) => end(() => reject(error)))
     // Connect the socket, so that the kernel drops datagrams from other senders and reports a
-    // closed port. Do not pass a callback: if there is no route, it would be called instead of
-    // `error`.
+    // closed port. Do not pass a callback to `connect`: if there is no route, the callback would be
+    // called instead of the `error` listener.
     socket.once('connect', () => socket.send(encode(query))).connect(server.port, server.address)
     socket.on('message', (bytes) => {
       const packet = decodeResponse(query, bytes)
@@ -182,14 +182,14 @@ function queryUdp(server: Server, query: Query, signal: AbortSignal): Promise<De
 function queryTcp(server: Server, query: Query, signal: AbortSignal): Promise<DecodedPacket> {
   return new Promise((resolve, reject) => {
     const socket = connect({ host: server.address, port: server.port, signal })
-    const messages = createFrameReader((bytes) => {
+    const onChunk = createFrameReader((bytes) => {
       const packet = decodeResponse(query, bytes)
       if (packet === undefined) return
       resolve(packet)
       socket.destroy()
     })
     socket.once('connect', () => socket.write(encodeFrame(encode(query))))
-    socket.on('data', messages)
+    socket.on('data', onChunk)
     socket.once('error', reject)
     socket.once('close', () =>
       reject(new SwarmError('UNAVAILABLE', 'connection closed without a response')),
