@@ -19,7 +19,7 @@ export const HASH_SEED = 0x5be1_a5ed
 
 /** The available table sizes. Maglev requires primes. */
 export const HASH_SLOTS = [251, 1021, 4093] as const
-/** Minimum slots per replica. Fewer would make the shares less even. */
+/** Minimum number of slots per replica. With fewer, clients would be spread less evenly. */
 const SLOTS_PER_REPLICA = 10
 
 /** Initial value of `jhash`. */
@@ -33,7 +33,10 @@ export function affinityTable(names: readonly string[]): readonly number[] {
   return maglevTable(names, HASH_SLOTS.find((slots) => slots >= needed) ?? HASH_SLOTS[2])
 }
 
-/** Returns a client's slot in a table of that size. @throws INVALID_ARGUMENT for a bad address */
+/**
+ * Returns a client's slot in a table of size `slots`.
+ * @throws INVALID_ARGUMENT for a bad address
+ */
 export function clientSlot(address: string, slots: number): number {
   const scaled = BigInt(jhash(addressBytes(address), HASH_SEED)) * BigInt(slots)
   return Number(scaled >> 32n)

@@ -39,7 +39,7 @@ test('a published port’s backends are the running replicas on nodes that are u
   t.like(server, { id: 'web/tcp/8080', protocol: 'tcp', address: LOOPBACK, port: 8080 })
 })
 
-test('replicas on nodes with a data plane are routed, and others are dialled', (t) => {
+test('replicas on nodes with a data plane are reached by routing, and others over the mesh', (t) => {
   const fixture = new ServiceFixture()
   const { description } = nodeDraft('bare')
   const balancer = { name: 'userspace', reason: 'no nftables' }
@@ -57,7 +57,7 @@ test('replicas on nodes with a data plane are routed, and others are dialled', (
   t.deepEqual(routed(false), [true, false, false])
 })
 
-test('replicas are dialled if no tunnel is possible', (t) => {
+test('replicas are reached over the mesh if no tunnel to their node is possible', (t) => {
   const fixture = new ServiceFixture()
   const hosts = { here: '10.9.0.1', there: '10.9.0.2', named: 'site.example', other: 'fd09::3' }
   for (const [id, advertiseHost] of Object.entries(hosts))
@@ -91,7 +91,7 @@ test('a node that the leader has marked down still serves its own replicas', (t)
   t.is(backendsIn(fixture).length, 1)
 })
 
-test('a node trusts its own view of local replicas, and the store for others', (t) => {
+test('a node trusts its own view of local replicas, and the store for remote replicas', (t) => {
   const fixture = new ServiceFixture()
   fixture.node('here')
   fixture.node('there')
@@ -197,7 +197,11 @@ test('a virtual address balances every port across the replicas on its network',
   t.deepEqual(more, [])
   t.like(server, { id: 'web/net', protocol: 'any', address: '10.96.0.2', port: 0, scheduler: 'mh' })
   t.deepEqual(
-    server?.backends.map(({ taskId, address, port: on }) => [taskId, address, on]),
+    server?.backends.map(({ taskId, address, port: backendPort }) => [
+      taskId,
+      address,
+      backendPort,
+    ]),
     [['a', '10.0.0.2', 0]],
   )
 })

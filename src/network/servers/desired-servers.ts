@@ -6,16 +6,16 @@
  * Invariants:
  * - A replica is a backend while it is observed running on a node that is not down. RUNNING means
  *   that it is listening and, as far as we can tell, healthy (`runtime/health/readiness.ts`).
- * - It gets new connections only while its desired state is also running, so a stopping replica
- *   drains during its grace period. An unhealthy replica drains too.
+ * - A replica gets new connections only while its desired state is also running, so a stopping
+ *   replica drains during its grace period. An unhealthy replica drains too.
  * - A node trusts its own view of its own replicas, so it keeps serving them even if no leader has
  *   heard of their restart.
  * - A replica behind a dead link immediately stops getting new connections and is marked `lost`,
- *   even if it was already draining. Clients waiting for its first response are sent to another.
- *   The exception is when no other replica is serving, so that restarting a daemon for an upgrade,
- *   while its containers keep running, causes no outage.
- * - UDP flows have no end to wait for, so they leave a draining replica immediately if there is
- *   another.
+ *   even if it was already draining. Clients waiting for its first response are sent to another
+ *   replica. The exception is when no other replica is serving, so that restarting a daemon for an
+ *   upgrade, while its containers keep running, causes no outage.
+ * - UDP flows have no end to wait for, so they are moved off a draining replica immediately if
+ *   another replica is serving.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -35,7 +35,7 @@ import { overlayPath } from '../underlay.ts'
 import type { ReachabilityLookup } from '../underlay.ts'
 import { ANY_ADDRESS } from '../ports.ts'
 
-/** Weight of a replica on this node or on a directly linked one. */
+/** Weight of a replica on this node or on a directly linked node. */
 const WEIGHT_DIRECT = 4
 
 /** Weight of a replica behind a relay, where each byte crosses two links. */
@@ -83,7 +83,7 @@ export function serviceServers(
   const tasks = serviceTasks(inputs, service, options)
   const published = publishedServers({ inputs, options, service, tasks })
   const virtual = inputs.hasVirtualAddresses
-    ? virtualServers({ inputs, options, service, tasks })
+    ? virtualAddressServers({ inputs, options, service, tasks })
     : []
   return [...published, ...virtual]
 }
@@ -111,8 +111,8 @@ function publishedServers(context: ServiceContext): VirtualServer[] {
     const id = `${service.id}/${protocol}/${publishedPort}`
     const address = options.listenAddress
     const proxy = protocol === 'tcp' ? proxyProtocolOption(service) : {}
-    const balanced = { ...schedulerOption(service), ...proxy, backends }
-    const server = { id, protocol, address, port: publishedPort, ...balanced }
+    const balancing = { ...schedulerOption(service), ...proxy, backends }
+    const server = { id, protocol, address, port: publishedPort, ...balancing }
     const isWildcard = options.hasIpv6 === true && address === ANY_ADDRESS.ipv4
     return [
       server,
@@ -121,7 +121,7 @@ function publishedServers(context: ServiceContext): VirtualServer[] {
   })
 }
 
-function virtualServers(context: ServiceContext): VirtualServer[] {
+function virtualAddressServers(context: ServiceContext): VirtualServer[] {
   const { service } = context
   return (service.endpoint?.virtualAddresses ?? []).flatMap(({ networkId, address }) => {
     const backends = buildBackends(context, {
@@ -131,8 +131,8 @@ function virtualServers(context: ServiceContext): VirtualServer[] {
       serves: (task) => (task.networks ?? []).some((network) => network.networkId === networkId),
     })
     const id = `${service.id}/${networkId}`
-    const balanced = { ...schedulerOption(service), backends }
-    const server = { id, protocol: 'any', address, port: 0, ...balanced } as const
+    const balancing = { ...schedulerOption(service), backends }
+    const server = { id, protocol: 'any', address, port: 0, ...balancing } as const
     return [server, ...toList(buildIpv6VirtualServer(ipv6Context(context), server, networkId))]
   })
 }
@@ -211,7 +211,8 @@ function linkWeight(link: LinkState): number {
 }
 
 /**
- * Returns a service's tasks, using this node's own view for local ones and the store for others.
+ * Returns a service's tasks. Local tasks come from this node's own view, and the rest from the
+ * store.
  */
 function serviceTasks(inputs: NetworkInputs, service: Service, options: NetworkOptions): Task[] {
   const stored = inputs.store.find('tasks', 'serviceId', service.id)
@@ -223,7 +224,10 @@ function serviceTasks(inputs: NetworkInputs, service: Service, options: NetworkO
   return [...stored.filter((task) => task.nodeId !== options.nodeId), ...localTasks]
 }
 
-/** This node never considers itself down, even if a leader that lost contact has marked it so. */
+/**
+ * Whether `node` is down. This node never considers itself down, even if a leader that lost contact
+ * has marked it down.
+ */
 function isDown(node: Node, options: NetworkOptions): boolean {
   return node.status.state === 'down' && node.id !== options.nodeId
 }

@@ -1,6 +1,6 @@
 /**
- * Drains the connections that this process proxies when it stops. They get a grace period to
- * finish, and any that remain are cut. Connections that the kernel forwards are unaffected.
+ * Drains the connections that this process proxies when the process stops. They get a grace period
+ * to finish, and any that remain are closed. Connections that the kernel forwards are unaffected.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -9,7 +9,7 @@ import type { Clock } from '../../base/clock.ts'
 export interface DrainResult {
   /** Number of connections that were open when draining began. */
   readonly open: number
-  /** Number of those that were still open at the deadline. */
+  /** Number of connections that were still open at the deadline. */
   readonly cut: number
 }
 
@@ -21,10 +21,10 @@ export async function drainConnections(
 ): Promise<DrainResult> {
   const open = connections.count()
   const ended = new AbortController()
-  const limit = delay(clock, timeoutMs, ended.signal).catch((error: unknown) => {
+  const deadline = delay(clock, timeoutMs, ended.signal).catch((error: unknown) => {
     if (!ended.signal.aborted) throw error
   })
-  await Promise.race([connections.ended(), limit])
+  await Promise.race([connections.ended(), deadline])
   ended.abort()
   return { open, cut: connections.count() }
 }

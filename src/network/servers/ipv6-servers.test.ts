@@ -21,11 +21,14 @@ const OPTIONS = { nodeId: 'here', listenAddress: '0.0.0.0', hasIpv6: true }
 const PREFIX = deriveIpv6Prefix(clusterDraft().id)
 const TASK_IPV6 = toIpv6Address(PREFIX, '10.0.0.2')
 
-/** A store with one IPv6 network, one IPv4-only network, and the service `web` on the first. */
+/**
+ * A store with an IPv6 network, an IPv4-only network and the service `web`, which by default is on
+ * the IPv6 network.
+ */
 class Fixture {
   readonly store = new Store()
 
-  constructor(ports: readonly Partial<AllocatedPort>[], on = ['six']) {
+  constructor(ports: readonly Partial<AllocatedPort>[], networkIds = ['six']) {
     this.write({ type: 'create', table: 'cluster', object: clusterDraft() })
     this.write({ type: 'create', table: 'nodes', object: nodeDraft('here') })
     for (const [id, EnableIPv6] of [
@@ -35,9 +38,9 @@ class Fixture {
       const object: Draft<Network> = { id, spec: { Name: id, EnableIPv6 }, subnet: '10.9.0.0/24' }
       this.write({ type: 'create', table: 'networks', object })
     }
-    const virtualAddresses = on.map((networkId) => ({ networkId, address: '10.9.0.2' }))
-    const all = ports.map((port) => ({ ...PORT, ...port }))
-    const endpoint = { ports: all, allocatedFor: 0, virtualAddresses }
+    const virtualAddresses = networkIds.map((networkId) => ({ networkId, address: '10.9.0.2' }))
+    const allocatedPorts = ports.map((port) => ({ ...PORT, ...port }))
+    const endpoint = { ports: allocatedPorts, allocatedFor: 0, virtualAddresses }
     const object = { ...serviceDraft('web', serviceSpec('web')), endpoint }
     this.write({ type: 'create', table: 'services', object })
   }
@@ -46,8 +49,8 @@ class Fixture {
     writeTo(this.store, ...actions)
   }
 
-  task(id: string, on: readonly string[], fields: Partial<Draft<Task>> = {}): void {
-    const networks = on.map((networkId) => ({ networkId, aliases: [] }))
+  task(id: string, networkIds: readonly string[], fields: Partial<Draft<Task>> = {}): void {
+    const networks = networkIds.map((networkId) => ({ networkId, aliases: [] }))
     const placement = { serviceId: 'web', nodeId: 'here', address: '10.0.0.2', networks }
     const object = taskDraft(id, { ...placement, status: RUNNING, ...fields })
     this.write({ type: 'create', table: 'tasks', object })
@@ -118,7 +121,7 @@ test('a virtual address has an IPv6 counterpart on networks with IPv6', (t) => {
   ])
 })
 
-test('UDP flows leave a draining replica if there is another', (t) => {
+test('UDP flows are moved off a draining replica if another replica is serving', (t) => {
   const fixture = new Fixture([{ protocol: 'udp' }, {}])
   fixture.task('a', ['six'], { desiredState: 'shutdown' })
   t.is(fixture.describe('web/udp')[0], '0.0.0.0 → a 10.0.0.2 0')

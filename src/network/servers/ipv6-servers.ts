@@ -2,12 +2,13 @@
  * Pure functions that derive a service's IPv6 virtual servers from its IPv4 ones.
  *
  * Nothing is allocated. Each overlay address has an IPv6 counterpart, which is the cluster's prefix
- * followed by the IPv4 address (decision 0006). Tasks and virtual addresses use theirs if one of
- * the task's networks has IPv6.
+ * followed by the IPv4 address (decision 0006). A task uses its IPv6 address if one of its networks
+ * has IPv6, and a virtual address does so if its own network has IPv6.
  *
  * A published port listens on IPv6 on every node. If all serving replicas have IPv6 addresses, the
- * kernel forwards to them and they see the client's real address. Otherwise userspace proxies to
- * their IPv4 addresses, so that IPv4-only programs are still reachable over IPv6.
+ * kernel forwards to them and they see the client's real address. Otherwise the userspace load
+ * balancer proxies to their IPv4 addresses, so that IPv4-only programs are still reachable over
+ * IPv6.
  */
 import { isIPv6 } from 'node:net'
 import { hasIpv6, toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../store/ipv6.ts'
@@ -33,7 +34,7 @@ export function buildIpv6PortServer(
 ): VirtualServer | undefined {
   const backends = withIpv6Addresses(context, server.backends)
   const allHaveIpv6 = backends.every(({ address, weight }) => weight === 0 || isIPv6(address))
-  // Userspace does not support SCTP.
+  // The userspace load balancer does not support SCTP.
   if (!allHaveIpv6 && server.protocol === 'sctp') return undefined
   const ipv6Server = { ...server, id: `${server.id}${SUFFIX}`, address: ANY_ADDRESS.ipv6 }
   return allHaveIpv6 ? { ...ipv6Server, backends } : ipv6Server

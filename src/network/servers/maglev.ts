@@ -2,10 +2,11 @@
  * Pure implementation of the Maglev lookup table, which maps a hash of the client's address to a
  * backend.
  *
- * Invariants: the table depends only on the set of names and the size, so every node builds the
- * same table without coordination. Shares differ by at most one slot. Adding or removing a name
- * moves little more than that name's share. Ties for a slot are resolved in name order. Source:
- * Eisenbud et al., "Maglev: A Fast and Reliable Software Network Load Balancer", §3.4.
+ * Invariants: the table depends only on the set of backend names and the size, so every node builds
+ * the same table without coordination. The number of slots per name differs by at most one. Adding
+ * or removing a name reassigns little more than that name's share of the slots. Ties for a slot are
+ * resolved in name order. Source: Eisenbud et al., "Maglev: A Fast and Reliable Software Network
+ * Load Balancer", §3.4.
  */
 import { hash } from 'node:crypto'
 import { assert, at } from '../../base/assert.ts'
@@ -20,7 +21,7 @@ interface Permutation {
 
 /**
  * Returns a name index for each of `size` slots. `size` must be prime, or a permutation would miss
- * some slots. If there are more names than slots, the extra ones get none.
+ * some slots. If there are more names than slots, the extra names get no slot.
  */
 export function maglevTable(names: readonly string[], size: number): readonly number[] {
   assert(names.length > 0, 'a Maglev table needs at least one name')

@@ -40,9 +40,9 @@ test('irrelevant commits are ignored, and a restored store is read again in full
   write({ type: 'update', table: 'nodes', object, version: meta.version })
   t.deepEqual(relevant, [true, false, false])
   t.deepEqual(await derivation.refresh(), { set: [], removed: [] })
-  const { meta: later } = at(store.list('nodes'), 0)
+  const { meta: laterMeta } = at(store.list('nodes'), 0)
   const moved = { ...object, advertiseHost: '192.0.2.9' }
-  write({ type: 'update', table: 'nodes', object: moved, version: later.version })
+  write({ type: 'update', table: 'nodes', object: moved, version: laterMeta.version })
   t.true(relevant.at(-1), 'a new address affects the tunnels to the node')
   await derivation.refresh()
   store.load(new Store().image())
@@ -50,7 +50,7 @@ test('irrelevant commits are ignored, and a restored store is read again in full
   t.deepEqual(await derivation.refresh(), { set: [], removed: ['s0/net'] })
 })
 
-test('a service removed during a pause leaves no server, and a recreated one keeps its server', async (t) => {
+test('a service removed while the derivation yields has no server, and a recreated service keeps its server', async (t) => {
   const store = smallStore()
   const write = (...actions: Action[]): void => writeTo(store, ...actions)
   const ports = [
@@ -59,10 +59,10 @@ test('a service removed during a pause leaves no server, and a recreated one kee
   const object = { ...serviceDraft('s0', serviceSpec('s0')), endpoint: { ports, allocatedFor: 0 } }
   const create: Action = { type: 'create', table: 'services', object }
   const remove: Action = { type: 'remove', table: 'services', id: 's0' }
-  const during: Action[] = [remove]
+  const actionsOnYield: Action[] = [remove]
   const slices = {
     maybeYield: async (): Promise<void> => {
-      const action = during.shift()
+      const action = actionsOnYield.shift()
       if (action !== undefined) write(action)
       return Promise.resolve()
     },
@@ -76,7 +76,7 @@ test('a service removed during a pause leaves no server, and a recreated one kee
     (await derivation.refresh()).set.map(({ id }) => id),
     ['s0/tcp/80'],
   )
-  during.push(create)
+  actionsOnYield.push(create)
   write(remove)
   const { set, removed } = await derivation.refresh()
   t.deepEqual([set.map(({ id }) => id), removed], [['s0/tcp/80'], []])

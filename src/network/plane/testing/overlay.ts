@@ -1,7 +1,7 @@
 /**
  * A test cluster built from network namespaces on this machine. The nodes and a client share one
  * switch. Each container is a namespace with a small web server that reports its own name and the
- * client's address. The store is real, and each node's plane is set up by the code under test.
+ * client's address. The store is real, and each node's data plane is set up by the code under test.
  */
 import { execFile, execFileSync, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -78,8 +78,8 @@ export class Overlay implements AsyncDisposable {
   }
 
   /**
-   * Creates the switch, the client and the nodes, without applying the planes. With IPv6 they also
-   * get the addresses `fd50::N`.
+   * Creates the switch, the client and the nodes, without configuring the data planes. With
+   * `hasIpv6`, the client and the nodes also get the addresses `fd50::N`.
    */
   static async create(
     sandbox: Sandbox,
@@ -116,7 +116,9 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'create', table: 'services', object })
   }
 
-  /** Writes a task to the store and connects it. The node's plane must already be applied. */
+  /**
+   * Writes a task to the store and connects it. The node's data plane must already be configured.
+   */
   async task(
     id: string,
     node: OverlayNode,
@@ -165,7 +167,7 @@ export class Overlay implements AsyncDisposable {
     return desired
   }
 
-  /** Applies the store to all nodes. */
+  /** Configures every node's data plane from the current contents of the store. */
   async apply(): Promise<PlaneReport[]> {
     const reports: PlaneReport[] = []
     for (const node of this.nodes) reports.push(await node.plane.apply(this.desired(node)))
@@ -183,7 +185,7 @@ export class Overlay implements AsyncDisposable {
     await Promise.resolve()
   }
 
-  /** Starts a web server for a directory and waits until it listens. */
+  /** Starts a web server for a directory and waits until it is listening. */
   serveFiles(netns: string, directory: string, port: number): void {
     this.start(netns, ['busybox', 'httpd', '-f', '-p', String(port), '-h', directory])
     this.run(
@@ -251,9 +253,9 @@ export class Overlay implements AsyncDisposable {
     const address = `192.168.50.${index}`
     const subnet = `10.32.${index}.0/24`
     const netns = await this.#connectToSwitch(`${address}/24`)
-    const plain = nodeDraft(id, { subnet, advertiseHost: address })
+    const draft = nodeDraft(id, { subnet, advertiseHost: address })
     const addresses = [address, ...(this.#hasIpv6 ? [`fd50::${index}`] : [])]
-    const object = { ...plain, description: { ...plain.description, addresses } }
+    const object = { ...draft, description: { ...draft.description, addresses } }
     this.write({ type: 'create', table: 'nodes', object })
     const { native } = this.#sandbox
     const carrier = this.#createCarrier(id, netns)
@@ -287,8 +289,11 @@ export class Overlay implements AsyncDisposable {
     const port = `p${prefix.split('/')[0]?.split('.').at(-1) ?? ''}`
     const peer = `peer name eth0 netns ${netns}`
     this.#sandbox.run(`ip link add ${port} up master switch type veth ${peer}`)
-    const off = this.#hasIpv6 ? 0 : 1
-    this.run(netns, `echo ${off} >/proc/sys/net/ipv6/conf/eth0/disable_ipv6; ip link set lo up`)
+    const disableIpv6 = this.#hasIpv6 ? 0 : 1
+    this.run(
+      netns,
+      `echo ${disableIpv6} >/proc/sys/net/ipv6/conf/eth0/disable_ipv6; ip link set lo up`,
+    )
     this.run(netns, `ip addr add ${prefix} dev eth0; ip link set eth0 up`)
     if (!this.#hasIpv6) return netns
     const host = prefix.split('/')[0]?.split('.').at(-1) ?? ''
