@@ -6,7 +6,7 @@
  * next hop is always a direct link, so tunnels never nest. A tunnel's memory is bounded by its
  * streams' credit (`STREAM_CREDIT_BYTES` in each direction) plus one chunk in flight. Relayed
  * chunks queue in the next link's congestion window along with this node's own byte streams, so a
- * tunnel gets the same share as one stream. Requests and Raft messages bypass both.
+ * tunnel gets the same share as one stream. Requests and Raft messages bypass that window.
  */
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'

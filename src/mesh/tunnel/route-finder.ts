@@ -1,7 +1,8 @@
 /**
  * Finds a path to a member that has no direct link to this node. It prefers the nearest neighbour
- * that has announced a link to the member. If there is none, it asks the neighbours on demand for a
- * two-relay path. A path that failed is avoided for a while, so that the next one gets tried.
+ * that has announced a link to the member. If there is no such neighbour, it asks its neighbours
+ * for a two-relay path. A path that failed is avoided for a while, so that the next path gets
+ * tried.
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -11,7 +12,7 @@ import type { LinkStates, Neighbour } from './link-states.ts'
 
 /** Maximum number of neighbours to query for relays, nearest first. */
 const QUERIED_NEIGHBOURS_MAX = 16
-/** Timeout for those queries. */
+/** Timeout for querying a neighbour for relays. */
 export const QUERY_TIMEOUT_MS = 1_000
 /** Maximum number of relays in a neighbour's response. */
 export const RELAYS_PER_RESPONSE_MAX = 8

@@ -79,24 +79,30 @@ test('a lost announcement is resent', async (t) => {
   net.links.close()
 })
 
-test('a claim lasts until it is replaced or the link closes, and excludes its sender', (t) => {
+test('an announcement lasts until it is replaced or the link closes, and excludes its sender', (t) => {
   const net = createFixture(['b', 'c', 'd'])
   net.neighbours = [neighbour('b')]
-  const claim = { epoch: 'x', sequence: 2, kind: 'allBut', ids: ['d'] }
-  t.true(net.links.record('b', claim))
+  const announcement = { epoch: 'x', sequence: 2, kind: 'allBut', ids: ['d'] }
+  t.true(net.links.record('b', announcement))
   t.true(net.links.claims('b', 'c'))
   t.false(net.links.claims('b', 'd'))
   t.false(net.links.claims('b', 'b'))
-  t.false(net.links.record('b', { ...claim, sequence: 1, kind: 'only' }), 'the claim is stale')
+  t.false(
+    net.links.record('b', { ...announcement, sequence: 1, kind: 'only' }),
+    'the claim is stale',
+  )
   t.true(net.links.claims('b', 'c'))
-  t.true(net.links.record('b', { ...claim, epoch: 'y', sequence: 1, kind: 'only' }), 'a new epoch')
+  t.true(
+    net.links.record('b', { ...announcement, epoch: 'y', sequence: 1, kind: 'only' }),
+    'a new epoch',
+  )
   t.false(net.links.claims('b', 'c'))
   t.true(net.links.claims('b', 'd'))
   net.neighbours = []
   net.links.changed()
   t.false(net.links.claims('b', 'd'))
   const ids = Array.from({ length: ANNOUNCED_IDS_MAX + 1 }, String)
-  t.throws(() => net.links.record('b', { ...claim, ids }), { code: 'INVALID_ARGUMENT' })
+  t.throws(() => net.links.record('b', { ...announcement, ids }), { code: 'INVALID_ARGUMENT' })
   net.links.close()
 })
 

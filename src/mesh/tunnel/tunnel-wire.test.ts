@@ -1,4 +1,4 @@
-/* Tests tunnel wires between two real libp2p hosts, through a relay that records what it sees. */
+/* Tests `TunnelWire` between two real libp2p hosts, through a relay that records what it sees. */
 import type { Connection } from '@libp2p/interface'
 import test, { type ExecutionContext } from 'ava'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
@@ -84,7 +84,10 @@ interface Fixture {
   readonly accepted: Promise<void>
 }
 
-/** Connects `caller`, which expects `expected`, to `acceptor`, which expects `claimed`. */
+/**
+ * Connects `caller` to `acceptor`. The caller expects its peer to authenticate as `expected`, and
+ * the acceptor expects its peer to authenticate as `claimed`.
+ */
 function connect(
   caller: TestPeer,
   acceptor: TestPeer,

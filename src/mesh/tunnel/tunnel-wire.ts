@@ -19,7 +19,7 @@ import { silentLog } from '../transport/silent-logger.ts'
 /** Queue size at which the multiplexer is told to stop sending. */
 export const WIRE_QUEUE_BYTES = 128 * 1024
 
-/** Identifies the two ends of a wire. */
+/** Identifies the two ends of a `TunnelWire`. */
 interface WireEnds {
   /** The peer ID that the remote end must authenticate as. */
   readonly peerId: string
@@ -109,7 +109,7 @@ export class TunnelWire extends AbstractMultiaddrConnection {
     this.safeDispatchEvent('drain')
   }
 
-  /** Combines the small writes of one turn into one frame. */
+  /** Combines the small writes of one event loop turn into one frame. */
   #nextBatch(): Uint8Array {
     const parts: Uint8Array[] = []
     let bytes = 0

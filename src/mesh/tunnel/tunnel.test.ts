@@ -160,11 +160,11 @@ test.serial('a broken link is replaced by a tunnel on both ends', async (t) => {
 })
 
 test.serial(
-  'a dead member is not reported reachable through a relay that has not noticed',
+  'a dead member is not reported reachable through a relay that has not noticed its death',
   async (t) => {
     const slowDetection = { timers: { deadAfterMs: 60_000 } }
-    // C also detects the loss slowly, because its close would pass through a blackholed forwarder,
-    // unlike a cut cable.
+    // C needs slow detection too. Otherwise it would close the connection, and a blackholed
+    // forwarder passes the close on, whereas a cut cable would not.
     await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : slowDetection))
     net.join()
     await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
@@ -275,7 +275,7 @@ for (const [kind, disconnected] of [
 ] as const) {
   test(`a ${kind} connection at its message limit is replaced while the link stays up`, async (t) => {
     const timers = { renewAfterMessages: 50, deadAfterMs: 6_000 }
-    // Connections to B, which has the first release's format, are not replaced.
+    // Connections to B, which uses the format of release 0.1.0, are not replaced.
     await using net = await FaultyLinks.create(3, disconnected, (index) => ({
       format: index === B ? 1 : 2,
       timers,
@@ -293,8 +293,8 @@ for (const [kind, disconnected] of [
     const lost: string[] = []
     local.onPeer(({ nodeId, reachable }) => reachable || lost.push(nodeId))
     await local.request(net.id(C), 'who', new Uint8Array(MIB / 16))
-    // Only direct connections have statistics. A third connection could also be a late initial
-    // dial.
+    // Only direct connections have statistics. Counting connections is not enough for them, because
+    // a third connection could also come from a late initial dial.
     const usesNewConnection = () => (local.measure(net.id(C))?.sentBytes ?? MIB) < MIB / 16
     await until(async () => {
       await local.request(net.id(C), 'who', null)

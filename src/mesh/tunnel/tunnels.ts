@@ -79,7 +79,7 @@ export class Tunnels {
   readonly #links: LinkStates
   readonly #routes: RouteFinder
 
-  /** `incarnation` distinguishes different starts of this node. */
+  /** `incarnation` identifies this node's current run, and changes when it restarts. */
   constructor(
     self: { readonly nodeId: string; readonly incarnation: string },
     components: TunnelsComponents,
