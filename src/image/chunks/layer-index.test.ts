@@ -67,15 +67,16 @@ test('the tar can be reassembled from any offset', async (t) => {
 
 test('a corrupted index is either rejected or still well-formed', (t) => {
   const { index } = buildLayer([700, 30_000, 512, 90_000, 1_024], 7)
-  const good = encodeIndex(index)
+  const valid = encodeIndex(index)
   const property = fc.property(
-    fc.nat(good.length - 1),
+    fc.nat(valid.length - 1),
     fc.integer({ min: 1, max: 255 }),
     (offset, mask) => {
-      const bytes = Buffer.from(good)
+      const bytes = Buffer.from(valid)
       bytes[offset] = (bytes[offset] ?? 0) ^ mask
       try {
-        // This is a valid index of a different layer, which the layer digest check would catch.
+        // The corrupted bytes may be a valid index of a different layer. The check of the layer's
+        // digest would catch that.
         t.is(decodeIndex(bytes).sizes.length, index.sizes.length)
       } catch (error) {
         t.true(isSwarmError(error, 'INVALID_ARGUMENT'), String(error))
@@ -83,7 +84,7 @@ test('a corrupted index is either rejected or still well-formed', (t) => {
     },
   )
   fc.assert(property, { numRuns: 300 })
-  for (const bytes of [Buffer.alloc(0), good.subarray(0, 20), Buffer.concat([good, good])]) {
+  for (const bytes of [Buffer.alloc(0), valid.subarray(0, 20), Buffer.concat([valid, valid])]) {
     t.throws(() => decodeIndex(bytes), { code: 'INVALID_ARGUMENT' })
   }
 })

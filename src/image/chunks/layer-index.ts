@@ -11,8 +11,8 @@
  *   chunks   metadata first: h1h2h3h4…, then content: file 1 file 2 …
  * ```
  *
- * The same tar produces a byte-identical index on every node. The index only plans what to fetch;
- * the digest of the whole tar verifies that the result is the layer.
+ * The same tar produces a byte-identical index on every node. The index is only used to decide what
+ * to fetch; the result is verified against the digest of the whole tar.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { CHUNK_BYTES } from './chunker.ts'
@@ -27,7 +27,7 @@ const VERSION = 1
  */
 export const CHUNK_DIGEST_BYTES = 16
 
-/** Maximum number of chunks or runs in a layer. It exceeds anything that `unpack/` accepts. */
+/** Maximum number of chunks or runs in a layer. No layer that `unpack/` accepts has this many. */
 const COUNT_MAX = 8_000_000
 
 /** Chunks are numbered from 0, with the metadata chunks first. */
@@ -63,8 +63,8 @@ export function decodeIndex(bytes: Uint8Array): LayerIndex {
     throw invalidIndex('too large')
   const sizes = Uint32Array.from({ length: count }, () => checkChunkSize(reader.next()))
   const runs = Array.from({ length: runCount }, () => reader.next())
-  // Copy into an unpooled buffer: the index is long-lived, and a slice would pin 64 KB of Node's
-  // pool.
+  // Copy the digests into an unpooled buffer: the index is long-lived, and a slice would keep 64 KB
+  // of Node's buffer pool alive.
   const encoded = reader.readBytes(count * CHUNK_DIGEST_BYTES)
   const digests = Buffer.alloc(encoded.length)
   digests.set(encoded)

@@ -4,7 +4,7 @@ import type { ChunkSet } from './chunk-set.ts'
 import { CHUNK_DIGEST_BYTES } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
 
-/** Chunks that can be read and sent. */
+/** A complete or partial layer whose chunks can be read and sent to peers. */
 export interface ChunkSource {
   readonly index: LayerIndex
   readonly indexDigest: Digest
@@ -39,7 +39,7 @@ interface ChunkQuery {
 /** The chunks of a layer that are available locally. */
 export interface FoundChunks {
   readonly localChunks: Map<number, LocalChunk>
-  /** The local layers that share chunks with it, in descending order of shared bytes. */
+  /** The local layers that share chunks with the layer, in descending order of shared bytes. */
   readonly bases: readonly Digest[]
 }
 
@@ -59,7 +59,7 @@ export async function findChunks(
     else positions.push(chunk)
   }
   const localChunks = new Map<number, LocalChunk>()
-  const shared = new Map<Digest, number>()
+  const sharedBytes = new Map<Digest, number>()
   for (const diffId of layers.indexedLayers()) {
     const { index } = await layers.open(diffId)
     for (const [chunk, size] of index.sizes.entries()) {
@@ -68,7 +68,7 @@ export async function findChunks(
         index.digests.toString('latin1', start, start + keyBytes),
       )
       if (positions === undefined) continue
-      shared.set(diffId, (shared.get(diffId) ?? 0) + size)
+      sharedBytes.set(diffId, (sharedBytes.get(diffId) ?? 0) + size)
       for (const position of positions) {
         const isSameStream =
           metadataCount === undefined || position < metadataCount === chunk < index.metadataCount
@@ -76,6 +76,6 @@ export async function findChunks(
       }
     }
   }
-  const bases = [...shared].toSorted(([, a], [, b]) => b - a).map(([diffId]) => diffId)
+  const bases = [...sharedBytes].toSorted(([, a], [, b]) => b - a).map(([diffId]) => diffId)
   return { localChunks, bases: bases.slice(0, BASES_MAX) }
 }

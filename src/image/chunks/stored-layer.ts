@@ -132,12 +132,12 @@ export function withReadAhead(
   read: (first: number, count: number) => Promise<Uint8Array>,
 ): (chunk: number) => Promise<Uint8Array> {
   const empty: Uint8Array = new Uint8Array(0)
-  const runs = [
+  const buffers = [
     { next: -1, bytes: empty, end: metadataCount },
     { next: -1, bytes: empty, end: sizes.length },
   ]
   return async (chunk) => {
-    const run = runs[chunk < metadataCount ? 0 : 1]
+    const run = buffers[chunk < metadataCount ? 0 : 1]
     if (run === undefined) return empty
     if (run.next !== chunk || run.bytes.length === 0) {
       let count = 0

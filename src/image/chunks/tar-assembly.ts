@@ -10,7 +10,9 @@ type TarStep =
 /** Reads the content of a chunk. */
 type ReadChunk = (chunk: number) => Promise<Uint8Array>
 
-/** Small pieces are batched up to this size, because each piece costs the consumer a call. */
+/**
+ * Small pieces are batched up to this size, to reduce the number of calls that the consumer makes.
+ */
 const PIECE_BYTES = 128 << 10
 
 const EMPTY: Uint8Array = new Uint8Array(0)

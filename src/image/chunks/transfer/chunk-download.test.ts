@@ -69,7 +69,7 @@ const INVALID_HEADERS: Readonly<Record<string, FrameHeader>> = {
 }
 
 for (const [name, header] of Object.entries(INVALID_HEADERS)) {
-  test(`a peer that announces ${name} is dropped before any content arrives`, async (t) => {
+  test(`a peer whose frame header specifies ${name} is dropped before any content arrives`, async (t) => {
     await using nodes = await twoNodes()
     nodes.respondWith(encodeHeader({ header, packed: new Uint8Array(100) }))
     await t.throwsAsync(nodes.fetch(), {
@@ -89,7 +89,7 @@ test('a peer cannot fill the disk by repeating a valid chunk', async (t) => {
   await t.throwsAsync(nodes.fetch(), { message: /were not requested/ })
 })
 
-test('a dictionary above the limit is never read', async (t) => {
+test('a dictionary that exceeds the size limit is never read', async (t) => {
   const previous = Buffer.concat([LAYER, Buffer.alloc(DICTIONARY_BYTES_MAX)])
   await using nodes = await twoNodes(Buffer.concat([LAYER, seededRandom(3).bytes(1_000)]))
   const base = await nodes.here.layers.open(nodes.here.layers.add(previous))
@@ -125,22 +125,22 @@ test('a chunk that cannot be written fails the download with the disk error', as
   t.is(nodes.network.downloads.length, 2, 'the index and one request for chunks')
 })
 
-test('a blob with a failed write is not resumed and stored with a hole', async (t) => {
+test('a blob download is not resumed after a failed write, which would leave a hole', async (t) => {
   await using nodes = await twoNodes()
   nodes.there.components.peers.handleDownload(METHODS.blob, async function* (body) {
     yield await Promise.resolve(LAYER.subarray((body as { offset: number }).offset))
   })
   const content = await ContentStore.open(nodes.here.components, { directory: nodes.directory })
   const stage = content.stage.bind(content)
-  content.stage = async () => failingOnce(await stage(), nodes.here.reserve)
+  content.stage = async () => withFailingWrite(await stage(), nodes.here.reserve)
   const fetcher = new PeerFetcher(nodes.here.components, { content, exchange: nodes.here.exchange })
   const fetched = fetcher.fetchBlob(sha256(LAYER), LAYER.length, signal)
   await t.throwsAsync(fetched, { message: 'blob: storage operation failed' })
   t.false(content.has(sha256(LAYER)))
 })
 
-/** Reopens a staged blob so that its first write fails. */
-async function failingOnce(blob: StagedBlob, reserve: DiskReserve): Promise<StagedBlob> {
+/** Reopens a staged blob with a file handle whose first write fails. */
+async function withFailingWrite(blob: StagedBlob, reserve: DiskReserve): Promise<StagedBlob> {
   await blob.discard()
   const handle = await openFile(blob.path, 'w+')
   Object.defineProperty(handle, 'write', {

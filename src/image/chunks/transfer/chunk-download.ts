@@ -26,7 +26,10 @@ import type { LayerIndex } from '../layer-index.ts'
 
 /** Number of concurrent requests per layer. */
 const REQUEST_SLOTS = 2
-/** Maximum number of consecutive chunks assigned to one request slot, which is about one frame. */
+/**
+ * Chunks are divided among the request slots in stripes of consecutive chunks. This is the maximum
+ * length of a stripe, which is about one frame.
+ */
 const STRIPE_CHUNKS = 256
 /** Initial and minimum amount of content per request. */
 const REQUEST_BYTES = 256 << 10
@@ -37,10 +40,7 @@ const REQUEST_BYTES_MIN = 64 << 10
  */
 const FAST_REQUEST_MS = 4_000
 const SLOW_REQUEST_MS = 16_000
-/**
- * Rate in bytes per millisecond below which a link is slow enough for higher compression to pay
- * off.
- */
+/** Transfer rate, in bytes per millisecond, below which higher compression pays off. */
 const LOW_BANDWIDTH_RATE = 20_000
 /** Initial and maximum backoff for a peer that failed or is busy. It doubles with each failure. */
 const BACKOFF_MS = 100
@@ -50,7 +50,7 @@ const POLL_INTERVAL_MS = 100
 const MAX_POLL_INTERVAL_MS = 2_000
 /** Maximum number of peers polled concurrently. */
 const MAX_CONCURRENT_POLLS = 6
-/** Delay before retrying a peer that referred this node to other peers. */
+/** Delay before retrying a peer that sent no chunks and referred this node to other peers. */
 const REFERRAL_DELAY_MS = 2_000
 /** Timeout for polling a peer. */
 const POLL_TIMEOUT_MS = 3_000
@@ -95,11 +95,11 @@ export interface DownloadTask {
 
 interface ActiveRequest {
   readonly nodeId: string
-  /** The runs announced so far. */
+  /** The runs whose frame headers have arrived so far. */
   readonly runs: ChunkRun[]
 }
 
-/** Chunks that match the index. */
+/** A run of received chunks that has been verified against the index. */
 interface VerifiedRun {
   readonly run: ChunkRun
   readonly bytes: Uint8Array
@@ -117,15 +117,15 @@ export class ChunkDownload {
   readonly #failureReasons: string[] = []
   /** In-flight requests and the runs that they are delivering. */
   readonly #active = new Set<ActiveRequest>()
-  /** When a chunk last arrived, either here or at a peer that can forward it. */
+  /** When a chunk last arrived, either at this node or at a peer that can forward it. */
   #lastProgressMs: number
   /** Set once a chunk has arrived. From then on, the download waits for broken links to recover. */
   #hasReceived = false
 
-  constructor(parts: DownloadComponents, task: DownloadTask) {
-    this.#components = parts
+  constructor(components: DownloadComponents, task: DownloadTask) {
+    this.#components = components
     this.#task = task
-    this.#lastProgressMs = parts.clock.monotonicMs()
+    this.#lastProgressMs = components.clock.monotonicMs()
     for (const [nodeId, response] of task.responses) this.#updatePeer(nodeId, response)
   }
 
@@ -161,7 +161,9 @@ export class ChunkDownload {
     throw new SwarmError('UNAVAILABLE', `layer ${diffId}: no node could send it: ${reasons}`)
   }
 
-  /** Starts requests in idle slots, as long as enough is missing to justify them. */
+  /**
+   * Starts requests in idle slots, as long as enough data is missing to justify another request.
+   */
   #startRequests(requests: Map<number, Promise<void>>, signal: AbortSignal): void {
     for (let slot = 0; slot < REQUEST_SLOTS; slot++) {
       if (requests.has(slot)) continue
@@ -185,8 +187,8 @@ export class ChunkDownload {
   }
 
   /**
-   * Returns the missing chunks in a slot's stripes that are not in flight. If there are none, it
-   * returns such chunks from all stripes.
+   * Returns the missing chunks in a slot's stripes that are not in flight. If there are none,
+   * returns the missing chunks of all stripes that are not in flight.
    */
   #missingChunks(slot: number): { readonly wanted: ChunkSet; readonly sizeBytes: number } {
     const { index, held } = this.#task.partial
@@ -212,7 +214,7 @@ export class ChunkDownload {
     const { peers, random } = this.#components
     const reachable = new Set(peers.peers())
     const rank = (peer: Peer): number =>
-      2 * this.#costOf(peer) +
+      2 * this.#linkCost(peer) +
       (peer.held === undefined ? 1 : 0) +
       random.integer(TIE_BREAK_RANGE) / TIE_BREAK_RANGE
     return [...this.#peers.values()]
@@ -222,13 +224,13 @@ export class ChunkDownload {
       .toSorted((a, b) => a.rank - b.rank)[0]?.peer
   }
 
-  #costOf({ nodeId }: Peer): number {
+  #linkCost({ nodeId }: Peer): number {
     return linkCost(this.#components.peers.linkOf?.(nodeId))
   }
 
   /**
-   * A peer that has already sent everything we need is not retried while it has a request in
-   * flight.
+   * Whether a request may be sent to the peer now. A peer that referred this node to other peers is
+   * not retried while a request to it is still in flight.
    */
   #isReady({ nodeId, retryAtMs, hasReferred }: Peer): boolean {
     if (retryAtMs > this.#components.clock.monotonicMs()) return false
@@ -236,14 +238,15 @@ export class ChunkDownload {
   }
 
   /**
-   * The urgency depends on whether other peers could forward the chunks that `peer` already sent.
+   * Returns the urgency of the next request to `peer`. It depends on whether other peers could
+   * forward the chunks that `peer` has already sent.
    */
   #urgencyFor(peer: Peer): number {
     if (!peer.hasReferred) return URGENCY.none
     const reachable = new Set(this.#components.peers.peers())
-    const cost = this.#costOf(peer)
+    const cost = this.#linkCost(peer)
     const hasOthers = [...this.#peers.values()].some(
-      (other) => other !== peer && reachable.has(other.nodeId) && this.#costOf(other) <= cost,
+      (other) => other !== peer && reachable.has(other.nodeId) && this.#linkCost(other) <= cost,
     )
     return hasOthers ? URGENCY.some : URGENCY.high
   }
@@ -280,16 +283,16 @@ export class ChunkDownload {
     let bytes = 0
     const request: ActiveRequest = { nodeId: peer.nodeId, runs: [] }
     this.#active.add(request)
-    using watch = new StallWatchdog(clock, signal)
+    using watchdog = new StallWatchdog(clock, signal)
     try {
-      const options = { signal: watch.signal }
+      const options = { signal: watchdog.signal }
       const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, query, options)
       const expected = new ExpectedFrames(partial.index, query)
       const onHeader = (header: FrameHeader): void => {
         expected.accept(header)
         request.runs.push(header)
       }
-      for await (const frame of readFrames(withProgress(source, watch), onHeader)) {
+      for await (const frame of readFrames(withProgress(source, watchdog), onHeader)) {
         bytes += frame.packed.length
         const verified = await this.#verify(frame, query.bases)
         if (verified !== undefined && verified.run.count > 0) yield verified
@@ -314,7 +317,10 @@ export class ChunkDownload {
     }
   }
 
-  /** Handles a peer that has already sent all its chunks, to other nodes or in another request. */
+  /**
+   * Handles an empty response, which means that the peer has already sent the requested chunks,
+   * either to other nodes or in another request.
+   */
   async #onReferral(peer: Peer, signal: AbortSignal): Promise<void> {
     this.#lastProgressMs = this.#components.clock.monotonicMs()
     await this.#poll(peer, signal)
@@ -325,7 +331,7 @@ export class ChunkDownload {
   }
 
   /**
-   * Returns undefined if the frame's dictionary cannot be read locally.
+   * Decompresses and verifies a frame. Returns undefined if its dictionary cannot be read locally.
    * @throws INVALID_ARGUMENT, UNAVAILABLE
    */
   async #verify(frame: Frame, bases: readonly Digest[]): Promise<VerifiedRun | undefined> {
@@ -339,7 +345,7 @@ export class ChunkDownload {
       const bytes = await layer.read(dictionary.first, dictionary.count)
       return await verifyRun(partial.index, frame, bytes)
     } catch (error) {
-      // The local copy may be the one that is damaged, so stop offering dictionaries.
+      // The local base layer may be damaged, so stop offering base layers as dictionaries.
       partial.forgetBases()
       if (isSwarmError(error, 'INVALID_ARGUMENT')) {
         throw new SwarmError(
@@ -381,7 +387,7 @@ export class ChunkDownload {
     peer.retryAtMs = clock.monotonicMs() + delayMs
   }
 
-  /** Polls some of the peers with partial copies for the chunks that they have. */
+  /** Asks some of the peers with partial copies which chunks they have now. */
   async #pollPeers(signal: AbortSignal): Promise<void> {
     const { clock, random, peers } = this.#components
     const reachable = new Set(peers.peers())
@@ -400,10 +406,10 @@ export class ChunkDownload {
     const { clock, peers, access, log } = this.#components
     const { diffId, partial } = this.#task
     peer.lastPollMs = clock.monotonicMs()
-    using watch = new StallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
+    using watchdog = new StallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
     try {
       const query = { diffId, index: access.index }
-      const options = { signal: watch.signal }
+      const options = { signal: watchdog.signal }
       const response = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
       const found = decodeChunkBody('layerResponse', response)
       if (found?.indexDigest === partial.indexDigest) this.#updatePeer(peer.nodeId, found)
@@ -486,10 +492,10 @@ function hasAny(held: ChunkSet | undefined, missing: ChunkSet): boolean {
 
 async function* withProgress(
   source: AsyncIterable<Uint8Array>,
-  watch: StallWatchdog,
+  watchdog: StallWatchdog,
 ): AsyncGenerator<Uint8Array, void> {
   for await (const piece of source) {
-    watch.reset()
+    watchdog.reset()
     yield piece
   }
 }

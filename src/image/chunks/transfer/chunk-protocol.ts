@@ -2,11 +2,11 @@
  * The peer protocol for the chunks of a layer, which is identified by `diffId`, the digest of its
  * uncompressed tar. Access is controlled in the same way as for blobs (`fetch-guard.ts`).
  *
- * - `image.layer` (request): returns the peer's chunks and the nodes that recently requested the
- *   layer.
+ * - `image.layer` (request): returns which chunks the peer has, and which nodes recently requested
+ *   the layer.
  * - `image.layerIndex` (download): returns the compressed index.
  * - `image.chunks` (download): returns frames with some of the requested chunks. An empty response
- *   means that other nodes have them.
+ *   means that other nodes have those chunks.
  */
 import { z } from 'zod'
 import { isDigest } from '../../oci/digest.ts'
@@ -29,12 +29,13 @@ const BITMAP_BYTES_MAX = 1 << 17
 const BASES_MAX = 8
 
 /**
- * How urgently a node needs chunks that the peer has already sent to nodes that could forward them.
+ * How urgently a node needs chunks from a peer that has already sent them to other nodes. Those
+ * nodes could forward the chunks instead.
  */
 export const URGENCY = {
-  /** The requester can wait for those nodes. */
+  /** The requester can wait for the other nodes to forward the chunks. */
   none: 0,
-  /** Those nodes do not have the chunks or are not forwarding them. */
+  /** The other nodes do not have the chunks or are not forwarding them. */
   some: 1,
   /** The requester knows no other source. */
   high: 2,
@@ -53,7 +54,7 @@ const schemas = {
   layerResponse: z
     .object({
       indexDigest: digest,
-      /** Omitted if the peer has every chunk. */
+      /** Bitmap of the chunks that the peer has. Omitted if it has every chunk. */
       held: bitmap.optional(),
       others: z.array(z.string().max(64)).max(OTHER_PEERS_MAX),
     })
@@ -76,7 +77,7 @@ const schemas = {
 
 /** Identifies the layer in a request. */
 export type LayerRequest = z.infer<typeof schemas.layerRequest>
-/** The part of a layer that a node has, or null if it has none of it. */
+/** Describes which chunks of a layer a node has, or is null if the node has none. */
 export type LayerResponse = z.infer<typeof schemas.layerResponse>
 export type ChunksRequest = z.infer<typeof schemas.chunksRequest>
 
