@@ -9,7 +9,7 @@ import {
   fromByteString,
 } from '../host/files/rooted-files.ts'
 import type { OpenLocation, FileLocation } from '../host/files/rooted-files.ts'
-import { TreeReader, linkTarget } from '../host/files/tree-reader.ts'
+import { TreeReader, readLinkTarget } from '../host/files/tree-reader.ts'
 import type { TreeItem } from '../host/files/tree-reader.ts'
 import { tarEnd, tarHeader, tarPadding } from '../formats/tar/tar-writer.ts'
 
@@ -32,7 +32,7 @@ export async function statInRoot(root: string, path: string): Promise<ContainerF
 /** Returns a link's final target, as Docker reports it, or its literal target if it is dangling. */
 async function finalTarget(root: string, path: string, link: FileLocation): Promise<string> {
   await using target = await findInRoot(root, path, { followsLast: true }).catch(ignoreUnresolved)
-  return target === undefined ? await linkTarget(link) : `/${target.path}`
+  return target === undefined ? await readLinkTarget(link) : `/${target.path}`
 }
 
 /**

@@ -1,15 +1,15 @@
 /**
  * The only resolver for paths below an untrusted root: a container's files, a volume or a layer. A
  * program there may replace a directory with a symbolic link to the host's `/etc` at any moment, so
- * the kernel is never given a whole path. Each directory is opened relative to its parent, this
- * module follows links itself, inside the root, and the final call names an entry of an open
- * directory.
+ * the kernel is never given a whole path. Instead, each directory is opened relative to its parent.
+ * This module follows links itself, without leaving the root, and the final system call refers to a
+ * single entry of an open directory.
  *
  * Node has no openat(2), but `/proc/self/fd/N/NAME` does the same for every call that does not
  * follow a link at the end of its path.
  *
  * File names need not be UTF-8, so names and paths are byte strings (one latin1 character per
- * byte). The functions that accept a root's path are the exception: they use ordinary strings.
+ * byte). The exception is the functions that take the root as a path: they use ordinary strings.
  */
 import type { Stats } from 'node:fs'
 import { constants } from 'node:fs'
@@ -101,7 +101,10 @@ export class Directory implements AsyncDisposable {
     }
   }
 
-  /** Changes the mode of an entry, unless it is a link: chmod(2) by name would follow that. */
+  /**
+   * Changes the mode of an entry, unless it is a symbolic link. Uses a descriptor, because chmod(2)
+   * by name would follow a link.
+   */
   async chmod(name: string, mode: number): Promise<void> {
     const { calls } = this
     const descriptor = await calls.open(this.at(name), O_PATH | constants.O_NOFOLLOW, 0)
@@ -115,9 +118,9 @@ export class Directory implements AsyncDisposable {
 
   /** Removes an entry recursively. */
   async remove(name: string): Promise<void> {
-    await using inner = await this.open(name)
-    if (inner === undefined) return await this.calls.unlink(this.at(name))
-    for (const child of await inner.names()) await inner.remove(child)
+    await using subdirectory = await this.open(name)
+    if (subdirectory === undefined) return await this.calls.unlink(this.at(name))
+    for (const child of await subdirectory.names()) await subdirectory.remove(child)
     await this.calls.rmdir(this.at(name))
   }
 
@@ -151,8 +154,8 @@ export class Directory implements AsyncDisposable {
 }
 
 /**
- * The state of one lookup. `..` returns to a directory that is still open; the kernel never
- * resolves it.
+ * The state of one lookup. `..` is handled by returning to a parent directory that is still open,
+ * so the kernel never resolves it.
  */
 class Walk {
   readonly #root: Directory
@@ -182,7 +185,7 @@ class Walk {
         if (target.startsWith('/')) await this.ascend(Infinity)
         pending.push(...reversedComponents(target))
       } else if (isLast) return this.#transfer(location)
-      else await this.#create(location)
+      else await this.#createParent(location)
     }
     return this.#transfer(await this.#current.entry('.'))
   }
@@ -198,15 +201,15 @@ class Walk {
   }
 
   async #maybeDescend(name: string): Promise<boolean> {
-    const inner = await this.#current.open(name)
-    if (inner === undefined) return false
-    this.#opened.push(inner)
+    const subdirectory = await this.#current.open(name)
+    if (subdirectory === undefined) return false
+    this.#opened.push(subdirectory)
     if (this.#opened.length <= DEPTH_MAX) return true
     throw this.#invalidPathError(`more than ${DEPTH_MAX} directories deep`)
   }
 
   /** Handles a parent that could not be opened: creates and enters it if that is allowed. */
-  async #create(parent: FileLocation): Promise<void> {
+  async #createParent(parent: FileLocation): Promise<void> {
     const { onCreate } = this.#options
     if (onCreate === undefined) {
       const reason = parent.stats === undefined ? 'no such file or directory' : 'not a directory'

@@ -35,7 +35,7 @@ export class TreeReader {
 
   /**
    * Reads the file at `location`, and everything below it if it is a directory.
-   * @yields each file, the first one under the name `path`
+   * @yields each file, starting with the one at `location`, whose entry is named `path`
    */
   async *read(location: FileLocation, path: string): AsyncGenerator<TreeItem> {
     const { stats } = location
@@ -64,7 +64,7 @@ export class TreeReader {
   }
 
   async *#readLeaf(entry: TreeEntry, location: FileLocation): AsyncGenerator<TreeItem> {
-    const inode = await sharedInode(location)
+    const inode = await hardLinkKey(location)
     const first = inode === undefined ? undefined : this.#paths.get(inode)
     if (first !== undefined) {
       yield { entry: { ...entry, type: 'hardlink', linkPath: first }, location }
@@ -77,7 +77,7 @@ export class TreeReader {
       yield { entry: { ...entry, sizeBytes: size }, location, content: readContent(file, size) }
     } else {
       const linkPath =
-        entry.type === 'symlink' ? await linkTarget(location).catch(ignoreVanished) : ''
+        entry.type === 'symlink' ? await readLinkTarget(location).catch(ignoreVanished) : ''
       if (linkPath === undefined) return
       yield { entry: { ...entry, linkPath }, location }
     }
@@ -86,18 +86,24 @@ export class TreeReader {
 }
 
 /** Returns the target of the symbolic link at `location`, as a byte string. */
-export async function linkTarget({ directory, name }: FileLocation): Promise<string> {
+export async function readLinkTarget({ directory, name }: FileLocation): Promise<string> {
   return directory.calls.readlink(directory.at(name), 'latin1')
 }
 
-/** Returns a key for a hard-linked file. Inode numbers may be too large for a `number`. */
-async function sharedInode({ directory, name, stats }: FileLocation): Promise<string | undefined> {
+/**
+ * Returns a key that identifies a hard-linked file, or undefined if the file has only one link. It
+ * reads the stats again as bigints, because inode numbers may be too large for a `number`.
+ */
+async function hardLinkKey({ directory, name, stats }: FileLocation): Promise<string | undefined> {
   if (stats === undefined || stats.nlink < 2) return undefined
   const exact = await lstat(directory.at(name), { bigint: true }).catch(ignoreVanished)
   return exact && `${exact.dev}:${exact.ino}`
 }
 
-/** A `catch` handler. readlink(2) fails with EINVAL if the file is no longer a link. */
+/**
+ * A `catch` handler that ignores a file that has vanished. readlink(2) fails with EINVAL if the
+ * file is no longer a link.
+ */
 function ignoreVanished(error: unknown): undefined {
   if (hasErrno(error, 'ENOENT', 'EINVAL')) return undefined
   throw error

@@ -68,7 +68,10 @@ interface OpenFile {
   sizeBytes: number
 }
 
-/** Writes one tree. For each entry: `locate`, `create`, `write` or `skip` its content, `end`. */
+/**
+ * Writes one tree. For each entry, call `locate` and `create`, then `write` or `skip` for its
+ * content, and finally `end`.
+ */
 export class TreeWriter implements AsyncDisposable {
   readonly #root: Directory
   readonly #rules: WriteRules
@@ -91,7 +94,7 @@ export class TreeWriter implements AsyncDisposable {
    */
   async locate(path: string): Promise<FileLocation> {
     assert(this.#file === undefined, 'the previous entry must be ended first')
-    const names = entryNames(path)
+    const names = splitEntryPath(path)
     const name = names.pop() ?? '.'
     const parentPath = [this.#rules.target ?? '', ...names].join('/')
     if (this.#parent === undefined || parentPath !== this.#parentPath) {
@@ -196,7 +199,7 @@ export class TreeWriter implements AsyncDisposable {
       await using location = await this.#root
         .find(path, { followsLast: false })
         .catch(ignoreUnresolved)
-      // A running container may have removed or replaced it.
+      // A running container may have removed or replaced the directory.
       if (location?.stats?.isDirectory() !== true) continue
       const { directory, name } = location
       await directory.calls.lutimes(directory.at(name), modifiedSeconds, modifiedSeconds)
@@ -232,7 +235,9 @@ export class TreeWriter implements AsyncDisposable {
     )
   }
 
-  /** Sets the metadata of an entry that is not a regular file; `end` handles those. */
+  /**
+   * Sets the metadata of an entry that is not a regular file. Regular files are handled by `end`.
+   */
   async #setMetadata(entry: TreeEntry, location: FileLocation): Promise<void> {
     const { directory, name } = location
     const path = directory.at(name)
@@ -255,7 +260,7 @@ export function findEntry(
   target = '',
 ): Promise<OpenLocation | undefined> {
   return root
-    .find([target, ...entryNames(path)].join('/'), { followsLast: false })
+    .find([target, ...splitEntryPath(path)].join('/'), { followsLast: false })
     .catch(ignoreUnresolved)
 }
 
@@ -265,7 +270,7 @@ export function isWithin(path: string, directory: string): boolean {
 }
 
 /** Splits an entry's path into components, resolving `.` and `..`. @throws INVALID_ARGUMENT */
-function entryNames(path: string): string[] {
+function splitEntryPath(path: string): string[] {
   if (path.includes('\0')) throw badEntry('a path contains a NUL byte')
   const names: string[] = []
   for (const name of path.split('/')) {

@@ -15,13 +15,17 @@ const VERSION = 2
 const REPLY_TIMEOUT_MS = 15_000
 
 /**
- * A keeper of version 1 hangs up on new connections while DNS queries use all its slots. A query
- * keeps its slot for up to 12 s, so these attempts outlast it.
+ * The number of connection attempts and the pause between them. A version 1 keeper closes new
+ * connections while DNS queries occupy all its slots. A query keeps its slot for up to 12 s, so the
+ * retries last longer than that.
  */
 const BUSY_ATTEMPTS = 1_500
 const BUSY_PAUSE_MS = 10
 
-/** Version 1 ignores the first line. Every version replies to the second with an error. */
+/**
+ * Asks for the keeper's version. Version 1 ignores the first line. Every version replies to the
+ * second line with an error, which marks the end of the reply.
+ */
 const GREETING = 'version\nlisten nothing\n'
 
 /** A connection that the keeper has accepted. */

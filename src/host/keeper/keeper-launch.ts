@@ -23,7 +23,7 @@ const SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=skein.
 /** Open sockets for the new keeper to hold: descriptors by name, such as `udp 10.0.0.1 53`. */
 type InheritedSockets = ReadonlyMap<string, number>
 
-interface Launch {
+interface LaunchOptions {
   readonly bytes: Uint8Array
   readonly scope: readonly string[]
   readonly path: string
@@ -31,8 +31,8 @@ interface Launch {
 }
 
 /**
- * Starts a keeper from the first directory that allows execution. It takes over `path` from any
- * other keeper.
+ * Starts a keeper, using the first candidate directory that allows programs to be executed. The new
+ * keeper takes over `path` from any other keeper.
  * @throws UNAVAILABLE
  */
 export async function launchKeeper(
@@ -65,7 +65,7 @@ export async function launchKeeper(
 }
 
 /** Runs a copy of the program, because an upgrade replaces the original while the keeper runs. */
-async function runFrom(parent: string, launch: Launch): Promise<string> {
+async function runFrom(parent: string, launch: LaunchOptions): Promise<string> {
   const { scope, path, sockets } = launch
   const directory = mkdtempSync(join(parent, 'skein-'))
   try {
@@ -78,8 +78,8 @@ async function runFrom(parent: string, launch: Launch): Promise<string> {
 }
 
 /**
- * Resolves to the program's error output once it closes that stream, which it does when it is
- * listening.
+ * Runs the program and resolves to its error output once it closes that stream, which a keeper does
+ * as soon as it is listening.
  */
 async function run(
   [file = '', ...args]: readonly string[],
