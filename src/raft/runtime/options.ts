@@ -32,16 +32,19 @@ export interface RaftOptions {
   readonly address: string
   /** Length of one tick. */
   readonly tickMs?: number
-  /** Minimum ticks without a leader before a follower campaigns. Randomised up to twice this. */
+  /**
+   * Minimum number of ticks without a leader before a follower campaigns. The actual timeout is
+   * randomised, up to twice this value.
+   */
   readonly electionTicks?: number
   /** Ticks between a leader's heartbeats. */
   readonly heartbeatTicks?: number
   /**
-   * Ticks between heartbeats to learners, for clusters that have many of them. Must be less than
+   * Ticks between heartbeats to learners. Useful in clusters with many learners. Must be less than
    * `electionTicks`, and ideally at most half of it. Defaults to `heartbeatTicks`.
    */
   readonly learnerHeartbeatTicks?: number
-  /** Number of entries applied since the last snapshot that triggers a new one. */
+  /** A new snapshot is taken once this many entries have been applied since the last one. */
   readonly snapshotThreshold?: number
   /** Like `snapshotThreshold`, in bytes of entry data. Bounds the log's memory use. */
   readonly snapshotThresholdBytes?: number
@@ -89,9 +92,12 @@ const DEFAULTS = {
   leaseReads: false,
 }
 
-/** A command must fit in one transport frame. Larger ones fail with INVALID_ARGUMENT. */
+/**
+ * Maximum size of a command, which must fit in one transport frame. Larger commands fail with
+ * INVALID_ARGUMENT.
+ */
 export const COMMAND_BYTES_MAX = 2 * MEBIBYTE
-/** Limit on uncommitted proposals. Further ones fail with RESOURCE_EXHAUSTED. */
+/** Maximum total size of uncommitted proposals. Further proposals fail with RESOURCE_EXHAUSTED. */
 export const UNCOMMITTED_BYTES_MAX = 64 * MEBIBYTE
 /** Limits on the messages and entry bytes in flight to one follower. */
 export const INFLIGHT_MESSAGES_MAX = 64

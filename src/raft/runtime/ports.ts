@@ -44,8 +44,8 @@ export interface StateMachine<R> {
    */
   apply(entries: readonly CommittedEntry[]): readonly R[]
   /**
-   * Throws if `apply` could not handle `command`. The leader calls this before appending the
-   * command, since it would stop every member once it was in the log.
+   * Throws if `apply` would be unable to handle `command`. The leader calls this before appending a
+   * command, because an invalid command in the log would stop every member.
    */
   check?(command: Uint8Array): void
   /** Captures a consistent view of the state, which is streamed while later entries are applied. */
@@ -76,7 +76,10 @@ export interface TransportHandler {
    * @throws the same errors as `Raft.apply`
    */
   onCommand?(from: ServerId, command: Uint8Array): Promise<EntryId>
-  /** Reports a broken or failed connection to `peer`. `closed` means that its process closed it. */
+  /**
+   * Reports a broken or failed connection to `peer`. `closed` means that the peer's process closed
+   * the connection.
+   */
   onUnreachable(peer: ServerId, reason: 'closed' | 'timeout'): void
 }
 
@@ -90,7 +93,8 @@ export interface SnapshotTransfer extends SnapshotOffer {
   /**
    * Streams the content from byte `offset` in checksummed chunks (`snapshot-chunks.ts`). A
    * transport must pass the bytes on unchanged, but may split and merge them freely. The receiver
-   * calls this at most once, which tells the sender where to start. Throws if the stream breaks.
+   * calls this at most once, and that call tells the sender where to start. Throws if the stream
+   * breaks.
    */
   read(offset: number): AsyncIterable<Uint8Array>
 }
@@ -110,7 +114,7 @@ export interface Line {
   /**
    * Set if the transport itself monitors liveness at both ends, well within Raft's timeouts, so
    * that an idle leader can skip heartbeats. `silentMs` is the time since any traffic arrived from
-   * the peer, and `beatMs` the longest expected heartbeat interval. Both ends must support this.
+   * the peer, and `beatMs` is the longest expected heartbeat interval. Both ends must support this.
    */
   readonly watched?: { readonly silentMs: number; readonly beatMs: number }
 }

@@ -124,7 +124,7 @@ function trySend(
 /**
  * Returns the next entries to send, or none while the in-flight window is full. An empty append is
  * still sent in that case, so that a follower whose messages were all lost can reject it and be
- * probed again (see the `stuck-follower` scenario).
+ * probed again (the `stuck-follower` bug family).
  */
 function entriesToSend(raft: Raft, progress: Progress): ReturnType<typeof raft.log.entries> {
   if (progress.mode === 'replicate' && progress.inflights.full) return []
