@@ -1,7 +1,7 @@
 /**
  * Batches small writes to a stream. Chunks written in the same event loop turn, or while a write is
- * in progress, are sent together. Sending a single log line costs about as much as sending 64 KiB
- * of them.
+ * in progress, are sent together. Sending a single log line costs about as much as sending a 64 KiB
+ * batch.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 

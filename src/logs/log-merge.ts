@@ -12,7 +12,7 @@ export class LogMerge<T> {
   readonly #records: T[] = []
   readonly #pumps = new Set<Promise<void>>()
   /** Sources that are waiting for buffer space. */
-  #waiting: (() => void)[] = []
+  #blockedSources: (() => void)[] = []
   #wakeReader: (() => void) | undefined
   /** No more sources will be added. */
   #sealed = false
@@ -24,7 +24,7 @@ export class LogMerge<T> {
   add(source: AsyncIterable<T>): void {
     const pump = this.#pump(source).finally(() => {
       this.#pumps.delete(pump)
-      this.#wake()
+      this.#notifyReader()
     })
     this.#pumps.add(pump)
   }
@@ -37,13 +37,13 @@ export class LogMerge<T> {
   /** Ends the merge once the current sources have ended. */
   seal(): void {
     this.#sealed = true
-    this.#wake()
+    this.#notifyReader()
   }
 
   /** Makes the reader fail with `error`. */
   fail(error: unknown): void {
     this.#failure ??= { error }
-    this.#wake()
+    this.#notifyReader()
   }
 
   /**
@@ -82,9 +82,9 @@ export class LogMerge<T> {
       for await (const record of source) {
         if (this.#stopped) return
         this.#records.push(record)
-        this.#wake()
+        this.#notifyReader()
         while (this.#mustWait()) {
-          await new Promise<void>((resolve) => this.#waiting.push(resolve))
+          await new Promise<void>((resolve) => this.#blockedSources.push(resolve))
         }
       }
     } catch (error) {
@@ -96,14 +96,14 @@ export class LogMerge<T> {
     return !this.#stopped && this.#records.length >= MERGED_RECORDS_MAX
   }
 
-  #wake(): void {
+  #notifyReader(): void {
     this.#wakeReader?.()
     this.#wakeReader = undefined
   }
 
   #wakeSources(): void {
-    const waiting = this.#waiting
-    this.#waiting = []
+    const waiting = this.#blockedSources
+    this.#blockedSources = []
     for (const wake of waiting) wake()
   }
 }

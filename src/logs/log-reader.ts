@@ -3,10 +3,10 @@
  * run. Local tasks are read from their files and remote tasks over the mesh (`log-protocol.ts`).
  *
  * An unreachable node never blocks the logs of the others. Without `follow`, all available lines
- * come first, and then Docker's error that names the unreachable nodes. With `follow`, the task
- * gets a notice on standard error, and its log resumes when the node returns. conmon logs resume
- * without gaps or duplicates. Other logs have coarse timestamps, so lines near the gap may be
- * repeated.
+ * come first, followed by Docker's error that lists the unreachable nodes. With `follow`, a notice
+ * is inserted into the task's standard error, and its log resumes when the node returns. Logs
+ * written by conmon resume without gaps or duplicates. Other logs have coarse timestamps, so lines
+ * near the gap may be repeated.
  */
 import type { LogLine } from '../runtime/output/task-log.ts'
 import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
@@ -30,7 +30,9 @@ import type { LocalLogs } from './log-server.ts'
 /** Number of logs read concurrently when not following. Each one holds files open. */
 const READ_CONCURRENCY = 8
 
-/** Number of tasks that one reader can follow. More fail with RESOURCE_EXHAUSTED. */
+/**
+ * Maximum number of tasks that one reader can follow. Exceeding it fails with RESOURCE_EXHAUSTED.
+ */
 export const FOLLOWED_LOGS_MAX = 256
 
 /** Delay before retrying a log that could not be followed. */
@@ -102,7 +104,7 @@ export class SwarmLogReader implements LogReader {
     target: LogTarget,
     { options, failures }: { readonly options: LogOptions; readonly failures: Map<string, string> },
   ): () => void {
-    const tasks = this.#tasks(target)
+    const tasks = this.#listTasks(target)
     const readers = Math.min(READ_CONCURRENCY, tasks.length)
     for (let reader = 0; reader < readers; reader += 1) {
       merge.add(this.#readSequentially(tasks, options, failures))
@@ -119,18 +121,18 @@ export class SwarmLogReader implements LogReader {
   ): AsyncGenerator<LogRecord> {
     for (let task = tasks.shift(); task !== undefined; task = tasks.shift()) {
       try {
-        for await (const line of this.#lines(task, options)) yield toLogRecord(task, line)
+        for await (const line of this.#readLines(task, options)) yield toLogRecord(task, line)
       } catch (error) {
         if (options.signal.aborted) return
         if (!isSwarmError(error)) throw error
         // The task has not started yet, or its log has been deleted.
         if (error.code === 'NOT_FOUND') continue
-        failures.set(task.nodeId, reasonText(task, error))
+        failures.set(task.nodeId, describeFailure(task, error))
       }
     }
   }
 
-  /** Follows existing and future tasks; returns a function that stops it. */
+  /** Follows existing and future tasks. Returns a function that stops watching for new tasks. */
   #followAll(
     merge: LogMerge<LogRecord>,
     target: LogTarget,
@@ -139,9 +141,9 @@ export class SwarmLogReader implements LogReader {
     const { store } = this.#components
     let followed = new Set<string>()
     // `tail` does not apply to tasks that start later: all of their output is new.
-    const { tail: _tail, ...later } = options
+    const { tail: _tail, ...laterOptions } = options
     const followNewTasks = (taskOptions: LogOptions): void => {
-      const tasks = this.#tasks(target)
+      const tasks = this.#listTasks(target)
       followed = new Set(tasks.map((task) => task.id).filter((id) => followed.has(id)))
       for (const task of tasks) {
         if (followed.has(task.id)) continue
@@ -156,7 +158,7 @@ export class SwarmLogReader implements LogReader {
     }
     followNewTasks(options)
     return store.onCommit((commit) => {
-      if (affectsTarget(commit, target)) followNewTasks(later)
+      if (affectsTarget(commit, target)) followNewTasks(laterOptions)
     })
   }
 
@@ -177,7 +179,7 @@ export class SwarmLogReader implements LogReader {
     let warned = false
     for (;;) {
       try {
-        for await (const line of this.#lines(task, options, last)) {
+        for await (const line of this.#readLines(task, options, last)) {
           warned = false
           last = { time: line.time, count: line.time === last?.time ? last.count + 1 : 1 }
           yield toLogRecord(task, line)
@@ -186,13 +188,13 @@ export class SwarmLogReader implements LogReader {
       } catch (error) {
         if (options.signal.aborted) return
         if (!isSwarmError(error)) throw error
-        const isMissing = error.code !== 'NOT_FOUND'
-        if (isMissing && !warned) {
+        const hasLostLines = error.code !== 'NOT_FOUND'
+        if (hasLostLines && !warned) {
           warned = true
-          yield toLogRecord(task, missingLine(reasonText(task, error), clock.wallMs()))
+          yield toLogRecord(task, gapNotice(describeFailure(task, error), clock.wallMs()))
         }
         if (!this.#mayStillWrite(task)) {
-          if (isMissing) failures.set(task.nodeId, reasonText(task, error))
+          if (hasLostLines) failures.set(task.nodeId, describeFailure(task, error))
           return
         }
       }
@@ -210,7 +212,7 @@ export class SwarmLogReader implements LogReader {
    * Returns the target's assigned tasks in creation order, except those on nodes that have been
    * removed from the swarm.
    */
-  #tasks(target: LogTarget): Task[] {
+  #listTasks(target: LogTarget): Task[] {
     const { store } = this.#components
     const tasks =
       'serviceId' in target
@@ -222,7 +224,7 @@ export class SwarmLogReader implements LogReader {
   }
 
   // Reads the lines of one task, starting after the position `after` if it is given.
-  async *#lines(task: Task, options: LogOptions, after?: Position): AsyncGenerator<LogLine> {
+  async *#readLines(task: Task, options: LogOptions, after?: Position): AsyncGenerator<LogLine> {
     const { stdout, stderr, follow, tail, sinceMs, signal } = options
     const since = after?.time ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
     const request: LogRequest = {
@@ -235,15 +237,15 @@ export class SwarmLogReader implements LogReader {
     const lines =
       task.nodeId === this.#nodeId
         ? readLocalLog(this.#components.agent, request, signal)
-        : this.#remoteLines(task.nodeId, request, signal)
-    let repeated = after?.count ?? 0
+        : this.#readRemoteLines(task.nodeId, request, signal)
+    let linesToSkip = after?.count ?? 0
     for await (const line of lines) {
-      if (repeated > 0 && line.time === after?.time) repeated -= 1
+      if (linesToSkip > 0 && line.time === after?.time) linesToSkip -= 1
       else yield line
     }
   }
 
-  async *#remoteLines(
+  async *#readRemoteLines(
     nodeId: string,
     request: LogRequest,
     signal: AbortSignal,
@@ -294,13 +296,13 @@ export function toLogRecord(task: Task, { stream, time, line, isPartial }: LogLi
     nodeId: task.nodeId,
     serviceId: task.serviceId,
     stream,
-    timestamp: utcTime(time),
+    timestamp: toUtcTime(time),
     line: Buffer.from(isPartial === true ? line : `${line}\n`),
   }
 }
 
 /** Converts conmon's local time to the UTC that Docker clients expect, keeping the precision. */
-function utcTime(time: string): string {
+function toUtcTime(time: string): string {
   if (time.endsWith('Z')) return time
   const ms = Date.parse(time)
   if (Number.isNaN(ms)) return time
@@ -308,7 +310,7 @@ function utcTime(time: string): string {
   return `${new Date(ms).toISOString().slice(0, 19)}${decimals}Z`
 }
 
-function missingLine(reason: string, wallMs: number): LogLine {
+function gapNotice(reason: string, wallMs: number): LogLine {
   const line = `skein: lines are missing here: ${reason}`
   return { stream: 'stderr', time: wallTimeText(wallMs), line }
 }
@@ -320,8 +322,8 @@ const UNREACHABLE_CODES: ReadonlySet<ErrorCode> = new Set([
   'SHUTTING_DOWN',
 ])
 
-/** Uses Docker's message where Docker has one. */
-function reasonText(task: Task, error: SwarmError): string {
+/** Describes why a task's log could not be read, in Docker's wording where Docker has any. */
+function describeFailure(task: Task, error: SwarmError): string {
   const node = `node ${task.nodeId}`
   return UNREACHABLE_CODES.has(error.code)
     ? `${node} is not available`

@@ -1,7 +1,7 @@
 /**
  * Serves the logs of this node's tasks to managers (`log-protocol.ts`). The mesh authenticates the
  * requester, and the local replica shows whether it is a manager, so a compromised worker cannot
- * read them.
+ * read the logs.
  */
 import type { Agent } from '../agent/agent.ts'
 import type { LogLine } from '../runtime/output/task-log.ts'
@@ -12,7 +12,10 @@ import { BatchWriter } from './batch-writer.ts'
 import { decodeLogRequest, encodeLine } from './log-protocol.ts'
 import type { LogRequest } from './log-protocol.ts'
 
-/** Number of logs served concurrently, each with open files. More fail with RESOURCE_EXHAUSTED. */
+/**
+ * Maximum number of logs served concurrently, since each holds files open. Further requests fail
+ * with RESOURCE_EXHAUSTED.
+ */
 export const SERVED_LOGS_MAX = 256
 
 /** The source of this node's logs. */
@@ -41,7 +44,7 @@ export class LogServer {
   readonly #store: StoreView
   readonly #agent: LocalLogs
   readonly #closing = new AbortController()
-  #served = 0
+  #activeStreams = 0
 
   constructor(components: { readonly store: StoreView; readonly agent: LocalLogs }) {
     this.#store = components.store
@@ -56,13 +59,13 @@ export class LogServer {
       throw new SwarmError('PERMISSION_DENIED', `logs: node ${stream.nodeId} is not a manager`)
     }
     const request = decodeLogRequest(header)
-    if (this.#served >= SERVED_LOGS_MAX) {
+    if (this.#activeStreams >= SERVED_LOGS_MAX) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
         `logs: this node has reached the limit of ${SERVED_LOGS_MAX} open logs`,
       )
     }
-    this.#served += 1
+    this.#activeStreams += 1
     const cancel = new AbortController()
     void abortAtEnd(stream, cancel)
     const signal = AbortSignal.any([cancel.signal, this.#closing.signal])
@@ -78,7 +81,7 @@ export class LogServer {
       }
       if (this.#closing.signal.aborted) throw this.#closing.signal.reason as Error
     } finally {
-      this.#served -= 1
+      this.#activeStreams -= 1
     }
   }
 
@@ -88,7 +91,10 @@ export class LogServer {
   }
 }
 
-/** The requester never sends data, so the end of its stream means that it left. Never rejects. */
+/**
+ * Aborts `cancel` when the incoming stream ends. The requester never sends data, so the end of its
+ * stream means that it has disconnected. Never rejects.
+ */
 async function abortAtEnd(stream: Duplex, cancel: AbortController): Promise<void> {
   try {
     const incoming = stream.source[Symbol.asyncIterator]()

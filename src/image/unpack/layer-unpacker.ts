@@ -36,7 +36,7 @@ export interface LayerSource {
 const MAX_LAYER_ENTRIES = 500_000
 /** Maximum uncompressed size of a layer. */
 export const MAX_LAYER_BYTES = 16 * 2 ** 30
-/** Timeout for one layer. A slow board writes 5 MB/s. */
+/** Timeout for unpacking one layer. A slow single-board computer writes only 5 MB/s. */
 const UNPACK_TIMEOUT_MS = 60 * 60_000
 /** Maximum number of characters kept from the child's output. */
 const MAX_CHILD_OUTPUT = 4 << 20
@@ -191,7 +191,8 @@ async function startChild(diffId: Digest, target: UnpackTarget): Promise<Child> 
 }
 
 function childCommand(): readonly string[] {
-  // Do not use the executable's path, where an upgrade may have installed another release.
+  // Re-run the current binary through /proc, because an upgrade may have installed another release
+  // at the executable's path.
   if (isSea()) return ['/proc/self/exe', UNPACK_COMMAND]
   const program = fileURLToPath(new URL('./child.ts', import.meta.url))
   return [process.execPath, '--no-warnings', program]
@@ -242,8 +243,8 @@ interface ChildOutcome {
 }
 
 function waitForChild(child: Child): Promise<ChildOutcome> {
-  const output = collect(child.stdout)
-  const errors = collect(child.stderr)
+  const output = collectText(child.stdout)
+  const errors = collectText(child.stderr)
   return new Promise((resolve) => {
     child.on('error', (error) =>
       resolve({ output: '', errors: error.message, exitStatus: 'did not start' }),
@@ -258,7 +259,7 @@ function waitForChild(child: Child): Promise<ChildOutcome> {
   })
 }
 
-function collect(stream: Readable): () => string {
+function collectText(stream: Readable): () => string {
   let text = ''
   stream.setEncoding('utf8')
   stream.on('data', (chunk: string) => {

@@ -16,9 +16,9 @@ const path = fc
   .tuple(fc.constantFrom('', '/', '../'), fc.array(component, { minLength: 1, maxLength: 4 }))
   .map(([start, components]) => start + components.join('/'))
 const type = fc.constantFrom<TarEntryType>('file', 'directory', 'symlink', 'symlink', 'hardlink')
-const entry = fc.record({ type, path, linkPath: path }).map((parts): TarEntry => ({
-  ...parts,
-  sizeBytes: parts.type === 'file' ? 4 : 0,
+const entry = fc.record({ type, path, linkPath: path }).map((fields): TarEntry => ({
+  ...fields,
+  sizeBytes: fields.type === 'file' ? 4 : 0,
   mode: 0o777,
   uid: 0,
   gid: 0,

@@ -30,9 +30,12 @@ const WHITEOUT_META_PREFIX = '.wh..wh.'
 const PLAIN_WHITEOUT_FLAGS = constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW
 const WHITEOUT_NODE = { type: 'characterDevice', major: 0, minor: 0 } as const
 const SPECIAL_BITS = 0o7000
-/** In user mode, the owner can always read files, and enter and modify directories. */
-const OWNER_DIRECTORY = 0o700
-const OWNER_FILE = 0o400
+/**
+ * Permission bits that are added in user mode, so that the owner can always read files, and enter
+ * and modify directories.
+ */
+const OWNER_DIRECTORY_BITS = 0o700
+const OWNER_FILE_BITS = 0o400
 /** Longest value of an extended attribute (`XATTR_SIZE_MAX`). */
 const MAX_XATTR_BYTES = 65_536
 /** Maximum number of implied directories to record. Real images have only a few. */
@@ -79,7 +82,10 @@ export class LayerWriter implements AsyncDisposable {
     })
   }
 
-  /** The file that receives the current entry's content, if that is stored verbatim. */
+  /**
+   * The file that receives the current entry's content, if the content is stored verbatim (not as a
+   * sparse file).
+   */
   get plainFile(): FileWithContent | undefined {
     return this.#plainFile
   }
@@ -170,7 +176,7 @@ export class LayerWriter implements AsyncDisposable {
       )
   }
 
-  /** Does nothing unless the entry is a directory. */
+  /** Marks a directory as opaque. Does nothing if the entry is not a directory. */
   async #setOpaque(parent: Directory, name: string): Promise<void> {
     await using directory = await parent.open(name)
     if (directory === undefined) return
@@ -181,13 +187,16 @@ export class LayerWriter implements AsyncDisposable {
     )
   }
 
-  /** Creates an overlayfs whiteout, or the file `plain` if the system does not allow that. */
-  #writeWhiteout(set: () => void, plain: Buffer): void {
+  /**
+   * Creates an overlayfs whiteout by calling `create`. If the system does not allow that, creates
+   * an empty file at `fallbackPath` instead.
+   */
+  #writeWhiteout(create: () => void, fallbackPath: Buffer): void {
     try {
-      set()
+      create()
     } catch (error) {
       if (!isUnsupported(error)) throw error
-      closeSync(openSync(plain, PLAIN_WHITEOUT_FLAGS, 0o600))
+      closeSync(openSync(fallbackPath, PLAIN_WHITEOUT_FLAGS, 0o600))
       this.#plainWhiteouts++
     }
   }
@@ -233,7 +242,7 @@ export class LayerWriter implements AsyncDisposable {
 
   #mode(entry: TarEntry): number {
     if (this.#options.mode === 'overlay') return entry.mode
-    const owner = entry.type === 'directory' ? OWNER_DIRECTORY : OWNER_FILE
+    const owner = entry.type === 'directory' ? OWNER_DIRECTORY_BITS : OWNER_FILE_BITS
     return (entry.mode & ~SPECIAL_BITS) | owner
   }
 
@@ -247,7 +256,8 @@ export class LayerWriter implements AsyncDisposable {
     try {
       setXattr(path, name, value)
     } catch (error) {
-      // Skip the attribute if the filesystem, the file type or its size rules it out.
+      // Skip the attribute if the filesystem or file type does not support it, or if it is too
+      // large.
       if (!isUnsupported(error) && !(isUser && isTooLarge(error))) throw error
       this.#skippedXattrs++
     }
@@ -262,7 +272,9 @@ function isUnsupported(error: unknown): boolean {
   return ['ENOTSUP', 'EOPNOTSUPP', 'EPERM'].includes(systemCode(error) ?? '')
 }
 
-/** Many filesystems allow only a few KiB for all the attributes of a file. */
+/**
+ * Whether an attribute did not fit. Many filesystems allow only a few KiB of attributes per file.
+ */
 function isTooLarge(error: unknown): boolean {
   return ['ENOSPC', 'E2BIG'].includes(systemCode(error) ?? '')
 }
