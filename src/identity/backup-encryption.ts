@@ -24,7 +24,8 @@ export function decryptBackup(key: string, ciphertext: Uint8Array): Uint8Array {
   try {
     return unseal(deriveKey(key.trim().toLowerCase()), PURPOSE, ciphertext)
   } catch {
-    // Authenticated encryption cannot tell these cases apart, so the cause adds nothing.
+    // Authenticated encryption cannot distinguish a wrong key from a damaged file, so the
+    // underlying error is not included.
     const reason = 'the key is wrong, or the file is damaged or is not a swarm backup'
     throw new SwarmError('INVALID_ARGUMENT', `cannot decrypt the backup: ${reason}`)
   }

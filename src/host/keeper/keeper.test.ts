@@ -43,7 +43,7 @@ import { CALLER, WEB_ADDRESS, fillForwardingSlots, loadNames } from '../testing/
 
 const load = loadNative()
 const missingAddon = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
-const withAddon = testUnless(missingAddon).serial
+const addonTest = testUnless(missingAddon).serial
 
 /** Creates a data directory with a task that runs for as long as the test does. */
 function dataDirectory(t: ExecutionContext): {
@@ -68,7 +68,7 @@ async function open(directory: string): Promise<Keeper> {
   return found.keeper
 }
 
-withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
+addonTest('the keeper resolves names exactly as the daemon did', async (t) => {
   const { path } = dataDirectory(t)
   const host = '127.0.0.53'
   const port = 20_000 + (process.pid % 10_000)
@@ -107,7 +107,7 @@ withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
   t.deepEqual(await answers(), before)
 })
 
-const reverse = (address: string): string =>
+const reverseName = (address: string): string =>
   `${address.split('.').toReversed().join('.')}.in-addr.arpa`
 const IPV6_REVERSE_NAME = `3.0.0.0.0.6.a.0.${'0.'.repeat(20)}0.0.d.f.ip6.arpa`
 
@@ -120,7 +120,7 @@ const QUERIES = [
   [FRONT, 'gate'],
   [FRONT, 'web', 'AAAA'],
   [FRONT, 'web', 'TXT'],
-  [FRONT, reverse(FRONT), 'PTR'],
+  [FRONT, reverseName(FRONT), 'PTR'],
   [FRONT, IPV6_REVERSE_NAME, 'PTR'],
   [FRONT, 'store'],
   [FRONT, 'tasks.nothing'],
@@ -133,7 +133,7 @@ const QUERIES = [
   ['127.0.0.99', 'web'],
 ] as const
 
-withAddon(
+addonTest(
   'the API socket survives a daemon restart, and is removed after the last daemon and task',
   async (t) => {
     const { path, endTask } = dataDirectory(t)
@@ -167,7 +167,7 @@ withAddon(
   },
 )
 
-withAddon(
+addonTest(
   'the keeper exits when a daemon locks the directory without connecting to it',
   async (t) => {
     const { path } = dataDirectory(t)
@@ -187,7 +187,7 @@ withAddon(
   },
 )
 
-withAddon('a daemon without the addon stops the keeper and frees the API socket', async (t) => {
+addonTest('a daemon without the addon stops the keeper and frees the API socket', async (t) => {
   const { path } = dataDirectory(t)
   const socketPath = join(path, 'api.sock')
   const first = await open(path)
@@ -199,7 +199,7 @@ withAddon('a daemon without the addon stops the keeper and frees the API socket'
   t.false(await exists(socketPath))
 })
 
-withAddon(
+addonTest(
   'DNS queries waiting for an unresponsive server cannot lock the daemon out',
   async (t) => {
     const { path } = dataDirectory(t)
@@ -217,7 +217,7 @@ withAddon(
   },
 )
 
-withAddon('text with a line break never reaches the keeper as a command', async (t) => {
+addonTest('text with a line break never reaches the keeper as a command', async (t) => {
   const { path } = dataDirectory(t)
   const keeper = await open(path)
   const rejected = { code: 'INVALID_ARGUMENT' }

@@ -3,13 +3,13 @@
  * API socket and the DNS sockets and serves them while the daemon is down. The client finds a
  * running keeper or starts one, borrows its sockets and sends it the name table.
  *
- * A keeper belongs to a data directory. It survives daemon restarts and upgrades, and exits when no
- * daemon and no task is left. The daemon also works without a keeper.
+ * A keeper belongs to a data directory. It survives daemon restarts and upgrades, and exits once
+ * neither a daemon nor any task is left. The daemon also works without a keeper.
  *
  * An older keeper is replaced once the daemon has borrowed the API socket and sent all names. Until
- * then it may be the only process that knows the names, as on a locked manager. The new keeper
- * inherits the sockets and receives the names again. The old one is then killed, because a clean
- * exit would remove the socket file.
+ * then the old keeper may be the only process that knows the names, as on a locked manager. The new
+ * keeper inherits the sockets and receives the names again. The old one is then killed, because a
+ * clean exit would remove the socket file.
  */
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -20,7 +20,7 @@ import type { Native, NativeLoad } from '../addon.ts'
 import { launchKeeper } from './keeper-launch.ts'
 import { KeeperConnection } from './keeper-connection.ts'
 
-const SOCKET = 'keeper.sock'
+const SOCKET_FILE = 'keeper.sock'
 
 /** A keeper, or the reason why there is none. */
 type KeeperLookup =
@@ -42,9 +42,9 @@ export async function connectToKeeper(
   dataDirectory: string,
 ): Promise<KeeperConnection | undefined> {
   try {
-    return await KeeperConnection.connect(resolve(dataDirectory, SOCKET))
+    return await KeeperConnection.connect(resolve(dataDirectory, SOCKET_FILE))
   } catch {
-    // `Keeper.open` runs into the same error and reports it.
+    // `Keeper.open` will run into the same error and report it.
     return undefined
   }
 }
@@ -54,24 +54,24 @@ export class Keeper {
   readonly #native: Native
   readonly #log: Logger
   readonly #path: string
-  /** Keeps `listen` and `close` from overlapping a replacement. */
+  /** Prevents `listen` and `close` from running while an outdated keeper is being replaced. */
   readonly #queue = new SerialQueue()
   /** Names of the sockets that were borrowed and not dropped. */
   readonly #sockets = new Set<string>()
   #connection: KeeperConnection
   /**
-   * The latest command for each subject, to replay to a new keeper. Set only while the keeper is
-   * outdated.
+   * The latest command for each name table entry or setting, to replay to a new keeper. Set only
+   * while the keeper is outdated.
    */
   #commands: Map<string, string> | undefined
 
   private constructor(
-    parts: { native: Native; log: Logger },
+    components: { native: Native; log: Logger },
     path: string,
     link: KeeperConnection,
   ) {
-    this.#native = parts.native
-    this.#log = parts.log
+    this.#native = components.native
+    this.#log = components.log
     this.#path = path
     this.#connection = link
     this.#commands = link.isOutdated ? new Map() : undefined
@@ -83,7 +83,7 @@ export class Keeper {
     { load, log, link: existing }: KeeperComponents,
     dataDirectory: string,
   ): Promise<KeeperLookup> {
-    const path = resolve(dataDirectory, SOCKET)
+    const path = resolve(dataDirectory, SOCKET_FILE)
     try {
       if (load.type === 'absent') {
         // A keeper left by an earlier daemon that had the addon would still hold the API socket.
@@ -145,7 +145,8 @@ export class Keeper {
 
   #register(): void {
     this.#connection.send('daemon')
-    // The daemon has its own descriptors for the sockets, so they keep working until it stops.
+    // If the keeper exits, the sockets keep working until the daemon stops, because the daemon has
+    // its own descriptors for them.
     this.#connection.onLost(() => {
       this.#log.warn({}, 'the keeper exited; a new one will start with the next daemon')
     })
@@ -219,7 +220,7 @@ export function describeKeeper(found: KeeperLookup): {
 
 /** Stops a data directory's keeper, if it has one. */
 export async function stopKeeper(dataDirectory: string): Promise<void> {
-  const link = await KeeperConnection.connect(resolve(dataDirectory, SOCKET))
+  const link = await KeeperConnection.connect(resolve(dataDirectory, SOCKET_FILE))
   link?.send('end')
   await link?.close()
 }

@@ -16,7 +16,10 @@ interface ResolverAddress {
   readonly port: number
 }
 
-/** Sends the name `web`, and gives {@link CALLER} an upstream server that never answers. */
+/**
+ * Adds the name `web` to the keeper, and gives {@link CALLER} an upstream server that never
+ * answers.
+ */
 export async function loadNames(
   t: ExecutionContext,
   keeper: Keeper,
@@ -34,7 +37,10 @@ export async function loadNames(
   return { host, port }
 }
 
-/** Sends queries for the unresponsive server until the keeper runs out of slots and fails one. */
+/**
+ * Sends queries for the unresponsive server until the keeper runs out of slots and replies with an
+ * error.
+ */
 export async function fillForwardingSlots({ host, port }: ResolverAddress): Promise<void> {
   const socket = createSocket('udp4').bind({ address: CALLER })
   const state = { isFull: false }
