@@ -25,7 +25,10 @@ export const CHANGES_MAX = 4
 /** Length of the rate-limiting window. */
 export const WINDOW_MS = 60_000
 
-/** Includes link events: unplugging a cable disables addresses without an address event. */
+/**
+ * The netlink groups to subscribe to. Link events are included because unplugging a cable disables
+ * addresses without an address event.
+ */
 const GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Address, RTNLGRP.ipv6Address]
 
 interface AddressWatchComponents {

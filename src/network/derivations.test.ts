@@ -158,7 +158,7 @@ test('virtual servers stay correct under concurrent changes', async (t) => {
   t.pass()
 })
 
-/** Converts the plane's member lists to sets, so that order does not affect comparisons. */
+/** Converts the data plane's member lists to sets, so that order does not affect comparisons. */
 function withMemberSets(desired: DesiredDataPlane | undefined): unknown {
   const networks = desired?.networks.map((network) => ({
     ...network,
@@ -167,16 +167,16 @@ function withMemberSets(desired: DesiredDataPlane | undefined): unknown {
   return { ...desired, networks, encrypted: new Set(desired?.encrypted) }
 }
 
-/** Models the large nftables sets, updating only the touched elements whenever that is enough. */
+/** Models the large nftables sets, updating only the changed elements whenever that is enough. */
 class MemberTable {
   texts = new Set<string>()
   #reachability: string | undefined
 
-  apply(desired: DesiredDataPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
+  apply(desired: DesiredDataPlane, changed: ReadonlyMap<string, ReadonlySet<string>>): void {
     const reachability = accessKey(desired, 'ipv4')
     if (reachability !== this.#reachability) this.texts = memberTexts(desired)
     this.#reachability = reachability
-    for (const { set, element, isDesired } of touchedElements(desired, 'ipv4', touched)) {
+    for (const { set, element, isDesired } of touchedElements(desired, 'ipv4', changed)) {
       const text = `${set} ${formatElement(element)}`
       if (isDesired) this.texts.add(text)
       else this.texts.delete(text)

@@ -1,5 +1,6 @@
 /**
- * Prevents a host on which we enabled IP forwarding from routing between its own networks.
+ * Prevents a host on which we enabled IP forwarding from acting as a router between the networks
+ * that it is attached to.
  *
  * The filter still forwards traffic to or from a bridge or one of our devices, traffic redirected
  * by any DNAT rule, and traffic arriving on a device in the `routed` set, which initially holds the
@@ -36,8 +37,8 @@ const CHAINS = `  chain forward {
   }`
 
 /**
- * Returns the filter for a namespace. Without the addon, it applies to this process's namespace and
- * is recreated on every install.
+ * Returns the filter for a namespace. Without the addon, the filter applies to this process's
+ * namespace and is recreated on every install.
  */
 export function forwardingFilter(native?: Native, netns?: string): ForwardingFilter {
   return {

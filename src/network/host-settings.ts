@@ -107,9 +107,9 @@ export class HostSettings {
   }
 
   /**
-   * Enables forwarding for containers only, unless the host was already forwarding, and returns
-   * whether it was off. Containers still work if the filter cannot be installed; see
-   * {@link problems}.
+   * Enables forwarding and returns whether it was off. Unless the host was already forwarding, a
+   * filter restricts forwarding to container traffic. Containers still work if the filter cannot be
+   * installed; see {@link problems}.
    * @throws the same errors as `set`
    */
   forward(family: AddressFamily): Promise<boolean> {
@@ -135,7 +135,10 @@ export class HostSettings {
     })
   }
 
-  /** Records the node ID that devices and tables are named after. Call it before creating any. */
+  /**
+   * Records the node ID that devices and tables are named after. Call it before creating any device
+   * or table.
+   */
   claim(nodeId: string): Promise<void> {
     return this.#queue.run(async () => {
       const record = await this.#readRecord()

@@ -1,12 +1,12 @@
 /**
  * Layers a kernel driver over the userspace driver (decision 0006, layer 4). Userspace always
- * listens on every published port, but never sees the packets that the kernel handles. This
+ * listens on every published port, but never sees the packets that the kernel handles. Listening
  * reserves the port, makes it work on 127.0.0.1, and keeps it working if the kernel cannot be
  * programmed.
  *
  * Invariants:
- * - The kernel gets only the backends it can route to, and only servers for which those are enough.
- *   If only userspace can reach the serving backends, it handles all of the server's connections.
+ * - The kernel gets only the backends that it can route to. If only userspace can reach a server's
+ *   serving backends, userspace handles all of that server's connections.
  * - A port that userspace could not open belongs to another program, so the kernel must not
  *   intercept it.
  * - A kernel failure is reported only if userspace cannot take over.
@@ -57,13 +57,13 @@ export class LayeredBalancer implements LoadBalancer {
   }
 
   async change(change: ServerChange): Promise<readonly BalancerFailure[]> {
-    const touched = new Set(applyChange(this.#desired, change).keys())
-    const failures = await this.#changeUserspace(touched)
+    const changedIds = new Set(applyChange(this.#desired, change).keys())
+    const failures = await this.#changeUserspace(changedIds)
     const failed = new Set(failures.map((failure) => failure.id))
     // Revisit ports that another program has just taken or released.
-    for (const id of failed.symmetricDifference(this.#failed)) touched.add(id)
+    for (const id of failed.symmetricDifference(this.#failed)) changedIds.add(id)
     this.#failed = failed
-    const kernelFailures = await this.#changeKernel(touched)
+    const kernelFailures = await this.#changeKernel(changedIds)
     const isInUserspace = ({ id }: BalancerFailure): boolean => this.#inUserspace.has(id)
     this.#logMaskedFailures(kernelFailures.filter((failure) => isInUserspace(failure)))
     return [...failures, ...kernelFailures.filter((failure) => !isInUserspace(failure))]
@@ -74,20 +74,20 @@ export class LayeredBalancer implements LoadBalancer {
     await this.#components.kernel.close()
   }
 
-  #changeUserspace(touched: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
-    const part = this.#selectParts(touched, (server) =>
+  #changeUserspace(changedIds: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
+    const updates = this.#selectUpdates(changedIds, (server) =>
       isForUserspace(server) ? server : undefined,
     )
-    const change = applyPart(this.#inUserspace, part)
+    const change = applyUpdates(this.#inUserspace, updates)
     return this.#components.userspace.change(change)
   }
 
   /** If the whole kernel driver fails, the failure is reported for each of its servers. */
-  async #changeKernel(touched: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
-    const part = this.#selectParts(touched, (server) =>
+  async #changeKernel(changedIds: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
+    const updates = this.#selectUpdates(changedIds, (server) =>
       this.#failed.has(server.id) ? undefined : kernelPart(server),
     )
-    const change = applyPart(this.#inKernel, part)
+    const change = applyUpdates(this.#inKernel, updates)
     try {
       return await this.#components.kernel.change(change)
     } catch (error) {
@@ -96,16 +96,16 @@ export class LayeredBalancer implements LoadBalancer {
     }
   }
 
-  #selectParts(
-    touched: ReadonlySet<string>,
+  #selectUpdates(
+    changedIds: ReadonlySet<string>,
     select: (server: VirtualServer) => VirtualServer | undefined,
   ): Map<string, VirtualServer | undefined> {
-    const part = new Map<string, VirtualServer | undefined>()
-    for (const id of touched) {
+    const updates = new Map<string, VirtualServer | undefined>()
+    for (const id of changedIds) {
       const server = this.#desired.get(id)
-      part.set(id, server && select(server))
+      updates.set(id, server && select(server))
     }
-    return part
+    return updates
   }
 
   /** Logs only when the set of failures changes. */
@@ -123,14 +123,14 @@ export class LayeredBalancer implements LoadBalancer {
   }
 }
 
-/** Applies `part` to `servers` and returns the change. An undefined value removes the server. */
-function applyPart(
+/** Applies `updates` to `servers` and returns the change. An undefined value removes the server. */
+function applyUpdates(
   servers: Map<string, VirtualServer>,
-  part: ReadonlyMap<string, VirtualServer | undefined>,
+  updates: ReadonlyMap<string, VirtualServer | undefined>,
 ): ServerChange {
   const set: VirtualServer[] = []
   const removed: string[] = []
-  for (const [id, server] of part) {
+  for (const [id, server] of updates) {
     if (server !== undefined) set.push(server)
     else if (servers.has(id)) removed.push(id)
   }
@@ -162,7 +162,10 @@ function acceptsConnections({ weight }: Backend): boolean {
   return weight > 0
 }
 
-/** A process on the host network listens on loopback, which the kernel does not forward to. */
+/**
+ * Whether the kernel can forward to this backend. It cannot forward to loopback, where a process on
+ * the host network listens.
+ */
 function isForKernel({ local, routed, address }: Backend): boolean {
   return (local || routed === true) && !isLoopbackAddress(address)
 }

@@ -18,7 +18,7 @@ import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 /** Reports the reachability of other nodes. */
 export interface PeerLinks {
   linkTo(nodeId: string): LinkState
-  /** Returns which packets get through the overlay tunnel to a node. Defaults to all. */
+  /** Returns which packet sizes the overlay tunnel delivers to a node. Defaults to all sizes. */
   reachabilityOf?(nodeId: string): TunnelReachability
   /** Calls `listener` after each change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
