@@ -50,7 +50,7 @@ test('irrelevant commits are ignored, and a restored store is read again in full
   t.deepEqual(await derivation.refresh(), { set: [], removed: ['s0/net'] })
 })
 
-test('a service removed while the derivation yields has no server, and a recreated service keeps its server', async (t) => {
+test('a service removed during a refresh has no server, and a recreated service keeps its server', async (t) => {
   const store = smallStore()
   const write = (...actions: Action[]): void => writeTo(store, ...actions)
   const ports = [

@@ -1,7 +1,7 @@
 /**
- * Derives this node's desired servers incrementally, revisiting only the services affected by a
- * commit, a local task or a link. The result matches `desiredServers` on the whole store. An
- * unchanged server keeps its object identity.
+ * Derives this node's desired virtual servers incrementally, revisiting only the services affected
+ * by a commit or by a change to a local task or a link. The result matches `desiredServers` on the
+ * whole store. An unchanged server keeps its object identity.
  *
  * Invariant: after `refresh`, `servers` matches the store, the local tasks and the links, apart
  * from changes that arrived later. A long refresh yields between services.
@@ -66,7 +66,7 @@ export class ServerDerivation {
     return this.#servers
   }
 
-  /** Total number of entries retained. Removed objects leave none behind. */
+  /** Total number of entries retained. Nothing is retained for objects that have been removed. */
   get size(): number {
     return this.#servers.size + this.#serverIds.size + this.#links.size + this.#stale.size
   }
@@ -101,7 +101,8 @@ export class ServerDerivation {
       this.#isAllStale = false
     }
     const before = new Map<string, VirtualServer | undefined>()
-    // The loop also picks up IDs added while it yields, so a service may come and go within it.
+    // The loop also picks up IDs that are added while it yields, so a service may be created and
+    // removed within one refresh.
     for (const id of this.#stale) {
       this.#stale.delete(id)
       this.#derive(id, before)
@@ -137,7 +138,10 @@ export class ServerDerivation {
     }
   }
 
-  /** Summarises the node's relevant fields. As in `desiredServers`, this node is never down. */
+  /**
+   * Summarises the node fields that affect load balancing. As in `desiredServers`, the local node
+   * never counts as down.
+   */
   #summarise(node: Node | undefined): string {
     if (node === undefined) return 'down'
     if (node.status.state === 'down' && node.id !== this.#options.nodeId) return 'down'
@@ -175,21 +179,24 @@ export class ServerDerivation {
     return { state: linkTo?.(nodeId) ?? 'direct', reachability: reachabilityOf?.(nodeId) ?? 'all' }
   }
 
-  #linkTo(nodeId: string): ObservedLink {
+  #cachedLink(nodeId: string): ObservedLink {
     const link = this.#links.get(nodeId) ?? this.#readLink(nodeId)
     this.#links.set(nodeId, link)
     return link
   }
 
-  /** Derives one service, recording each changed server's previous value in `before` if absent. */
+  /**
+   * Derives the servers of one service. Records each changed server's previous value in `before`,
+   * unless it is already recorded.
+   */
   #derive(serviceId: string, before: Map<string, VirtualServer | undefined>): void {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', serviceId)
     const inputs = {
       ...this.#options,
       store,
-      linkTo: (nodeId: string) => this.#linkTo(nodeId).state,
-      reachabilityOf: (nodeId: string) => this.#linkTo(nodeId).reachability,
+      linkTo: (nodeId: string) => this.#cachedLink(nodeId).state,
+      reachabilityOf: (nodeId: string) => this.#cachedLink(nodeId).reachability,
       own: ownTasks && this.#ownTasks.forService(serviceId),
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)

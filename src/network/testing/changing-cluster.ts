@@ -1,6 +1,6 @@
 /**
- * A randomly changing cluster for property tests of the code that follows the store. Any change can
- * happen at any time, even in the middle of a derivation.
+ * A randomly changing cluster for property tests of code that derives state from the store. Any
+ * change can happen at any time, even in the middle of a derivation.
  *
  * It uses few IDs, names, addresses and ports, so that they collide. Events are plain data, which
  * fast-check can shrink when a test fails.
@@ -53,7 +53,10 @@ const DESIRED_STATES = ['running', 'running', 'running', 'shutdown'] as const
 
 const networkIds = fc.subarray([...NETWORKS])
 
-/** Events such as this one create an object, or replace it if it exists. */
+/**
+ * This event, like the network, service and task events, creates an object or replaces an existing
+ * one.
+ */
 const nodeEvent = fc.record({
   type: fc.constant('node' as const),
   id: fc.constantFrom(...NODES),
@@ -96,7 +99,8 @@ const removalEvent = fc.record({
 })
 
 /**
- * Sets the locally observed states of this node's tasks, in order. Any further tasks are unknown.
+ * Sets the locally observed states of this node's tasks, in order. Tasks beyond the end of the list
+ * are left out of the node's local view.
  */
 const ownTasks = fc.record({
   type: fc.constant('ownTasks' as const),
@@ -107,7 +111,7 @@ const linkEvent = fc.record({
   nodeId: fc.constantFrom(...NODES.slice(1)),
   state: fc.constantFrom<LinkState>('direct', 'relayed', 'none'),
 })
-/** Restores the replica to the previous snapshot, or to the initial state. */
+/** Restores the store to the previous snapshot, or to the initial state. */
 const snapshotEvent = fc.record({ type: fc.constant('snapshot' as const) })
 
 const anyEvent = fc.oneof(
@@ -144,7 +148,7 @@ export const anyEventBatch: fc.Arbitrary<EventBatch> = fc.array(anyEvent, {
 })
 
 /** Receives change notifications. */
-interface Follower {
+interface ChangeListener {
   /** Returns whether the commit is relevant. */
   onStoreCommit(commit: Commit): boolean
   onOwnTasksChanged(): void
@@ -158,7 +162,7 @@ export class ChangingCluster {
   own: readonly Task[] = []
   readonly #links = new Map<string, LinkState>()
   #snapshot = this.store.image()
-  #follower: Follower | undefined
+  #listener: ChangeListener | undefined
   #hasChanges = true
 
   constructor() {
@@ -166,16 +170,19 @@ export class ChangingCluster {
     this.apply(INITIAL_EVENTS)
     this.#snapshot = this.store.image()
     this.store.onCommit((commit) => {
-      if (this.#follower?.onStoreCommit(commit) === true) this.#hasChanges = true
+      if (this.#listener?.onStoreCommit(commit) === true) this.#hasChanges = true
     })
   }
 
-  /** Sets the follower to notify. */
-  follow(follower: Follower): void {
-    this.#follower = follower
+  /** Sets the listener to notify of changes. */
+  follow(listener: ChangeListener): void {
+    this.#listener = listener
   }
 
-  /** Whether the follower has had a relevant change since the last call. Initially true. */
+  /**
+   * Returns whether anything relevant to the listener has changed since the last call. The first
+   * call returns true.
+   */
   takeChanges(): boolean {
     const hasChanges = this.#hasChanges
     this.#hasChanges = false
@@ -210,21 +217,29 @@ export class ChangingCluster {
   #applyEvent(event: Event): Action[] {
     switch (event.type) {
       case 'node':
-        return this.#put({ type: 'create', table: 'nodes', object: buildNode(event) })
+        return this.#upsertActions({ type: 'create', table: 'nodes', object: buildNode(event) })
       case 'network':
-        return this.#put({ type: 'create', table: 'networks', object: buildNetwork(event) })
+        return this.#upsertActions({
+          type: 'create',
+          table: 'networks',
+          object: buildNetwork(event),
+        })
       case 'service':
-        return this.#put({ type: 'create', table: 'services', object: buildService(event) })
+        return this.#upsertActions({
+          type: 'create',
+          table: 'services',
+          object: buildService(event),
+        })
       case 'task':
-        return this.#put({ type: 'create', table: 'tasks', object: buildTask(event) })
+        return this.#upsertActions({ type: 'create', table: 'tasks', object: buildTask(event) })
       case 'end':
-        return this.#removal(event.id)
+        return this.#removalActions(event.id)
       case 'ownTasks':
-        this.#setOwn(event.states)
+        this.#setOwnTasks(event.states)
         return []
       case 'link':
         this.#links.set(event.nodeId, event.state)
-        this.#follower?.onLinksChanged?.()
+        this.#listener?.onLinksChanged?.()
         this.#hasChanges = true
         return []
       case 'snapshot': {
@@ -238,23 +253,23 @@ export class ChangingCluster {
     }
   }
 
-  #put(create: CreateAction): Action[] {
-    return [...this.#removal(create.object.id), create]
+  #upsertActions(create: CreateAction): Action[] {
+    return [...this.#removalActions(create.object.id), create]
   }
 
-  /** IDs are unique across all tables. */
-  #removal(id: string): Action[] {
+  /** Returns the action that removes the object, if it exists. IDs are unique across all tables. */
+  #removalActions(id: string): Action[] {
     const table = tableNames(TABLES).find((name) => this.store.get(name, id) !== undefined)
     return table === undefined ? [] : [{ type: 'remove', table, id }]
   }
 
-  #setOwn(states: readonly Task['status']['state'][]): void {
+  #setOwnTasks(states: readonly Task['status']['state'][]): void {
     const stored = this.store.find('tasks', 'nodeId', LOCAL_NODE)
     this.own = stored.flatMap((task, index) => {
       const state = states[index]
       return state === undefined ? [] : [{ ...task, status: { ...task.status, state } }]
     })
-    this.#follower?.onOwnTasksChanged()
+    this.#listener?.onOwnTasksChanged()
     this.#hasChanges = true
   }
 }

@@ -23,7 +23,7 @@ export const NODE_ADDRESS_6 = 'fd09::1'
 /** The ranges of virtual addresses, which are delivered locally on the node. */
 const VIRTUAL_RANGE = '10.96.0.0/16'
 const VIRTUAL_RANGE_6 = 'fd96::/64'
-const SILENT = { ipv4: '10.32.0.66', ipv6: 'fd32:0::66', mac: '02:00:00:00:00:66' } as const
+const BLACK_HOLE = { ipv4: '10.32.0.66', ipv6: 'fd32:0::66', mac: '02:00:00:00:00:66' } as const
 
 /** A kernel topology, with extra members for driver tests. */
 export interface KernelTopology extends Topology {
@@ -59,8 +59,8 @@ export async function makeKernelTopology(native: Native, tasks: number): Promise
     backends.push(netnsHost(netns, `${link.prefix}.2`))
     backends6.push(netnsHost(netns, `${link.prefix6}::2`))
   }
-  for (const address of tasks === 0 ? [] : [SILENT.ipv4, SILENT.ipv6]) {
-    runIn(node, `ip neigh replace ${address} lladdr ${SILENT.mac} dev task0 nud permanent`)
+  for (const address of tasks === 0 ? [] : [BLACK_HOLE.ipv4, BLACK_HOLE.ipv6]) {
+    runIn(node, `ip neigh replace ${address} lladdr ${BLACK_HOLE.mac} dev task0 nud permanent`)
   }
   return {
     driver: 'kernel',
@@ -68,14 +68,14 @@ export async function makeKernelTopology(native: Native, tasks: number): Promise
     clients: { ...netnsHost(client, '10.9.0.2'), dialAddress: NODE_ADDRESS },
     neighbours: addNeighbours(client, '10.9.0.N/24', NODE_ADDRESS),
     backends,
-    silentAddress: SILENT.ipv4,
+    silentAddress: BLACK_HOLE.ipv4,
     ipv6: {
       driver: 'kernel',
       listenAddress: '::',
       clients: { ...netnsHost(client, 'fd09::2'), dialAddress: NODE_ADDRESS_6 },
       neighbours: addNeighbours(client, 'fd09::N/64', NODE_ADDRESS_6),
       backends: backends6,
-      silentAddress: SILENT.ipv6,
+      silentAddress: BLACK_HOLE.ipv6,
     },
     netns: node,
     clientNetns: client,
@@ -128,9 +128,9 @@ class Namespaces {
 function addNeighbours(client: string, prefix: string, dialAddress: string): ClientHost[] {
   const nodad = prefix.includes(':') ? 'nodad' : ''
   return Array.from({ length: NEIGHBOURS }, (_, index) => {
-    const withLength = prefix.replace('N', String(20 + index))
-    runIn(client, `ip addr add ${withLength} dev eth0 ${nodad}`)
-    return { ...netnsHost(client, withLength.split('/')[0] ?? ''), dialAddress }
+    const cidr = prefix.replace('N', String(20 + index))
+    runIn(client, `ip addr add ${cidr} dev eth0 ${nodad}`)
+    return { ...netnsHost(client, cidr.split('/')[0] ?? ''), dialAddress }
   })
 }
 

@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT_S = 5
 const SOCKADDR_BYTES = 28
 const PACKET_BYTES = 2_048
 /** Receive timeout of a raw socket. */
-const RECEIVE_WAIT_US = 20_000
+const RECEIVE_TIMEOUT_US = 20_000
 const ADDRESS_OFFSET = { 4: 4, 16: 8 } as const
 
 type Call = (...values: readonly (number | Uint8Array)[]) => number
@@ -76,10 +76,10 @@ export function netnsHost(netns: string, address: string): TestHost {
     },
     async connect(port, host) {
       const fd = openSocket(netns, SOCK_STREAM, host)
-      checked('bind', bind(fd, socketAddress(address, 0), SOCKADDR_BYTES))
+      checkResult('bind', bind(fd, socketAddress(address, 0), SOCKADDR_BYTES))
       const timeout = new Uint8Array(16)
       new DataView(timeout.buffer).setBigInt64(0, BigInt(CONNECT_TIMEOUT_S), true)
-      checked('setsockopt', setOption(fd, SOL_SOCKET, SO_SNDTIMEO, timeout, timeout.length))
+      checkResult('setsockopt', setOption(fd, SOL_SOCKET, SO_SNDTIMEO, timeout, timeout.length))
       // The call blocks on a worker thread, so its errno is not available here.
       if ((await connect(fd, socketAddress(host, port), SOCKADDR_BYTES)) !== 0) {
         const state = new Uint8Array(1)
@@ -111,10 +111,10 @@ export interface RawSocket {
 export function rawSocket(netns: string, address: string, protocol: number): RawSocket {
   const isIpv6 = familyOf(address) === AF_INET6
   const fd = openSocket(netns, SOCK_RAW, address, protocol)
-  checked('bind', bind(fd, socketAddress(address, 0), SOCKADDR_BYTES))
+  checkResult('bind', bind(fd, socketAddress(address, 0), SOCKADDR_BYTES))
   const timeout = new Uint8Array(16)
-  new DataView(timeout.buffer).setBigInt64(8, BigInt(RECEIVE_WAIT_US), true)
-  checked('setsockopt', setOption(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length))
+  new DataView(timeout.buffer).setBigInt64(8, BigInt(RECEIVE_TIMEOUT_US), true)
+  checkResult('setsockopt', setOption(fd, SOL_SOCKET, SO_RCVTIMEO, timeout, timeout.length))
   let isOpen = true
   let reading = Promise.resolve<unknown>(undefined)
   const read = async (): ReturnType<RawSocket['receive']> => {
@@ -125,14 +125,17 @@ export function rawSocket(netns: string, address: string, protocol: number): Raw
     const count = await receiveFrom(fd, buffer, buffer.length, 0, sender, length)
     if (count <= 0) return undefined
     const start = isIpv6 ? 0 : ((buffer[0] ?? 0) & 0xf) * 4
-    const at = isIpv6 ? ADDRESS_OFFSET[16] : ADDRESS_OFFSET[4]
-    const from = addressText(familyOf(address), sender.subarray(at, at + (isIpv6 ? 16 : 4)))
+    const offset = isIpv6 ? ADDRESS_OFFSET[16] : ADDRESS_OFFSET[4]
+    const from = addressText(familyOf(address), sender.subarray(offset, offset + (isIpv6 ? 16 : 4)))
     return { bytes: buffer.slice(start, count), from }
   }
   return {
     send(bytes, host) {
       // The port of a raw IPv6 socket must be 0 or the protocol number.
-      checked('sendto', sendTo(fd, bytes, bytes.length, 0, socketAddress(host, 0), SOCKADDR_BYTES))
+      checkResult(
+        'sendto',
+        sendTo(fd, bytes, bytes.length, 0, socketAddress(host, 0), SOCKADDR_BYTES),
+      )
     },
     receive() {
       const next = reading.then(read)
@@ -151,11 +154,11 @@ function openSocket(netns: string, type: number, address: string, protocol = 0):
   const originalNetns = openSync('/proc/thread-self/ns/net', 'r')
   const targetNetns = openSync(netns, 'r')
   try {
-    checked('setns', setns(targetNetns, CLONE_NEWNET))
+    checkResult('setns', setns(targetNetns, CLONE_NEWNET))
     try {
-      return checked('socket', makeSocket(familyOf(address), type | SOCK_CLOEXEC, protocol))
+      return checkResult('socket', makeSocket(familyOf(address), type | SOCK_CLOEXEC, protocol))
     } finally {
-      checked('setns', setns(originalNetns, CLONE_NEWNET))
+      checkResult('setns', setns(originalNetns, CLONE_NEWNET))
     }
   } finally {
     closeSync(originalNetns)
@@ -165,7 +168,7 @@ function openSocket(netns: string, type: number, address: string, protocol = 0):
 
 function boundSocket(netns: string, type: number, address: string, port = 0): number {
   const fd = openSocket(netns, type, address)
-  checked('bind', bind(fd, socketAddress(address, port), SOCKADDR_BYTES))
+  checkResult('bind', bind(fd, socketAddress(address, port), SOCKADDR_BYTES))
   return fd
 }
 
@@ -179,7 +182,7 @@ function socketAddress(host: string, port: number): Uint8Array {
   return bytes
 }
 
-function checked(call: string, result: number): number {
+function checkResult(call: string, result: number): number {
   if (result < 0) throw new Error(`${call}: errno ${koffi.errno()}`)
   return result
 }

@@ -38,16 +38,16 @@ export function sendFrame(netns: string, frame: Uint8Array): void {
   const originalNetns = openSync('/proc/thread-self/ns/net', 'r')
   const targetNetns = openSync(netns, 'r')
   try {
-    checked('setns', setns(targetNetns, CLONE_NEWNET))
+    checkResult('setns', setns(targetNetns, CLONE_NEWNET))
     try {
-      const fd = checked('socket', makeSocket(AF_PACKET, SOCK_RAW, 0))
+      const fd = checkResult('socket', makeSocket(AF_PACKET, SOCK_RAW, 0))
       const to = Buffer.alloc(SOCKADDR_LL_BYTES)
       to.writeUInt16LE(AF_PACKET, 0)
-      to.writeInt32LE(checked('if_nametoindex', indexOfName('eth0')), 4)
-      checked('sendto', sendTo(fd, frame, frame.length, 0, to, to.length))
+      to.writeInt32LE(checkResult('if_nametoindex', indexOfName('eth0')), 4)
+      checkResult('sendto', sendTo(fd, frame, frame.length, 0, to, to.length))
       closeSync(fd)
     } finally {
-      checked('setns', setns(originalNetns, CLONE_NEWNET))
+      checkResult('setns', setns(originalNetns, CLONE_NEWNET))
     }
   } finally {
     closeSync(originalNetns)
@@ -108,12 +108,12 @@ function ethernet(addresses: FrameAddresses, type: number, payload: Uint8Array):
 /** Computes the Internet checksum (RFC 1071). */
 function checksum(bytes: Buffer): number {
   let sum = 0
-  for (let at = 0; at < bytes.length; at += 2) sum += bytes.readUInt16BE(at)
+  for (let offset = 0; offset < bytes.length; offset += 2) sum += bytes.readUInt16BE(offset)
   while (sum > 0xffff) sum = (sum & 0xffff) + (sum >> 16)
   return ~sum & 0xffff
 }
 
-function checked(call: string, result: number): number {
+function checkResult(call: string, result: number): number {
   if (result < 0) throw new Error(`${call}: errno ${koffi.errno()}`)
   return result
 }

@@ -159,7 +159,7 @@ function decode(received: Uint8Array): SctpPacket | undefined {
   }
 }
 
-/** CRC-32C. */
+/** Computes the CRC-32C checksum. */
 function checksum(bytes: Uint8Array): number {
   let crc = 0xffff_ffff
   for (const byte of bytes) {
