@@ -4,13 +4,17 @@
  * (`kernel-table.ts`). There is one table per family; the IPv6 table is created for the first
  * server that needs it.
  *
- * Invariants: changes run one at a time. Unless the kernel's table is known, it is read before
- * anything is written. That happens at start, every minute and after any error, because a failed
- * exchange may still have been executed. Closing the driver leaves the table in place, so a daemon
- * restart drops no connections, and the previous state is recovered from the table itself. Other
- * programs' tables are never touched. Connections to a removed backend are flushed only after the
- * table has stopped pointing at it, and a pending flush survives errors. The same applies to
- * connections that a lost backend never answered.
+ * Invariants:
+ * - Changes run one at a time.
+ * - If the contents of the kernel's table are not known, the table is read before anything is
+ *   written. It is read at start-up, every minute, and after any error, because a request that
+ *   appeared to fail may still have been executed.
+ * - Closing the driver leaves the table in place, so a daemon restart drops no connections, and the
+ *   previous state is recovered from the table itself.
+ * - Other programs' tables are never touched.
+ * - Connections to a removed backend are flushed only after the table has stopped pointing at that
+ *   backend, and a flush stays pending until it succeeds. The same applies to connections that a
+ *   lost backend never answered.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -30,7 +34,7 @@ import type {
 } from '../ports.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { diffPlacements, stillDropped } from './difference.ts'
+import { diffPlacements, remainingFlush } from './difference.ts'
 import type { Change, DroppedTarget } from './difference.ts'
 import { flushFlows } from './flows.ts'
 import { KernelTable } from './kernel-table.ts'
@@ -42,7 +46,7 @@ import { DesiredFrontends } from './desired-frontends.ts'
 /** Interval between comparisons of the kernel's table with the desired state. */
 const VERIFY_INTERVAL_MS = 60_000
 
-/** This setting exists if the kernel can track SCTP. */
+/** A sysctl that exists only if the kernel can track SCTP connections. */
 const SCTP_SETTING = 'net/netfilter/nf_conntrack_sctp_timeout_established'
 
 interface NftablesComponents {
@@ -76,13 +80,13 @@ export class NftablesBalancer implements LoadBalancer {
   readonly #slices: TimeSlices
   readonly #desired: DesiredFrontends
   /** Whether a desired state has been received. No elements are changed before then. */
-  #hasDesired = false
+  #hasDesiredState = false
   /** Keys of the frontends that have changed since the last successful write. */
-  readonly #dirty = new Set<string>()
+  readonly #dirtyKeys = new Set<string>()
   /** The kernel's current placements, if known. */
-  #kernel: Placements | undefined
+  #kernelPlacements: Placements | undefined
   /** Backends whose connections still have to be flushed, by key. */
-  readonly #dropped = new Map<string, DroppedTarget>()
+  readonly #pendingFlushes = new Map<string, DroppedTarget>()
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
   #isClosed = false
@@ -142,7 +146,7 @@ export class NftablesBalancer implements LoadBalancer {
   /** Reads and repairs the kernel's table. Returns the number of frontends that were repaired. */
   verify(): Promise<number> {
     return this.#enqueue(() => {
-      this.#kernel = undefined
+      this.#kernelPlacements = undefined
       return this.#reconcile()
     })
   }
@@ -168,8 +172,8 @@ export class NftablesBalancer implements LoadBalancer {
   }
 
   async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
-    for (const key of await this.#desired.change(change)) this.#dirty.add(key)
-    this.#hasDesired = true
+    for (const key of await this.#desired.change(change)) this.#dirtyKeys.add(key)
+    this.#hasDesiredState = true
     const problems = await this.#ensureIpv6()
     await this.#reconcile()
     return [...this.#desired.problems(), ...problems]
@@ -184,7 +188,7 @@ export class NftablesBalancer implements LoadBalancer {
       await this.#tables.ipv6.ensureRules()
       this.#hasIpv6 = true
       // The table may contain elements from an earlier daemon.
-      this.#kernel = undefined
+      this.#kernelPlacements = undefined
       return []
     } catch (error) {
       if (!isSwarmError(error)) throw error
@@ -195,16 +199,16 @@ export class NftablesBalancer implements LoadBalancer {
 
   /** Returns a frontend's desired placement, or undefined if its family has no table. */
   #placementOf(key: string): Placement | undefined {
-    const isPossible = this.#hasIpv6 || !this.#desired.ipv6.has(key)
-    return isPossible ? this.#desired.placements.get(key) : undefined
+    const hasTable = this.#hasIpv6 || !this.#desired.ipv6.has(key)
+    return hasTable ? this.#desired.placements.get(key) : undefined
   }
 
   /** Brings the kernel's table to the desired state. Returns the number of changed frontends. */
   async #reconcile(): Promise<number> {
     const { log } = this.#components
-    if (this.#kernel !== undefined) {
+    if (this.#kernelPlacements !== undefined) {
       try {
-        return await this.#applyChanges(this.#kernel, this.#dirty)
+        return await this.#applyChanges(this.#kernelPlacements, this.#dirtyKeys)
       } catch (error) {
         if (!isSwarmError(error)) throw error
         log.warn({ err: error }, 'reading the nft table again after an error')
@@ -221,7 +225,7 @@ export class NftablesBalancer implements LoadBalancer {
     for (const table of tables) {
       if (await table.ensureRules()) this.#components.log.info({}, 'nft table created')
     }
-    if (!this.#hasDesired) return 0
+    if (!this.#hasDesiredState) return 0
     const found = new Map<string, ReadPlacement>()
     for (const table of tables) await table.readInto(found)
     return this.#applyChanges(found, new Set([...found.keys(), ...this.#desired.placements.keys()]))
@@ -232,7 +236,7 @@ export class NftablesBalancer implements LoadBalancer {
    * state counts as unknown until this succeeds.
    */
   async #applyChanges(kernel: Placements, keys: ReadonlySet<string>): Promise<number> {
-    this.#kernel = undefined
+    this.#kernelPlacements = undefined
     this.#cancelObsoleteFlushes()
     const changes = await this.#computeChanges(kernel, keys)
     const written = changes.filter(({ removed, added }) => removed.length + added.length > 0)
@@ -245,8 +249,8 @@ export class NftablesBalancer implements LoadBalancer {
       if (desired === undefined) kernel.delete(key)
       else kernel.set(key, desired)
     }
-    this.#dirty.clear()
-    this.#kernel = kernel
+    this.#dirtyKeys.clear()
+    this.#kernelPlacements = kernel
     return written.length
   }
 
@@ -257,7 +261,7 @@ export class NftablesBalancer implements LoadBalancer {
       await this.#slices.maybeYield()
       const change = diffPlacements(kernel.get(key), this.#placementOf(key))
       if (change === undefined) continue
-      for (const entry of change.dropped) this.#dropped.set(droppedKey(entry), entry)
+      for (const entry of change.dropped) this.#pendingFlushes.set(droppedKey(entry), entry)
       changes.push(change)
     }
     return changes
@@ -265,19 +269,19 @@ export class NftablesBalancer implements LoadBalancer {
 
   /** Flushes the connections of dropped backends. */
   async #flushDropped(): Promise<void> {
-    if (this.#dropped.size === 0) return
-    await flushFlows(this.#socket, [...this.#dropped.values()])
-    this.#dropped.clear()
+    if (this.#pendingFlushes.size === 0) return
+    await flushFlows(this.#socket, [...this.#pendingFlushes.values()])
+    this.#pendingFlushes.clear()
   }
 
   /**
    * Cancels pending flushes from an earlier attempt for backends that have since been added back.
    */
   #cancelObsoleteFlushes(): void {
-    for (const [key, entry] of this.#dropped) {
-      const remaining = stillDropped(entry, this.#placementOf(frontendText(entry.frontend)))
-      if (remaining === undefined) this.#dropped.delete(key)
-      else this.#dropped.set(key, remaining)
+    for (const [key, entry] of this.#pendingFlushes) {
+      const remaining = remainingFlush(entry, this.#placementOf(frontendText(entry.frontend)))
+      if (remaining === undefined) this.#pendingFlushes.delete(key)
+      else this.#pendingFlushes.set(key, remaining)
     }
   }
 

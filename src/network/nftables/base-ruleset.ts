@@ -5,7 +5,7 @@
  *     prerouting, output (nat, dstnat) → balance
  *     balance:  vip_servers    virtual address            → goto chain
  *               bound_servers  address, protocol, port    → goto chain
- *               port_servers   protocol, port, if the address is this node's, loopback apart
+ *               port_servers   protocol, port, on any of this node's non-loopback addresses
  *     vip_spread_10:  DNAT to vip_slots  { virtual address . random number below 10 }
  *     vip_hash_251:   DNAT to vip_slots  { virtual address . hash of the client below 251 }
  *     refuse:         TCP reset, or port unreachable
@@ -13,11 +13,12 @@
  * IPv6 has its own table with equivalent rules. Both families use the same set of replicas, but a
  * client may get a different replica in each, because different addresses are hashed.
  *
- * A rule's modulus is fixed, so there is one chain for each number of slots. A server switches from
- * ten slots to eleven in the same transaction that writes the eleventh. A packet that straddles the
- * commit falls back to slot 0. The hash seed is the same everywhere, so nodes with the same byte
- * order choose the same replica. A set named after a digest of this text identifies the table's
- * version.
+ * A slot is a numbered map element that points at a backend. A rule's modulus is fixed, so there is
+ * one chain for each number of slots. A server switches from the ten-slot chain to the eleven-slot
+ * chain in the same transaction that writes the eleventh slot. A packet that is in flight during
+ * the commit and finds no slot falls back to slot 0. The hash seed is the same everywhere, so nodes
+ * with the same byte order choose the same replica. A set named after a digest of this text
+ * identifies the table's version.
  */
 import { HASH_SEED, HASH_SLOTS } from '../servers/affinity.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
@@ -78,7 +79,11 @@ function mapFields(
 }
 
 /** Returns the name of the chain that picks one of `slots` slots. */
-export function pickChain(kind: FrontendKind, method: 'spread' | 'hash', slots: number): string {
+export function pickChainName(
+  kind: FrontendKind,
+  method: 'spread' | 'hash',
+  slots: number,
+): string {
   return `${kind}_${method}_${slots}`
 }
 
@@ -96,7 +101,7 @@ export function balancerRules(
   return { ...rules, script: tableScript(rules, text) }
 }
 
-function kindRules(kind: FrontendKind, ip: string): string {
+function buildRulesForKind(kind: FrontendKind, ip: string): string {
   const { key, target } = mapFields(kind, ip)
   const pick = (number: string): string =>
     `${TRANSPORT} dnat ${ip} to ${key} . ${number} map @${kind}_slots`
@@ -109,11 +114,11 @@ function kindRules(kind: FrontendKind, ip: string): string {
     `  map ${kind}_servers { typeof ${key} : verdict; }\n`,
     chain(first, 'numgen random mod 1', REFUSE_CHAIN),
     ...[...exact, ...WIDE_SLOTS].map((slots) =>
-      chain(pickChain(kind, 'spread', slots), `numgen random mod ${slots}`, first),
+      chain(pickChainName(kind, 'spread', slots), `numgen random mod ${slots}`, first),
     ),
     ...HASH_SLOTS.map((slots) =>
       chain(
-        pickChain(kind, 'hash', slots),
+        pickChainName(kind, 'hash', slots),
         `jhash ${ip} saddr mod ${slots} seed ${HASH_SEED}`,
         first,
       ),
@@ -126,7 +131,7 @@ function buildRules({ ip, unreachable, loopback }: FamilySyntax): string {
     meta l4proto tcp reject with tcp reset
     reject with ${unreachable}
   }
-${FRONTEND_KINDS.map((kind) => kindRules(kind, ip)).join('')}  chain balance {
+${FRONTEND_KINDS.map((kind) => buildRulesForKind(kind, ip)).join('')}  chain balance {
     meta l4proto != { tcp, udp, sctp } return
     ${ip} daddr vmap @vip_servers
     ${ip} daddr ${loopback} return

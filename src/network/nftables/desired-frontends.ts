@@ -1,8 +1,9 @@
 /**
  * The desired placement of each frontend, updated incrementally as servers change.
  *
- * Invariant: if several servers claim one frontend, the one with the lowest ID gets it, regardless
- * of arrival order. The others report an error, and the next one takes over when it is removed.
+ * Invariant: if several servers claim one frontend, the server with the lowest ID gets it,
+ * regardless of arrival order. The other servers report an error. When the winning server is
+ * removed, the server with the next lowest ID takes over.
  */
 import type { BalancerFailure, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
@@ -54,16 +55,16 @@ export class DesiredFrontends {
 
   /** Applies a change and returns the keys of the frontends whose placement may have changed. */
   async change(change: ServerChange): Promise<ReadonlySet<string>> {
-    const touched = new Set<string>()
+    const changedKeys = new Set<string>()
     for (const id of applyChange(this.#servers, change).keys()) {
       const affectedKeys = this.#compile(id)
       for (const frontendKey of affectedKeys) {
         this.#resolveClaims(frontendKey)
-        touched.add(frontendKey)
+        changedKeys.add(frontendKey)
       }
       await this.#slices.maybeYield()
     }
-    return touched
+    return changedKeys
   }
 
   /** Recompiles a server and returns its old and new frontends. */

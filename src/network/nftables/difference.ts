@@ -3,10 +3,10 @@
  * is pure.
  *
  * Invariant: all changes to one frontend happen in one transaction, so no packet sees a partial
- * update. A draining target keeps its connections but not its UDP flows, which have no end to wait
- * for and would keep going to a process that is stopping. A lost target also loses the connections
- * that it never answered. Otherwise connection tracking would send every retransmission of the
- * first packet to a dead node until the client gave up.
+ * update. A draining target keeps its connections, but its UDP flows are flushed: they never close,
+ * so they would keep going to a process that is stopping. If a target is lost, the connections that
+ * it never answered are flushed too. Otherwise connection tracking would send every retransmission
+ * of the first packet to a dead node until the client gave up.
  */
 import type { AddressFamily } from '../ports.ts'
 import { DRAINING_SLOTS, frontendFamily, targetText } from './placement.ts'
@@ -62,7 +62,7 @@ export function diffPlacements(
 /**
  * Returns the part of a pending flush that still applies, given the frontend's desired placement.
  */
-export function stillDropped(
+export function remainingFlush(
   dropped: DroppedTarget,
   desired: Placement | undefined,
 ): DroppedTarget | undefined {
@@ -124,7 +124,7 @@ function flushReason(
   const { before, wasServed, kept, serving, lost } = context
   if (serving.has(text)) return undefined
   if (!kept.has(text)) return 'removed'
-  // There is no other backend for the connections to move to.
+  // Keep the connections, because there is no other backend for them to move to.
   if (serving.size === 0) return undefined
   if (lost.has(text) && !(before.lost.has(text) && wasServed)) return 'lost'
   // UDP flows were already flushed when the target started draining.

@@ -5,10 +5,10 @@
  *     vip_servers   address                         → goto chain
  *     port_servers  protocol, port                  → goto chain
  *     bound_servers address, protocol, port         → goto chain
- *     …_slots       the same and a 32-bit number    → address (vip), or address and port
+ *     …_slots       the same key and a slot number  → address (vip), or address and port
  *
- * Fields are padded to 4 bytes, and an IPv6 address has 16. The decoder accepts only elements that
- * the encoder could write; any other bytes raise `EBADMSG`.
+ * A slot number has 32 bits. Fields are padded to 4 bytes, and an IPv6 address takes 16 bytes. The
+ * decoder accepts only elements that the encoder could write; any other bytes raise `EBADMSG`.
  */
 import { AF_INET, AF_INET6, addressText } from '../netlink/rtnetlink/address.ts'
 import { hostOrder } from '../netlink/byte-order.ts'
@@ -73,7 +73,8 @@ export function decodeElement(ref: MapRef, { key, data, verdict }: KernelElement
   if (key.length !== bytes) throw malformed(`key of ${key.length} bytes in ${map}`)
   const frontend = decodeFrontend(kind, family, key)
   if (isServer) {
-    // Any other verdict was written by another program, and compares unequal to all of ours.
+    // A verdict without a chain was written by another program. The empty name matches none of our
+    // chains.
     return { type: 'server', frontend, chain: verdict?.chain ?? '' }
   }
   const slot = hostOrder.u32(viewOf(key), key.length - FIELD_BYTES)

@@ -37,7 +37,7 @@ const kernelTest = testUnless(missingKernelSupport).serial
 class Fixture implements AsyncDisposable {
   readonly native: Native
   readonly topology: KernelTopology
-  /** A replica that serves on any port, and one whose host is down. */
+  /** `living` is a replica that serves on any port. `silent` is a replica whose host is down. */
   readonly living: TestBackend
   readonly silent: Backend
   balancer: NftablesBalancer
@@ -103,7 +103,7 @@ class Fixture implements AsyncDisposable {
   /** Starts a connection to the virtual address that its replica never answers. */
   async begin(): Promise<{ readonly answer: Promise<string> }> {
     const answer = requestOnce(this.living.port, this.clients)
-    // The caller that awaits the promise still sees a rejection.
+    // Avoid an unhandled rejection. The caller that awaits the promise still sees the error.
     answer.catch(() => {})
     while (!(await this.flowsTo(this.silent.address)).includes('tcp')) await pause(10)
     return { answer }
@@ -117,7 +117,7 @@ class Fixture implements AsyncDisposable {
 }
 
 /** Whether a client can connect to the virtual address from a fixed source port. */
-function connects(fixture: Fixture): boolean {
+function canConnect(fixture: Fixture): boolean {
   const options = { host: VIP, port: fixture.living.port, localPort: CLIENT_PORT }
   const script = `
     const socket = require('node:net').connect(${JSON.stringify(options)})
@@ -200,9 +200,9 @@ kernelTest('a reused client port does not lead to a lost replica', async (t) => 
   await using fixture = await Fixture.create()
   const { silent, other } = fixture
   await fixture.apply(silent)
-  t.false(connects(fixture))
+  t.false(canConnect(fixture))
   await fixture.apply({ ...silent, weight: 0 }, other)
-  t.false(connects(fixture), 'conntrack still has the entry for this port')
+  t.false(canConnect(fixture), 'conntrack still has the entry for this port')
   await fixture.apply({ ...silent, weight: 0, lost: true }, other)
-  t.true(connects(fixture))
+  t.true(canConnect(fixture))
 })

@@ -20,11 +20,11 @@ import type { DroppedTarget } from './difference.ts'
 import { frontendFamily } from './placement.ts'
 
 /**
- * Maximum number of addresses to query one by one; with more, the whole table is read. Each query
- * walks the kernel's entire hash table, which takes 12 ms for 262,144 buckets, but runs off this
- * thread.
+ * Maximum number of addresses to query one by one; with more, the whole conntrack table is read.
+ * Each query walks the kernel's entire hash table, which takes 12 ms for 262,144 buckets, but does
+ * not block this thread.
  */
-const SINGLE_READS_MAX = 2
+const FILTERED_READS_MAX = 2
 /** Connections to examine before yielding to the event loop. */
 const CONNECTIONS_PER_SLICE = 200
 
@@ -49,10 +49,12 @@ async function flushFamily(
 ): Promise<number> {
   const byAddress = Map.groupBy(dropped, ({ target }) => target.address)
   const isUnwanted = (connection: Connection): boolean =>
-    (byAddress.get(connection.reply.source) ?? []).some((entry) => leadsTo(connection, entry))
+    (byAddress.get(connection.reply.source) ?? []).some((entry) =>
+      matchesDroppedTarget(connection, entry),
+    )
   const everything: ConnectionFilter = { family }
   const filters: readonly ConnectionFilter[] =
-    byAddress.size > SINGLE_READS_MAX || family === 'ipv6'
+    byAddress.size > FILTERED_READS_MAX || family === 'ipv6'
       ? [everything]
       : [...byAddress.keys()].map((replySource) => ({ ...everything, replySource }))
   let count = 0
@@ -81,8 +83,14 @@ async function unwantedConnections(
   return unwanted
 }
 
-/** Whether a connection arrived at the frontend and was forwarded to the target. */
-function leadsTo(connection: Connection, { frontend, target, reason }: DroppedTarget): boolean {
+/**
+ * Whether a connection arrived at the frontend, was forwarded to the dropped target, and must be
+ * flushed.
+ */
+function matchesDroppedTarget(
+  connection: Connection,
+  { frontend, target, reason }: DroppedTarget,
+): boolean {
   const { original, reply, protocol } = connection
   if (reply.source !== target.address || !shouldFlush(connection, reason)) return false
   if (frontend.kind === 'vip') return original.destination === frontend.address

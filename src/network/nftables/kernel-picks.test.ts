@@ -43,7 +43,7 @@ async function countPicks(ports: {
   return [...counts].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([, count]) => count)
 }
 
-kernelTest('10,000 picks are spread evenly over five replicas', async (t) => {
+kernelTest('10,000 UDP flows are spread evenly over five replicas', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
   await balancer.apply([virtualAddress([0, 1, 2, 3, 4].map((index) => fakeBackend(index)))])
@@ -60,16 +60,21 @@ kernelTest('10,000 picks are spread evenly over five replicas', async (t) => {
   t.true(firstFlows.every(({ reply }) => reply.source === address))
 })
 
-kernelTest('weights of 7 and 3 split 10,000 picks 7:3, and weight 0 gets none', async (t) => {
-  const balancer = await open()
-  t.teardown(() => balancer.close())
-  await balancer.apply([virtualAddress([fakeBackend(0, 7), fakeBackend(2, 3), fakeBackend(4, 0)])])
-  const [seven = 0, three = 0, ...others] = await countPicks({ first: 12_000, count: 10_000 })
-  t.log(seven, three)
-  t.deepEqual(others, [])
-  t.true(Math.abs(seven - 7_000) < 230, `${seven} of 10,000: five standard deviations are 230`)
-  t.is(seven + three, 10_000)
-})
+kernelTest(
+  'weights of 7 and 3 split 10,000 UDP flows 7:3, and a replica with weight 0 gets none',
+  async (t) => {
+    const balancer = await open()
+    t.teardown(() => balancer.close())
+    await balancer.apply([
+      virtualAddress([fakeBackend(0, 7), fakeBackend(2, 3), fakeBackend(4, 0)]),
+    ])
+    const [seven = 0, three = 0, ...others] = await countPicks({ first: 12_000, count: 10_000 })
+    t.log(seven, three)
+    t.deepEqual(others, [])
+    t.true(Math.abs(seven - 7_000) < 230, `${seven} of 10,000: five standard deviations are 230`)
+    t.is(seven + three, 10_000)
+  },
+)
 
 kernelTest('the kernel and userspace pick the same replica for each client', async (t) => {
   const balancer = await open()
@@ -116,7 +121,7 @@ async function backendsByClient(port: number): Promise<ReadonlyMap<string, strin
 const CLIENT_ADDRESSES = 50
 
 kernelTest(
-  'affinity is stable, independent of backend order, and moves few clients on removal',
+  'affinity is stable, ignores backend order, and moves few clients when a backend is removed',
   async (t) => {
     const addresses = Array.from({ length: CLIENT_ADDRESSES }, (_, i) => `10.9.0.${100 + i}`)
     const { clientNetns } = topology()

@@ -5,7 +5,7 @@ import test from 'ava'
 import { array, assert as check, integer, property } from 'fast-check'
 import { at } from '../../base/assert.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
-import { diffPlacements, stillDropped } from './difference.ts'
+import { diffPlacements, remainingFlush } from './difference.ts'
 import type { DroppedTarget } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
 import { concatFields } from '../netlink/netfilter/nft-field.ts'
@@ -164,7 +164,7 @@ test('a pending flush is cancelled when its target returns', (t) => {
     return { frontend, target: { address: '10.32.0.1', port: 80 }, reason }
   }
   const remaining = (reason: DroppedTarget['reason'], ...backends: Backend[]): string | undefined =>
-    stillDropped(dropped(reason), placement(backend(0), ...backends))?.reason
+    remainingFlush(dropped(reason), placement(backend(0), ...backends))?.reason
   const draining = backend(1, { weight: 0 })
   for (const reason of ['removed', 'draining', 'lost'] as const) {
     t.is(remaining(reason, backend(1)), undefined)
@@ -174,7 +174,7 @@ test('a pending flush is cancelled when its target returns', (t) => {
   t.is(remaining('draining', draining), 'draining')
   t.is(remaining('lost', draining), 'draining')
   t.is(remaining('lost', { ...draining, lost: true }), 'lost')
-  t.is(stillDropped(dropped('lost'), undefined)?.reason, 'lost')
+  t.is(remainingFlush(dropped('lost'), undefined)?.reason, 'lost')
 })
 
 test('replicas beyond the slot limit get no traffic and are reported', (t) => {

@@ -14,7 +14,7 @@ import { at } from '../../base/assert.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import { ANY_ADDRESS, addressFamily, isLoopbackAddress } from '../ports.ts'
 import type { AddressFamily, Backend, VirtualServer } from '../ports.ts'
-import { REFUSE_CHAIN, pickChain } from './base-ruleset.ts'
+import { REFUSE_CHAIN, pickChainName } from './base-ruleset.ts'
 import type { FrontendKind } from './base-ruleset.ts'
 import { distributeSlots } from './slots.ts'
 
@@ -179,7 +179,7 @@ function assignSlots(
 ): { readonly picked: readonly number[]; readonly chain: string } {
   if (active.length === 0) return { picked: [], chain: REFUSE_CHAIN }
   const { method, slots } = distributeSlots(active, server.scheduler === 'mh')
-  return { picked: slots, chain: pickChain(kind, method, slots.length) }
+  return { picked: slots, chain: pickChainName(kind, method, slots.length) }
 }
 
 function toTarget({ address, port }: Backend): Target {
