@@ -77,9 +77,12 @@ export interface ReadOptions extends CallOptions {
 
 /** Options for `Raft.addVoter`. */
 export interface AddVoterOptions extends MembershipOptions {
-  /** Adds the server as a learner and promotes it once caught up. `observe` reports progress. */
+  /**
+   * Adds the server as a learner and promotes it once it has caught up. `observe` reports the
+   * progress.
+   */
   readonly staging?: boolean
-  /** Adds the voter even if it is unreachable or far behind, although it counts towards quorum. */
+  /** Adds the voter even if it is unreachable or far behind. It still counts towards the quorum. */
   readonly force?: boolean
 }
 
@@ -98,7 +101,10 @@ export class Raft<R> implements AsyncDisposable {
   readonly #stopped = new AbortController()
   /** The fatal error that stopped this member, if any. */
   #failure: RaftError | undefined
-  /** The last configuration change proposed by this member. Only relevant during its term. */
+  /**
+   * The last configuration change proposed by this member. Only relevant during the term in which
+   * it was proposed.
+   */
   #lastProposedChange: { readonly index: Index; readonly term: Term } = { index: 0, term: 0 }
   #isRestoring = false
 
@@ -112,8 +118,8 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Restores the state machine and starts the member. If it has not been bootstrapped, it waits for
-   * a leader to add it.
+   * Restores the state machine and starts the member. A member that has not been bootstrapped waits
+   * for a leader to add it.
    * @throws STORAGE_CORRUPT, STORAGE_FULL, INVALID_ARGUMENT
    */
   static async open<R>(provided: OpenComponents<R>, options: RaftOptions): Promise<Raft<R>> {
@@ -215,7 +221,10 @@ export class Raft<R> implements AsyncDisposable {
     return { id: this.id, leader: this.leader, ...this.#driver.stats() }
   }
 
-  /** Returns the replication progress of `id`; `undefined` if not leading or `id` is unknown. */
+  /**
+   * Returns the replication progress of `id`, or `undefined` if this member is not the leader or
+   * `id` is unknown.
+   */
   progressOf(id: ServerId): MemberProgress | undefined {
     if (!this.#driver.isRunning) return undefined
     const progress = this.#driver.core.progressOf(memberNumber(id))
@@ -277,7 +286,7 @@ export class Raft<R> implements AsyncDisposable {
     assertCommand(data)
     assertAccepted(this.#components.stateMachine, data)
     const { index, term, response } = await this.#propose(data, options)
-    // Only entries without data have no response.
+    // The cast is safe: only entries without data have no response.
     return { index, term, response: response as R }
   }
 
@@ -408,7 +417,8 @@ export class Raft<R> implements AsyncDisposable {
     options: MembershipOptions = {},
   ): Promise<Index> {
     this.#assertLeader()
-    // Apply any changes left in the log by the previous leader first (`overlapping-changes`).
+    // Wait until any changes that the previous leader left in the log are applied (see the
+    // `overlapping-changes` bug family).
     await this.waitApplied(this.#driver.leadershipIndex, options)
     this.#assertLeader()
     if (this.#isRestoring) throw restoreInProgressError('UNAVAILABLE')
@@ -471,8 +481,8 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Deletes all log entries and snapshots older than the current state from this member's disk, for
-   * data that must not remain there. Lagging members then catch up from a snapshot.
+   * Deletes all log entries and snapshots older than the current state from this member's disk. Use
+   * this when old data must not remain on the disk. Lagging members then catch up from a snapshot.
    * @throws UNAVAILABLE while that data is being sent to a member, or a storage error such as
    * STORAGE_FULL
    */

@@ -25,8 +25,8 @@ export interface StartSettings<R> extends Omit<RaftOptions, 'address'>, Partial<
   readonly directory: string
   readonly stateMachine: StateMachine<R>
   /**
-   * Bootstraps a new cluster from these addresses, keyed by server ID. It must be the same on every
-   * initial member, and is ignored once `directory` contains state.
+   * Bootstraps a new cluster from these addresses, keyed by server ID. This setting must be the
+   * same on every initial member, and is ignored once `directory` contains state.
    */
   readonly bootstrap?: Readonly<Record<ServerId, string>>
   /** Joins an existing cluster: the member waits until the leader adds it. */

@@ -97,7 +97,10 @@ export async function withOpenStores<T>(
   }
 }
 
-/** Aligns the log as startup does, in case of a crash between storing a snapshot and the reset. */
+/**
+ * Aligns the log with the newest snapshot, as startup does, in case the member crashed after
+ * storing the snapshot but before resetting the log.
+ */
 async function alignWithSnapshot(
   { logStore, snapshotStore }: Stores,
   contents: LogContents,

@@ -1,6 +1,6 @@
 /**
  * Tracks which stores a `Raft` in this process is using, so that offline operations on them can be
- * rejected. Stores that take a lock keep other processes out themselves.
+ * rejected. Other processes are kept out by the store's own lock, if it has one.
  */
 import { RaftError } from '../base/errors.ts'
 import type { LogStore } from '../storage/ports.ts'

@@ -1,13 +1,13 @@
 /**
- * Generates the core's ticks from the monotonic clock. It does not wake the process for idle ticks:
- * the owner reports how many there are, and `catchUp` accounts for them before anything else
- * accesses the core.
+ * Generates the core's ticks from the monotonic clock. The process is not woken for idle ticks, in
+ * which the core has nothing to do. Instead, the owner reports how many are coming up, and
+ * `catchUp` accounts for the elapsed ones before anything else accesses the core.
  *
  * However late the timer fires (a stalled event loop, a suspended process), it counts as ONE tick.
- * A burst would let a follower campaign before reading the heartbeats waiting in its sockets, and
- * let a leader run down its lease without reading any responses. A late timer after an idle period
- * counts as no tick at all. Delays of less than a tick are made up, which keeps the mean interval
- * correct.
+ * A burst of ticks would let a follower campaign before reading the heartbeats waiting in its
+ * sockets, and let a leader run down its lease without reading any responses. A late timer after an
+ * idle period counts as no tick at all. A delay of less than a tick shortens the next interval,
+ * which keeps the mean interval correct.
  */
 import type { Clock, Timer } from '../base/clock.ts'
 
@@ -26,7 +26,7 @@ export class Ticker {
   readonly #hooks: TickerHooks
   /** When the next non-idle tick is due. */
   #nextTickAtMs = 0
-  /** Idle ticks before `#nextGaugeUpdateMs` that have not been accounted for yet. */
+  /** Idle ticks before `#nextTickAtMs` that have not been accounted for yet. */
   #idleTicks = 0
   #timer: Timer | undefined
 

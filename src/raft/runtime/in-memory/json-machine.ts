@@ -28,7 +28,8 @@ export class JsonMachine<State, Command, Response = void> implements StateMachin
 
   /** Encodes `command` for `Raft.submit` and `Raft.apply`. @throws INVALID_ARGUMENT if not JSON */
   encode(command: Command): Uint8Array {
-    // Despite its declared type, this returns `undefined` for a function or `undefined`.
+    // Despite its declared type, `JSON.stringify` returns `undefined` when given a function or
+    // `undefined`.
     const text = JSON.stringify(command) as string | undefined
     if (text === undefined)
       throw new RaftError('INVALID_ARGUMENT', 'the command is not a JSON value')

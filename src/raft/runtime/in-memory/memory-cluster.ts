@@ -51,7 +51,7 @@ export class ListMachine implements StateMachine<number> {
 /** One member of the test cluster, whether running or not. */
 interface ClusterNode extends NodeStores {
   readonly id: ServerId
-  /** `undefined` while it is down. */
+  /** The running member, or `undefined` while it is down. */
   raft: Raft<number> | undefined
   machine: ListMachine
 }
@@ -188,7 +188,7 @@ export class MemoryCluster implements AsyncDisposable {
     return tracked
   }
 
-  /** Waits until every running member has applied the longest log. */
+  /** Waits until every running member has applied all entries of the longest log. */
   async converged(ids?: readonly ServerId[]): Promise<void> {
     const candidates = this.running.filter(({ id }) => ids === undefined || ids.includes(id))
     await this.until(() => {
