@@ -178,15 +178,15 @@ test('logs are read from local and remote tasks and labelled with their origin',
   addTask(cluster, 'local', manager, logLine('one'), logLine('two'))
   addTask(cluster, 'remote', worker, logLine('three'), { ...logLine('four'), stream: 'stderr' })
   addTask(cluster, 'notyet', worker)
-  const reading = new LogCollector(manager, SERVICE)
-  await reading.done
-  t.deepEqual(reading.lines.toSorted(), [
+  const collector = new LogCollector(manager, SERVICE)
+  await collector.done
+  t.deepEqual(collector.lines.toSorted(), [
     'local: one',
     'local: two',
     'remote: four',
     'remote: three',
   ])
-  const four = reading.records.find((record) => Buffer.from(record.line).toString() === 'four\n')
+  const four = collector.records.find((record) => Buffer.from(record.line).toString() === 'four\n')
   t.like(four, {
     ...{ taskId: 'remote', nodeId: worker.nodeId, serviceId: 'service', stream: 'stderr' },
     timestamp: '2026-01-01T00:00:00.000000001Z',
@@ -232,10 +232,10 @@ test('thousands of lines cross the mesh intact and in order', async (t) => {
     (_, index) => `line ${index} ${'x'.repeat(index % 90)}`,
   )
   addTask(cluster, 'remote', cluster.worker, ...texts.map((text) => logLine(text)))
-  const reading = new LogCollector(cluster.manager, SERVICE)
-  await reading.done
+  const collector = new LogCollector(cluster.manager, SERVICE)
+  await collector.done
   t.deepEqual(
-    reading.lines,
+    collector.lines,
     texts.map((text) => `remote: ${text}`),
   )
 })
@@ -267,9 +267,9 @@ test('an unreachable node does not block the other logs, and is named at the end
   addTask(cluster, 'local', manager, logLine('one'))
   addTask(cluster, 'remote', worker, logLine('two'))
   await worker.mesh.close()
-  const reading = new LogCollector(manager, SERVICE)
-  const error = await rejectionOf(reading.done)
-  t.deepEqual(reading.lines, ['local: one'])
+  const collector = new LogCollector(manager, SERVICE)
+  const error = await rejectionOf(collector.done)
+  t.deepEqual(collector.lines, ['local: one'])
   t.like(error, { code: 'UNAVAILABLE' })
   t.regex(
     error.message,
@@ -281,17 +281,17 @@ test('following shows new lines and new tasks, and ends when the service is remo
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
   addTask(cluster, 'remote', worker, logLine('old'), logLine('one'))
-  const reading = new LogCollector(manager, SERVICE, { follow: true, tail: 1 })
-  await until(() => reading.lines.includes('remote: one'))
+  const collector = new LogCollector(manager, SERVICE, { follow: true, tail: 1 })
+  await until(() => collector.lines.includes('remote: one'))
   worker.logs.write('remote', logLine('two'))
-  await until(() => reading.lines.includes('remote: two'))
+  await until(() => collector.lines.includes('remote: two'))
   addTask(cluster, 'later', manager, logLine('first'), logLine('second'))
-  await until(() => reading.lines.includes('later: second'))
-  t.deepEqual(reading.lines, ['remote: one', 'remote: two', 'later: first', 'later: second'])
+  await until(() => collector.lines.includes('later: second'))
+  t.deepEqual(collector.lines, ['remote: one', 'remote: two', 'later: first', 'later: second'])
   cluster.apply({ type: 'remove', table: 'services', id: 'service' })
   worker.logs.end('remote')
   manager.logs.end('later')
-  await reading.done
+  await collector.done
   t.is(worker.logs.reading + manager.logs.reading, 0)
 })
 
@@ -300,10 +300,10 @@ test('cancelling a followed log ends it without an error and leaves nothing open
   const { manager, worker } = cluster
   addTask(cluster, 'local', manager, logLine('one'))
   addTask(cluster, 'remote', worker, logLine('two'))
-  const reading = new LogCollector(manager, SERVICE, { follow: true })
-  await until(() => reading.lines.length === 2)
-  reading.cancel()
-  await reading.done
+  const collector = new LogCollector(manager, SERVICE, { follow: true })
+  await until(() => collector.lines.length === 2)
+  collector.cancel()
+  await collector.done
   await until(() => worker.logs.reading + manager.logs.reading === 0)
   t.pass()
 })
@@ -312,19 +312,19 @@ test('following reports missing lines and resumes without duplicates', async (t)
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
   addTask(cluster, 'remote', worker, logLine('one', 1))
-  const reading = new LogCollector(manager, SERVICE, { follow: true })
-  await until(() => reading.lines.includes('remote: one'))
+  const collector = new LogCollector(manager, SERVICE, { follow: true })
+  await until(() => collector.lines.includes('remote: one'))
   worker.server.close()
   await until(() =>
-    reading.lines.some((line) => line.startsWith('remote: skein: lines are missing')),
+    collector.lines.some((line) => line.startsWith('remote: skein: lines are missing')),
   )
   worker.logs.write('remote', logLine('two', 2))
   worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
-  await until(() => reading.lines.includes('remote: two'))
-  reading.cancel()
-  await reading.done
+  await until(() => collector.lines.includes('remote: two'))
+  collector.cancel()
+  await collector.done
   t.deepEqual(
-    reading.lines.filter((line) => !line.includes('missing')),
+    collector.lines.filter((line) => !line.includes('missing')),
     ['remote: one', 'remote: two'],
   )
 })
@@ -333,17 +333,17 @@ test('after a reconnect, following resumes within a group of lines that share a 
   const cluster = await startCluster(t)
   const { manager, worker } = cluster
   addTask(cluster, 'remote', worker, logLine('one'), logLine('two'))
-  const reading = new LogCollector(manager, SERVICE, { follow: true })
-  await until(() => reading.lines.includes('remote: two'))
+  const collector = new LogCollector(manager, SERVICE, { follow: true })
+  await until(() => collector.lines.includes('remote: two'))
   worker.server.close()
-  await until(() => reading.lines.some((line) => line.includes('missing')))
+  await until(() => collector.lines.some((line) => line.includes('missing')))
   worker.logs.write('remote', logLine('three'), logLine('four', 1))
   worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
-  await until(() => reading.lines.includes('remote: four'))
-  reading.cancel()
-  await reading.done
+  await until(() => collector.lines.includes('remote: four'))
+  collector.cancel()
+  await collector.done
   t.deepEqual(
-    reading.lines.filter((line) => !line.includes('missing')),
+    collector.lines.filter((line) => !line.includes('missing')),
     ['remote: one', 'remote: two', 'remote: three', 'remote: four'],
   )
 })
@@ -351,11 +351,11 @@ test('after a reconnect, following resumes within a group of lines that share a 
 test('following fails if a task is removed before its log was read to the end', async (t) => {
   const cluster = await startCluster(t)
   addTask(cluster, 'remote', cluster.worker, logLine('one'))
-  const reading = new LogCollector(cluster.manager, { taskId: 'remote' }, { follow: true })
-  await until(() => reading.lines.includes('remote: one'))
+  const collector = new LogCollector(cluster.manager, { taskId: 'remote' }, { follow: true })
+  await until(() => collector.lines.includes('remote: one'))
   cluster.apply({ type: 'remove', table: 'tasks', id: 'remote' })
   cluster.worker.server.close()
-  await t.throwsAsync(reading.done, { message: /incomplete log stream/ })
+  await t.throwsAsync(collector.done, { message: /incomplete log stream/ })
 })
 
 test('records survive encoding, long lines are truncated, and malformed input is rejected', (t) => {

@@ -1,7 +1,7 @@
 /**
  * Converts between the `host:port` form that users type and the multiaddrs that libp2p needs. An
- * address never contains the peer ID, because it only hints at where a node might be. The node's
- * key identifies it.
+ * address never contains the peer ID, because an address is only a hint at where a node might be.
+ * Nodes are identified by their keys.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -56,9 +56,9 @@ export function formatHostPort({ host, port }: HostPort): string {
 }
 
 /**
- * Builds `/ip4/…/tcp/…`, `/ip6/…/tcp/…` or `/dns/…/tcp/…`. An address with an interface is written
- * as a DNS name, because libp2p would drop the interface but passes names to the system resolver,
- * which understands it.
+ * Builds `/ip4/…/tcp/…`, `/ip6/…/tcp/…` or `/dns/…/tcp/…`. An address with an interface
+ * (`fe80::1%eth0`) is written as a DNS name. libp2p would drop the interface from an IP address,
+ * but it passes names to the system resolver, which understands that syntax.
  */
 export function buildMultiaddr({ host, port }: HostPort): string {
   if (host.includes('%')) return `/dns6/${host}/tcp/${port}`

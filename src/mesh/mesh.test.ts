@@ -43,25 +43,22 @@ test.serial('three members exchange requests, and the caller is authenticated', 
   }
 })
 
-test.serial(
-  'members advertise the formats they can read, which the first release did not',
-  async (t) => {
-    await using a = await loopbackMesh({ format: 7 })
-    await using b = await loopbackMesh()
-    connectAll([a, b])
-    await waitUntilConnected([a, b])
-    t.is(b.peers()[0]?.format, 7)
-    t.is(b.peers()[0]?.address, '127.0.0.1')
-    t.is(b.raft.formatOf(a.self.nodeId), 7)
-    t.is(a.raft.formatOf(b.self.nodeId), 1)
-    await a.close()
-    await until(() => b.peers()[0]?.reachable === false)
-    t.is(b.raft.formatOf(a.self.nodeId), undefined)
-    t.is(b.peers()[0]?.format, 7, 'the format is remembered')
-    const hello = { type: 'hello', version: MESH_PROTOCOL_VERSION, nodeId: 'n', incarnation: 'i' }
-    t.deepEqual(decodeControl(encodeControl(hello as Hello)), { ...hello, format: 1 })
-  },
-)
+test.serial('members advertise the formats they can read, unlike in release 0.1.0', async (t) => {
+  await using a = await loopbackMesh({ format: 7 })
+  await using b = await loopbackMesh()
+  connectAll([a, b])
+  await waitUntilConnected([a, b])
+  t.is(b.peers()[0]?.format, 7)
+  t.is(b.peers()[0]?.address, '127.0.0.1')
+  t.is(b.raft.formatOf(a.self.nodeId), 7)
+  t.is(a.raft.formatOf(b.self.nodeId), 1)
+  await a.close()
+  await until(() => b.peers()[0]?.reachable === false)
+  t.is(b.raft.formatOf(a.self.nodeId), undefined)
+  t.is(b.peers()[0]?.format, 7, 'the format is remembered')
+  const hello = { type: 'hello', version: MESH_PROTOCOL_VERSION, nodeId: 'n', incarnation: 'i' }
+  t.deepEqual(decodeControl(encodeControl(hello as Hello)), { ...hello, format: 1 })
+})
 
 test.serial(
   'a member with another mesh protocol version is distinguished from a dead one',
@@ -175,32 +172,35 @@ test.serial('a non-member may connect, but cannot open a stream for any protocol
   }
 })
 
-test.serial('with the join lane open, a non-member can reach only the join protocol', async (t) => {
-  await using member = await loopbackMesh()
-  member.serveJoins({
-    rootPublicKey: () => new Uint8Array(32),
-    certificate: () => undefined,
-    secrets: () => ({ worker: 'w', manager: 'm', once: [] }),
-    admit: () => Promise.resolve(null),
-  })
-  const nonMember = await startHost(
-    components,
-    { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
-    { isMember: () => false, admitsNonMembers: () => false },
-  )
-  t.teardown(() => nonMember.stop())
-  const signal = timeoutSignal()
-  const connection = await nonMember.dial(member.self.addresses[0] ?? '', undefined, signal)
-  for (const protocol of [CONTROL_PROTOCOL, RAFT_PROTOCOL, STREAM_PROTOCOL]) {
-    const stream = await connection.newStream(protocol, { signal })
-    if (stream.status === 'open') {
-      await new Promise((resolve) => stream.addEventListener('close', resolve))
+test.serial(
+  'while joins are accepted, a non-member can reach only the join protocol',
+  async (t) => {
+    await using member = await loopbackMesh()
+    member.serveJoins({
+      rootPublicKey: () => new Uint8Array(32),
+      certificate: () => undefined,
+      secrets: () => ({ worker: 'w', manager: 'm', once: [] }),
+      admit: () => Promise.resolve(null),
+    })
+    const nonMember = await startHost(
+      components,
+      { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] },
+      { isMember: () => false, admitsNonMembers: () => false },
+    )
+    t.teardown(() => nonMember.stop())
+    const signal = timeoutSignal()
+    const connection = await nonMember.dial(member.self.addresses[0] ?? '', undefined, signal)
+    for (const protocol of [CONTROL_PROTOCOL, RAFT_PROTOCOL, STREAM_PROTOCOL]) {
+      const stream = await connection.newStream(protocol, { signal })
+      if (stream.status === 'open') {
+        await new Promise((resolve) => stream.addEventListener('close', resolve))
+      }
+      t.is(stream.status, 'reset', protocol)
     }
-    t.is(stream.status, 'reset', protocol)
-  }
-  const join = await connection.newStream(JOIN_PROTOCOL, { signal })
-  t.is(join.status, 'open')
-})
+    const join = await connection.newStream(JOIN_PROTOCOL, { signal })
+    t.is(join.status, 'open')
+  },
+)
 
 test.serial('a non-member is limited to one join stream at a time', async (t) => {
   await using member = await loopbackMesh()
@@ -352,7 +352,7 @@ test.serial('a non-member can make an inquiry, and its key is authenticated', as
 test.serial('two machines with the same identity are distinguished from one that restarts', (t) => {
   const detector = new DuplicateDetector()
   const starts = ['first', 'second', 'first', 'second', 'third', 'fourth']
-  const found = starts.map((incarnation, at) => detector.record(incarnation, incarnation, at))
+  const found = starts.map((incarnation, atMs) => detector.record(incarnation, incarnation, atMs))
   t.deepEqual(found, [false, false, true, false, false, false])
   t.deepEqual(detector.duplicateAddresses(10), ['first', 'second'])
   t.is(detector.duplicateAddresses(DUPLICATE_REPORT_MS + 10), undefined)
