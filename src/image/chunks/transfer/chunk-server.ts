@@ -1,7 +1,7 @@
 /**
- * Serves chunks to other nodes. Among the requested chunks it picks those that it has sent least
- * often. Nodes that fetch a layer at the same time therefore get different parts and can exchange
- * them, so the original node uploads little more than one copy.
+ * Serves chunks to other nodes. Among the requested chunks, the server picks those that it has sent
+ * least often. Nodes that fetch a layer at the same time therefore get different parts and can
+ * exchange them, so the origin node uploads little more than one copy.
  */
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -23,15 +23,15 @@ import type { LayerIndex } from '../layer-index.ts'
 import { SentChunks } from './sent-chunks.ts'
 
 /**
- * Maximum number of frames compressed concurrently. Each uses a core and three times its size in
- * memory.
+ * Maximum number of frames compressed concurrently. Compressing a frame uses one CPU core and three
+ * times the frame's size in memory.
  */
 const MAX_CONCURRENT_FRAMES = 2
 /** How long after its last query a node is still considered to be fetching the layer. */
 const REQUESTER_TTL_MS = 60_000
 /**
- * Frames are sent in pieces of this size, which is how precisely progress is known if a link
- * breaks.
+ * Frames are sent in pieces of this size. If a link breaks, the sender knows to the nearest piece
+ * how much was sent.
  */
 const PIECE_BYTES = 16 << 10
 /** Maximum number of layers whose upload state is tracked. */
@@ -59,9 +59,9 @@ interface LayerUpload {
 }
 
 /** Registers the handlers of the chunk protocol. */
-export function serveChunks(parts: ServerComponents): void {
-  const server = new ChunkServer(parts)
-  const { peers } = parts
+export function serveChunks(components: ServerComponents): void {
+  const server = new ChunkServer(components)
+  const { peers } = components
   peers.handle(CHUNK_METHODS.layer, (body, nodeId) =>
     server.describe(decodeChunkBody('layerRequest', body), nodeId),
   )
@@ -78,8 +78,8 @@ class ChunkServer {
   readonly #uploads = new BoundedMap<Digest, LayerUpload>(TRACKED_UPLOADS_MAX)
   readonly #compressionSlots = new Semaphore(MAX_CONCURRENT_FRAMES)
 
-  constructor(parts: ServerComponents) {
-    this.#components = parts
+  constructor(components: ServerComponents) {
+    this.#components = components
   }
 
   async describe(request: LayerRequest, nodeId: string): Promise<LayerResponse> {

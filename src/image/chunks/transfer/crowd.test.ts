@@ -36,8 +36,8 @@ const runPoolJob = promisify(randomBytes)
 const COMPRESSIONS = 3
 
 /**
- * Advances the clock whenever all nodes are idle, so computation and disk I/O take no simulated
- * time.
+ * Runs the simulation until `work` settles. The clock advances only when all nodes are idle, so
+ * computation and disk I/O take no simulated time.
  */
 async function runUntil(work: Promise<unknown>): Promise<void> {
   const done = new AbortController()
@@ -46,7 +46,8 @@ async function runUntil(work: Promise<unknown>): Promise<void> {
   while (!done.signal.aborted) {
     await turn()
     if (process.getActiveResourcesInfo().includes('FSReqPromise')) continue
-    // Compression jobs are not observable, but a single-threaded pool runs its jobs in order.
+    // Pending compression jobs cannot be observed directly. A single-threaded pool runs its jobs in
+    // order, so wait for them by queueing jobs behind them.
     for (let remaining = COMPRESSIONS; remaining > 0; remaining--) await runPoolJob(1)
     await clock.advance(10)
   }
@@ -174,6 +175,7 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
   await runUntil(Promise.all(fetched))
   const copies = network.node('origin').sentBytes / LAYER_BYTES
   t.log({ copies, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })
-  // The bound only holds for large swarms; in a small one, each node is a large share of the total.
+  // The limit of 1.5 copies only holds for large swarms; in a small swarm, each node accounts for a
+  // large share of the total.
   t.true(NODES < 50 || copies <= 1.5, `${copies} copies; seed ${TEST_SEED}`)
 })

@@ -15,7 +15,10 @@ const CACHED_ALIGNMENTS_MAX = 4
 interface Receiver {
   /** True on a low-bandwidth link, where higher compression pays off. */
   readonly isThin: boolean
-  /** The receiver's complete layers, most similar first. */
+  /**
+   * Diff IDs of the receiver's complete layers, starting with the one most similar to the layer
+   * being sent.
+   */
   readonly bases: readonly Digest[]
 }
 
@@ -42,7 +45,7 @@ export class FramePacker {
     if (!matchesIndex(source.index, run, bytes)) {
       throw new SwarmError('STORAGE_CORRUPT', 'layer: the copy on the sending node is damaged')
     }
-    const found = await this.#dictionary(source, bases, run)
+    const found = await this.#findDictionary(source, bases, run)
     return found === undefined
       ? { header: run, packed: await compressChunks(bytes, isThin ? 'high' : 'fast') }
       : {
@@ -51,7 +54,7 @@ export class FramePacker {
         }
   }
 
-  async #dictionary(
+  async #findDictionary(
     source: ChunkSource,
     bases: readonly Digest[],
     run: ChunkRun,
@@ -68,9 +71,9 @@ export class FramePacker {
   }
 
   #alignment(base: ChunkSource, target: ChunkSource): Alignment {
-    const name = `${base.indexDigest} ${target.indexDigest}`
-    const existing = this.#alignments.get(name) ?? new Alignment(base.index, target.index)
-    this.#alignments.set(name, existing)
+    const cacheKey = `${base.indexDigest} ${target.indexDigest}`
+    const existing = this.#alignments.get(cacheKey) ?? new Alignment(base.index, target.index)
+    this.#alignments.set(cacheKey, existing)
     return existing
   }
 }

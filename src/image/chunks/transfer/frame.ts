@@ -1,7 +1,7 @@
 /**
  * The wire format for chunks. A frame is a run of consecutive chunks, compressed together. If both
- * nodes have a previous version of the layer, the corresponding part of it serves as the
- * compression dictionary, so a modified binary costs little more than its changes.
+ * nodes have a previous version of the layer, the corresponding part of that version serves as the
+ * compression dictionary, so sending a modified binary takes little more than sending its changes.
  *
  * ```
  *   first chunk │ chunks │ dictionary: layer, first chunk, chunks │ data length  │ data …
@@ -15,7 +15,10 @@ import { SwarmError } from '../../../base/errors.ts'
 const compress = promisify(zstdCompress)
 const decompress = promisify(zstdDecompress)
 
-/** Maximum content of a frame. Larger frames compress better but lose more when a link breaks. */
+/**
+ * Maximum uncompressed size of a frame. Larger frames compress better, but more data is lost when a
+ * link breaks.
+ */
 export const FRAME_BYTES_MAX = 4 << 20
 export const DICTIONARY_BYTES_MAX = 8 << 20
 /** Maximum decompressed size of a layer index. */
@@ -35,7 +38,8 @@ export interface ChunkRun {
 /** A frame without its content. */
 export interface FrameHeader extends ChunkRun {
   /**
-   * A run of another layer. `base` is a 1-based index into the layers that the requester offered.
+   * The run of another layer that was used as the compression dictionary. `base` is a 1-based index
+   * into the layers that the requester offered.
    */
   readonly dictionary?: ChunkRun & { readonly base: number }
 }
@@ -49,7 +53,10 @@ export interface Frame {
 
 type CompressionPreset = 'fast' | 'high' | 'dictionary'
 
-/** zstd levels. A dictionary leaves little to compress, so it can afford a higher level. */
+/**
+ * zstd compression levels. With a dictionary there is little new data to compress, so a higher
+ * level is affordable.
+ */
 const LEVELS: Readonly<Record<CompressionPreset, number>> = { fast: 3, high: 5, dictionary: 9 }
 
 /** Compresses the content of chunks. */

@@ -1,6 +1,7 @@
 /**
- * Estimates the cost of sending a layer to a node. This node queries which of the layer's chunks
- * the other node has, and compresses a sample of the missing ones as it would for a transfer.
+ * Estimates how many bytes it would take to send a layer to another node. This node asks which of
+ * the layer's chunks the other node has, and compresses a sample of the missing ones as it would
+ * for a transfer.
  *
  * - `image.lacks` (request): given truncated digests, returns the chunks that the peer has.
  */
@@ -21,7 +22,10 @@ import { CHUNK_DIGEST_BYTES } from '../layer-index.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
 const METHOD = 'image.lacks'
-/** Long enough to identify a chunk among millions. A rare collision barely affects the estimate. */
+/**
+ * Length to which chunk digests are truncated in a request. It is enough to identify a chunk among
+ * millions, and a rare collision barely affects the estimate.
+ */
 const KEY_BYTES = 6
 /** Maximum size of the keys in one request, which is enough for a 4 GB layer. */
 const KEYS_BYTES_MAX = 1_500_000
@@ -38,7 +42,7 @@ const costResponse = z.object({ held: bytes, bases: z.array(digest).max(8) })
 const decode = bodyDecoder({ costRequest, costResponse })
 
 /** Registers the handler for cost queries. `isTrusted` decides which nodes may send them. */
-export function serveCosts(
+export function serveCostQueries(
   peers: ImagePeers,
   layers: LocalLayers,
   isTrusted: (nodeId: string) => boolean,
@@ -59,7 +63,7 @@ export function serveCosts(
 }
 
 /** Estimates the bytes transferred when `nodeId` fetches a local layer. */
-export async function layerCost(
+export async function estimateLayerBytes(
   peers: ImagePeers,
   packer: FramePacker,
   { source, diffId, nodeId, signal }: CostRequest,
@@ -111,9 +115,9 @@ function missingRuns({ sizes, metadataCount }: LayerIndex, present: ChunkSet): C
   for (const [chunk, size] of sizes.entries()) {
     if (present.has(chunk)) continue
     const last = runs.at(-1)
-    const isNext =
+    const isAdjacent =
       last !== undefined && last.first + last.count === chunk && chunk !== metadataCount
-    if (isNext && size <= bytesLeft) last.count++
+    if (isAdjacent && size <= bytesLeft) last.count++
     else {
       runs.push({ first: chunk, count: 1 })
       bytesLeft = FRAME_BYTES_MAX / 4

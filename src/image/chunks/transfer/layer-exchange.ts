@@ -1,12 +1,12 @@
 /**
- * Fetches layers chunk by chunk from all nodes that have some.
+ * Fetches a layer chunk by chunk from all the nodes that have part or all of it.
  *
  * - A node queries its peers for the layer, adopts the index that most of them report, and fetches
  *   only the chunks that none of its own layers contain. It prefers cheap links and peers that are
  *   also fetching the layer; peers with a complete copy supply whatever the others lack.
  * - Each chunk is verified on arrival, and a peer that sends a bad one is banned for the rest of
- *   the layer. An index that produces the wrong layer is discarded along with the peers that
- *   reported it.
+ *   the layer's download. If an index produces the wrong layer, it is discarded and the peers that
+ *   reported it are banned.
  * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
 import { readdir, rm } from 'node:fs/promises'
@@ -28,7 +28,7 @@ import { serveChunks } from './chunk-server.ts'
 import type { ServerComponents } from './chunk-server.ts'
 import { FramePacker } from './frame-packer.ts'
 import { decompressAll } from './frame.ts'
-import { layerCost, serveCosts } from './layer-costs.ts'
+import { estimateLayerBytes, serveCostQueries } from './layer-costs.ts'
 import { decodeIndex, uniqueChunkBytes } from '../layer-index.ts'
 
 /** The store that receives fetched layers. */
@@ -41,7 +41,10 @@ export interface LayerTarget extends LocalLayers {
   ensure(source: LayerSource, signal?: AbortSignal): Promise<void>
 }
 
-/** Number of peers queried concurrently, and the number of holders that ends the search. */
+/**
+ * Maximum number of peers queried concurrently. The search ends once `ENOUGH_HOLDERS` peers are
+ * known to have the layer.
+ */
 const MAX_CONCURRENT_QUERIES = 16
 const ENOUGH_HOLDERS = 8
 const QUERY_TIMEOUT_MS = 3_000
@@ -79,9 +82,9 @@ export class LayerExchange {
     assertMayFetch: ServerComponents['assertMayFetch'],
     isTrusted: (nodeId: string) => boolean = () => true,
   ): void {
-    const parts = { ...this.#components, packer: this.#packer, assertMayFetch }
-    serveChunks({ ...parts, find: (diffId) => this.find(diffId) })
-    serveCosts(this.#components.peers, this.#layers, isTrusted)
+    const components = { ...this.#components, packer: this.#packer, assertMayFetch }
+    serveChunks({ ...components, find: (diffId) => this.find(diffId) })
+    serveCostQueries(this.#components.peers, this.#layers, isTrusted)
   }
 
   /**
@@ -91,7 +94,7 @@ export class LayerExchange {
   async estimateCost(nodeId: string, diffId: Digest, signal: AbortSignal): Promise<number> {
     const source = await this.#layers.open(diffId)
     const { peers } = this.#components
-    return await layerCost(peers, this.#packer, { source, diffId, nodeId, signal })
+    return await estimateLayerBytes(peers, this.#packer, { source, diffId, nodeId, signal })
   }
 
   /** Deletes the partial layers that are no longer needed. */
@@ -110,8 +113,8 @@ export class LayerExchange {
   }
 
   /**
-   * Fetches a layer once for all images that need it. Returns false if no responding node can serve
-   * it as chunks.
+   * Fetches a layer. Concurrent calls for the same layer share one download. Returns false if no
+   * responding node can serve the layer as chunks.
    * @throws UNAVAILABLE if nodes have it but the transfer failed, STORAGE_FULL, ABORTED
    */
   fetch(diffId: Digest, signal: AbortSignal): Promise<boolean> {
@@ -156,16 +159,16 @@ export class LayerExchange {
     const storage = { directory: `${this.#directory}/${digestHex(diffId)}`, layers: this.#layers }
     const partial = await PartialLayer.open({ ...storage, reserve: this.#reserve }, encoded)
     this.#partialLayers.set(diffId, partial)
-    const parts = { ...this.#components, layers: this.#layers }
+    const components = { ...this.#components, layers: this.#layers }
     const { missingBytes } = partial
     this.#components.log.debug({ layer: diffId, missingBytes }, 'fetching layer in chunks')
     let isFinished = false
     try {
       for (;;) {
-        await new ChunkDownload(parts, { ...task, diffId, partial }).run(signal)
-        const isDone = await this.#unpack(diffId, partial, signal)
-        isFinished = isDone || (await partial.dropDamaged()) === 0
-        if (isFinished) return isDone
+        await new ChunkDownload(components, { ...task, diffId, partial }).run(signal)
+        const isUnpacked = await this.#unpack(diffId, partial, signal)
+        isFinished = isUnpacked || (await partial.dropDamaged()) === 0
+        if (isFinished) return isUnpacked
       }
     } finally {
       this.#partialLayers.delete(diffId)
@@ -202,11 +205,11 @@ export class LayerExchange {
     const remaining = this.#shuffled(peers.peers().filter((nodeId) => !excluded.has(nodeId)))
     while (remaining.length > 0 && responses.size < ENOUGH_HOLDERS) {
       const queries = remaining.splice(0, MAX_CONCURRENT_QUERIES).map(async (nodeId) => {
-        using watch = new StallWatchdog(this.#components.clock, signal, {
+        using watchdog = new StallWatchdog(this.#components.clock, signal, {
           timeoutMs: QUERY_TIMEOUT_MS,
         })
         try {
-          const { signal: timeout } = watch
+          const { signal: timeout } = watchdog
           const response = await peers.request(nodeId, CHUNK_METHODS.layer, request, {
             signal: timeout,
           })
@@ -238,13 +241,13 @@ export class LayerExchange {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, indexDigest, index: access.index }
     for (const [nodeId] of holders) {
-      using watch = new StallWatchdog(clock, signal)
+      using watchdog = new StallWatchdog(clock, signal)
       try {
         const pieces: Uint8Array[] = []
         let length = 0
-        const options = { signal: watch.signal }
+        const options = { signal: watchdog.signal }
         for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, request, options)) {
-          watch.reset()
+          watchdog.reset()
           pieces.push(piece)
           length += piece.length
           if (length > INDEX_BYTES_MAX)

@@ -79,7 +79,10 @@ export class PartialLayer implements ChunkSource {
     return this.#bases
   }
 
-  /** Stops offering base layers after a frame failed to decode with one, which may be damaged. */
+  /**
+   * Stops offering base layers as dictionaries. Called after a frame fails to decode with a base
+   * layer, because that layer may be damaged.
+   */
   forgetBases(): void {
     this.#bases = []
   }
@@ -159,7 +162,10 @@ export class PartialLayer implements ChunkSource {
     await rm(this.#directory, { recursive: true, force: true })
   }
 
-  /** Returns the longest run from `chunk` that is also consecutive in a local layer. */
+  /**
+   * Returns the longest run that starts at `chunk` and is stored as consecutive chunks of one local
+   * layer.
+   */
   #localRun(chunk: number, maxCount: number): (ChunkRun & { readonly diffId: Digest }) | undefined {
     const first = this.#localChunks.get(chunk)
     if (first === undefined) return undefined

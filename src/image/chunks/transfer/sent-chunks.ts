@@ -10,8 +10,8 @@ import type { LayerIndex } from '../layer-index.ts'
 const COUNT_MAX = 255
 
 /**
- * How long to wait for a sent chunk to spread among the receivers before sending it again: a
- * multiple of the time it took to send, with a minimum.
+ * How long to wait for a sent chunk to spread among the receivers before sending it again:
+ * `PROPAGATION_FACTOR` times as long as it took to send, but at least `MIN_PROPAGATION_MS`.
  */
 const PROPAGATION_FACTOR = 16
 const MIN_PROPAGATION_MS = 2_000
@@ -30,7 +30,7 @@ interface SendLimits {
 interface SendResult {
   /** Fraction of the run that was sent before it finished or the link broke, from 0 to 1. */
   readonly sentFraction: number
-  /** Monotonic time, like {@link nowMs}. */
+  /** The monotonic time at which sending started. {@link nowMs} is the time at which it ended. */
   readonly startMs: number
   readonly nowMs: number
 }
@@ -44,7 +44,10 @@ export class SentChunks {
   /** The next search starts here, just after the last run that was sent. */
   #next: number
 
-  /** The start is random so that nodes with the same layer begin with different chunks. */
+  /**
+   * The first search starts at a random chunk, so that nodes with the same layer begin by sending
+   * different chunks.
+   */
   constructor(count: number, random: Random) {
     this.#counts = new Uint8Array(count)
     this.#resendAtMs = new Float64Array(count)
@@ -53,7 +56,7 @@ export class SentChunks {
 
   /**
    * Picks the next run among the least-sent chunks and removes it from `wanted`. Returns undefined
-   * if no requested chunk is available, or if other nodes can forward them.
+   * if none of the requested chunks is available, or if other nodes can forward the available ones.
    */
   next(
     source: Pick<ChunkSource, 'index' | 'held'>,
@@ -88,8 +91,8 @@ export class SentChunks {
   }
 
   /**
-   * Records the outcome of a run. For a limited time, requests for the sent chunks are referred to
-   * other nodes. Chunks that were not sent do not count.
+   * Records the outcome of sending a run. For a limited time, requests for the sent chunks are
+   * referred to other nodes. Chunks that did not go out are not counted as sent.
    */
   onEnd({ sizes }: LayerIndex, run: ChunkRun, { sentFraction, startMs, nowMs }: SendResult): void {
     const propagationMs = Math.max(PROPAGATION_FACTOR * (nowMs - startMs), MIN_PROPAGATION_MS)
