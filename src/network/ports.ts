@@ -38,20 +38,23 @@ export interface Backend {
   /** Whether this node's kernel can reach `address`, locally or over the overlay. */
   readonly routed?: boolean
   /**
-   * Less than 65,536. Zero means draining: existing connections continue, but there are no new
-   * ones.
+   * The backend's relative share of new connections, less than 65,536. Zero means draining:
+   * existing connections continue, but there are no new ones.
    */
   readonly weight: number
   /**
    * Set if the weight is 0 because the link to the backend's node is down and another backend is
-   * serving. Unanswered flows move to another backend when the client retries. Answered flows stay,
-   * because the link may recover. A backend that drains for any other reason is alive and may still
-   * have a reply in flight.
+   * serving. Flows that have had no reply move to another backend when the client retries. Flows
+   * that have had a reply stay, because the link may recover. A backend that drains for any other
+   * reason is alive and may still have a reply in flight.
    */
   readonly lost?: boolean
 }
 
-/** How a kernel driver picks a backend. Drivers other than IPVS use `wrr` for all but `mh`. */
+/**
+ * How a kernel driver picks a backend. Drivers other than IPVS treat every scheduler except `mh` as
+ * `wrr`.
+ */
 export type Scheduler = (typeof SCHEDULERS)[number]
 
 /** A published port, or a service's virtual address, and the replicas behind it. */
@@ -96,7 +99,10 @@ export interface LoadBalancer {
   readonly name: 'ipvs' | 'nftables' | 'userspace'
   /** Why this driver was chosen over a better one, for `info`. */
   readonly reason: string
-  /** Whether the driver supports virtual addresses (protocol `any`). If not, it is given none. */
+  /**
+   * Whether the driver supports virtual addresses (protocol `any`). If it does not, it is never
+   * given such servers.
+   */
   readonly hasVirtualAddresses: boolean
   /**
    * Applies the full desired state. From the moment of the call, a removed backend gets no new
@@ -106,8 +112,8 @@ export interface LoadBalancer {
   apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFailure[]>
   /**
    * Applies a change on top of the last desired state, which is initially empty. The cost does not
-   * depend on the unchanged servers. An empty change retries earlier failures. Returns the failures
-   * of all servers. The desired state is updated even if the call rejects.
+   * depend on the number of unchanged servers. An empty change retries earlier failures. Returns
+   * the failures of all servers. The desired state is updated even if the call rejects.
    */
   change(change: ServerChange): Promise<readonly BalancerFailure[]>
   close(): Promise<void>

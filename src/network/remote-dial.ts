@@ -1,11 +1,12 @@
 /**
  * Connects one node to a task on another node. This module implements both ends of the mesh stream
  * for `DIAL_METHOD`. The mesh only proves that the caller is a member, so the server checks in its
- * own store that the task runs there and publishes the port. It then connects and sends one status
- * byte before any data, which lets the client distinguish a refused connection from a silent task
- * and try another backend.
+ * own store that the task runs on its node and publishes the port. The server then connects to the
+ * task and sends one status byte before any data, which lets the client distinguish a refused
+ * connection from a silent task and try another backend.
  *
- * It does not depend on the mesh's types: `daemon/` supplies the function that opens a stream.
+ * This module does not depend on the mesh's types: `daemon/` supplies the function that opens a
+ * stream.
  */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'

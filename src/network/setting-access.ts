@@ -1,8 +1,8 @@
 /**
  * Reads and writes the settings of a network namespace. Most are files under `/proc/sys`. The IPVS
- * idle timeouts are not, and appear as the setting `ipvs/timeouts` (`900 120 300`: seconds for TCP,
- * TCP after FIN, and UDP). Without the addon, only this process's namespace is accessible, and the
- * IPVS timeouts are not.
+ * idle timeouts have no such file, and are exposed as the setting `ipvs/timeouts` (`900 120 300`:
+ * seconds for TCP, TCP after FIN, and UDP). Without the addon, only this process's namespace is
+ * accessible, and the IPVS timeouts are unavailable.
  */
 import { statSync } from 'node:fs'
 import { readFile, readdir, writeFile } from 'node:fs/promises'
@@ -42,7 +42,7 @@ const BOOT_ID = '/proc/sys/kernel/random/boot_id'
 export function nativeSettings(native: Native, netns?: string): SettingAccess {
   return {
     read: (name) =>
-      orUndefined(
+      ignoreNotFound(
         name === IPVS_TIMEOUTS_NAME
           ? withIpvs(native, netns, readTimeouts)
           : readSysctl(native, { name, netns }),
@@ -65,20 +65,20 @@ export function procSettings(): SettingAccess {
   return {
     async read(name) {
       try {
-        return (await readFile(path(name), 'utf8')).trimEnd()
+        return (await readFile(sysctlPath(name), 'utf8')).trimEnd()
       } catch (error) {
-        return orUndefined(Promise.reject(asNetlinkError(error, `read sysctl "${name}"`)))
+        return ignoreNotFound(Promise.reject(asNetlinkError(error, `read sysctl "${name}"`)))
       }
     },
     async write(name, value) {
       try {
-        await writeFile(path(name), value)
+        await writeFile(sysctlPath(name), value)
       } catch (error) {
         throw asNetlinkError(error, `write sysctl "${name}"`)
       }
     },
     async devices() {
-      const all = await readdir(path('net/ipv4/conf'))
+      const all = await readdir(sysctlPath('net/ipv4/conf'))
       return all.filter((name) => name !== 'all' && name !== 'default')
     },
     filter: forwardingFilter(),
@@ -86,7 +86,7 @@ export function procSettings(): SettingAccess {
   }
 }
 
-function path(name: string): string {
+function sysctlPath(name: string): string {
   return `/proc/sys/${name}`
 }
 
@@ -94,7 +94,7 @@ async function kernelIdentity(netns: string): Promise<string> {
   return `${(await readFile(BOOT_ID, 'utf8')).trim()} ${statSync(netns).ino}`
 }
 
-async function orUndefined(value: Promise<string>): Promise<string | undefined> {
+async function ignoreNotFound(value: Promise<string>): Promise<string | undefined> {
   try {
     return await value
   } catch (error) {

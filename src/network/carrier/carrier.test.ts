@@ -7,7 +7,7 @@ import { ipv4Range } from '../../base/ipv4.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import type { RemoteConnection } from '../ports.ts'
-import { insideRanges, isAllowedFrame } from './packet-frame.ts'
+import { buildClusterRanges, isAllowedFrame } from './packet-frame.ts'
 import { PacketQueue, RETRY_MS, QUEUED_BYTES_MAX } from './packet-queue.ts'
 
 const PREFIX = 'fd16:4cf1:ca83::'
@@ -23,9 +23,9 @@ function buildFrame(source: string): Buffer {
 
 test('a node may send from its own tasks and from external clients, but not from other nodes', (t) => {
   const ranges = ['10.32.1.0/24', '10.32.2.0/24', '10.96.0.0/24']
-  const inside = insideRanges({ insideRanges: ranges, ipv6Prefix: PREFIX })
+  const clusterRanges = buildClusterRanges({ insideRanges: ranges, ipv6Prefix: PREFIX })
   const isAllowed = (frame: Buffer): boolean =>
-    isAllowedFrame(frame, ipv4Range('10.32.2.0/24'), inside)
+    isAllowedFrame(frame, ipv4Range('10.32.2.0/24'), clusterRanges)
   for (const address of ['10.32.2.0', '10.32.2.255', '10.32.3.1', '198.51.100.7', '9.9.9.9']) {
     t.true(isAllowed(buildFrame(address)), address)
   }

@@ -1,10 +1,11 @@
 /**
  * Carries the traffic of encrypted networks between nodes. The kernel passes task packets to this
- * process through a TAP device. Each packet travels over a mesh stream, which encrypts it and
- * authenticates the sender, to the node identified by its destination MAC, which writes it to its
- * own device.
+ * process through a TAP device. Each packet is sent to the node identified by its destination MAC,
+ * over a mesh stream that encrypts it and authenticates the sender. The receiving node writes the
+ * packet to its own TAP device.
  *
- * The device persists while the daemon is down. Packets sent then are lost, as on a failed link.
+ * The device persists while the daemon is down. Packets sent during that time are lost, as on a
+ * failed link.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -20,8 +21,8 @@ import {
   FRAME_BYTES_MAX,
   LENGTH_BYTES,
   readDestinationMac,
-  insideRanges,
-  macNumber,
+  buildClusterRanges,
+  parseMac,
   isAllowedFrame,
   setMacs,
 } from './packet-frame.ts'
@@ -35,7 +36,10 @@ export interface CarrierComponents {
   readonly native: Native
   readonly clock: Clock
   readonly log: Logger
-  /** Opens a stream to `accept` on another node's carrier. @throws UNAVAILABLE, among others */
+  /**
+   * Opens a stream that is served by `accept` on another node's carrier.
+   * @throws UNAVAILABLE, among others
+   */
   readonly openStream: (nodeId: string, signal: AbortSignal) => Promise<RemoteConnection>
 }
 
@@ -65,7 +69,7 @@ export class PacketCarrier {
   #device: NativeSocket | undefined
   #peers: ReadonlyMap<string, Peer> = new Map()
   #queuesByMac: ReadonlyMap<number, PacketQueue> = new Map()
-  #inside: ClusterRanges = { merged: [], ipv6Prefix: undefined }
+  #clusterRanges: ClusterRanges = { merged: [], ipv6Prefix: undefined }
   #ownMac = 0
 
   constructor(components: CarrierComponents, netns?: string) {
@@ -101,13 +105,13 @@ export class PacketCarrier {
       desired.peers.map(({ nodeId, subnet, macAddress }) => {
         const existing = before.get(nodeId)?.queue
         const queue = existing ?? new PacketQueue(clock, (signal) => openStream(nodeId, signal))
-        return [nodeId, { queue, subnet: ipv4Range(subnet), mac: macNumber(macAddress) }]
+        return [nodeId, { queue, subnet: ipv4Range(subnet), mac: parseMac(macAddress) }]
       }),
     )
     for (const [nodeId, { queue }] of before) if (!this.#peers.has(nodeId)) queue.close()
     this.#queuesByMac = new Map([...this.#peers.values()].map(({ mac, queue }) => [mac, queue]))
-    this.#inside = insideRanges(desired)
-    this.#ownMac = macNumber(nodeMac(desired.nodeId))
+    this.#clusterRanges = buildClusterRanges(desired)
+    this.#ownMac = parseMac(nodeMac(desired.nodeId))
   }
 
   /**
@@ -120,7 +124,7 @@ export class PacketCarrier {
       if (this.#device === undefined || peer === undefined) {
         throw new SwarmError('UNAVAILABLE', 'packets: this node has no encrypted networks yet')
       }
-      if (!isAllowedFrame(frame, peer.subnet, this.#inside)) continue
+      if (!isAllowedFrame(frame, peer.subnet, this.#clusterRanges)) continue
       setMacs(frame, { from: peer.mac, to: this.#ownMac })
       // A frame that the kernel does not accept is lost, as on any link.
       this.#components.native.send(this.#device, frame)

@@ -37,7 +37,7 @@ export interface ClusterRanges {
 }
 
 /** Prepares the cluster's ranges for fast per-frame lookups. */
-export function insideRanges(desired: {
+export function buildClusterRanges(desired: {
   readonly insideRanges: readonly string[]
   readonly ipv6Prefix?: string
 }): ClusterRanges {
@@ -50,7 +50,7 @@ export function insideRanges(desired: {
   }
 }
 
-export function macNumber(mac: string): number {
+export function parseMac(mac: string): number {
   return Number.parseInt(mac.replaceAll(':', ''), 16)
 }
 
@@ -60,10 +60,16 @@ export function readDestinationMac(frame: Buffer): number {
 }
 
 /** Whether the frame is an IP packet with a source address that the sending node may use. */
-export function isAllowedFrame(frame: Buffer, subnet: Ipv4Range, inside: ClusterRanges): boolean {
-  const source = readSourceAddress(frame, inside)
+export function isAllowedFrame(
+  frame: Buffer,
+  subnet: Ipv4Range,
+  clusterRanges: ClusterRanges,
+): boolean {
+  const source = readSourceAddress(frame, clusterRanges)
   if (source === undefined) return false
-  return source === 'outside' || isInRange(source, subnet) || !includes(inside.merged, source)
+  return (
+    source === 'outside' || isInRange(source, subnet) || !includes(clusterRanges.merged, source)
+  )
 }
 
 /** Overwrites the MAC addresses, because the ones that the sender wrote cannot be trusted. */
@@ -76,14 +82,17 @@ export function setMacs(frame: Buffer, macs: { readonly from: number; readonly t
  * Returns the IPv4 source, or the IPv4 address embedded in one of the cluster's IPv6 addresses.
  * Returns undefined if the frame does not hold a complete IP header.
  */
-function readSourceAddress(frame: Buffer, inside: ClusterRanges): number | 'outside' | undefined {
+function readSourceAddress(
+  frame: Buffer,
+  clusterRanges: ClusterRanges,
+): number | 'outside' | undefined {
   if (frame.length < PACKET_OFFSET + IPV4.bytes) return undefined
   const type = frame.readUInt16BE(TYPE_OFFSET)
   if (type === TYPE_IPV4) return frame.readUInt32BE(PACKET_OFFSET + IPV4.source)
   if (type !== TYPE_IPV6 || frame.length < PACKET_OFFSET + IPV6.bytes) return undefined
   const start = PACKET_OFFSET + IPV6.source
   const end = start + IPV6.prefixBytes
-  const { ipv6Prefix } = inside
+  const { ipv6Prefix } = clusterRanges
   const isInside = ipv6Prefix !== undefined && frame.subarray(start, end).equals(ipv6Prefix)
   return isInside ? frame.readUInt32BE(end) : 'outside'
 }
