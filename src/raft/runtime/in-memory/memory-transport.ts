@@ -40,7 +40,9 @@ export class MemoryNetwork {
     this.#clock = clock
   }
 
-  /** Creates a transport for node `id`, replacing any earlier, closed one. */
+  /**
+   * Creates a transport for node `id`. It replaces the node's previous, closed transport, if any.
+   */
   transport(id: ServerId): Transport {
     return new MemoryTransport(this, id)
   }
@@ -96,7 +98,10 @@ export class MemoryNetwork {
     this.#chunksToDamage = count
   }
 
-  /** Returns a copy of `chunk` as the receiver gets it, which may be corrupted. */
+  /**
+   * Returns the copy of `chunk` that the receiver gets. The copy is corrupted if `damageChunks`
+   * requested that.
+   */
   carried(chunk: Uint8Array): Uint8Array {
     const arrived = new Uint8Array(chunk)
     this.snapshotBytes += chunk.length

@@ -1,7 +1,7 @@
 /**
  * A manually advanced clock for tests and simulations. Timers fire in order of due time, then of
- * creation, and all work triggered by one timer runs before the next fires. With a `pace`,
- * simulated time takes that fraction of real time, for tests that use real disks.
+ * creation, and all work triggered by one timer runs before the next fires. Tests that use real
+ * disks can set `pace`, the number of real milliseconds that each simulated millisecond takes.
  */
 import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
 import type { Clock, Timer } from '../../base/clock.ts'

@@ -8,7 +8,7 @@ import type { Random } from '../../base/random.ts'
 import type { Entry, HardState, Index } from '../../core/log/entry.ts'
 import type { AppendBatch, LogContents, LogStore } from '../../storage/ports.ts'
 
-interface SlowComponents {
+interface SlowLogStoreComponents {
   readonly disk: LogStore
   readonly clock: Clock
   readonly random: Random
@@ -16,11 +16,11 @@ interface SlowComponents {
 
 /** `LogStore` whose writes take up to `maxWriteMs`. */
 export class SlowLogStore implements LogStore {
-  readonly #components: SlowComponents
+  readonly #components: SlowLogStoreComponents
   readonly #maxWriteMs: number
   #crashed = false
 
-  constructor(components: SlowComponents, maxWriteMs: number) {
+  constructor(components: SlowLogStoreComponents, maxWriteMs: number) {
     this.#components = components
     this.#maxWriteMs = maxWriteMs
   }

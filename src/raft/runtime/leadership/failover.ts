@@ -1,8 +1,9 @@
 /**
  * Fast failover. When a leader's process exits, its connections close, so its followers need not
- * wait for the election timeout. Each one forgets the leader and starts a pre-vote after a short
- * random delay. This is safe: members that still hear the leader reject the pre-vote, so a quorum
- * must have lost it, and a member with no known leader is not bound by a lease.
+ * wait for the election timeout. Each follower forgets the leader and starts a pre-vote after a
+ * short random delay. This is safe for two reasons. Members that still hear from the leader reject
+ * the pre-vote, so it only succeeds if a quorum has lost contact with the leader. And a member with
+ * no known leader is not bound by a lease.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
@@ -21,10 +22,13 @@ const RETRY_DELAY_MS = 80
 const ATTEMPTS_MAX = 4
 
 interface FailoverHooks {
-  /** Reports whether no leader is known, including this node itself. */
+  /** Reports whether no leader is known. False if this node is the leader. */
   readonly isLeaderless: () => boolean
   readonly campaign: () => void
-  /** Returns the slowest link's extra delay. Overlapping vote requests split the vote. */
+  /**
+   * Returns the slowest link's extra delay. The jitter grows with this delay, because overlapping
+   * vote requests split the vote.
+   */
   readonly lateMs: () => number
 }
 

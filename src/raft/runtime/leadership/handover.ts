@@ -49,7 +49,7 @@ export async function transferLeadership(
     throw new RaftError('FAILED_PRECONDITION', 'raft: another leadership transfer is in progress')
   }
   const message = `raft: server ${target} did not take over in time`
-  const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
+  const timeoutMs = options.timeoutMs ?? 2 * electionTimeoutMs(driver)
   const call = driver.calls.start<void>({ ...options, timeoutMs }, message)
   const unsubscribe = raft.onLeadership(({ isLeader, leader }) => {
     if (!isLeader && leader !== undefined) call.resolve()
@@ -89,7 +89,7 @@ export async function campaign(
   if (driver.membership.suffrageOf(raft.id) !== 'voter') {
     throw new RaftError('FAILED_PRECONDITION', `server ${raft.id} is not a voter`)
   }
-  const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
+  const timeoutMs = options.timeoutMs ?? 2 * electionTimeoutMs(driver)
   const message = `raft: server ${raft.id} was not elected in time`
   const call = driver.calls.start<void>({ ...options, timeoutMs }, message)
   const unsubscribe = raft.onLeadership(({ isLeader }) => {
@@ -103,6 +103,6 @@ export async function campaign(
   }
 }
 
-function electionMs({ options, links }: HandoverComponents['driver']): number {
+function electionTimeoutMs({ options, links }: HandoverComponents['driver']): number {
   return options.tickMs * options.electionTicks + links.lateMs
 }

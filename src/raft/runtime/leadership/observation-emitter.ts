@@ -13,7 +13,7 @@ export class ObservationEmitter {
   readonly #emit: (observation: Observation) => void
   readonly #members: Members
   readonly contacts: PeerContacts
-  /** The most recently announced members. */
+  /** The member list in the most recent `configuration` observation, or the initial list. */
   #servers: readonly Server[]
 
   constructor(clock: Clock, members: Members, emit: (observation: Observation) => void) {

@@ -40,7 +40,7 @@ class GatedLogStore extends MemoryLogStore {
 
 const hardState: HardState = { term: 1, vote: 1, commit: 0 }
 
-function write(entries: readonly Entry[], hard?: HardState): StorageAppend {
+function write(entries: readonly Entry[], newHardState?: HardState): StorageAppend {
   const last = entries.at(-1)
   const response: Message = {
     type: 'storageAppendResp',
@@ -52,7 +52,7 @@ function write(entries: readonly Entry[], hard?: HardState): StorageAppend {
   }
   const envelope = { from: 1, to: APPEND_THREAD, term: 1, logTerm: 0, index: 0 }
   const message = { type: 'storageAppend' as const, ...envelope, entries, responses: [response] }
-  return hard === undefined ? message : { ...message, hardState: hard }
+  return newHardState === undefined ? message : { ...message, hardState: newHardState }
 }
 
 interface Fixture {
@@ -179,8 +179,8 @@ test('stopping flushes the queue and the commit index', async (t) => {
   writer.enqueue(write(entriesFrom(1, 2, 1)))
   writer.enqueue(write([], { ...hardState, commit: 2 }))
   await writer.stop()
-  const hard = store.batches.at(-1)?.hardState
-  t.is(hard?.commit, 2)
+  const newHardState = store.batches.at(-1)?.hardState
+  t.is(newHardState?.commit, 2)
 })
 
 test('the cache reports the same bounds, sizes and terms as the log it mirrors', (t) => {

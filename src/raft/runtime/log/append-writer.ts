@@ -1,12 +1,12 @@
 /**
  * The core's append thread. One durable write is in flight at a time, and everything that arrives
- * meanwhile goes into the next (group commit). Responses that depend on a write are released in
- * order once it completes. A failed write is fatal, because the state of the disk is then unknown
- * (`failed-write`).
+ * meanwhile goes into the next write (group commit). Responses that depend on a write are released
+ * in order once it completes. A failed write is fatal, because the state of the disk is then
+ * unknown (see the `failed-write` bug family).
  *
- * A change to the commit index alone needs no write of its own, since Raft can recover it. It is
+ * A change to the commit index alone needs no immediate write, since Raft can recover it. It is
  * included in the next write, or written after `COMMIT_WRITE_DELAY_MS` of inactivity, so that a
- * node that cold-boots alone still knows it.
+ * node that restarts without its peers still knows the commit index.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Entry, HardState, SnapshotMetadata } from '../../core/log/entry.ts'
@@ -158,7 +158,8 @@ export class AppendWriter {
 
   async #install(message: StorageAppend, metadata: SnapshotMetadata): Promise<void> {
     const latest = message.hardState ?? this.#latest
-    // Entries after the snapshot are not in the log yet, so the stored commit must not cover them.
+    // Entries after the snapshot are not in the log yet, so the stored commit index must not cover
+    // them.
     const hardState = { ...latest, commit: metadata.index }
     await this.#hooks.install(metadata, hardState)
     this.#pendingInstalls -= 1
@@ -193,7 +194,10 @@ export class AppendWriter {
   }
 }
 
-/** Merges the entries of several writes. A later write replaces entries from its first index. */
+/**
+ * Merges the entries of several writes. A later write replaces all entries from its first index
+ * onwards.
+ */
 function mergeEntries(group: readonly StorageAppend[]): readonly Entry[] {
   let merged: Entry[] = []
   for (const { entries } of group) {
