@@ -10,7 +10,7 @@ import { SerialQueue } from '../../src/base/serial-queue.ts'
 import type { Native } from '../../src/host/addon.ts'
 import { Overlay } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayNode } from '../../src/network/plane/testing/overlay.ts'
-import { openEcho } from '../../src/network/paths/echo-socket.ts'
+import { openEchoSocket } from '../../src/network/paths/echo-socket.ts'
 import { WireguardPaths } from '../../src/network/wireguard/wireguard-paths.ts'
 import { freshNamespace, sh, within } from '../ipvs/case.ts'
 
@@ -51,7 +51,7 @@ export class WireguardFixture {
       clock: systemClock,
       log: silentLogger,
       links: { linkTo: () => 'direct', meteredMs: () => 0, onChange: () => () => {} },
-      openEcho: (address, onAnswer) => openEcho(this.#native, { address, netns }, onAnswer),
+      openEcho: (address, onAnswer) => openEchoSocket(this.#native, { address, netns }, onAnswer),
       exchangeKeys: (to, key) =>
         Promise.resolve(this.#paths.get(to)?.handleKeyExchange(id, key) ?? ''),
       changed: () => void this.apply(node),

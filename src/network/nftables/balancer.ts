@@ -39,7 +39,7 @@ import type { Change, DroppedTarget } from './difference.ts'
 import { flushFlows } from './flows.ts'
 import { KernelTable } from './kernel-table.ts'
 import type { Placements, ReadPlacement } from './kernel-table.ts'
-import { frontendText, targetText } from './placement.ts'
+import { formatFrontend, formatTarget } from './placement.ts'
 import type { Placement } from './placement.ts'
 import { DesiredFrontends } from './desired-frontends.ts'
 
@@ -279,7 +279,7 @@ export class NftablesBalancer implements LoadBalancer {
    */
   #cancelObsoleteFlushes(): void {
     for (const [key, entry] of this.#pendingFlushes) {
-      const remaining = remainingFlush(entry, this.#placementOf(frontendText(entry.frontend)))
+      const remaining = remainingFlush(entry, this.#placementOf(formatFrontend(entry.frontend)))
       if (remaining === undefined) this.#pendingFlushes.delete(key)
       else this.#pendingFlushes.set(key, remaining)
     }
@@ -313,7 +313,7 @@ export class NftablesBalancer implements LoadBalancer {
 }
 
 function droppedKey({ frontend, target }: DroppedTarget): string {
-  return `${frontendText(frontend)} ${targetText(target)}`
+  return `${formatFrontend(frontend)} ${formatTarget(target)}`
 }
 
 async function tracksSctp(native: Native, netns: string | undefined): Promise<boolean> {

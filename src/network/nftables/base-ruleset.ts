@@ -24,7 +24,7 @@ import { HASH_SEED, HASH_SLOTS } from '../servers/affinity.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 import type { AddressFamily } from '../ports.ts'
-import { EXACT_SLOTS_MAX, WIDE_SLOTS } from './slots.ts'
+import { EXACT_SLOTS_MAX, LARGE_TABLE_SIZES } from './slots.ts'
 
 /**
  * The traffic that a server matches: every port of a virtual address (`vip`), one port on all of
@@ -113,7 +113,7 @@ function buildRulesForKind(kind: FrontendKind, ip: string): string {
     `  map ${kind}_slots { typeof ${key} . numgen random mod 4096 : ${target}; }\n`,
     `  map ${kind}_servers { typeof ${key} : verdict; }\n`,
     chain(first, 'numgen random mod 1', REFUSE_CHAIN),
-    ...[...exact, ...WIDE_SLOTS].map((slots) =>
+    ...[...exact, ...LARGE_TABLE_SIZES].map((slots) =>
       chain(pickChainName(kind, 'spread', slots), `numgen random mod ${slots}`, first),
     ),
     ...HASH_SLOTS.map((slots) =>

@@ -9,7 +9,7 @@
  * of the first packet to a dead node until the client gave up.
  */
 import type { AddressFamily } from '../ports.ts'
-import { DRAINING_SLOTS, frontendFamily, targetText } from './placement.ts'
+import { FIRST_DRAINING_SLOT, frontendFamily, formatTarget } from './placement.ts'
 import type { Frontend, Placement, Target } from './placement.ts'
 
 /** An element of one of the table's maps. */
@@ -66,9 +66,9 @@ export function remainingFlush(
   dropped: DroppedTarget,
   desired: Placement | undefined,
 ): DroppedTarget | undefined {
-  const text = targetText(dropped.target)
-  const slots = [...(desired?.slots ?? [])].filter(([, target]) => targetText(target) === text)
-  if (slots.some(([slot]) => slot < DRAINING_SLOTS)) return undefined
+  const text = formatTarget(dropped.target)
+  const slots = [...(desired?.slots ?? [])].filter(([, target]) => formatTarget(target) === text)
+  if (slots.some(([slot]) => slot < FIRST_DRAINING_SLOT)) return undefined
   if (slots.length === 0) return dropped
   if (dropped.reason === 'removed') return undefined
   return desired?.lost.has(text) === true ? dropped : { ...dropped, reason: 'draining' }
@@ -98,14 +98,14 @@ function findDropped(before: Placement, after: Placement | undefined): DroppedTa
   const context = {
     before,
     wasServed: servingTargetKeys(before).size > 0,
-    kept: new Set([...(after?.slots.values() ?? [])].map((target) => targetText(target))),
+    kept: new Set([...(after?.slots.values() ?? [])].map((target) => formatTarget(target))),
     serving: servingTargetKeys(after),
     lost: after?.lost ?? new Set(),
   }
   const dropped = new Map<string, DroppedTarget>()
   for (const [slot, target] of before.slots) {
-    const reason = flushReason({ slot, text: targetText(target) }, context)
-    if (reason !== undefined) dropped.set(targetText(target), { frontend, target, reason })
+    const reason = flushReason({ slot, text: formatTarget(target) }, context)
+    if (reason !== undefined) dropped.set(formatTarget(target), { frontend, target, reason })
   }
   return [...dropped.values()]
 }
@@ -128,7 +128,7 @@ function flushReason(
   if (serving.size === 0) return undefined
   if (lost.has(text) && !(before.lost.has(text) && wasServed)) return 'lost'
   // UDP flows were already flushed when the target started draining.
-  const wereFlushed = slot >= DRAINING_SLOTS && wasServed
+  const wereFlushed = slot >= FIRST_DRAINING_SLOT && wasServed
   return carriesUdp(before.frontend) && !wereFlushed ? 'draining' : undefined
 }
 
@@ -137,6 +137,6 @@ function carriesUdp(frontend: Frontend): boolean {
 }
 
 function servingTargetKeys(placement: Placement | undefined): ReadonlySet<string> {
-  const serving = [...(placement?.slots ?? [])].filter(([slot]) => slot < DRAINING_SLOTS)
-  return new Set(serving.map(([, target]) => targetText(target)))
+  const serving = [...(placement?.slots ?? [])].filter(([slot]) => slot < FIRST_DRAINING_SLOT)
+  return new Set(serving.map(([, target]) => formatTarget(target)))
 }

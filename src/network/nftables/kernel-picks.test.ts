@@ -15,7 +15,7 @@ import {
   kernelTest,
   openDriver,
   sharedTopology,
-  virtualAddress,
+  vipServer,
 } from './testing/kernel-fixture.ts'
 
 const topology = sharedTopology()
@@ -46,7 +46,7 @@ async function countPicks(ports: {
 kernelTest('10,000 UDP flows are spread evenly over five replicas', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
-  await balancer.apply([virtualAddress([0, 1, 2, 3, 4].map((index) => fakeBackend(index)))])
+  await balancer.apply([vipServer([0, 1, 2, 3, 4].map((index) => fakeBackend(index)))])
   const counts = await countPicks({ first: 1_000, count: 10_000 })
   t.log(counts.join(' '))
   t.is(counts.length, 5)
@@ -65,9 +65,7 @@ kernelTest(
   async (t) => {
     const balancer = await open()
     t.teardown(() => balancer.close())
-    await balancer.apply([
-      virtualAddress([fakeBackend(0, 7), fakeBackend(2, 3), fakeBackend(4, 0)]),
-    ])
+    await balancer.apply([vipServer([fakeBackend(0, 7), fakeBackend(2, 3), fakeBackend(4, 0)])])
     const [seven = 0, three = 0, ...others] = await countPicks({ first: 12_000, count: 10_000 })
     t.log(seven, three)
     t.deepEqual(others, [])
@@ -130,16 +128,16 @@ kernelTest(
     const backends = [0, 1, 2, 3, 4, 5, 6, 7].map((index) => fakeBackend(index))
     const balancer = await open()
     t.teardown(() => balancer.close())
-    await balancer.apply([virtualAddress(backends, 'mh')])
+    await balancer.apply([vipServer(backends, 'mh')])
     const first = await backendsByClient(30_001)
     t.is(first.size, CLIENT_ADDRESSES)
     t.true(new Set(first.values()).size > 4)
     t.deepEqual(await backendsByClient(30_002), first)
     await balancer.apply([])
-    await balancer.apply([virtualAddress(backends.toReversed(), 'mh')])
+    await balancer.apply([vipServer(backends.toReversed(), 'mh')])
     t.deepEqual(await backendsByClient(30_003), first)
     const removed = at(backends, 3).address
-    await balancer.apply([virtualAddress(backends.toSpliced(3, 1), 'mh')])
+    await balancer.apply([vipServer(backends.toSpliced(3, 1), 'mh')])
     const after = await backendsByClient(30_004)
     const unaffected = [...first].filter(([, backend]) => backend !== removed)
     const moved = unaffected.filter(([client, backend]) => after.get(client) !== backend)

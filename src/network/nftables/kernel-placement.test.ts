@@ -13,7 +13,7 @@ import { TimeSlices } from '../time-slices.ts'
 import type { NftablesBalancer } from './balancer.ts'
 import { KernelTable } from './kernel-table.ts'
 import type { ReadPlacement } from './kernel-table.ts'
-import { DRAINING_SLOTS, compileServer, targetText } from './placement.ts'
+import { FIRST_DRAINING_SLOT, compileServer, formatTarget } from './placement.ts'
 import type { Placement } from './placement.ts'
 import {
   TABLE,
@@ -102,8 +102,8 @@ function formatPlacement({ chain = 'none', slots }: Placement, weightSum: number
   const counts = new Map<string, number>()
   const draining: string[] = []
   for (const [slot, target] of slots) {
-    if (slot >= DRAINING_SLOTS) draining.push(`${targetText(target)}×0`)
-    else counts.set(targetText(target), (counts.get(targetText(target)) ?? 0) + 1)
+    if (slot >= FIRST_DRAINING_SLOT) draining.push(`${formatTarget(target)}×0`)
+    else counts.set(formatTarget(target), (counts.get(formatTarget(target)) ?? 0) + 1)
   }
   const size = [...counts.values()].reduce((sum, count) => sum + count, 0)
   const shares = [...counts].map(
@@ -134,7 +134,7 @@ function randomServers(random: Random): VirtualServer[] {
   return servers
 }
 
-/** The test takes half a minute on an idle machine. */
+/** A generous timeout: the test takes half a minute on an idle machine. */
 const LONG_TEST_MS = 600_000
 
 kernelTest('the kernel matches the model after each of 1,000 random updates', async (t) => {

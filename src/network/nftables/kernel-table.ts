@@ -2,8 +2,8 @@
  * The balancer's nft table for one family. Loads its rules and reads and changes its elements.
  *
  * Elements are written in netlink transactions, which take a tenth of the time of an `nft` process
- * at any table size. Each transaction is atomic. A large change is split into several, so that none
- * blocks the event loop for long.
+ * at any table size. Each transaction is atomic. A large change is split into several transactions,
+ * so that none blocks the event loop for long.
  */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
@@ -14,7 +14,7 @@ import type { AddressFamily } from '../ports.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import type { Change, Element } from './difference.ts'
 import { decodeElement, encodeElement, encodeKey, mapOf } from './element-codec.ts'
-import { frontendText } from './placement.ts'
+import { formatFrontend } from './placement.ts'
 import type { Frontend, Placement, Target } from './placement.ts'
 import { FRONTEND_KINDS, balancerRules } from './base-ruleset.ts'
 import type { MapName } from './base-ruleset.ts'
@@ -71,7 +71,7 @@ export class KernelTable {
     const family = this.#family
     for (const map of MAP_NAMES) {
       for (const element of await this.#kernel.read(map)) {
-        addTo(found, decodeElement({ map, family }, element))
+        addToPlacements(found, decodeElement({ map, family }, element))
         await this.#slices.maybeYield()
       }
     }
@@ -79,7 +79,8 @@ export class KernelTable {
 
   /** Applies changes in order. @throws NetlinkError; earlier transactions stay in effect */
   async change(changes: readonly Change[]): Promise<void> {
-    for (const chunk of splitIntoChunks(changes)) await this.#kernel.write(this.#requests(chunk))
+    for (const chunk of splitIntoChunks(changes))
+      await this.#kernel.write(this.#buildRequests(chunk))
   }
 
   /** Removes the table. Established connections keep working. */
@@ -87,27 +88,27 @@ export class KernelTable {
     await this.#kernel.remove()
   }
 
-  #requests(changes: readonly Change[]): NetlinkRequest[] {
-    const removed = byMap(changes.flatMap((change) => change.removed))
-    const added = byMap(changes.flatMap((change) => change.added))
+  #buildRequests(changes: readonly Change[]): NetlinkRequest[] {
+    const removed = groupByMap(changes.flatMap((change) => change.removed))
+    const added = groupByMap(changes.flatMap((change) => change.added))
     return [
       ...[...removed].flatMap(([map, elements]) =>
-        deleteElements(this.#set(map), elements.map(encodeKey)),
+        deleteElements(this.#setRef(map), elements.map(encodeKey)),
       ),
       ...[...added].flatMap(([map, elements]) =>
-        addElements(this.#set(map), elements.map(encodeElement)),
+        addElements(this.#setRef(map), elements.map(encodeElement)),
       ),
     ]
   }
 
-  #set(map: MapName): NftSetRef {
+  #setRef(map: MapName): NftSetRef {
     return { table: this.#rules.table, set: map }
   }
 }
 
-function addTo(found: Map<string, ReadPlacement>, element: Element): void {
+function addToPlacements(found: Map<string, ReadPlacement>, element: Element): void {
   const { frontend } = element
-  const text = frontendText(frontend)
+  const text = formatFrontend(frontend)
   const placement = found.get(text) ?? emptyPlacement(frontend)
   found.set(text, placement)
   if (element.type === 'server') placement.chain = element.chain
@@ -118,7 +119,7 @@ function emptyPlacement(frontend: Frontend): ReadPlacement {
   return { frontend, chain: undefined, slots: new Map(), lost: new Set() }
 }
 
-function byMap(elements: readonly Element[]): Map<MapName, Element[]> {
+function groupByMap(elements: readonly Element[]): Map<MapName, Element[]> {
   return Map.groupBy(elements, mapOf)
 }
 

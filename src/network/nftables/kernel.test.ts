@@ -30,17 +30,17 @@ import {
   fakeBackend,
   kernelTest,
   openDriver,
-  serverAt,
+  portServer,
   sharedTopology,
-  virtualAddress,
+  vipServer,
 } from './testing/kernel-fixture.ts'
 
 const topology = sharedTopology()
 const open = (target = topology()): Promise<NftablesBalancer> => openDriver(target)
 
-const inKernel = testUnless(missingKernelSupport)
-testLoadBalancer(inKernel, () => open(), { driver: 'kernel', topology })
-testLoadBalancer(inKernel, () => open(), {
+const declareKernelTest = testUnless(missingKernelSupport)
+testLoadBalancer(declareKernelTest, () => open(), { driver: 'kernel', topology })
+testLoadBalancer(declareKernelTest, () => open(), {
   driver: 'kernel',
   topology: () => topology().ipv6,
   suffix: ', in IPv6',
@@ -54,20 +54,20 @@ kernelTest('a draining replica keeps its connections but not its UDP flows', asy
   t.teardown(() => [first.stop(), echo.close()])
   const second = { ...echo.backend, port: 0, taskId: 'second' }
   const others = (weight: number): Backend[] => [{ ...first.backend(weight), port: 0 }, second]
-  await balancer.apply([virtualAddress([{ ...first.backend(), port: 0 }])])
+  await balancer.apply([vipServer([{ ...first.backend(), port: 0 }])])
   const vip = { ...topology().clients, dialAddress: VIP }
   const connection = await TestClient.open(first.port, { from: vip })
   const flow = await datagramClient(echo.backend.port, vip)
   t.teardown(() => [connection.socket.destroy(), flow.close()])
   t.is(await connection.request(), 'p0')
   flow.send('nothing listens on this port at p0')
-  const leadsTo = async (): Promise<string[]> =>
+  const flowTargets = async (): Promise<string[]> =>
     (await flowsToVip(topology()))
       .filter(({ original }) => original.destinationPort === echo.backend.port)
       .map(({ reply }) => reply.source)
-  await until(async () => (await leadsTo()).length === 1)
-  t.deepEqual(await leadsTo(), [first.address])
-  await balancer.apply([virtualAddress(others(0))])
+  await until(async () => (await flowTargets()).length === 1)
+  t.deepEqual(await flowTargets(), [first.address])
+  await balancer.apply([vipServer(others(0))])
   t.is(await flow.request('1'), 'datagrams 1', 'the next datagram goes to the active replica')
   t.is(await connection.request(), 'p0', 'the connection survives')
 })
@@ -115,11 +115,11 @@ kernelTest('a virtual address answers clients and the node itself, on every port
   const clients = { ...topology().clients, dialAddress: VIP }
   const node = { ...netnsHost(topology().netns, NODE_ADDRESS), dialAddress: VIP }
   for (const peer of peers) {
-    await balancer.apply([virtualAddress([{ ...peer.backend(), port: 0 }])])
+    await balancer.apply([vipServer([{ ...peer.backend(), port: 0 }])])
     t.is(await requestOnce(peer.port, clients), peer.name)
     t.is(await requestOnce(peer.port, node), peer.name)
   }
-  const published = serverAt(
+  const published = portServer(
     8_080,
     peers.map((peer) => peer.backend()),
   )
@@ -132,7 +132,7 @@ kernelTest('a virtual address answers clients and the node itself, on every port
 kernelTest('a server without replicas refuses clients and the node immediately', async (t) => {
   const balancer = await open()
   t.teardown(() => balancer.close())
-  await balancer.apply([virtualAddress([]), serverAt(8_081, [])])
+  await balancer.apply([vipServer([]), portServer(8_081, [])])
   const node = netnsHost(topology().netns, NODE_ADDRESS)
   for (const from of [topology().clients, node]) {
     for (const dialAddress of [VIP, NODE_ADDRESS]) {
@@ -168,7 +168,7 @@ for (const family of ['ipv4', 'ipv6'] as const) {
 }
 
 kernelTest(
-  'a new driver adopts the table, keeps open connections and ends dropped ones',
+  'a new driver adopts the table and keeps open connections, except those to removed backends',
   async (t) => {
     const peers = await Promise.all(
       topology().backends.map((endpoint, index) =>
@@ -178,8 +178,8 @@ kernelTest(
     t.teardown(() => peers.forEach((peer) => peer.stop()))
     const [staying, leaving] = [at(peers, 0), at(peers, 1)]
     const desired = [
-      serverAt(8_082, [staying.backend(), leaving.backend(0)]),
-      serverAt(8_083, [leaving.backend()]),
+      portServer(8_082, [staying.backend(), leaving.backend(0)]),
+      portServer(8_083, [leaving.backend()]),
     ]
     const before = await open()
     await before.apply(desired)
@@ -188,7 +188,7 @@ kernelTest(
       await TestClient.open(8_083, { from: topology().clients }),
     ]
     for (const client of clients) await client.request()
-    await before.apply([at(desired, 0), serverAt(8_083, [leaving.backend(0), staying.backend()])])
+    await before.apply([at(desired, 0), portServer(8_083, [leaving.backend(0), staying.backend()])])
     const table = topology().run(`nft -a list table ip ${TABLE}`)
     await before.close()
     const after = await open()
@@ -197,7 +197,10 @@ kernelTest(
     t.is(topology().run(`nft -a list table ip ${TABLE}`), table)
     t.is(await at(clients, 0).request(), 'p0')
     t.is(await at(clients, 1).request(), 'p1')
-    await after.apply([serverAt(8_082, [staying.backend()]), serverAt(8_083, [staying.backend()])])
+    await after.apply([
+      portServer(8_082, [staying.backend()]),
+      portServer(8_083, [staying.backend()]),
+    ])
     t.is(await at(clients, 0).request(), 'p0')
     await t.throwsAsync(at(clients, 1).request())
     t.is(await requestOnce(8_083, topology().clients), 'p0')
@@ -212,25 +215,25 @@ kernelTest(
     run('nft add table ip foreign; nft add chain ip foreign theirs')
     const balancer = await open()
     await balancer.apply([
-      virtualAddress([fakeBackend(0), fakeBackend(1)]),
-      serverAt(80, [fakeBackend(2)]),
+      vipServer([fakeBackend(0), fakeBackend(1)]),
+      portServer(80, [fakeBackend(2)]),
     ])
     t.is(await balancer.verify(), 0)
     run(`nft delete element ip ${TABLE} vip_slots '{ ${VIP} . 1 }'`)
     run(`nft add element ip ${TABLE} port_servers '{ tcp . 99 : goto port_spread_1 }'`)
     t.is(await balancer.verify(), 2)
     t.is(await balancer.verify(), 0)
-    // After an unnoticed external change, the next change fails and the table is read again.
+    // After an unnoticed external change, the next write fails, so the table is read again.
     run(`nft flush map ip ${TABLE} vip_slots`)
-    await balancer.apply([virtualAddress([fakeBackend(1)]), serverAt(80, [fakeBackend(2)])])
+    await balancer.apply([vipServer([fakeBackend(1)]), portServer(80, [fakeBackend(2)])])
     t.is(await balancer.verify(), 0)
     run(`nft flush chain ip ${TABLE} prerouting`)
     t.is(await balancer.verify(), 2)
     t.regex(run(`nft list chain ip ${TABLE} prerouting`), /jump balance/)
     run(`nft delete table ip ${TABLE}`)
     await balancer.apply([
-      virtualAddress([fakeBackend(0), fakeBackend(1)]),
-      serverAt(80, [fakeBackend(3)]),
+      vipServer([fakeBackend(0), fakeBackend(1)]),
+      portServer(80, [fakeBackend(3)]),
     ])
     t.is(await balancer.verify(), 0)
     t.regex(run(`nft list map ip ${TABLE} port_slots`), /tcp \. 80 \. 0 : 10\.32\.1\.23 \. 0/)

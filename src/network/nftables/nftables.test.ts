@@ -10,7 +10,7 @@ import type { DroppedTarget } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
 import { concatFields } from '../netlink/netfilter/nft-field.ts'
 import { maglevTable } from '../servers/maglev.ts'
-import { DRAINING_SLOTS, compileServer, frontendFamily } from './placement.ts'
+import { FIRST_DRAINING_SLOT, compileServer, frontendFamily } from './placement.ts'
 import { distributeSlots, slotCounts } from './slots.ts'
 
 function backend(index: number, overrides: Partial<Backend> = {}): Backend {
@@ -122,11 +122,11 @@ test('a virtual address without usable replicas refuses connections and reports 
   t.is(compileServer(server({ ...vip, backends: [] })).problem, undefined)
 })
 
-test('a draining backend gets an unreachable slot and is only dropped when it is removed', (t) => {
+test('a draining backend gets a slot that is never picked, and is only dropped when it is removed', (t) => {
   const both = compileServer(server({ backends: [backend(0), backend(1)] })).placement
   const draining = compileServer(server({ backends: [backend(0), backend(1, { weight: 0 })] }))
   const previous = compileServer(server({ backends: [backend(0)] })).placement
-  t.deepEqual([...(draining.placement?.slots.keys() ?? [])], [0, DRAINING_SLOTS])
+  t.deepEqual([...(draining.placement?.slots.keys() ?? [])], [0, FIRST_DRAINING_SLOT])
   t.deepEqual(diffPlacements(both, draining.placement)?.dropped, [])
   const [dropped] = diffPlacements(draining.placement, previous)?.dropped ?? []
   t.is(dropped?.target.address, '10.32.0.1')
@@ -134,7 +134,11 @@ test('a draining backend gets an unreachable slot and is only dropped when it is
 })
 
 /** Lists the backends that are dropped when `before` changes to `after`, with the reasons. */
-function reasons(before: readonly Backend[], after: readonly Backend[], protocol = 'tcp'): string {
+function flushReasons(
+  before: readonly Backend[],
+  after: readonly Backend[],
+  protocol = 'tcp',
+): string {
   const [previous, other] = [before, after].map((backends) => {
     const vip = { protocol: 'any', address: '10.96.0.2', port: 0 } as const
     return compileServer(server({ ...(protocol === 'any' ? vip : {}), backends })).placement
@@ -146,18 +150,18 @@ function reasons(before: readonly Backend[], after: readonly Backend[], protocol
 test('a lost backend is flushed once, and only while another backend serves', (t) => {
   const draining = backend(1, { weight: 0 })
   const lost = { ...draining, lost: true }
-  t.is(reasons([backend(0), backend(1)], [backend(0), lost]), '10.32.0.1 lost')
-  t.is(reasons([backend(0), draining], [backend(0), lost]), '10.32.0.1 lost')
-  t.is(reasons([backend(0), lost], [backend(0), lost]), '')
-  t.is(reasons([backend(0), lost], [backend(0), draining]), '')
-  t.is(reasons([backend(0), backend(1)], [{ ...backend(0), weight: 0 }, lost]), '')
-  t.is(reasons([{ ...backend(0), weight: 0 }, lost], [backend(0), lost]), '10.32.0.1 lost')
-  t.is(reasons([backend(0), lost], [backend(0)]), '10.32.0.1 removed')
-  t.is(reasons([backend(0), backend(1)], [backend(0), draining], 'any'), '10.32.0.1 draining')
-  t.is(reasons([backend(0), backend(1)], [backend(0), lost], 'any'), '10.32.0.1 lost')
+  t.is(flushReasons([backend(0), backend(1)], [backend(0), lost]), '10.32.0.1 lost')
+  t.is(flushReasons([backend(0), draining], [backend(0), lost]), '10.32.0.1 lost')
+  t.is(flushReasons([backend(0), lost], [backend(0), lost]), '')
+  t.is(flushReasons([backend(0), lost], [backend(0), draining]), '')
+  t.is(flushReasons([backend(0), backend(1)], [{ ...backend(0), weight: 0 }, lost]), '')
+  t.is(flushReasons([{ ...backend(0), weight: 0 }, lost], [backend(0), lost]), '10.32.0.1 lost')
+  t.is(flushReasons([backend(0), lost], [backend(0)]), '10.32.0.1 removed')
+  t.is(flushReasons([backend(0), backend(1)], [backend(0), draining], 'any'), '10.32.0.1 draining')
+  t.is(flushReasons([backend(0), backend(1)], [backend(0), lost], 'any'), '10.32.0.1 lost')
 })
 
-test('a pending flush is cancelled when its target returns', (t) => {
+test('a pending flush is cancelled when its target is added back', (t) => {
   const placement = (...backends: Backend[]) => compileServer(server({ backends })).placement
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'tcp', port: 80 } as const
   const dropped = (reason: DroppedTarget['reason']): DroppedTarget => {
@@ -201,7 +205,7 @@ test('elements round-trip through the codec', (t) => {
     const target = { address, port }
     for (const element of [
       { type: 'server', frontend, chain: 'refuse' } as const,
-      { type: 'slot', frontend, slot: DRAINING_SLOTS + 3, target } as const,
+      { type: 'slot', frontend, slot: FIRST_DRAINING_SLOT + 3, target } as const,
     ]) {
       const { key, data } = encodeElement(element)
       const bytes = data !== undefined && !('verdict' in data) ? concatFields(data) : undefined

@@ -2,13 +2,15 @@
  * Computes the kernel state for a virtual server: the chain that picks a slot, and the backend in
  * each slot. This module is pure.
  *
- * Invariants: a backend gets no slot if this node's kernel cannot reach it, or if it is on a
- * loopback address, to which packets cannot be forwarded. A published port that has only such
- * backends is left to the userspace driver, and one without any active backend refuses connections.
- * A virtual address is never left to userspace: without a backend it refuses connections, or else
- * the node's own programs would answer on it. Backends that accept no new connections occupy slots
- * that are never picked. The table itself therefore records, even across a restart, which backends
- * may keep their connections.
+ * Invariants:
+ * - A backend gets no slot if this node's kernel cannot reach it, or if it is on a loopback
+ *   address, to which packets cannot be forwarded.
+ * - A published port is left to the userspace driver if none of its backends can get a slot. A
+ *   published port without any active backend refuses connections.
+ * - A virtual address is never left to userspace. Without a backend it refuses connections, because
+ *   otherwise the node's own programs would answer on that address.
+ * - Backends that accept no new connections occupy slots that are never picked. The table itself
+ *   therefore records, even across a restart, which backends may keep their connections.
  */
 import { at } from '../../base/assert.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
@@ -18,8 +20,11 @@ import { REFUSE_CHAIN, pickChainName } from './base-ruleset.ts'
 import type { FrontendKind } from './base-ruleset.ts'
 import { distributeSlots } from './slots.ts'
 
-/** The first of the slots that are never picked. */
-export const DRAINING_SLOTS = 0x8000_0000
+/**
+ * Slots from this number upwards are never picked. They hold backends that accept no new
+ * connections.
+ */
+export const FIRST_DRAINING_SLOT = 0x8000_0000
 
 /** The protocols that have ports. */
 export type Transport = 'tcp' | 'udp' | 'sctp'
@@ -56,8 +61,8 @@ export interface Placement {
   readonly slots: ReadonlyMap<number, Target>
   /**
    * Keys of the targets whose node is unreachable. The kernel's table does not record this, so the
-   * set is empty in a placement read from the kernel, and their unanswered connections are flushed
-   * again.
+   * set is empty in a placement read from the kernel. After such a read, the unanswered connections
+   * to these targets are flushed again.
    */
   readonly lost: ReadonlySet<string>
 }
@@ -65,7 +70,7 @@ export interface Placement {
 /** The result of compiling a virtual server. */
 export interface CompiledServer {
   readonly server: VirtualServer
-  /** The key of the server's frontend; empty if the server is left to userspace. */
+  /** The key of the frontend that the server claims; empty if the server is left to userspace. */
   readonly owner: string
   /** Undefined if the server is left to userspace. */
   readonly placement: Placement | undefined
@@ -73,7 +78,7 @@ export interface CompiledServer {
 }
 
 /** Formats a frontend for messages. The result also serves as its key. */
-export function frontendText(frontend: Frontend): string {
+export function formatFrontend(frontend: Frontend): string {
   switch (frontend.kind) {
     case 'vip':
       return `virtual address ${frontend.address}`
@@ -92,7 +97,7 @@ export function frontendFamily(frontend: Frontend): AddressFamily {
 }
 
 /** Formats a target. The result also serves as its key. */
-export function targetText({ address, port }: Target): string {
+export function formatTarget({ address, port }: Target): string {
   return `${address}:${port}`
 }
 
@@ -115,13 +120,13 @@ export function compileServer(server: VirtualServer): CompiledServer {
   const draining = usable.filter(({ weight }) => weight === 0)
   const overflow = active.filter((_, index) => !served.has(index))
   for (const [index, backend] of [...draining, ...overflow].entries()) {
-    slots.set(DRAINING_SLOTS + index, toTarget(backend))
+    slots.set(FIRST_DRAINING_SLOT + index, toTarget(backend))
   }
   const lost = new Set(
-    draining.flatMap((backend) => (backend.lost ? [targetText(toTarget(backend))] : [])),
+    draining.flatMap((backend) => (backend.lost ? [formatTarget(toTarget(backend))] : [])),
   )
   const problem = describeProblem(server, { usable, overflow })
-  const owner = frontendText(frontend)
+  const owner = formatFrontend(frontend)
   return { server, owner, placement: { frontend, chain, slots, lost }, problem }
 }
 

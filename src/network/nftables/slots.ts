@@ -9,8 +9,8 @@
  * least one per backend.
  *
  * With affinity, the slot is a hash of the client's address and the table is a Maglev table. All
- * non-zero weights are then treated as equal, because they depend on each node's own links and
- * would make nodes choose differently.
+ * non-zero weights are then treated as equal, because weights depend on each node's own links and
+ * would make different nodes choose different backends.
  */
 import { assert, at } from '../../base/assert.ts'
 import type { Backend } from '../ports.ts'
@@ -19,7 +19,7 @@ import { affinityTable } from '../servers/affinity.ts'
 /** The largest sum of weights that is used directly as the number of slots. */
 export const EXACT_SLOTS_MAX = 128
 /** Table sizes for larger sums. The last is the maximum for a server. */
-export const WIDE_SLOTS = [256, 1024, 4096] as const
+export const LARGE_TABLE_SIZES = [256, 1024, 4096] as const
 /** Maximum relative error of a backend's share, for all sizes except the last. */
 const SHARE_ERROR_MAX = 0.1
 
@@ -31,8 +31,8 @@ interface SlotAssignment {
 }
 
 /**
- * Assigns slots to backends, whose weights must be positive. Backends beyond the maximum table size
- * get none.
+ * Assigns slots to backends, whose weights must be positive. If there are more backends than the
+ * largest table has slots, the extra backends get no slot.
  */
 export function distributeSlots(
   backends: readonly Backend[],
@@ -41,7 +41,7 @@ export function distributeSlots(
   if (hasAffinity) {
     return { method: 'hash', slots: affinityTable(backends.map(({ taskId }) => taskId)) }
   }
-  const counts = slotCounts(backends.slice(0, WIDE_SLOTS[2]).map(({ weight }) => weight))
+  const counts = slotCounts(backends.slice(0, LARGE_TABLE_SIZES[2]).map(({ weight }) => weight))
   const slots = counts.flatMap((count, index) => Array.from({ length: count }, () => index))
   return { method: 'spread', slots }
 }
@@ -52,11 +52,11 @@ export function slotCounts(weights: readonly number[]): readonly number[] {
     weights.every((weight) => weight > 0),
     'every weight must be positive',
   )
-  const common = weights.reduce(greatestCommonDivisor)
-  const sum = weights.reduce((total, weight) => total + weight / common, 0)
-  if (sum <= EXACT_SLOTS_MAX) return weights.map((weight) => weight / common)
-  assert(weights.length <= WIDE_SLOTS[2], `too few slots for ${weights.length} backends`)
-  const candidates = WIDE_SLOTS.filter((size) => size >= weights.length).map((size) =>
+  const divisor = weights.reduce(greatestCommonDivisor)
+  const sum = weights.reduce((total, weight) => total + weight / divisor, 0)
+  if (sum <= EXACT_SLOTS_MAX) return weights.map((weight) => weight / divisor)
+  assert(weights.length <= LARGE_TABLE_SIZES[2], `too few slots for ${weights.length} backends`)
+  const candidates = LARGE_TABLE_SIZES.filter((size) => size >= weights.length).map((size) =>
     largestRemainder(weights, size),
   )
   return (
@@ -80,7 +80,8 @@ function largestRemainder(weights: readonly number[], size: number): number[] {
     .toSorted((a, b) => excess(a) - excess(b))
     .slice(0, Math.max(0, remaining)))
     counts[index] = at(counts, index) + 1
-  // Shares that were rounded up to one slot are taken from the largest shares.
+  // Rounding small shares up to one slot may exceed `size`. Take the excess from the largest
+  // shares.
   for (; remaining < 0; remaining += 1) {
     const largest = indexes.reduce((a, b) => (at(counts, b) > at(counts, a) ? b : a))
     counts[largest] = at(counts, largest) - 1

@@ -8,16 +8,18 @@ import { AF_INET, addressBytes, addressText } from '../netlink/rtnetlink/address
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 
-const IP_BYTES = 20
-const ICMP_BYTES = 8
+const IP_HEADER_BYTES = 20
+const ICMP_HEADER_BYTES = 8
 const ADDRESS_BYTES = 4
 const ECHO_REQUEST = 8
-/** A constant is enough, because sockets are distinguished by their address. */
+/**
+ * The ICMP identifier. A constant is enough, because sockets are distinguished by their address.
+ */
 const IDENTIFIER = 0x534b
 const REPLY_BYTES = 10
 
-/** The smallest packet that can be sent. */
-export const ECHO_BYTES_MIN = IP_BYTES + ICMP_BYTES
+/** Size of the smallest packet that can be sent. */
+export const ECHO_BYTES_MIN = IP_HEADER_BYTES + ICMP_HEADER_BYTES
 
 /** The sender and the size of a reply. */
 export interface EchoReply {
@@ -35,7 +37,7 @@ export interface EchoSocket {
 }
 
 /** Opens an {@link EchoSocket} that sends from the given address. @throws NetlinkError */
-export async function openEcho(
+export async function openEchoSocket(
   native: Native,
   options: { readonly address: string; readonly netns?: string | undefined },
   onReply: (reply: EchoReply) => void,
@@ -56,11 +58,11 @@ export async function openEcho(
 }
 
 /**
- * Builds the destination address followed by a zero-filled ICMP message, whose checksum therefore
- * depends only on its header.
+ * Builds the destination address followed by an ICMP echo request. The payload is all zeros, so the
+ * checksum depends only on the header.
  */
 function buildRequest(to: string, bytes: number): Buffer {
-  const request = Buffer.alloc(ADDRESS_BYTES + Math.max(bytes, ECHO_BYTES_MIN) - IP_BYTES)
+  const request = Buffer.alloc(ADDRESS_BYTES + Math.max(bytes, ECHO_BYTES_MIN) - IP_HEADER_BYTES)
   request.set(addressBytes(to))
   request.writeUInt8(ECHO_REQUEST, ADDRESS_BYTES)
   request.writeUInt16BE(0xffff - (ECHO_REQUEST << 8) - IDENTIFIER, ADDRESS_BYTES + 2)

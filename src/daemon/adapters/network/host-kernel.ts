@@ -31,7 +31,7 @@ import {
   nativeSettings,
   procSettings,
 } from '../../../network/setting-access.ts'
-import { openEcho } from '../../../network/paths/echo-socket.ts'
+import { openEchoSocket } from '../../../network/paths/echo-socket.ts'
 import type { EchoSocket, EchoReply } from '../../../network/paths/echo-socket.ts'
 import { hostRecordFile } from './host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
@@ -153,7 +153,7 @@ export class HostKernel {
   /** Opens the echo socket that tests overlay reachability of other nodes. @throws NetlinkError */
   openEcho(address: string, onReply: (answer: EchoReply) => void): Promise<EchoSocket> {
     const { kernel } = this.#host
-    if (kernel !== undefined) return openEcho(kernel.native, { address }, onReply)
+    if (kernel !== undefined) return openEchoSocket(kernel.native, { address }, onReply)
     throw new SwarmError(
       'FAILED_PRECONDITION',
       'overlay: this node uses the userspace load balancer',

@@ -20,7 +20,7 @@ import { NftablesBalancer } from '../balancer.ts'
 
 /** Name of the table that the tests use. */
 export const TABLE = 'skein_12345678_lb'
-/** The address that `virtualAddress` uses. */
+/** The virtual address that `vipServer` uses. */
 export const VIP = '10.96.0.10'
 
 /** Declares a serial kernel test, which is skipped if its prerequisites are missing. */
@@ -56,13 +56,13 @@ export function fakeBackend(index: number, weight = 1): Backend {
 }
 
 /** Returns a server for every port of a service's virtual address. */
-export function virtualAddress(backends: readonly Backend[], scheduler?: 'mh'): VirtualServer {
+export function vipServer(backends: readonly Backend[], scheduler?: 'mh'): VirtualServer {
   const affinity = scheduler === undefined ? {} : { scheduler }
   return { id: 'service/net', protocol: 'any', address: VIP, port: 0, ...affinity, backends }
 }
 
 /** Returns a server for a TCP port that is published on all of the node's addresses. */
-export function serverAt(port: number, backends: readonly Backend[]): VirtualServer {
+export function portServer(port: number, backends: readonly Backend[]): VirtualServer {
   return virtualServer(port, backends, 'tcp', '0.0.0.0')
 }
 
