@@ -2,12 +2,14 @@
  * Holds the backends of one virtual server and picks the next one.
  *
  * Invariants:
- * - A backend that `update` omits is never picked again, and all its users are aborted during that
- *   call. A backend with weight 0 is not picked but keeps its users.
+ * - A backend that `update` omits is never picked again, and all its users (dials, connections and
+ *   UDP sessions) are aborted during that call. A backend with weight 0 is not picked but keeps its
+ *   users.
  * - A backend that could not be dialled gets a brief cooldown. It is avoided while others are
- *   available, but still tried if it is the last, so one failure never closes a port.
+ *   available, but still tried if no other is left, so one failure never closes a port.
  * - With affinity, a client gets the same backend on every node (`affinity.ts`). While that backend
- *   cannot be dialled, all of the client's connections go to the backend of the next slot.
+ *   cannot be dialled, all of the client's connections go to the backend in the next slot of the
+ *   affinity table.
  *
  * Source: nginx's smooth weighted round robin (commit 52327e0627), IPVS `rr` and `wlc`.
  */
@@ -21,7 +23,9 @@ import type { Backend, VirtualServer } from '../ports.ts'
 /** How the next backend is chosen. */
 export type Scheduling = 'round-robin' | 'least-connections'
 
-/** Range of the random tie-breaking rank, which keeps nodes from all starting at one backend. */
+/**
+ * Range of the random tie-breaking rank, which keeps nodes from all starting with the same backend.
+ */
 const RANK_RANGE = 2 ** 32
 
 /** Placeholder address for a client that has disconnected, for which any backend will do. */
@@ -34,21 +38,21 @@ interface Client {
 }
 
 /** A user of a backend: a dial, a connection or a UDP session. */
-export interface SlotUser {
+export interface BackendUser {
   /** Called when the backend is removed. */
   abort(reason: Error): void
 }
 
 /** A backend in the set. */
-export interface Slot {
+export interface BackendEntry {
   readonly key: string
   /** The latest version of the backend, whose weight can change. */
   readonly backend: Backend
   /** The current users, which are aborted when the backend is removed. */
-  readonly users: Set<SlotUser>
+  readonly users: Set<BackendUser>
 }
 
-interface SlotState extends Slot {
+interface EntryState extends BackendEntry {
   backend: Backend
   /** The current weight in smooth round robin. The highest is picked next. */
   current: number
@@ -62,7 +66,7 @@ export class BackendSet {
   readonly #components: { readonly clock: Clock; readonly random: Random }
   readonly #options: { readonly scheduling: Scheduling; readonly cooldownMs: number }
   /** Sorted by rank. */
-  #slots: SlotState[] = []
+  #entries: EntryState[] = []
   /** The table that maps clients to backends, if affinity is enabled. */
   #affinity: Affinity | undefined
 
@@ -76,24 +80,26 @@ export class BackendSet {
 
   /** Replaces the backends. The users of removed backends are aborted before this returns. */
   update({ backends, scheduler }: Pick<VirtualServer, 'backends' | 'scheduler'>): void {
-    const previous = new Map(this.#slots.map((slot) => [slot.key, slot]))
+    const previous = new Map(this.#entries.map((entry) => [entry.key, entry]))
     const desired = new Map(backends.map((backend) => [backendKey(backend), backend]))
     assert(desired.size === backends.length, 'a backend is listed twice')
-    this.#slots = [...desired]
-      .map(([key, backend]) => previous.get(key) ?? this.#newSlot(key, backend))
+    this.#entries = [...desired]
+      .map(([key, backend]) => previous.get(key) ?? this.#newEntry(key, backend))
       .toSorted((a, b) => a.rank - b.rank)
-    for (const slot of this.#slots) slot.backend = desired.get(slot.key) ?? slot.backend
-    this.#affinity = scheduler === 'mh' ? buildAffinity(this.#slots, this.#affinity) : undefined
+    for (const entry of this.#entries) entry.backend = desired.get(entry.key) ?? entry.backend
+    this.#affinity = scheduler === 'mh' ? buildAffinity(this.#entries, this.#affinity) : undefined
     // Do this last, because an aborted user may immediately pick another backend.
-    for (const slot of previous.values()) if (!desired.has(slot.key)) dropUsers(slot)
+    for (const entry of previous.values()) if (!desired.has(entry.key)) abortUsers(entry)
   }
 
   /** Picks a backend that is not in `tried`. Returns undefined if there is none. */
-  pick(tried: ReadonlySet<string>, client: Client): Slot | undefined {
+  pick(tried: ReadonlySet<string>, client: Client): BackendEntry | undefined {
     const nowMs = this.#components.clock.monotonicMs()
-    const open = this.#slots.filter((slot) => slot.backend.weight > 0 && !tried.has(slot.key))
-    const available = open.filter((slot) => slot.cooldownUntilMs <= nowMs)
-    const candidates = available.length > 0 ? available : open
+    const untried = this.#entries.filter(
+      (entry) => entry.backend.weight > 0 && !tried.has(entry.key),
+    )
+    const available = untried.filter((entry) => entry.cooldownUntilMs <= nowMs)
+    const candidates = available.length > 0 ? available : untried
     if (this.#affinity !== undefined) return pickByAffinity(this.#affinity, candidates, client)
     const narrowed =
       this.#options.scheduling === 'least-connections' ? leastLoaded(candidates) : candidates
@@ -101,13 +107,13 @@ export class BackendSet {
   }
 
   /** Avoids a backend for a short time, because it could not be dialled. */
-  startCooldown(slot: Slot): void {
-    const state = this.#slots.find((candidate) => candidate === slot)
+  startCooldown(entry: BackendEntry): void {
+    const state = this.#entries.find((candidate) => candidate === entry)
     if (state === undefined) return
     state.cooldownUntilMs = this.#components.clock.monotonicMs() + this.#options.cooldownMs
   }
 
-  #newSlot(key: string, backend: Backend): SlotState {
+  #newEntry(key: string, backend: Backend): EntryState {
     const rank = this.#components.random.integer(RANK_RANGE)
     return { key, backend, users: new Set(), current: 0, rank, cooldownUntilMs: -Infinity }
   }
@@ -122,21 +128,24 @@ interface Affinity {
 }
 
 /** Builds the affinity table, reusing `previous` if the same tasks are serving. */
-function buildAffinity(slots: readonly SlotState[], previous: Affinity | undefined): Affinity {
-  const serving = slots.filter(({ backend }) => backend.weight > 0)
+function buildAffinity(entries: readonly EntryState[], previous: Affinity | undefined): Affinity {
+  const serving = entries.filter(({ backend }) => backend.weight > 0)
   const names = serving.map(({ backend }) => backend.taskId).toSorted()
   if (previous !== undefined && names.join(' ') === previous.names.join(' ')) return previous
   return { names, table: names.length === 0 ? [] : affinityTable(names) }
 }
 
-/** Returns the client's own backend or, if that is not a candidate, the next one that is. */
+/**
+ * Returns the backend in the client's hash slot or, if that backend is not a candidate, the first
+ * candidate in the following slots.
+ */
 function pickByAffinity(
   { names, table }: Affinity,
-  candidates: readonly SlotState[],
+  candidates: readonly EntryState[],
   { remoteAddress = NO_ADDRESS }: Client,
-): SlotState | undefined {
+): EntryState | undefined {
   if (candidates.length === 0) return undefined
-  const byName = new Map(candidates.map((slot) => [slot.backend.taskId, slot]))
+  const byName = new Map(candidates.map((entry) => [entry.backend.taskId, entry]))
   const first = clientSlot(remoteAddress, table.length)
   for (let step = 0; step < table.length; step += 1) {
     const found = byName.get(at(names, at(table, (first + step) % table.length)))
@@ -145,31 +154,34 @@ function pickByAffinity(
   return undefined
 }
 
-/** A task that moves to another port counts as a different backend. */
+/**
+ * Returns the key that identifies a backend. A task that moves to another port counts as a
+ * different backend.
+ */
 function backendKey(backend: Backend): string {
   return `${backend.taskId} ${backend.address}:${backend.port}`
 }
 
-function dropUsers(slot: Slot): void {
-  const { taskId } = slot.backend
+function abortUsers(entry: BackendEntry): void {
+  const { taskId } = entry.backend
   const reason = new SwarmError('ABORTED', `task ${taskId}: no longer a backend`)
-  for (const user of slot.users) user.abort(reason)
+  for (const user of entry.users) user.abort(reason)
 }
 
-function leastLoaded(slots: readonly SlotState[]): readonly SlotState[] {
-  const load = (slot: SlotState): number => slot.users.size / slot.backend.weight
-  const least = Math.min(...slots.map((slot) => load(slot)))
-  return slots.filter((slot) => load(slot) === least)
+function leastLoaded(entries: readonly EntryState[]): readonly EntryState[] {
+  const load = (entry: EntryState): number => entry.users.size / entry.backend.weight
+  const least = Math.min(...entries.map((entry) => load(entry)))
+  return entries.filter((entry) => load(entry) === least)
 }
 
 /** One step of smooth weighted round robin. */
-function nextRoundRobin(slots: readonly SlotState[]): SlotState | undefined {
+function nextRoundRobin(entries: readonly EntryState[]): EntryState | undefined {
   let total = 0
-  let best: SlotState | undefined
-  for (const slot of slots) {
-    slot.current += slot.backend.weight
-    total += slot.backend.weight
-    if (best === undefined || slot.current > best.current) best = slot
+  let best: EntryState | undefined
+  for (const entry of entries) {
+    entry.current += entry.backend.weight
+    total += entry.backend.weight
+    if (best === undefined || entry.current > best.current) best = entry
   }
   if (best !== undefined) best.current -= total
   return best

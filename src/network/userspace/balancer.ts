@@ -71,7 +71,10 @@ export class UserspaceBalancer implements LoadBalancer {
   /** Bind failures by server ID. */
   readonly #bindFailures = new Map<string, readonly string[]>()
   readonly #closing = new Set<Promise<void>>()
-  /** A probe briefly holds its port, so no other bind may run at the same time. */
+  /**
+   * Queue of `tryPort` probes. A probe briefly holds its port, so no other bind may run at the same
+   * time.
+   */
   readonly #probes = new SerialQueue()
   #closed = false
 
@@ -106,12 +109,12 @@ export class UserspaceBalancer implements LoadBalancer {
   /** @throws SHUTTING_DOWN after `close` */
   async change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     if (this.#closed) throw new SwarmError('SHUTTING_DOWN', 'load balancer: closed')
-    const touched = this.#applyChange(change)
-    this.#retire(touched)
-    for (const id of touched) this.#updateFrontend(id)
+    const changedIds = this.#applyChange(change)
+    this.#closeStaleFrontends(changedIds)
+    for (const id of changedIds) this.#updateFrontend(id)
     const listening: Promise<void>[] = []
     // Also retry the ports that failed to bind earlier.
-    for (const id of new Set([...touched, ...this.#bindFailures.keys()])) {
+    for (const id of new Set([...changedIds, ...this.#bindFailures.keys()])) {
       listening.push(this.#listen(id))
       await this.#slices.maybeYield()
     }
@@ -122,7 +125,8 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 
   /**
-   * Returns why a port cannot be opened, or undefined if it can or this balancer already has it.
+   * Returns why a port cannot be opened, or undefined if it can be opened or this balancer is
+   * already listening on it.
    */
   tryPort(
     target: Pick<VirtualServer, 'protocol' | 'address' | 'port'>,
@@ -140,7 +144,7 @@ export class UserspaceBalancer implements LoadBalancer {
 
   /**
    * Stops accepting connections and waits up to `timeoutMs` for the open ones to end. Call `close`
-   * afterwards to cut any that remain.
+   * afterwards to terminate any that remain.
    */
   drain(timeoutMs: number): Promise<DrainResult> {
     this.#closed = true
@@ -155,7 +159,7 @@ export class UserspaceBalancer implements LoadBalancer {
   async close(): Promise<void> {
     this.#closed = true
     this.#applyChange({ set: [], removed: [...this.#desired.keys()] })
-    this.#retire([...this.#entries.keys()])
+    this.#closeStaleFrontends([...this.#entries.keys()])
     await Promise.all(this.#closing)
   }
 
@@ -169,7 +173,7 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 
   /** Closes the frontends of servers that were removed or that moved to another address or port. */
-  #retire(ids: Iterable<string>): void {
+  #closeStaleFrontends(ids: Iterable<string>): void {
     for (const id of ids) {
       const entry = this.#entries.get(id)
       const server = this.#desired.get(id)
@@ -211,14 +215,14 @@ export class UserspaceBalancer implements LoadBalancer {
   }
 
   #withoutSelfDials(server: VirtualServer): VirtualServer {
-    const loops = (backend: Backend): boolean => this.#selfDials.reaches(server, backend)
-    const looping = server.backends.filter((backend) => loops(backend))
-    if (looping.length === 0) return server
-    const failures = looping.map(({ taskId, address, port }) => {
+    const isSelfDial = (backend: Backend): boolean => this.#selfDials.reaches(server, backend)
+    const selfDials = server.backends.filter((backend) => isSelfDial(backend))
+    if (selfDials.length === 0) return server
+    const failures = selfDials.map(({ taskId, address, port }) => {
       return `task ${taskId}: its address ${address}:${port} is a published port of this node`
     })
     this.#failures.set(server.id, failures)
-    return { ...server, backends: server.backends.filter((backend) => !loops(backend)) }
+    return { ...server, backends: server.backends.filter((backend) => !isSelfDial(backend)) }
   }
 
   #newFrontend(server: VirtualServer): Frontend | undefined {

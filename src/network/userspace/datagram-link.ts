@@ -17,7 +17,8 @@ export interface DatagramLink {
 }
 
 /**
- * A link's callbacks. `onEnd` is called at most once, is the last call, and is skipped on `close`.
+ * A link's callbacks. `onEnd` is called at most once, and no callback follows it. It is not called
+ * when the owner calls `close`.
  */
 interface DatagramEvents {
   onDatagram(datagram: Uint8Array): void
@@ -126,8 +127,8 @@ export class StreamLink implements DatagramLink {
         await connection.write(encodeFrame(datagram))
       }
     } catch {
-      // The reader usually sees the same failure. This covers a stream that breaks in one
-      // direction.
+      // The reader usually sees the same failure. Ending the link here covers a stream that breaks
+      // in only one direction.
       this.#end()
     }
     this.#writing = false

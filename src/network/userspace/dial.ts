@@ -61,7 +61,10 @@ export interface DialResources {
   readonly readBuffer: Uint8Array
 }
 
-/** Connects to `backend`; a {@link DirectSocket} must be given its sink in `onConnect`. */
+/**
+ * Connects to `backend`. If `onConnect` receives a {@link DirectSocket}, it must set the socket's
+ * sink.
+ */
 export function dialBackend(
   backend: Backend,
   { dialer, readBuffer }: DialResources,
@@ -122,7 +125,10 @@ export function isBackendFailure(error: unknown): boolean {
   return !(error instanceof Error && 'code' in error && LOCAL_RESOURCE_ERRORS.has(error.code))
 }
 
-/** A TCP dial in progress. It avoids promises and signals, since there is one for each client. */
+/**
+ * A TCP dial in progress. It avoids the cost of promises and signals, because every client
+ * connection needs a dial.
+ */
 class LocalDial implements Dial {
   readonly #socket: Socket
   readonly #timer: Timer
@@ -140,11 +146,12 @@ class LocalDial implements Dial {
     this.#socket = socket
     socket.connect({ host: address, port })
     socket.once('connect', () => {
-      if (this.#end()) this.#events.onConnect(socket)
+      if (this.#markFinished()) this.#events.onConnect(socket)
     })
-    // This listener stays attached. After `connect`, the relay sees an error as `close`.
+    // This listener stays attached after `connect`. From then on, the relay learns of an error
+    // through the `close` event.
     socket.on('error', (error) => {
-      if (this.#end()) this.#events.onFailure(error)
+      if (this.#markFinished()) this.#events.onFailure(error)
     })
   }
 
@@ -153,7 +160,7 @@ class LocalDial implements Dial {
   }
 
   /** Marks the dial as finished and returns whether it was still in progress. */
-  #end(): boolean {
+  #markFinished(): boolean {
     if (this.#isFinished) return false
     this.#isFinished = true
     this.#timer.cancel()

@@ -1,6 +1,7 @@
 /**
- * A TCP socket that delivers reads directly, bypassing stream buffers and events, which cost the
- * proxy more than the data itself. End, errors, writes and closing work as for any stream.
+ * A TCP socket that passes the data it reads straight to a callback (the sink). This bypasses
+ * stream buffers and events, which cost the proxy more than copying the data does. End of stream,
+ * errors, writes and closing work as for any stream.
  *
  * Invariant: all sockets of a driver share one read buffer, which is valid only until the next
  * read, so the sink receives a copy. Small copies come from Node's buffer pool. Without the shared

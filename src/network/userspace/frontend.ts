@@ -18,7 +18,10 @@ export interface Frontend {
   listen(): Promise<string | undefined>
   /** Stops accepting connections but keeps the open ones. */
   stopAccepting(): void
-  /** Drops everything. The port is free on return, and all handles are closed once it resolves. */
+  /**
+   * Closes the port and all its connections. The port is free when this returns, and all handles
+   * are closed once the promise resolves.
+   */
   close(): Promise<void>
 }
 

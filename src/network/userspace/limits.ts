@@ -1,6 +1,6 @@
 /**
- * Limits of the userspace driver, each with its unit, reason and overflow behaviour. Tests and
- * small boards override them.
+ * Limits of the userspace driver, each with its unit, reason and overflow behaviour. They are
+ * overridden in tests and on small single-board computers.
  */
 import { readFileSync } from 'node:fs'
 
@@ -22,7 +22,10 @@ export interface UserspaceLimits {
   readonly flushMs: number
   /** A UDP session expires after this long without a datagram in either direction. */
   readonly udpIdleMs: number
-  /** Maximum UDP sessions per virtual server. At the limit, the least recently used is closed. */
+  /**
+   * Maximum number of UDP sessions per virtual server. At the limit, the least recently used
+   * session is closed.
+   */
   readonly udpSessionsMax: number
   /** Maximum number of datagrams queued while a session connects. Further ones are dropped. */
   readonly udpPendingMax: number

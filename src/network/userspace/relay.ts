@@ -9,8 +9,9 @@
  * - When the backend is dropped, its side is destroyed immediately. The client is reset too, unless
  *   the backend had finished sending, in which case the client gets `flushMs` to read the rest.
  *
- * This is the proxy's hot path. It uses no timer, promise or closure per chunk, and avoids `pipe`,
- * whose dozen listeners cost a short connection more than its data does.
+ * This is the proxy's hot path. It uses no timer, promise or closure per chunk. It also avoids
+ * `pipe`, because for a short connection, setting up its dozen listeners costs more than relaying
+ * the data.
  */
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -128,7 +129,10 @@ export class Relay {
     from.resume()
   }
 
-  /** Propagates an end to `to`. If `to` has also ended, it is just closed, saving a system call. */
+  /**
+   * Propagates end of stream to `to`. If `to` has already reached the end of its own input, it is
+   * simply closed, which saves a system call.
+   */
   #onEnd(to: Duplex): void {
     const isLast = to instanceof Socket && to.readableEnded && to.writableLength === 0
     if (!isLast) {

@@ -7,11 +7,12 @@ import { Duplex } from 'node:stream'
 import type { RemoteConnection } from '../ports.ts'
 
 /**
- * Wraps `connection`; destroying the stream aborts a connection that has not ended both ways.
+ * Wraps `connection` in a stream. Destroying the stream aborts the connection, unless it has
+ * already ended in both directions.
  *
  * A peer can vanish at any moment, including before a caller has attached its listeners and after
- * it has removed them. So the stream never raises an unhandled `error` event: it closes, and the
- * reason reaches any listener, reader or writer, and stays in `errored`.
+ * it has removed them. The stream therefore never raises an unhandled `error` event. Instead it
+ * closes, passes the error to any listener, reader or writer, and keeps the error in `errored`.
  */
 export function toDuplex(connection: RemoteConnection): Duplex {
   const chunks = connection.source[Symbol.asyncIterator]()
@@ -19,10 +20,11 @@ export function toDuplex(connection: RemoteConnection): Duplex {
   const stream = new Duplex({
     allowHalfOpen: true,
     read: () => void pull(),
-    write: (chunk: Uint8Array, _encoding, done) => void report(connection.write(chunk), done),
+    write: (chunk: Uint8Array, _encoding, done) =>
+      void notifyWhenSettled(connection.write(chunk), done),
     final(done) {
       ended.local = true
-      void report(connection.end(), done)
+      void notifyWhenSettled(connection.end(), done)
     },
     destroy(error, done) {
       if (!ended.local || !ended.remote) connection.abort(error ?? new Error('connection: closed'))
@@ -43,7 +45,10 @@ export function toDuplex(connection: RemoteConnection): Duplex {
 }
 
 /** Reports the outcome of `promise` through a Node-style callback. */
-async function report(promise: Promise<void>, done: (error?: Error) => void): Promise<void> {
+async function notifyWhenSettled(
+  promise: Promise<void>,
+  done: (error?: Error) => void,
+): Promise<void> {
   try {
     await promise
   } catch (error) {

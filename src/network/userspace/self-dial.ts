@@ -1,8 +1,8 @@
 /**
- * Prevents a published port from becoming its own backend. A task that listens on this node's own
- * address, as process tasks do, could stop listening, and the balancer could then answer there
- * through its wildcard address. Each connection would open another to itself until the sockets ran
- * out.
+ * Prevents a published port from becoming its own backend. Some tasks, such as process tasks,
+ * listen on this node's own address. If such a task stopped listening, the balancer could accept
+ * connections on the task's port through its wildcard address. Each connection would then make the
+ * balancer connect to itself again, until it ran out of sockets.
  *
  * A server is checked again when it changes, or when a server on a port that it dials changes.
  */

@@ -15,7 +15,7 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
 import type { VirtualServer } from '../ports.ts'
-import type { BackendSet, Slot, SlotUser } from './backend-set.ts'
+import type { BackendSet, BackendEntry, BackendUser } from './backend-set.ts'
 import { isBackendFailure, dialBackend } from './dial.ts'
 import type { Dial } from './dial.ts'
 import type { FrontendContext } from './frontend.ts'
@@ -32,7 +32,7 @@ interface TcpConnectionOptions {
 const NONE: ReadonlySet<string> = new Set()
 
 /** A client connection and, once one is reached, its backend. */
-export class TcpConnection implements SlotUser {
+export class TcpConnection implements BackendUser {
   readonly #client: Socket
   readonly #backends: BackendSet
   readonly #context: FrontendContext
@@ -86,7 +86,7 @@ export class TcpConnection implements SlotUser {
     resetSocket(this.#client)
   }
 
-  #connect(slot: Slot): void {
+  #connect(slot: BackendEntry): void {
     const { clock, limits } = this.#context
     this.#dropped = undefined
     slot.users.add(this)
@@ -97,7 +97,7 @@ export class TcpConnection implements SlotUser {
     })
   }
 
-  #onConnected(slot: Slot, backend: Duplex): void {
+  #onConnected(slot: BackendEntry, backend: Duplex): void {
     this.#dial = undefined
     // The backend was dropped just as the connection was established.
     if (this.#dropped !== undefined) {
@@ -113,7 +113,7 @@ export class TcpConnection implements SlotUser {
     })
   }
 
-  #onDialFailed(slot: Slot, error: unknown): void {
+  #onDialFailed(slot: BackendEntry, error: unknown): void {
     this.#dial = undefined
     if (this.#dropped === undefined && isBackendFailure(error)) this.#backends.startCooldown(slot)
     const { log } = this.#context
@@ -121,7 +121,7 @@ export class TcpConnection implements SlotUser {
     this.#tryAnother(slot)
   }
 
-  #tryAnother(slot: Slot): void {
+  #tryAnother(slot: BackendEntry): void {
     slot.users.delete(this)
     this.#tried = new Set([...this.#tried, slot.key])
     this.serve()

@@ -14,7 +14,7 @@ import { sendDatagram } from '../../base/datagram.ts'
 import type { Timer } from '../../base/clock.ts'
 import type { VirtualServer } from '../ports.ts'
 import { BackendSet } from './backend-set.ts'
-import type { Slot } from './backend-set.ts'
+import type { BackendEntry } from './backend-set.ts'
 import { SocketLink, StreamLink } from './datagram-link.ts'
 import type { DatagramLink } from './datagram-link.ts'
 import { dialDatagrams } from './dial.ts'
@@ -161,13 +161,13 @@ interface UdpSessionEvents {
 class UdpSession {
   /** Monotonic time of the last datagram in either direction. */
   usedMs = 0
-  readonly #slot: Slot
+  readonly #slot: BackendEntry
   readonly #abortController = new AbortController()
   readonly #events: UdpSessionEvents
   readonly #link: DatagramLink
   #closed = false
 
-  constructor(slot: Slot, context: FrontendContext, events: UdpSessionEvents) {
+  constructor(slot: BackendEntry, context: FrontendContext, events: UdpSessionEvents) {
     this.#slot = slot
     this.#events = events
     this.#link = this.#openLink(context)
