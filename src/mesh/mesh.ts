@@ -1,6 +1,6 @@
 /**
  * One node's mesh: a libp2p host, a link to every member, and the traffic on those links (requests,
- * byte streams and Raft frames), plus the join lane for non-members.
+ * byte streams and Raft frames). It also serves the join protocol to non-members.
  *
  * `createMesh` starts listening immediately, but only members are accepted and there are none until
  * `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
@@ -40,12 +40,15 @@ import { peerSupports } from './links/peer-features.ts'
 
 /** Size of the random value that distinguishes one start of a node from the next. */
 const INCARNATION_BYTES = 8
-/** Number of link checks within the time after which a silent peer is declared dead. */
+/**
+ * Number of times that the links are checked per `deadAfterMs`, the time after which a silent peer
+ * is declared dead.
+ */
 const TICKS_PER_DEADLINE = 6
 
 /**
- * Maximum number of concurrent dials. Without a limit, a site that returns from a power cut would
- * spend its CPU on handshakes that time out.
+ * Maximum number of concurrent dials. Without a limit, the nodes of a site that comes back after a
+ * power cut would spend their CPU time on handshakes that time out.
  */
 const PARALLEL_DIALS_MAX = 8
 
@@ -99,7 +102,7 @@ export interface RaftLane {
   shouldCompress(nodeId: string): boolean
 }
 
-/** A running mesh, including the parts that only the composition root needs. */
+/** A running mesh, including the methods that only the daemon's wiring code needs. */
 export interface MeshHost extends Mesh, AsyncDisposable {
   readonly raft: RaftLane
   /**
@@ -109,12 +112,15 @@ export interface MeshHost extends Mesh, AsyncDisposable {
   measure(nodeId: string): TcpStats | undefined
   /** Returns the number of open connections, roughly one per reachable peer. */
   connectionCount(): number
-  /** Serves non-members on the join lane. A node that is not a manager replies with an error. */
+  /**
+   * Starts serving join requests from non-members. A node that is not a manager replies with an
+   * error.
+   */
   serveJoins(authority: JoinAuthority): void
   /** Serves inquiries from nodes that are not, or no longer, members. Requires `serveJoins`. */
   serveInquiries(handler: InquiryHandler): void
   /**
-   * Queries a node that may not consider this one a member.
+   * Sends an inquiry to a node that may not consider this node a member.
    * @throws UNAVAILABLE
    */
   inquire(member: Member, inquiry: Inquiry): Promise<unknown>
@@ -180,7 +186,7 @@ class NodeMesh implements MeshHost {
       sendLatest: (to, key, body) => this.#links.get(to)?.raft?.writeLatest(key, body) ?? false,
       lineOf: (id) => this.#links.get(id)?.line,
       formatOf: (id) => this.#links.get(id)?.session?.format,
-      shouldCompress: (id) => isDistant(this.#links.get(id)?.session),
+      shouldCompress: (id) => shouldCompressFor(this.#links.get(id)?.session),
     }
   }
 
@@ -220,8 +226,8 @@ class NodeMesh implements MeshHost {
     const onLinksChanged = (): void =>
       this.#unreachableLinks().forEach((link) => link.retryTunnelSoon())
     const transport = this.#tunnelTransport()
-    const parts = { clock, log: this.#log, transport, host, onLinksChanged }
-    this.#tunnels = new Tunnels(this.#self, parts)
+    const dependencies = { clock, log: this.#log, transport, host, onLinksChanged }
+    this.#tunnels = new Tunnels(this.#self, dependencies)
     this.#log.info({ ...this.self }, 'mesh is listening')
   }
 
@@ -258,7 +264,7 @@ class NodeMesh implements MeshHost {
     options?: RequestOptions,
   ): Promise<unknown> {
     const control = this.#links.get(nodeId)?.control
-    if (control === undefined) throw this.#unreachable(nodeId)
+    if (control === undefined) throw this.#unreachableError(nodeId)
     return control.request(method, body, options)
   }
 
@@ -274,7 +280,7 @@ class NodeMesh implements MeshHost {
     options: RequestOptions = {},
   ): Promise<Duplex> {
     const session = this.#links.get(nodeId)?.session
-    if (session === undefined) throw this.#unreachable(nodeId)
+    if (session === undefined) throw this.#unreachableError(nodeId)
     return this.#openStreamOn(session, { method, header }, options)
   }
 
@@ -335,7 +341,7 @@ class NodeMesh implements MeshHost {
 
   async inquire(member: Member, inquiry: Inquiry): Promise<unknown> {
     const host = this.#host
-    if (host === undefined || this.#status === 'closed') throw this.#unreachable(member.nodeId)
+    if (host === undefined || this.#status === 'closed') throw this.#unreachableError(member.nodeId)
     return inquire({ host, clock: this.#components.clock }, member, inquiry)
   }
 
@@ -420,9 +426,9 @@ class NodeMesh implements MeshHost {
 
   /** Returns the transport that tunnels run on: the direct links to members. */
   #tunnelTransport(): TunnelTransport {
-    const direct = (nodeId: string): Session => {
+    const directSession = (nodeId: string): Session => {
       const session = this.#links.get(nodeId)?.direct
-      if (session === undefined) throw this.#unreachable(nodeId)
+      if (session === undefined) throw this.#unreachableError(nodeId)
       return session
     }
     return {
@@ -430,15 +436,18 @@ class NodeMesh implements MeshHost {
       peerIdOf: (nodeId) => this.#links.get(nodeId)?.member.peerId,
       neighbours: () => [...this.#links.values()].flatMap((link) => link.neighbour ?? []),
       request: async (nodeId, method, body, options) =>
-        direct(nodeId).control?.request(method, body, options),
+        directSession(nodeId).control?.request(method, body, options),
       openStream: async (nodeId, method, header, options) =>
-        this.#openStreamOn(direct(nodeId), { method, header }, options),
+        this.#openStreamOn(directSession(nodeId), { method, header }, options),
       handle: (method, handler) => this.handle(method, handler),
       handleStream: (method, handler) => this.handleStream(method, handler),
     }
   }
 
-  /** When one peer returns, others behind the same uplink may have returned too. */
+  /**
+   * Redials the other members early when one peer returns, because those behind the same uplink may
+   * have returned too.
+   */
   #redialOthers(): void {
     const links = [...this.#links.values()].filter((link) => link.direct === undefined)
     if (links.length > EARLY_REDIAL_LINKS_MAX) return
@@ -476,7 +485,7 @@ class NodeMesh implements MeshHost {
     return duplex
   }
 
-  /** Keeps ticking for as long as any connection is not idle. */
+  /** Schedules the next check of the links. The checks repeat until every connection is idle. */
   #scheduleTick(): void {
     if (this.#tickTimer !== undefined || this.#status === 'closed') return
     const { clock } = this.#components
@@ -491,17 +500,17 @@ class NodeMesh implements MeshHost {
     })
   }
 
-  #unreachable(nodeId: string): SwarmError {
+  #unreachableError(nodeId: string): SwarmError {
     const reason = this.#links.has(nodeId) ? 'is currently unreachable' : 'is not a member'
     return new SwarmError('UNAVAILABLE', `node ${nodeId} ${reason}`)
   }
 }
 
 /**
- * Distant members usually have low-bandwidth links. A link whose RTT is not known yet counts as
- * distant.
+ * Whether the member supports compression and is far enough away to benefit from it. Distant
+ * members usually have low-bandwidth links. A link whose RTT is not known yet counts as distant.
  */
-function isDistant({ format, rttMs = COMPRESSION_RTT_MS }: Partial<Session> = {}): boolean {
+function shouldCompressFor({ format, rttMs = COMPRESSION_RTT_MS }: Partial<Session> = {}): boolean {
   return peerSupports(format, 'compressedFrames') && rttMs >= COMPRESSION_RTT_MS
 }
 

@@ -1,6 +1,6 @@
 /**
  * The mesh's interface to the rest of Skein: authenticated requests and byte streams between
- * members, and their reachability. Callers address nodes by ID, and the mesh chooses the
+ * members, and each member's reachability. Callers address nodes by ID, and the mesh chooses the
  * connection. Raft has a separate transport (`raft-transport.ts`).
  */
 
@@ -73,8 +73,9 @@ export interface Duplex {
   /** Resets the stream immediately in both directions. */
   abort(reason: Error): void
   /**
-   * Resolves when the stream is closed, with the reason unless both directions ended normally. This
-   * is the only way for a reader that is paused or finished to learn of a reset. Never rejects.
+   * Resolves when the stream is closed: with undefined if both directions ended normally, and with
+   * the error otherwise. This is the only way for a reader that is paused or finished to learn of a
+   * reset. Never rejects.
    */
   closed(): Promise<Error | undefined>
 }

@@ -1,6 +1,7 @@
 /**
  * The 64-byte datagram that nodes broadcast on their local networks to discover each other. A
- * receiver treats the source address only as a hint, and trusts only the key that answers there.
+ * receiver treats the source address only as a hint. It trusts only the key that the node at that
+ * address authenticates with.
  *
  * |   0  4  `skb1`
  *    4  1  type: 1 `here`, 2 `seek`, 3 `answer`
@@ -9,8 +10,9 @@
  *   23 25  ID of the sender
  *   48 16  first half of the HMAC-SHA256 of all preceding bytes
  *
- * The tag filters out messages from outsiders. Its key is derived from a shared secret: the swarm
- * ID for members, and the root key's digest for holders of a join token.
+ * The last field is an authentication tag, which filters out messages from outsiders. Its key is
+ * derived from a shared secret: the swarm ID for members, and the root key's digest for holders of
+ * a join token.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
@@ -30,8 +32,8 @@ const TAG_OFFSET = ID_OFFSET + IDENTIFIER_DIGITS
 
 interface BeaconMessage {
   /**
-   * `here` comes from a member that has lost contact with others, `seek` from a machine that wants
-   * to join, and `answer` from a manager that it can join through.
+   * A member that has lost contact with others sends `here`. A machine that wants to join sends
+   * `seek`, and a manager that can admit it replies with `answer`.
    */
   readonly type: (typeof TYPES)[number]
   readonly port: number
@@ -40,7 +42,8 @@ interface BeaconMessage {
 }
 
 /**
- * Derives the key for `members`, from the swarm ID, or for `joiners`, from the root key's digest.
+ * Derives a tag key. `secret` is the swarm ID for `members`, and the root key's digest for
+ * `joiners` (joining nodes).
  */
 export function beaconKey(audience: 'members' | 'joiners', secret: string): Uint8Array {
   return createHmac('sha256', secret)

@@ -39,16 +39,16 @@ test('corrupted and foreign datagrams are rejected', (t) => {
 })
 
 test('a node announces once per interface and family, and never from a loopback address', (t) => {
-  const named = {
+  const interfaces = {
     lo: [{ address: '127.0.0.1', internal: true }],
     eth0: ['10.0.0.1', '10.0.0.2', 'fd00::1', 'fe80::1'].map((address) => {
       return { address, internal: false }
     }),
     docker0: [{ address: '172.17.0.1', internal: false }],
   }
-  const from = (host: string): string[] =>
-    announceSources(host, named).map(({ address }) => address)
-  t.deepEqual(from('0.0.0.0'), ['10.0.0.1', 'fd00::1', 'fe80::1'])
-  t.deepEqual(from('10.0.0.2'), ['10.0.0.2'])
-  t.deepEqual(from('127.0.0.1'), [])
+  const sourcesFor = (host: string): string[] =>
+    announceSources(host, interfaces).map(({ address }) => address)
+  t.deepEqual(sourcesFor('0.0.0.0'), ['10.0.0.1', 'fd00::1', 'fe80::1'])
+  t.deepEqual(sourcesFor('10.0.0.2'), ['10.0.0.2'])
+  t.deepEqual(sourcesFor('127.0.0.1'), [])
 })

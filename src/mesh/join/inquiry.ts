@@ -1,7 +1,7 @@
 /**
  * A single request and response for a node that is not a member. This is how a removed node learns
- * of its removal, since it no longer gets the links that members use. Its key is authenticated as
- * on any connection.
+ * of its removal, since members no longer keep links to it. Its key is authenticated as on any
+ * connection.
  */
 import type { Connection } from '@libp2p/interface'
 import type { Clock } from '../../base/clock.ts'

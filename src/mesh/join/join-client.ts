@@ -40,13 +40,13 @@ interface JoinOptions {
   /** Managers to try in order, as `host:port` or multiaddrs. */
   readonly addresses: readonly string[]
   /**
-   * Whether the addresses were discovered and not given by the user. If so, one that fails
-   * authentication does not end the attempt.
+   * Whether the addresses came from discovery rather than from the user. If so, an authentication
+   * failure at one address does not stop the others from being tried.
    */
   readonly areHints?: boolean
   /** `SWMTKN-1-…`. */
   readonly token: string
-  /** The node's description of itself, sent to the authority as msgpack. */
+  /** The node's description of itself, sent as msgpack to the manager's `JoinAuthority`. */
   readonly details: unknown
   readonly signal?: AbortSignal
 }
@@ -59,7 +59,7 @@ interface JoinComponents {
 
 /** The result of a successful join. */
 interface JoinResult {
-  /** The value that the authority's `admit` returned. */
+  /** The value that `JoinAuthority.admit` returned on the manager. */
   readonly admission: unknown
   /** The root key that the token pinned. */
   readonly rootPublicKey: Uint8Array
@@ -74,7 +74,7 @@ interface JoinResult {
  * @throws UNAUTHENTICATED for the wrong cluster, an invalid manager certificate or a wrong secret
  * @throws UNAVAILABLE if no address answers
  * @throws FAILED_PRECONDITION if only workers answer
- * @throws any error that the authority threw
+ * @throws any error that the manager's `JoinAuthority` threw
  */
 export async function join(components: JoinComponents, options: JoinOptions): Promise<JoinResult> {
   const token = parseJoinToken(options.token)
@@ -94,8 +94,8 @@ export async function join(components: JoinComponents, options: JoinOptions): Pr
 }
 
 /**
- * Tries each address in turn, but moves on only after an error that might not occur with another
- * manager.
+ * Tries each address in turn. Unless the addresses are only hints, it moves on only after an error
+ * that might not occur with another manager.
  */
 async function joinFirstAvailable(
   attempt: JoinAttempt,
@@ -164,7 +164,7 @@ class JoinAttempt {
     } catch (error) {
       throw isSwarmError(error) && error.code !== 'UNAVAILABLE'
         ? error
-        : unreachable(address, error)
+        : unreachableError(address, error)
     } finally {
       connection.abort(new SwarmError('ABORTED', 'join: done'))
     }
@@ -175,7 +175,7 @@ class JoinAttempt {
       return await this.#host.dial(address, undefined, signal, extend)
     } catch (error) {
       if (isSwarmError(signal.reason, 'ABORTED')) throw signal.reason
-      throw unreachable(address, signal.aborted ? signal.reason : simplifyDialError(error))
+      throw unreachableError(address, signal.aborted ? signal.reason : simplifyDialError(error))
     }
   }
 
@@ -244,7 +244,7 @@ function simplifyDialError(error: unknown): unknown {
   return isRefused ? new Error('connection refused (ECONNREFUSED)') : error
 }
 
-function unreachable(address: string, cause: unknown): SwarmError {
+function unreachableError(address: string, cause: unknown): SwarmError {
   const message = `cannot reach the manager at ${describeMultiaddr(address)}`
   return new SwarmError('UNAVAILABLE', message, { cause })
 }
