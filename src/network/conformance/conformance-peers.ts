@@ -1,7 +1,7 @@
 /**
  * Clients and backends for the load balancer conformance suite. They use real sockets and a line
  * protocol, in which a backend answers each line with its name. They run on loopback, or in network
- * namespaces around the node whose kernel does the balancing.
+ * namespaces connected to the node whose kernel does the balancing.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket as DatagramSocket } from 'node:dgram'
@@ -17,7 +17,7 @@ import { resetSocket } from '../userspace/relay.ts'
 /** The default listen address, unless a {@link Topology} overrides it. */
 export const LOOPBACK = '127.0.0.1'
 const LOOPBACK_6 = '::1'
-/** Number of additional clients in a topology. */
+/** Number of additional clients in a topology, each with its own address. */
 export const NEIGHBOURS = 16
 
 /** A host, or a network namespace acting as one, on which tests open sockets. */
@@ -183,7 +183,10 @@ export function virtualServer(
   return { id: `service/${protocol}/${port}`, protocol, address, port, backends }
 }
 
-/** The ports for tests. They lie below the kernel's ephemeral range. */
+/**
+ * The port ranges for tests: `processes` ranges of `each` ports, starting at `first`. They lie
+ * below the kernel's ephemeral range.
+ */
 const TEST_PORTS = { first: 10_000, each: 100, processes: 200 } as const
 let portsAllocated = 0
 

@@ -1,7 +1,7 @@
 /**
  * The conformance suite that every load balancer driver runs from its own test file. All peers are
- * real sockets, either on loopback or, for kernel drivers, in network namespaces around the one
- * being programmed. Each case gets a fresh driver instance.
+ * real sockets, either on loopback or, for kernel drivers, in network namespaces connected to the
+ * namespace that the driver programs. Each case gets a fresh driver instance.
  */
 import { once } from 'node:events'
 import { createServer } from 'node:net'
@@ -81,7 +81,8 @@ const CASES: readonly Case[] = [
     title: 'connections are spread evenly over the replicas',
     async run(t, fixture) {
       const { port } = await publishBackends(t, fixture, ['a', 'b', 'c'])
-      // Kernels pick at random. A backend gets fewer than 22 of 150 once in 5 million runs.
+      // Kernel drivers pick at random. A backend gets fewer than 22 of 150 connections once in 5
+      // million runs.
       const responses = await countResponses(port, 150, fixture.topology.clients)
       t.deepEqual([...responses.keys()].toSorted(), ['a', 'b', 'c'])
       for (const count of responses.values()) t.true(count >= 22, `${count} of 150`)
