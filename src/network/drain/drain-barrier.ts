@@ -1,14 +1,14 @@
 /**
- * Holds back a task's stop signal until no balancer routes new connections to it. That is the case
- * once this node's balancers have reached the store's index, and every node with a live link has
- * confirmed the same (`peer-progress.ts`). Any fixed delay would be too long for a healthy cluster
- * and too short for an overloaded host.
+ * Holds back a task's stop signal until no balancer routes new connections to the task. That is the
+ * case once this node's balancers have applied the current store index, and every node with a live
+ * link has confirmed the same (`peer-progress.ts`). A fixed delay would be either too long for a
+ * healthy cluster or too short for an overloaded host.
  *
  * All linked nodes are queried, because every node balances published ports and any node may start
- * balancing a virtual address. Each *round* costs one request and one response of about forty bytes
- * per node, measured at 70 µs of CPU time at each end. A round covers all tasks that stop within
- * `BATCH_WINDOW_MS`. At most `CONCURRENT_ROUNDS_MAX` rounds are in progress, so a node with a
- * thousand peers holds at most 16,000 small records.
+ * balancing a virtual address. A *round* queries each of these nodes once, on behalf of all tasks
+ * that stop within `BATCH_WINDOW_MS`. It costs one request and one response of about forty bytes
+ * per node, measured at 70 µs of CPU time at each end. At most `CONCURRENT_ROUNDS_MAX` rounds are
+ * in progress, so a node with a thousand peers holds at most 16,000 small records.
  *
  * A rolling update on 1,000 nodes sends 999 requests per replica, which takes 70 ms on the
  * replica's node and 70 µs on each of the others. Updating all thousand replicas at once sends a
@@ -17,7 +17,7 @@
  *
  * Invariants:
  * - A task waits at most `ACK_TIMEOUT_MS` from the start of its round. That is twice the time
- *   needed to detect a dead link, so a crashed node never uses all of it, while an overloaded one
+ *   needed to detect a dead link, so a crashed node never causes a timeout, but an overloaded node
  *   can.
  * - Nodes without a link are not waited for. A lone or partitioned node waits only for its own
  *   balancers.
@@ -39,13 +39,16 @@ export const ACK_TIMEOUT_MS = 3_000
 /** Tasks that stop within this window share one round of requests. */
 export const BATCH_WINDOW_MS = 5
 
-/** Maximum number of concurrent rounds. Later ones are merged and wait. */
+/**
+ * Maximum number of concurrent rounds. Further rounds are merged into one, which waits its turn.
+ */
 export const CONCURRENT_ROUNDS_MAX = 16
 
 /**
- * Grace period for in-flight connections to be accepted and, if they are short, served by a process
- * that exits as soon as it gets its stop signal. Slow acknowledgements indicate a slow cluster, so
- * the period is a multiple of the time they took, within these bounds.
+ * Bounds of the grace period before the stop signal. It gives in-flight connections time to be
+ * accepted and, if they are short, served, even if the process exits as soon as it gets the signal.
+ * Slow acknowledgements indicate a slow cluster, so the period is a multiple of the time that they
+ * took.
  */
 export const GRACE_MS_MIN = 150
 export const GRACE_MS_MAX = 500
@@ -80,7 +83,7 @@ export class DrainBarrier {
   readonly #tracker: PeerProgressTracker
   /** The round that is still collecting tasks. */
   #pendingRound: Round | undefined
-  #rounds = 0
+  #activeRounds = 0
   #closed = false
 
   constructor(components: DrainComponents) {
@@ -144,9 +147,9 @@ export class DrainBarrier {
   /** Starts the pending round, if there is one and the concurrency limit allows it. */
   #maybeStart(): void {
     const round = this.#pendingRound
-    if (round === undefined || this.#rounds >= CONCURRENT_ROUNDS_MAX) return
+    if (round === undefined || this.#activeRounds >= CONCURRENT_ROUNDS_MAX) return
     this.#pendingRound = undefined
-    this.#rounds += 1
+    this.#activeRounds += 1
     this.#runRound(round)
   }
 
@@ -160,7 +163,7 @@ export class DrainBarrier {
       for (const [nodeId, waiter] of waiting) this.#tracker.remove(nodeId, waiter)
       const waitedMs = clock.monotonicMs() - startMs
       log.debug({ index, nodes: nodes.length, waitedMs }, 'other nodes have drained stopping tasks')
-      this.#rounds -= 1
+      this.#activeRounds -= 1
       ended.resolve()
       this.#maybeStart()
     }

@@ -1,8 +1,8 @@
 /**
  * The `network.programmed` method, which asks a node whether it has applied a store index to its
  * data plane. The request is `{ index }`. The node responds with its current index once it has
- * reached the requested one, or fails after a timeout. This module does not depend on the mesh,
- * which authenticates the caller. Any member may call it.
+ * reached the requested one, or fails after a timeout. Any member may call the method. The mesh
+ * authenticates the caller, but this module does not depend on the mesh.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -15,7 +15,10 @@ export const PROGRAMMED_METHOD = 'network.programmed'
 /** How long a request may wait for this node's replica and kernel. */
 export const RESPONSE_TIMEOUT_MS = 3_000
 
-/** Limit on waiting requests (each node sends one at a time). More get RESOURCE_EXHAUSTED. */
+/**
+ * Maximum number of waiting requests; each node sends one at a time. Further requests fail with
+ * RESOURCE_EXHAUSTED.
+ */
 const PENDING_REQUESTS_MAX = 4_096
 
 /** The body of both the request and the response. */
@@ -36,7 +39,7 @@ export function decodeProgressMessage(body: unknown): ProgressMessage {
 export class ProgressServer {
   readonly #clock: Clock
   readonly #localProgress: () => AppliedProgress | undefined
-  #waiting = 0
+  #pendingRequests = 0
 
   /** @param components `own` returns undefined until this node's network has started */
   constructor(components: {
@@ -53,13 +56,13 @@ export class ProgressServer {
     const own = this.#localProgress()
     if (own === undefined) throw new SwarmError('UNAVAILABLE', 'network: not started yet')
     if (own.index >= index) return { index: own.index }
-    if (this.#waiting >= PENDING_REQUESTS_MAX) {
+    if (this.#pendingRequests >= PENDING_REQUESTS_MAX) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
-        `network: too many pending progress requests (${this.#waiting})`,
+        `network: too many pending progress requests (${this.#pendingRequests})`,
       )
     }
-    this.#waiting += 1
+    this.#pendingRequests += 1
     using limit = deadline(
       this.#clock,
       RESPONSE_TIMEOUT_MS,
@@ -69,7 +72,7 @@ export class ProgressServer {
       await own.waitForIndex(index, limit)
       return { index: own.index }
     } finally {
-      this.#waiting -= 1
+      this.#pendingRequests -= 1
     }
   }
 }

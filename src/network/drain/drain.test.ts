@@ -37,7 +37,7 @@ function createProgress(index: number): { store: Store; progress: Progress } {
   return { store, progress }
 }
 
-test('progress is 0 before the first pass, and later no-op entries count immediately', async (t) => {
+test('progress is 0 before the first pass; after it, no-op entries count as applied at once', async (t) => {
   const store = new Store()
   const progress = new Progress(store)
   store.skip(7)
@@ -53,7 +53,7 @@ test('progress is 0 before the first pass, and later no-op entries count immedia
   t.true(await isSettled(reached))
 })
 
-test('an entry counts once the first pass that began after it has ended', async (t) => {
+test('an entry counts as applied once the first pass that began after it has ended', async (t) => {
   const { store, progress } = createProgress(4)
   store.skip(5)
   progress.markDirty()
@@ -73,7 +73,7 @@ test('an entry counts once the first pass that began after it has ended', async 
   t.true(await isSettled(reached[1] ?? Promise.resolve()))
 })
 
-test('a local change during a pass counts only after the next pass', async (t) => {
+test('a local change during a pass counts as applied only after the next pass', async (t) => {
   const { store, progress } = createProgress(4)
   store.skip(5)
   progress.markDirty()
@@ -89,7 +89,7 @@ test('a local change during a pass counts only after the next pass', async (t) =
   t.true(await isSettled(reached))
 })
 
-test('combined progress waits for all parts, and rejects on abort or stop', async (t) => {
+test('combined progress waits for all reconcilers, and rejects on abort or stop', async (t) => {
   const [item, other] = [createProgress(3), createProgress(3)]
   const both = combineProgress([item.progress, other.progress])
   other.progress.markDirty()

@@ -51,7 +51,10 @@ interface PeerWaitQueue {
   readonly waiters: Set<IndexWaiter>
 }
 
-/** A request's result: waiters up to `settledIndex` are released. Undefined means retry. */
+/**
+ * The result of a request. After `pauseMs`, the waiters up to `settledIndex` are released, or the
+ * request is retried if `settledIndex` is undefined.
+ */
 type Outcome = { readonly settledIndex: number | undefined; readonly pauseMs: number }
 
 /** Tracks the nodes that have waiters. */
@@ -82,7 +85,7 @@ export class PeerProgressTracker {
     const peer = { nodeId, waiters: new Set([waiter]) }
     this.#waitQueues.set(nodeId, peer)
     this.#backlog.push(peer)
-    this.#pump()
+    this.#startQueuedRequests()
   }
 
   /** Removes a waiter without settling it. A request in flight is left to finish. */
@@ -96,12 +99,12 @@ export class PeerProgressTracker {
     for (const peer of this.#waitQueues.values()) settle(peer, Infinity)
   }
 
-  #pump(): void {
+  #startQueuedRequests(): void {
     while (this.#inFlight < CONCURRENT_REQUESTS_MAX) {
       const peer = this.#backlog.shift()
       if (peer === undefined) return
       this.#inFlight += 1
-      // Safe to leave unawaited: it never rejects, and `close` aborts it.
+      // `#poll` is safe to leave unawaited: it never rejects, and `close` aborts it.
       void this.#poll(peer)
     }
   }
@@ -109,7 +112,7 @@ export class PeerProgressTracker {
   async #poll(peer: PeerWaitQueue): Promise<void> {
     const { settledIndex, pauseMs } = await this.#queryPeer(peer)
     this.#inFlight -= 1
-    this.#pump()
+    this.#startQueuedRequests()
     if (pauseMs > 0) await this.#pause(pauseMs)
     if (settledIndex !== undefined) settle(peer, settledIndex)
     if (peer.waiters.size === 0) {
@@ -117,7 +120,7 @@ export class PeerProgressTracker {
       return
     }
     this.#backlog.push(peer)
-    this.#pump()
+    this.#startQueuedRequests()
   }
 
   async #queryPeer({ nodeId, waiters }: PeerWaitQueue): Promise<Outcome> {

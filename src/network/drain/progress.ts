@@ -8,12 +8,12 @@
  *    │ end          └─────────────────┘
  * ```
  * Invariants:
- * - While idle, all effects of the store's latest entry have been applied, so entries that change
- *   nothing here count immediately.
- * - When a pass ends, everything that it read at its start counts, even the parts that failed.
- *   Those are retried on a timer, which nothing waits for.
- * - A pass may miss a change that arrives while it runs, so that change counts only after the next
- *   pass.
+ * - While idle, all effects of the store's latest entry have been applied, so entries that do not
+ *   affect this reconciler count as applied immediately.
+ * - When a pass ends, everything that it read at its start counts as applied, even the changes
+ *   that failed. Those are retried on a timer, and waiters do not wait for the retry.
+ * - A pass may miss a change that arrives while it runs, so that change counts as applied only
+ *   after the next pass.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -44,7 +44,7 @@ export class Progress implements AppliedProgress {
   #doneIndex = 0
   /** The store's index when the pass began. */
   #startIndex = 0
-  /** If a change arrived during the pass, the highest index that the pass can claim. */
+  /** If a change arrived during the pass, the highest index that the pass may report as applied. */
   #dirtyIndex: number | undefined
 
   /** Starts in the `dirty` state. */
@@ -117,13 +117,13 @@ export class Progress implements AppliedProgress {
 }
 
 /** Combines the progress of several reconcilers into the lowest index that all have reached. */
-export function combineProgress(parts: readonly AppliedProgress[]): AppliedProgress {
+export function combineProgress(reconcilers: readonly AppliedProgress[]): AppliedProgress {
   return {
     get index() {
-      return Math.min(...parts.map((part) => part.index))
+      return Math.min(...reconcilers.map((reconciler) => reconciler.index))
     },
     async waitForIndex(index, options) {
-      await Promise.all(parts.map((part) => part.waitForIndex(index, options)))
+      await Promise.all(reconcilers.map((reconciler) => reconciler.waitForIndex(index, options)))
     },
   }
 }

@@ -2,8 +2,8 @@
  * Tracks which of the desired packet marks are installed.
  *
  * Invariants: a mark is removed before its service is deleted, and installed after its service
- * exists. The model of the installed marks is trusted until a change fails. Then, as at start-up,
- * all marks are installed again.
+ * exists. The in-memory record of the installed marks is trusted until a change fails. Then, as at
+ * start-up, all marks are installed again.
  */
 import type { PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
@@ -78,7 +78,7 @@ export class AppliedMarks {
     const removed = marks.filter((mark) => isInstalled(mark) && !isDesired(mark))
     const added = marks.filter((mark) => !isInstalled(mark) && isDesired(mark))
     if (removed.length + added.length === 0) return
-    // The model is invalid until the change succeeds.
+    // The record of the installed marks is invalid until the change succeeds.
     this.#installed = undefined
     await this.#components.marks.change({
       added: added.flatMap((mark) => this.#desiredMarks(mark)),
@@ -89,7 +89,10 @@ export class AppliedMarks {
     this.#installed = installed
   }
 
-  /** A published port whose service was rejected gets no mark, so userspace balances it. */
+  /**
+   * Returns the packet marks to install for a mark value. A published port whose service was
+   * rejected gets none, so the userspace load balancer handles it.
+   */
   #desiredMarks(mark: number): readonly PacketMark[] {
     const { desired, isRejected } = this.#components
     const placement = desired.owner(mark)

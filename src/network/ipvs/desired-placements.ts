@@ -1,9 +1,10 @@
 /**
- * Maintains the placements of all desired servers incrementally, so that changing one server among
- * thousands costs only as much as that server.
+ * Maintains the placements (`placement.ts`) of all desired servers incrementally, so that the cost
+ * of changing one server does not depend on how many others there are.
  *
- * Invariant: no two servers have the same mark. If several claim one, the lowest ID gets it,
- * regardless of order. The others are reported as failures, and one takes over when it is removed.
+ * Invariant: no two servers have the same mark. If several servers claim a mark, the one with the
+ * lowest ID owns it, regardless of insertion order. The others are reported as failures, and one of
+ * them takes over when the owner is removed.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -45,7 +46,7 @@ export class DesiredPlacements {
   readonly #claims = new Map<number, Set<string>>()
   /** The placement that owns each mark. */
   readonly #owners = new Map<number, Placement>()
-  /** The owners' services by `serviceText`, each with its server's ID. */
+  /** The services of the placements in `#owners`, by `serviceText`, each with its server's ID. */
   readonly #services = new Map<string, { readonly id: string; readonly service: TableService }>()
   /** Error messages for the servers that cannot be placed, by ID. */
   readonly #failures = new Map<string, string>()
@@ -99,12 +100,12 @@ export class DesiredPlacements {
 
   /** Applies a change and returns its effects. */
   async change(change: ServerChange): Promise<PlacementChange> {
-    const touched: MutablePlacementChange = { services: new Set(), marks: new Set(), dropped: [] }
+    const affected: MutablePlacementChange = { services: new Set(), marks: new Set(), dropped: [] }
     for (const id of applyChange(this.#servers, change).keys()) {
-      for (const mark of this.#updatePlacement(id)) this.#resolveOwner(mark, touched)
+      for (const mark of this.#updatePlacement(id)) this.#resolveOwner(mark, affected)
       await this.#slices.maybeYield()
     }
-    return touched
+    return affected
   }
 
   /** Recomputes a server's placement and returns its old and new marks. */
@@ -114,13 +115,13 @@ export class DesiredPlacements {
     if (before !== undefined && server !== undefined && samePlacement(before.server, server)) {
       return new Set()
     }
-    const touched = new Set<number>()
+    const affected = new Set<number>()
     this.#requested.delete(id)
     this.#failures.delete(id)
-    if (before !== undefined) touched.add(this.#release(before.mark, id))
+    if (before !== undefined) affected.add(this.#release(before.mark, id))
     const after = server && this.#tryPlacement(server)
-    if (after !== undefined) touched.add(this.#claim(after, id))
-    return touched
+    if (after !== undefined) affected.add(this.#claim(after, id))
+    return affected
   }
 
   #tryPlacement(server: VirtualServer): Placement | undefined {
@@ -150,7 +151,7 @@ export class DesiredPlacements {
   }
 
   /** Decides which server owns a mark. */
-  #resolveOwner(mark: number, touched: MutablePlacementChange): void {
+  #resolveOwner(mark: number, affected: MutablePlacementChange): void {
     const [first = '', ...others] = [...(this.#claims.get(mark) ?? [])].toSorted()
     this.#failures.delete(first)
     for (const id of others)
@@ -160,9 +161,9 @@ export class DesiredPlacements {
     if (before === after) return
     if (after === undefined) this.#owners.delete(mark)
     else this.#owners.set(mark, after)
-    if (!isDeepStrictEqual(before?.marks ?? [], after?.marks ?? [])) touched.marks.add(mark)
-    if (before !== undefined) touched.dropped.push(...droppedFlows(before, after))
-    this.#replaceService(before, after, touched)
+    if (!isDeepStrictEqual(before?.marks ?? [], after?.marks ?? [])) affected.marks.add(mark)
+    if (before !== undefined) affected.dropped.push(...droppedFlows(before, after))
+    this.#replaceService(before, after, affected)
   }
 
   #replaceService(

@@ -1,17 +1,17 @@
 /**
- * Pure functions that find the flows to flush: those to a removed backend, and connections that a
- * lost backend never answered.
+ * Pure functions that find the flows to flush: those to a removed backend, and connections that
+ * were never answered by a lost backend (one whose node is unreachable).
  *
  * IPVS reschedules a packet whose destination has been removed, but only if connection tracking no
  * longer knows the flow. Otherwise the packet is dropped, so the conntrack entry must be flushed.
  * TCP does not need this when a backend is removed, because its clients get a reset.
  *
- * A client that retransmits its first packet is rescheduled if its destination has weight 0
- * (`expire_nodest_conn` with `conn_reuse_mode`, Linux 5.9). While conntrack knows the connection,
- * however, that packet is lost and only the next one is served, two or four seconds later.
- * Connections that were answered are left alone. UDP flows to a virtual address stay with a lost
- * destination until its node is marked down, because they have no packet that starts a new
- * connection. Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`,
+ * When a client retransmits its first packet, IPVS reschedules the connection if its destination
+ * has weight 0 (`expire_nodest_conn` with `conn_reuse_mode`, Linux 5.9). While conntrack knows the
+ * connection, however, that packet is dropped and only the next retransmission is served, two or
+ * four seconds later. Connections that were answered are left alone. UDP flows to a virtual address
+ * stay with a lost destination until its node is marked down, because they have no packet that
+ * starts a new connection. Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`,
  * `ip_vs_conn_uses_old_conntrack`.
  */
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
