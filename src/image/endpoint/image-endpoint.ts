@@ -2,8 +2,8 @@
  * Serves this node's images to other container engines, which push and pull as with a registry.
  *
  * A pushed image is added in the same way as a loaded one. The manifests of a multi-platform image
- * arrive one by one, by digest, before the index that carries the name. Until then they are
- * untagged images.
+ * arrive one by one, by digest, before the index that carries the name. Until the index arrives,
+ * each manifest is stored as an untagged image.
  */
 import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -32,10 +32,13 @@ import type { EndpointImages, PushedManifest, ServedManifest } from './ports.ts'
 import { Uploads } from './uploads.ts'
 import type { PendingBlobs } from './pending-blobs.ts'
 
-/** Pushes are rejected once the node has this many images. Nothing else limits untagged ones. */
+/**
+ * Pushes are rejected once the node has this many images. Nothing else limits the number of
+ * untagged images.
+ */
 const IMAGES_MAX = 10_000
 
-/** The parts of the image store that the endpoint depends on. */
+/** The image store's components and callbacks that the endpoint depends on. */
 interface EndpointComponents extends CommandComponents {
   readonly random: Random
   readonly images: Pick<Images, 'ensure' | 'resolve'>
@@ -48,21 +51,21 @@ interface EndpointComponents extends CommandComponents {
 
 export class ImageEndpoint implements EndpointImages {
   readonly uploads: Uploads
-  readonly #store: EndpointComponents
+  readonly #components: EndpointComponents
 
-  constructor(store: EndpointComponents) {
-    this.#store = store
-    this.uploads = new Uploads({ ...store, content: store.parts.content })
+  constructor(components: EndpointComponents) {
+    this.#components = components
+    this.uploads = new Uploads({ ...components, content: components.parts.content })
   }
 
-  /** This method and {@link read} are the only source of blob content for clients. */
+  /** Returns a blob's size. Clients access blobs only through this method and {@link read}. */
   sizeOf(digest: string): number | undefined {
     if (!isDigest(digest)) return undefined
-    return this.#store.parts.content.sizeOf(digest) ?? this.#store.pending.sizeOf(digest)
+    return this.#components.parts.content.sizeOf(digest) ?? this.#components.pending.sizeOf(digest)
   }
 
   read(digest: string, offset: number): AsyncIterable<Uint8Array> {
-    const { parts, pending } = this.#store
+    const { parts, pending } = this.#components
     if (!isDigest(digest)) throw new SwarmError('NOT_FOUND', `blob ${digest}: not on this node`)
     const isPending = !parts.content.has(digest) && pending.sizeOf(digest) !== undefined
     return (isPending ? pending : parts.content).read(digest, offset)
@@ -74,8 +77,8 @@ export class ImageEndpoint implements EndpointImages {
   ): Promise<ServedManifest | undefined> {
     const digest = await this.#resolve(reference, { signal, isLocal })
     if (digest === undefined) return undefined
-    const { parts, pending, images, retention, local } = this.#store
-    // This document was pushed but is not an image.
+    const { parts, pending, images, retention, local } = this.#components
+    // A pending document does not belong to any stored image, so it is served as is.
     if (pending.sizeOf(digest) !== undefined) return toServedManifest(await this.#document(digest))
     if (!(await this.#isComplete(digest))) {
       if (isLocal) return undefined
@@ -88,14 +91,18 @@ export class ImageEndpoint implements EndpointImages {
     if (hasOriginalBlobs(parts.content, tree)) {
       return toServedManifest(await parts.content.document(digest))
     }
-    if (parseReference(reference).digest === undefined) return await this.#plainManifest(tree)
+    if (parseReference(reference).digest === undefined)
+      return await this.#uncompressedManifest(tree)
     const advice = 'its compressed layers are no longer stored; pull it by tag instead'
     throw new SwarmError('NOT_FOUND', `image ${reference}: ${advice}`)
   }
 
-  /** Returns a manifest that lists the layers as plain tars. It has a different digest. */
-  async #plainManifest(tree: ImageTree): Promise<ServedManifest> {
-    const { content } = this.#store.parts
+  /**
+   * Returns a manifest that lists the layers as uncompressed tars. Its digest differs from that of
+   * the original manifest.
+   */
+  async #uncompressedManifest(tree: ImageTree): Promise<ServedManifest> {
+    const { content } = this.#components.parts
     const converted = await convertImage(content, tree, (layer) =>
       Promise.resolve(describeStoredLayer(content, layer)),
     )
@@ -106,7 +113,7 @@ export class ImageEndpoint implements EndpointImages {
   async accept(
     pushed: PushedManifest,
   ): Promise<{ readonly digest: string; readonly notes: readonly string[] }> {
-    const { lock, collect, publish, log } = this.#store
+    const { lock, collect, publish, log } = this.#components
     const digest = sha256(pushed.bytes)
     const expected = parseReference(pushed.reference).digest
     if (expected !== undefined && expected !== digest) {
@@ -131,7 +138,7 @@ export class ImageEndpoint implements EndpointImages {
   }
 
   async #commitImage(digest: Digest, pushed: PushedManifest): Promise<ReadonlyMap<string, Digest>> {
-    const { parts, local, pending, naming, closing: signal } = this.#store
+    const { parts, local, pending, naming, closing: signal } = this.#components
     const { bytes, reference } = pushed
     const namingOptions = { ...naming(), signal }
     const parsed = parseReference(reference)
@@ -186,9 +193,12 @@ export class ImageEndpoint implements EndpointImages {
     throw new SwarmError('NOT_FOUND', `blob ${missing.digest}: not found; push it first`)
   }
 
-  /** Verifies a blob whose layer is already unpacked, since unpacking will not verify it. */
+  /**
+   * Verifies a pushed blob whose layer is already unpacked. Unpacking normally verifies a blob, but
+   * it is skipped for such a layer.
+   */
   async #verifyIfUnpacked({ digest, diffId }: ImageLayer): Promise<void> {
-    const { layers, content } = this.#store.parts
+    const { layers, content } = this.#components.parts
     if (!layers.has(diffId)) return
     await verifyLayer({ digest, diffId, read: () => content.read(digest) })
   }
@@ -197,7 +207,7 @@ export class ImageEndpoint implements EndpointImages {
    * Returns the images that were pushed as parts of this one and no longer need their own entry.
    */
   #childImages(tree: ImageTree): readonly Digest[] {
-    const { tags } = this.#store.parts
+    const { tags } = this.#components.parts
     const children = [...tree.indexes, ...tree.images.map((image) => image.digest)]
     return children.filter(
       (child) => child !== tree.digest && tags.isServed(child) && tags.namesOf(child).length === 0,
@@ -208,7 +218,7 @@ export class ImageEndpoint implements EndpointImages {
     reference: string,
     { signal, isLocal }: { readonly signal: AbortSignal; readonly isLocal: boolean },
   ): Promise<Digest | undefined> {
-    const { local, lookup, images } = this.#store
+    const { local, lookup, images } = this.#components
     const pinned = tryParseReference(reference)?.digest
     if (pinned !== undefined) return pinned
     if (isLocal) {
@@ -220,31 +230,32 @@ export class ImageEndpoint implements EndpointImages {
 
   /** Whether the image is complete on this node for at least one platform. */
   async #isComplete(digest: Digest): Promise<boolean> {
-    const { parts, local } = this.#store
+    const { parts, local } = this.#components
     if (!parts.content.has(digest)) return false
     const tree = await local.maybeTree(digest)
     return tree?.images.some(({ isComplete }) => isComplete) === true
   }
 
   /**
-   * Marks an image as served, because clients will request its layers by their compressed digests.
+   * Marks an image as served to registry clients. Its layer blobs are then kept while there is
+   * enough disk space, because clients request layers by their compressed digests.
    */
   async #markServed(digest: Digest): Promise<void> {
-    const { parts, local } = this.#store
+    const { parts, local } = this.#components
     const root = (await local.lookup(digest))?.digest
     if (root === undefined || parts.tags.isServed(root)) return
     await parts.tags.write((table) => (table.images().has(root) ? { addServed: [root] } : {}))
   }
 
   async #addPending(bytes: Uint8Array): Promise<void> {
-    const { parts, pending } = this.#store
+    const { parts, pending } = this.#components
     const staged = await parts.content.stage()
     await staged.append(bytes)
     await pending.add(staged)
   }
 
   async #document(digest: Digest): Promise<Uint8Array> {
-    const { parts, pending } = this.#store
+    const { parts, pending } = this.#components
     if (parts.content.has(digest)) return await parts.content.document(digest)
     return await pending.document(digest)
   }

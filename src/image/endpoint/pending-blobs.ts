@@ -2,9 +2,9 @@
  * Pushed blobs that are waiting for their manifest, stored as `<directory>/pushed/<hex>`. They
  * belong to no image until the manifest arrives, so the content store would garbage-collect them.
  *
- * Invariants: every file here is complete, was hashed as it arrived and survives a restart. It is a
- * hard link to the staged file, so the content store can take it over without copying. After a
- * restart only this link remains, and the blob is copied and hashed again.
+ * Invariants: every file here is complete, was hashed as it arrived and survives a restart. Each
+ * file is a hard link to the staged file, so the content store can take the blob over without
+ * copying it. After a restart the staged file is gone, so the blob is copied and hashed again.
  */
 import { createReadStream } from 'node:fs'
 import { link, mkdir, readdir, rm, stat } from 'node:fs/promises'
@@ -20,7 +20,7 @@ import type { Digest } from '../oci/digest.ts'
 
 interface PendingBlob {
   readonly sizeBytes: number
-  /** Undefined after a restart. */
+  /** The staged file that holds the blob. Undefined after a restart. */
   readonly staged?: StagedBlob
 }
 
@@ -29,7 +29,7 @@ export class PendingBlobs {
   readonly #content: ContentStore
   readonly #directory: string
   readonly #blobs: Map<Digest, PendingBlob>
-  /** Two clients may push one image at the same time. */
+  /** Serialises changes, because two clients may push the same image at the same time. */
   readonly #queue = new SerialQueue()
 
   private constructor(

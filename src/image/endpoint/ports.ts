@@ -62,8 +62,8 @@ export interface EndpointImages {
     options: { readonly signal: AbortSignal; readonly isLocal: boolean },
   ): Promise<ServedManifest | undefined>
   /**
-   * Creates an image from previously pushed blobs, and finishes even if the client disconnects.
-   * Returns the image's digest and warnings for the user.
+   * Creates an image from previously pushed blobs. The operation completes even if the client
+   * disconnects. Returns the image's digest and warnings for the user.
    * @throws INVALID_ARGUMENT, NOT_FOUND (a blob is missing), STORAGE_FULL, RESOURCE_EXHAUSTED
    */
   accept(

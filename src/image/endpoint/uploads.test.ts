@@ -50,7 +50,7 @@ test('a blob that was corrupted while pending is rejected and can be pushed agai
   t.deepEqual(Buffer.from(await content.document(digest)), bytes)
 })
 
-test('a new upload is rejected at the limit if all others are busy', async (t) => {
+test('at the upload limit, a new upload is rejected if all existing ones are busy', async (t) => {
   await using directory = await temporaryDirectory()
   const store = await open(directory.path)
   const { uploads } = store.endpoint

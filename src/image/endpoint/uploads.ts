@@ -12,8 +12,8 @@ import type { EndpointUploads } from './ports.ts'
 import type { PendingBlobs } from './pending-blobs.ts'
 
 /**
- * Maximum number of open uploads, each of which holds a file. Engines use three to five. At the
- * limit, the oldest idle upload is cancelled.
+ * Maximum number of open uploads, each of which keeps a file open. Container engines run three to
+ * five uploads at a time. At the limit, the oldest idle upload is cancelled.
  */
 export const UPLOADS_MAX = 100
 /**
@@ -21,7 +21,10 @@ export const UPLOADS_MAX = 100
  * count.
  */
 const PENDING_MAX = 1000
-/** Matches the time for which an unused image is kept. */
+/**
+ * Idle time after which uploads and pending blobs are deleted. It matches the time for which an
+ * unused image is kept.
+ */
 export const IDLE_TIMEOUT_MS = 60 * 60_000
 
 interface UploadComponents {
@@ -40,14 +43,14 @@ interface Upload {
 
 export class Uploads implements EndpointUploads {
   readonly #components: UploadComponents
-  /** Least recently used first. */
+  /** The open uploads by ID, least recently used first. */
   readonly #uploads = new Map<string, Upload>()
   /** Time of the last upload activity. */
   #lastActivityMs: number
 
-  constructor(parts: UploadComponents) {
-    this.#components = parts
-    this.#lastActivityMs = parts.clock.monotonicMs()
+  constructor(components: UploadComponents) {
+    this.#components = components
+    this.#lastActivityMs = components.clock.monotonicMs()
   }
 
   async begin(): Promise<string> {
@@ -61,7 +64,7 @@ export class Uploads implements EndpointUploads {
     }
     const id = newIdentifier(random)
     this.#uploads.set(id, { blob: await content.stage(), isBusy: false })
-    this.#onUse()
+    this.#recordActivity()
     return id
   }
 
@@ -84,7 +87,7 @@ export class Uploads implements EndpointUploads {
           await this.cancel(id)
           throw error
         }
-        this.#onUse()
+        this.#recordActivity()
       }
       return blob.sizeBytes
     })
@@ -139,11 +142,11 @@ export class Uploads implements EndpointUploads {
       return await work(upload)
     } finally {
       upload.isBusy = false
-      this.#onUse()
+      this.#recordActivity()
     }
   }
 
-  #onUse(): void {
+  #recordActivity(): void {
     this.#lastActivityMs = this.#components.clock.monotonicMs()
   }
 }

@@ -20,7 +20,7 @@ export class CollectionLock {
 
   /** Runs `work` while no collection is running. */
   async shared<T>(work: () => Promise<T>): Promise<T> {
-    while (this.#isExclusive) await this.#changed()
+    while (this.#isExclusive) await this.#waitForRelease()
     this.#sharedCount++
     try {
       return await work()
@@ -32,7 +32,7 @@ export class CollectionLock {
 
   /** Runs `work` while no content is being added. */
   async exclusive<T>(work: () => Promise<T>): Promise<T> {
-    while (this.#isExclusive || this.#sharedCount > 0) await this.#changed()
+    while (this.#isExclusive || this.#sharedCount > 0) await this.#waitForRelease()
     this.#isExclusive = true
     try {
       return await work()
@@ -42,7 +42,7 @@ export class CollectionLock {
     }
   }
 
-  #changed(): Promise<void> {
+  #waitForRelease(): Promise<void> {
     return new Promise((resolve) => this.#waiters.push(resolve))
   }
 

@@ -14,7 +14,7 @@ import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 interface CollectionResult {
   readonly blobs: number
   readonly layers: number
-  /** Their total size. */
+  /** Total size of the deleted blobs and layers. */
   readonly sizeBytes: number
 }
 
@@ -39,31 +39,31 @@ interface LiveSet {
 }
 
 /**
- * Deletes the blobs and layers that neither an image of this node nor one in `recent` references.
+ * Deletes the blobs and layers that are not referenced by any image on this node or in `recent`.
  * @throws any error from reading an image, in which case nothing is deleted
  */
 export async function collectGarbage(
-  parts: ImageStorage,
+  storage: ImageStorage,
   local: LocalImages,
   options: CollectionOptions,
 ): Promise<CollectionResult> {
   const live = { blobs: new Set<Digest>(), layers: new Set<Digest>() }
-  const isNeeded = (root: Digest, diffId: Digest): boolean =>
-    !parts.layers.isIndexed(diffId) || options.needsBlobs(root)
-  for (const root of parts.tags.images()) mark(live, await local.tree(root), isNeeded)
+  const isBlobNeeded = (root: Digest, diffId: Digest): boolean =>
+    !storage.layers.isIndexed(diffId) || options.needsBlobs(root)
+  for (const root of storage.tags.images()) mark(live, await local.tree(root), isBlobNeeded)
   for (const root of options.recent) {
-    const tree = parts.content.has(root) ? await maybeImage(local, root) : undefined
-    if (tree !== undefined) mark(live, tree, isNeeded)
+    const tree = storage.content.has(root) ? await tryReadTree(local, root) : undefined
+    if (tree !== undefined) mark(live, tree, isBlobNeeded)
   }
-  const blobs = parts.content.digests().filter((digest) => !live.blobs.has(digest))
-  const layers = parts.layers.diffIds().filter((diffId) => !live.layers.has(diffId))
+  const blobs = storage.content.digests().filter((digest) => !live.blobs.has(digest))
+  const layers = storage.layers.diffIds().filter((diffId) => !live.layers.has(diffId))
   const sizes = [
-    ...blobs.map((digest) => parts.content.sizeOf(digest) ?? 0),
-    ...layers.map((diffId) => parts.layers.sizeOf(diffId) ?? 0),
+    ...blobs.map((digest) => storage.content.sizeOf(digest) ?? 0),
+    ...layers.map((diffId) => storage.layers.sizeOf(diffId) ?? 0),
   ]
   const sizeBytes = sizes.reduce((sum, size) => sum + size, 0)
-  for (const digest of blobs) await parts.content.delete(digest)
-  for (const diffId of layers) await parts.layers.delete(diffId)
+  for (const digest of blobs) await storage.content.delete(digest)
+  for (const diffId of layers) await storage.layers.delete(diffId)
   await options.partialLayers?.collect((diffId) => live.layers.has(diffId))
   const collected = { blobs: blobs.length, layers: layers.length, sizeBytes }
   if (blobs.length + layers.length > 0) options.log.info(collected, 'image garbage collected')
@@ -73,7 +73,7 @@ export async function collectGarbage(
 function mark(
   { blobs, layers }: LiveSet,
   tree: ImageTree,
-  isNeeded: (root: Digest, diffId: Digest) => boolean,
+  isBlobNeeded: (root: Digest, diffId: Digest) => boolean,
 ): void {
   for (const index of tree.indexes) blobs.add(index)
   for (const image of tree.images) {
@@ -81,15 +81,18 @@ function mark(
     blobs.add(image.manifest.config.digest)
     for (const { digest, diffId } of layersOf(image)) {
       layers.add(diffId)
-      if (isNeeded(tree.digest, diffId)) blobs.add(digest).add(diffId)
+      if (isBlobNeeded(tree.digest, diffId)) blobs.add(digest).add(diffId)
     }
   }
   // Keep manifests whose config has not arrived yet.
   for (const { digest } of tree.absent) blobs.add(digest)
 }
 
-/** Returns undefined if the digest is not an image, since clients may request any digest. */
-async function maybeImage(local: LocalImages, digest: Digest): Promise<ImageTree | undefined> {
+/**
+ * Reads an image's tree. Returns undefined if the digest is not that of an image, which can happen
+ * because clients may request any digest.
+ */
+async function tryReadTree(local: LocalImages, digest: Digest): Promise<ImageTree | undefined> {
   try {
     return await local.tree(digest)
   } catch (error) {

@@ -37,24 +37,24 @@ interface CollectorComponents {
 }
 
 export class ImageCollector {
-  readonly #store: CollectorComponents
+  readonly #components: CollectorComponents
   /** The queued or running `dropRedundantBlobs` pass. */
   #pendingDrop: Promise<void> | undefined
 
-  constructor(store: CollectorComponents) {
-    this.#store = store
+  constructor(components: CollectorComponents) {
+    this.#components = components
   }
 
   /** Partially fetched images, whose content must not be collected. */
   get unfinished(): UnfinishedImages {
-    return this.#store.unfinished
+    return this.#components.unfinished
   }
 
   /** Collects periodically until `signal` aborts, calling `onCollected` after each collection. */
   async runPeriodically(signal: AbortSignal, onCollected: () => Promise<unknown>): Promise<void> {
     await this.indexOldLayers(signal)
     for (;;) {
-      await delay(this.#store.clock, COLLECTION_INTERVAL_MS, signal).catch(() => undefined)
+      await delay(this.#components.clock, COLLECTION_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
       await this.collect()
       await onCollected()
@@ -63,15 +63,17 @@ export class ImageCollector {
 
   /** Deletes expired images and unreferenced content. Returns the number of bytes freed. */
   async collect({ isDiskFull } = { isDiskFull: false }): Promise<number> {
-    const { lock, local, retention, log } = this.#store
+    const { lock, local, retention, log } = this.#components
     return lock.exclusive(async () => {
       local.clearCache()
       try {
         await retention.evict({ isDiskFull })
-        // On a full disk, delete partial images too, to make space for one that may fit.
-        return await this.#delete(isDiskFull ? [] : await this.#recentImages())
+        // On a full disk, also delete partly fetched images, to make space for an image that may
+        // fit.
+        return await this.#deleteGarbage(isDiskFull ? [] : await this.#recentImages())
       } catch (error) {
-        // An unreadable image is reported when it is used. Here it only postpones the collection.
+        // An unreadable image is reported to the user when it is used. Here, the error only
+        // postpones the collection.
         if (!isSwarmError(error)) throw error
         log.warn({ err: error }, 'image garbage collection failed')
         return 0
@@ -84,7 +86,7 @@ export class ImageCollector {
    * deleted. Layers that cannot be indexed are left unchanged.
    */
   async indexOldLayers(signal: AbortSignal): Promise<void> {
-    const { parts, lock, log } = this.#store
+    const { parts, lock, log } = this.#components
     const unindexed = await this.#unindexedLayers()
     for (const layer of unindexed) {
       if (signal.aborted) return
@@ -100,7 +102,7 @@ export class ImageCollector {
 
   /** Returns the layers whose tar can only be read from a blob. */
   async #unindexedLayers(): Promise<readonly ImageLayer[]> {
-    const { parts, local } = this.#store
+    const { parts, local } = this.#components
     const { tags, layers, content } = parts
     const found = new Map<Digest, ImageLayer>()
     for (const root of tags.images()) {
@@ -115,11 +117,11 @@ export class ImageCollector {
 
   /** Deletes the blobs of newly unpacked layers, immediately or once the lock is free. */
   async dropRedundantBlobs(): Promise<void> {
-    const { lock, log } = this.#store
+    const { lock, log } = this.#components
     const isIdle = lock.isIdle
     const drop = async (): Promise<void> => {
       try {
-        await lock.exclusive(async () => this.#delete(await this.#recentImages()))
+        await lock.exclusive(async () => this.#deleteGarbage(await this.#recentImages()))
       } catch (error) {
         if (!isSwarmError(error)) throw error
         log.warn({ err: error }, 'failed to delete the blobs of unpacked layers')
@@ -138,12 +140,12 @@ export class ImageCollector {
 
   /** Returns the recently used and unfinished images, which may be incomplete. */
   async #recentImages(): Promise<readonly Digest[]> {
-    const { retention, unfinished } = this.#store
+    const { retention, unfinished } = this.#components
     return [...retention.recent(), ...(await unfinished.list())]
   }
 
-  async #delete(recent: readonly Digest[]): Promise<number> {
-    const { parts, local, log, access, retention, partialLayers, onCollection } = this.#store
+  async #deleteGarbage(recent: readonly Digest[]): Promise<number> {
+    const { parts, local, log, access, retention, partialLayers, onCollection } = this.#components
     onCollection()
     const hasSpace = await retention.hasFreeSpace()
     const needsBlobs = (image: Digest): boolean =>

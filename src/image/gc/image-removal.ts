@@ -1,7 +1,8 @@
 /**
  * Plans an `image rm` before anything changes, following Docker's rules. Removing one of several
- * tags only untags the image. Removing an ID with several tags, or anything that running tasks use,
- * requires force. An image in use is never deleted, even with force.
+ * tags only untags the image. Force is required to remove an image with several tags by its ID, or
+ * to remove the last tag of an image that running tasks use. An image in use is never deleted, even
+ * with force.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
@@ -28,9 +29,9 @@ interface RemovalPlan {
 /** @throws FAILED_PRECONDITION where Docker would report a conflict */
 export function planRemoval(request: RemovalRequest): RemovalPlan {
   const { found, tree, tags, isInUse, force = false } = request
-  const all = tags.namesOf(tree.digest)
-  const names = found.name === undefined ? all : [found.name]
-  if (names.length < all.length) return { names, deletesImage: false }
+  const allNames = tags.namesOf(tree.digest)
+  const names = found.name === undefined ? allNames : [found.name]
+  if (names.length < allNames.length) return { names, deletesImage: false }
   if (isInUse && !(force && found.name !== undefined)) {
     const forceHint = force ? 'cannot be forced' : 'must be forced'
     const users = 'running tasks or an unfinished service update'

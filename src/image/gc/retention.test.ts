@@ -28,7 +28,7 @@ class Fixture implements AsyncDisposable {
   readonly clock = new ManualClock()
   readonly network = new PeerNetwork()
   readonly path: string
-  /** The references in services and tasks; undefined if they are unknown. */
+  /** The image references in services and tasks; undefined if they are unknown. */
   wanted: ReadonlySet<string> | undefined = new Set()
   readonly #directory: TemporaryDirectory
   readonly #stores: ImageStore[] = []
@@ -84,7 +84,7 @@ async function listTags(store: ImageStore): Promise<string[]> {
     .toSorted()
 }
 
-test('a fetched image is removed an hour after its last reference', async (t) => {
+test('a fetched image is removed an hour after it was last referenced', async (t) => {
   await using fixture = await Fixture.create()
   const peer = await fixture.openPeer()
   await load(peer, dockerArchive(['web:1'], [baseLayer]))
@@ -104,7 +104,7 @@ test('a fetched image is removed an hour after its last reference', async (t) =>
   t.is(listStoreFiles(fixture.path).length, 3, 'manifest, config, layer')
 })
 
-test('with free space, a loaded image is kept unless it has lost its name', async (t) => {
+test('while there is free space, a loaded image is kept unless its name moves to another image', async (t) => {
   await using fixture = await Fixture.create()
   {
     await using node = await fixture.openNode()
@@ -203,8 +203,8 @@ function mountSmallDisk({ path }: Fixture): Disposable {
   return { [Symbol.dispose]: () => void execFileSync('umount', ['-l', path]) }
 }
 
-const withTmpfs = testRequiring('root', 'mounts')
-withTmpfs('when space is low, a loaded image is removed an hour after its last use', async (t) => {
+const tmpfsTest = testRequiring('root', 'mounts')
+tmpfsTest('when space is low, a loaded image is removed an hour after its last use', async (t) => {
   await using fixture = await Fixture.create()
   using _disk = mountSmallDisk(fixture)
   await using node = await fixture.openNode()
@@ -221,7 +221,7 @@ withTmpfs('when space is low, a loaded image is removed an hour after its last u
   t.deepEqual(await listTags(node), ['named:1'])
 })
 
-withTmpfs('on a full disk, an unreferenced image is evicted immediately', async (t) => {
+tmpfsTest('on a full disk, an unreferenced image is evicted immediately', async (t) => {
   await using fixture = await Fixture.create()
   using _disk = mountSmallDisk(fixture)
   const peer = await fixture.openPeer()

@@ -2,8 +2,10 @@
  * How long a node keeps images (see "Garbage collection" in `docs/reference/images.md`).
  *
  * Every node keeps the images that the swarm references, so the last copy is never deleted. Any
- * other image is kept while at least two of these hold: it was loaded on this node and its name has
- * not moved to another image; it was used within `RETENTION_MS`; the disk has enough free space.
+ * other image is kept while at least two of these three conditions hold:
+ * - It was loaded on this node, and its name has not moved to another image.
+ * - It was used within `RETENTION_MS`.
+ * - The disk has enough free space.
  */
 import type { Clock } from '../../base/clock.ts'
 import { FREE_BYTES_MIN, freeBytes } from '../../host/disk-space.ts'
@@ -13,7 +15,10 @@ import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 
-/** One hour, so that a service that is removed and recreated still finds its images. */
+/**
+ * How long an unused image is kept. One hour lets a service that is removed and recreated still
+ * find its images.
+ */
 export const RETENTION_MS = 60 * 60_000
 
 /**
@@ -37,7 +42,7 @@ export class Retention {
   readonly #components: RetentionComponents
   /** When the store was opened. Any image may have been in use up to that time. */
   readonly #openedMs: number
-  /** Last use of each digest that was used within `RETENTION_MS`. */
+  /** Time of the last use of each digest that was used within `RETENTION_MS`. */
   readonly #lastUsedMs = new Map<Digest, number>()
 
   constructor(components: RetentionComponents) {
@@ -50,7 +55,10 @@ export class Retention {
     this.#lastUsedMs.set(digest, this.#components.clock.monotonicMs())
   }
 
-  /** Records that a peer requested a document, which suggests that it needs the image. */
+  /**
+   * Records a peer's request for a manifest or index as a use, because the peer probably needs the
+   * image.
+   */
   onPeerRequest(digest: Digest): void {
     if (this.#components.tags.images().has(digest)) this.onUse(digest)
   }
@@ -73,8 +81,8 @@ export class Retention {
   }
 
   /**
-   * Returns the local images that the swarm's services and tasks reference, or undefined if
-   * unknown.
+   * Returns the local images that the swarm's services and tasks reference, or undefined if those
+   * references are unknown.
    */
   async requiredImages(): Promise<ReadonlySet<Digest> | undefined> {
     const references = await this.#components.wanted()
