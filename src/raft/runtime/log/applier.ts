@@ -2,7 +2,8 @@
  * The core's apply thread. It passes committed entries to the state machine in order, for at most
  * `APPLY_SLICE_MS` per turn, so that a long replay never delays heartbeats or votes. Empty entries
  * (barriers and a new leader's first entry) and configuration changes are not passed on. The
- * entries of a restore are passed on as one new state when it ends (`restore-entries.ts`).
+ * entries of a restore are collected, and replace the state in one step when the restore ends
+ * (`restore-entries.ts`).
  */
 import { AssertionError, assert, at } from '../../base/assert.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -37,7 +38,7 @@ export class Applier<R> {
   #offset = 0
   #timer: Timer | undefined
   #stopped = false
-  /** Whether a slice is running. */
+  /** Whether a time slice is running. */
   #busy = false
   #isRestoring = false
   readonly #restores = new RestoreAssembler()
@@ -71,7 +72,7 @@ export class Applier<R> {
 
   /**
    * The log position for a snapshot of the current state. If a restore has begun, this is the entry
-   * before it, because the snapshot would not contain the chunks received so far.
+   * before the restore, because the snapshot would not contain the restore chunks received so far.
    */
   get snapshotPosition(): EntryId {
     return this.#restores.before ?? { index: this.appliedIndex, term: this.appliedTerm }

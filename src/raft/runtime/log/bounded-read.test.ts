@@ -7,7 +7,7 @@ import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 
 const BOUND_MS = 500
 
-function bounded(
+function readBounded(
   raft: Raft<number>,
   maxStalenessMs = BOUND_MS,
   timeoutMs?: number,
@@ -22,10 +22,14 @@ test('a bounded read fails until freshness is confirmed, then returns immediatel
   await cluster.apply(leader, ['a'])
   await cluster.converged()
   for (const raft of cluster.running) {
-    t.is(await errorCodeOf(bounded(raft)), 'UNAVAILABLE', 'no read index has been requested yet')
+    t.is(
+      await errorCodeOf(readBounded(raft)),
+      'UNAVAILABLE',
+      'no read index has been requested yet',
+    )
     await cluster.clock.advance(100)
     t.is(
-      await bounded(raft),
+      await readBounded(raft),
       raft.appliedIndex,
       'the failed read should have requested a read index',
     )
@@ -37,7 +41,7 @@ test('a bounded read with a timeout waits for freshness to be confirmed', async 
   const leader = await cluster.leader()
   const { index } = await cluster.settled(leader.apply(bytes('a')))
   for (const raft of cluster.running) {
-    t.true((await cluster.settled(bounded(raft, BOUND_MS, 1000))) >= index)
+    t.true((await cluster.settled(readBounded(raft, BOUND_MS, 1000))) >= index)
   }
 })
 
@@ -45,39 +49,39 @@ test('freshness is renewed while bounded reads continue, and not when idle', asy
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const reader = follower(cluster, leader)
-  await cluster.settled(bounded(reader, BOUND_MS, 1000))
+  await cluster.settled(readBounded(reader, BOUND_MS, 1000))
   for (let turn = 0; turn < 40; turn += 1) {
     await cluster.clock.advance(BOUND_MS / 2)
-    await t.notThrowsAsync(bounded(reader), `turn ${turn}`)
+    await t.notThrowsAsync(readBounded(reader), `turn ${turn}`)
   }
   await cluster.clock.advance(BOUNDED_READS_IDLE_MS + 2 * BOUND_MS)
-  t.is(await errorCodeOf(bounded(reader)), 'UNAVAILABLE')
+  t.is(await errorCodeOf(readBounded(reader)), 'UNAVAILABLE')
 })
 
 test('a partitioned member serves bounded reads only until the bound expires', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const reader = follower(cluster, leader)
-  await cluster.settled(bounded(reader, BOUND_MS, 1000))
+  await cluster.settled(readBounded(reader, BOUND_MS, 1000))
   cluster.network.cut([reader.id], others(cluster, reader.id))
   await cluster.apply(leader, ['unseen'])
-  await t.notThrowsAsync(bounded(reader))
+  await t.notThrowsAsync(readBounded(reader))
   await cluster.clock.advance(BOUND_MS + 1)
-  t.is(await errorCodeOf(bounded(reader)), 'UNAVAILABLE')
-  t.is(await errorCodeOf(cluster.settled(bounded(reader, BOUND_MS, 700))), 'TIMED_OUT')
+  t.is(await errorCodeOf(readBounded(reader)), 'UNAVAILABLE')
+  t.is(await errorCodeOf(cluster.settled(readBounded(reader, BOUND_MS, 700))), 'TIMED_OUT')
   cluster.network.heal()
-  await cluster.settled(bounded(reader, BOUND_MS, 10_000))
+  await cluster.settled(readBounded(reader, BOUND_MS, 10_000))
   t.deepEqual(cluster.commands(reader.id), ['unseen'])
 })
 
 test('a leader whose heartbeats go unanswered cannot serve bounded reads either', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  await cluster.settled(bounded(leader, BOUND_MS, 1000))
+  await cluster.settled(readBounded(leader, BOUND_MS, 1000))
   for (const id of others(cluster, leader.id)) await cluster.down(id)
   await cluster.clock.advance(BOUND_MS + 1)
   t.is(leader.role, 'leader')
-  t.is(await errorCodeOf(bounded(leader)), 'UNAVAILABLE')
+  t.is(await errorCodeOf(readBounded(leader)), 'UNAVAILABLE')
 })
 
 test('a leader with a lease serves bounded reads locally', async (t) => {
@@ -85,14 +89,14 @@ test('a leader with a lease serves bounded reads locally', async (t) => {
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
   await cluster.clock.advance(300)
-  await t.notThrowsAsync(bounded(leader))
+  await t.notThrowsAsync(readBounded(leader))
 })
 
 test('the staleness bound is required and must be positive', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const raft = await cluster.leader()
   for (const bound of [0, -1, Number.NaN]) {
-    t.is(await errorCodeOf(bounded(raft, bound)), 'INVALID_ARGUMENT')
+    t.is(await errorCodeOf(readBounded(raft, bound)), 'INVALID_ARGUMENT')
   }
   t.is(
     await errorCodeOf(raft.read((index) => index, { consistency: 'bounded' })),

@@ -16,7 +16,7 @@ interface BoundedReader {
   > & {
     readonly core: { readonly commitIndex: Index }
   }
-  /** Requests a new read index and resolves once it has been applied. */
+  /** Requests a new read index and resolves once the log has been applied up to that index. */
   refresh(options: CallOptions): Promise<void>
 }
 
@@ -26,8 +26,8 @@ interface BoundedReadOptions extends CallOptions {
 }
 
 /**
- * Calls `read` as soon as the state is known to be at most `maxStalenessMs` old, meaning that it
- * includes every write acknowledged before then.
+ * Calls `read` as soon as the state is known to include every write that was acknowledged more than
+ * `maxStalenessMs` ago.
  * @throws UNAVAILABLE if freshness is unconfirmed and there is no `timeoutMs`
  * @throws INVALID_ARGUMENT, TIMED_OUT, ABORTED, SHUTTING_DOWN
  */

@@ -1,19 +1,20 @@
 /**
- * Briefly delays appends that have no entries. Such a message only advances a follower's commit
- * index or probes it. New entries that carry the same information usually follow immediately, so
- * the message and its response can be saved. When clients write one at a time, these make up half
- * of all traffic.
+ * Briefly delays appends that have no entries. An empty append only advances a follower's commit
+ * index or probes the follower. An append with new entries usually follows immediately and carries
+ * the same information, so the empty append and its response can be skipped. When clients write one
+ * at a time, empty appends and their responses make up half of all traffic.
  *
- * This is safe because it looks like a delayed or lost message, and a message is only dropped if
- * the next one supersedes it: same term, no lower commit index, and entries that start no earlier.
- * Each message is held for its own `DEFER_MS` (within the timer's half millisecond). Flushing it on
- * an earlier message's timer would send one every few writes under closed-loop load.
+ * This is safe because, to Raft, it looks like a delayed or lost message. A message is only dropped
+ * if the next one supersedes it: same term, no lower commit index, and entries that start no
+ * earlier. Each message is held for its own `DEFER_MS` (to within the timer's resolution of half a
+ * millisecond). Flushing it on an earlier message's timer would still send an empty append every
+ * few writes under closed-loop load.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { PeerId } from '../../core/log/entry.ts'
 import type { AppendRequest, Message } from '../../core/message.ts'
 
-/** How long a commit index may wait for entries to carry it. */
+/** How long an empty append is held in case an append with entries supersedes it. */
 const DEFER_MS = 2
 /** Timer resolution. A message that is due within this time is sent now. */
 const TIMER_STEP_MS = 0.5

@@ -15,7 +15,7 @@ import type {
 } from '../../core/log/entry.ts'
 import type { LogView } from '../../core/ready.ts'
 
-/** The position after which a log starts. */
+/** The position just before a log's first entry. */
 interface Position {
   readonly index: Index
   readonly term: Term

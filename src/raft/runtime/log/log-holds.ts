@@ -1,7 +1,8 @@
 /**
- * Keeps the log from being compacted past a snapshot's position until its receiver has caught up.
- * Otherwise a busy leader would compact during the transfer and have to send one snapshot after
- * another (NuRaft 118; `snapshot-race`). A receiver that makes no progress loses its hold.
+ * Keeps the log from being compacted past a snapshot's position until the member receiving that
+ * snapshot has caught up. Otherwise a busy leader would compact during the transfer and have to
+ * send one snapshot after another (NuRaft 118; the `snapshot-race` bug family). This restriction is
+ * called a hold, and a receiver that makes no progress loses its hold.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Index, PeerId } from '../../core/log/entry.ts'
@@ -41,7 +42,10 @@ export class LogHolds {
     this.#holds.delete(peer)
   }
 
-  /** Returns the lowest held index. Releases peers within `trailing` entries of the log's end. */
+  /**
+   * Returns the lowest held index. Releases the holds of peers that are within `trailing` entries
+   * of the log's end.
+   */
   lowest(
     { progress, lastIndex }: Pick<CoreStatus, 'progress' | 'lastIndex'>,
     trailing: number,

@@ -1,7 +1,7 @@
 /**
- * Tracks calls that are waiting for something. Each has a deadline and an optional signal.
- * Deadlines are checked once per tick, so a call needs no timer of its own. Invariant: a call
- * settles exactly once, and is then no longer tracked.
+ * Tracks calls that are waiting for a result. Each has a deadline and an optional signal. Deadlines
+ * are checked once per tick, so a call needs no timer of its own. Invariant: a call settles exactly
+ * once, and is then no longer tracked.
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError, isRaftError } from '../../base/errors.ts'
@@ -35,7 +35,10 @@ export class PendingCalls {
   /** Set once closed. Later calls fail immediately with this error. */
   #closeError: Error | undefined
 
-  /** `onStart` is called for each new call, since its deadline needs ticks to be running. */
+  /**
+   * `onStart` is called for each new call, because deadlines are only checked while the ticker is
+   * running.
+   */
   constructor(clock: Clock, defaultTimeoutMs: number, onStart = (): void => {}) {
     this.#onStart = onStart
     this.#clock = clock

@@ -1,8 +1,8 @@
 /**
- * Tracks commands from proposal to application. Commands queue up while a write is in flight (group
- * commit) and enter the core together. Each then waits until either its own entry is applied, or an
- * entry of a later term is, in which case it can never commit. A deposed leader keeps waiting,
- * because the next leader decides the entry's outcome.
+ * Tracks commands from when they are proposed until they are applied. Commands queue up while a
+ * write is in flight (group commit) and enter the core together. Each then waits until its own
+ * entry is applied. If an entry of a later term is applied first, the command can never commit and
+ * is rejected. A deposed leader keeps waiting, because the next leader decides the entry's outcome.
  */
 import { isUint8Array } from 'node:util/types'
 import { RaftError } from '../../base/errors.ts'
@@ -47,7 +47,7 @@ export class Proposals<R> {
   #queued: QueuedProposal<R>[] = []
   /**
    * Pending calls by term and index. One index can be pending in two terms if a deposed and
-   * re-elected leader has overwritten its own entry, since either may still be committed.
+   * re-elected leader has overwritten its own entry, since either entry may still be committed.
    */
   readonly #waiting = new Map<Term, Calls<R>>()
 
@@ -195,11 +195,13 @@ export class Proposals<R> {
 
 /** @throws INVALID_ARGUMENT if `data` is not a Uint8Array, is empty, or is too large */
 export function assertCommand(data: unknown): asserts data is Uint8Array {
-  // Any other value with a length would be logged as different bytes from those applied.
-  if (!isUint8Array(data)) throw invalidCommand('text and objects must be encoded as a Uint8Array')
-  if (data.length === 0) throw invalidCommand('the command is empty')
+  // With any other type that has a `length`, the bytes stored in the log would differ from the
+  // value that is applied.
+  if (!isUint8Array(data))
+    throw invalidCommandError('text and objects must be encoded as a Uint8Array')
+  if (data.length === 0) throw invalidCommandError('the command is empty')
   if (data.length <= COMMAND_BYTES_MAX) return
-  throw invalidCommand(`${data.length} bytes exceeds the limit of ${COMMAND_BYTES_MAX}`)
+  throw invalidCommandError(`${data.length} bytes exceeds the limit of ${COMMAND_BYTES_MAX}`)
 }
 
 /** Runs the state machine's `check`. @throws INVALID_ARGUMENT if it rejects `command` */
@@ -215,7 +217,7 @@ export function assertAccepted(
   }
 }
 
-function invalidCommand(reason: string): RaftError {
+function invalidCommandError(reason: string): RaftError {
   return new RaftError('INVALID_ARGUMENT', `raft proposal: ${reason}`)
 }
 
@@ -234,7 +236,7 @@ export function restoreInProgressError(code: 'FAILED_PRECONDITION' | 'UNAVAILABL
 }
 
 /** Builds the error for a proposal made during a leadership transfer. */
-function transferInProgress(): RaftError {
+function transferInProgressError(): RaftError {
   const message = 'raft proposal: leadership is being transferred; it had no effect, so retry it'
   return new RaftError('UNAVAILABLE', message)
 }
@@ -243,7 +245,7 @@ function rejectionError(core: ProposalCore): RaftError {
   if (core.role !== 'leader') {
     return new RaftError('NOT_LEADER', 'raft proposal: this node is no longer the leader')
   }
-  if (core.transferee !== NO_PEER) return transferInProgress()
+  if (core.transferee !== NO_PEER) return transferInProgressError()
   const message = 'raft proposal: too many bytes are waiting to be committed; retry later'
   return new RaftError('RESOURCE_EXHAUSTED', message)
 }

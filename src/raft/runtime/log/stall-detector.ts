@@ -24,7 +24,7 @@ export class StallDetector {
     this.#options = options
     this.#parent = parent
     this.#lastProgressMs = clock.monotonicMs()
-    this.#failed.promise.catch(() => {}) // There may be no `race` waiting when it rejects.
+    this.#failed.promise.catch(() => {}) // It may reject while no `race` is waiting.
     this.#timer = this.#arm(options.timeoutMs)
     parent.addEventListener('abort', this.#onAbort, { once: true })
     if (parent.aborted) this.#onAbort()
