@@ -3,9 +3,9 @@
  * loader runs the walk over an archive; listings, garbage collection and peer transfers run it over
  * the store.
  *
- * Invariants: an image is *complete* when its manifest, config and all layers are present, each
- * layer either as the blob in the manifest or as a plain tar. Index entries whose content is
- * missing stay in the tree as incomplete.
+ * Invariants: an image is *complete* when its manifest, config and all layers are present. A layer
+ * may be present either as the blob that the manifest lists or as an uncompressed tar. Index
+ * entries whose content is missing stay in the tree as incomplete.
  */
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -23,7 +23,7 @@ export interface BlobReader {
   document(digest: Digest): Promise<Uint8Array>
 }
 
-/** One image for one platform whose manifest and config are known. */
+/** A single-platform image whose manifest and config are known. */
 export interface PlatformImage {
   readonly digest: Digest
   readonly platform: Platform
@@ -76,7 +76,7 @@ export function unreadableTree(digest: Digest): ImageTree {
   return { digest, isIndex: false, indexes: [], images: [], absent: [] }
 }
 
-/** The complete image of `tree` that `host` runs. */
+/** Returns the complete image of `tree` that suits `host`, if there is one. */
 export function imageForHost(tree: ImageTree, host: Platform): PlatformImage | undefined {
   const images = tree.images.filter(({ isComplete }) => isComplete)
   return selectImage({ ...tree, images }, host)

@@ -21,7 +21,7 @@ export const MEDIA_TYPES = {
   zstdLayer: 'application/vnd.oci.image.layer.v1.tar+zstd',
 } as const
 
-/** Maximum number of layers in an image. overlayfs allows 500 and Docker 128. */
+/** Maximum number of layers in an image. overlayfs allows 500, and Docker allows 128. */
 const MAX_LAYERS = 128
 const MAX_INDEX_ENTRIES = 1024
 
@@ -149,11 +149,11 @@ export function decodeImageDocument(bytes: Uint8Array, subject: string): ImageDo
   const isIndex = 'manifests' in json
   if (isIndex === 'layers' in json) throw invalid(subject, 'neither an index nor a manifest')
   if (isIndex) {
-    const decoded = check(index, json, subject)
+    const decoded = validate(index, json, subject)
     checkMediaType(decoded.mediaType, INDEX_TYPES, subject)
     return { type: 'index', index: decoded }
   }
-  const decoded = check(manifest, json, subject)
+  const decoded = validate(manifest, json, subject)
   checkMediaType(decoded.mediaType, MANIFEST_TYPES, subject)
   checkMediaType(decoded.config.mediaType, CONFIG_TYPES, `${subject}: config`)
   for (const layer of decoded.layers) checkLayer(layer, subject)
@@ -161,7 +161,7 @@ export function decodeImageDocument(bytes: Uint8Array, subject: string): ImageDo
 }
 
 /**
- * Returns the media type of an index or manifest, even if it is not an image's.
+ * Returns the media type of an index or manifest, even if the document does not describe an image.
  * @throws INVALID_ARGUMENT
  */
 export function detectMediaType(bytes: Uint8Array, subject: string): string {
@@ -200,12 +200,12 @@ export function encodeManifest(
 
 /** Decodes an image config. @throws INVALID_ARGUMENT */
 export function decodeConfig(bytes: Uint8Array, subject: string): ConfigDocument {
-  return check(config, parseJson(bytes, subject), subject)
+  return validate(config, parseJson(bytes, subject), subject)
 }
 
 /** Decodes `manifest.json` of a docker-archive. @throws INVALID_ARGUMENT */
 export function decodeDockerArchive(bytes: Uint8Array): DockerArchiveDocument {
-  return check(dockerArchive, parseJson(bytes, 'manifest.json'), 'manifest.json')
+  return validate(dockerArchive, parseJson(bytes, 'manifest.json'), 'manifest.json')
 }
 
 /** Whether a descriptor may reference an image (an attestation or an artifact does not). */
@@ -224,7 +224,7 @@ function parseJson(bytes: Uint8Array, subject: string): object {
   throw invalid(subject, 'not a JSON object')
 }
 
-function check<T>(schema: z.ZodType<T>, json: object, subject: string): T {
+function validate<T>(schema: z.ZodType<T>, json: object, subject: string): T {
   const result = schema.safeParse(json)
   if (result.success) return result.data
   const issue = result.error.issues[0]

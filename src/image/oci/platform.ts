@@ -82,16 +82,18 @@ export function hostPlatform(): Platform {
 /** Returns the platforms that `host` can run, in order of preference. */
 function compatiblePlatforms(host: Platform): readonly Platform[] {
   const { os, architecture } = host
-  const arm = (newest: number): Platform[] =>
+  const armVariants = (newest: number): Platform[] =>
     [7, 6, 5]
       .filter((version) => version <= newest)
       .map((version) => ({ os, architecture: 'arm', variant: `v${version}` }))
-  if (architecture === 'arm64') return [{ os, architecture, variant: 'v8' }, ...arm(7)]
-  if (architecture === 'arm') return arm(Number(host.variant?.slice(1) ?? 7))
+  if (architecture === 'arm64') return [{ os, architecture, variant: 'v8' }, ...armVariants(7)]
+  if (architecture === 'arm') return armVariants(Number(host.variant?.slice(1) ?? 7))
   return [host]
 }
 
-/** The best of `candidates` for `host`, or undefined when it can run none. */
+/**
+ * Returns the candidate that suits `host` best, or undefined if the host cannot run any of them.
+ */
 export function choosePlatform<T extends { readonly platform: RawPlatform }>(
   candidates: readonly T[],
   host: Platform,
