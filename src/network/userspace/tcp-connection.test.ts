@@ -41,7 +41,7 @@ async function publishReplica(
   return { port, balancer }
 }
 
-async function client(port: number): Promise<Socket> {
+async function connectClient(port: number): Promise<Socket> {
   const socket = connect({ port, host: LOOPBACK, allowHalfOpen: true })
   await once(socket, 'connect')
   return socket
@@ -70,7 +70,7 @@ test('responses buffered for slow clients are not mixed up', async (t) => {
     })
   })
   const letters = [...Buffer.from('abcdef')]
-  const clients = await Promise.all(letters.map(() => client(port)))
+  const clients = await Promise.all(letters.map(() => connectClient(port)))
   for (const [index, socket] of clients.entries()) socket.write(Buffer.of(letters[index] ?? 0))
   await until(() => responded === clients.length, 'all responses are being sent')
   await pause(300)
@@ -89,7 +89,7 @@ test('a client that half-closes first gets the full response and a clean close',
       sent += 1
     })
   })
-  const socket = await client(port)
+  const socket = await connectClient(port)
   socket.end('request')
   await until(() => sent === 1, 'the replica has seen the half-close')
   await pause(100)
@@ -103,7 +103,7 @@ test('a replica that half-closes first gets the rest of the client’s data and 
     socket.end('response')
     received.resolve(pause(200).then(() => readAll(socket, 'y'.charCodeAt(0))))
   })
-  const socket = await client(port)
+  const socket = await connectClient(port)
   await once(socket.resume(), 'end')
   socket.end(Buffer.alloc(BULK_BYTES, 'y'))
   t.deepEqual(await received.promise, [BULK_BYTES, 0])
@@ -118,12 +118,12 @@ test('a reset from the client is propagated to the replica, and vice versa', asy
     socket.on('error', (error) => ends.push(error.message)).on('end', () => ends.push('clean'))
     socket.resume().write('hello')
   })
-  const first = await client(port)
+  const first = await connectClient(port)
   await once(first, 'data')
   first.resetAndDestroy()
   await until(() => ends.length > 0, 'the replica notices')
   t.deepEqual(ends, ['read ECONNRESET'])
-  const second = await client(port)
+  const second = await connectClient(port)
   second.on('error', (error) => ends.push(error.message)).resume()
   await until(() => sockets.length === 2, 'the replica has the connection')
   sockets[1]?.resetAndDestroy()
@@ -135,7 +135,7 @@ test('a reset from the client is propagated to the replica, and vice versa', asy
 test('a replica that does not read applies backpressure, and later gets every byte', async (t) => {
   const sockets: Socket[] = []
   const { port } = await publishReplica(t, (socket) => sockets.push(socket.pause()))
-  const socket = await client(port)
+  const socket = await connectClient(port)
   const chunk = Buffer.alloc(65_536, 'x')
   let written = 0
   const push = (): void => {

@@ -1,7 +1,7 @@
 /**
- * One client of a published TCP port. The socket is accepted paused, gets a backend, and is relayed
- * until both sides are closed. If no backend can serve it, it is reset, just as a closed port would
- * do.
+ * One client of a published TCP port. The socket is accepted in a paused state, assigned a backend,
+ * and relayed until both sides are closed. If no backend can serve the client, its connection is
+ * reset, as it would be by a closed port.
  *
  * Each dial or connection registers as a user of its backend (`BackendSet`), so dropping the
  * backend always aborts it. This code avoids promises and signals, because allocations dominate the
@@ -31,7 +31,7 @@ interface TcpConnectionOptions {
 
 const NONE: ReadonlySet<string> = new Set()
 
-/** A client connection and, once one is reached, its backend. */
+/** A client connection and, once a dial succeeds, its backend. */
 export class TcpConnection implements BackendUser {
   readonly #client: Socket
   readonly #backends: BackendSet
@@ -44,8 +44,8 @@ export class TcpConnection implements BackendUser {
   /** Set once it is clear that no backend will serve this client. */
   #isRefused = false
   #isClientClosed = false
-  /** Set to the reason if the backend was dropped during the dial. */
-  #dropped: Error | undefined
+  /** The reason why the backend was dropped, if that happened during the dial. */
+  #dropReason: Error | undefined
 
   constructor(
     client: Socket,
@@ -57,7 +57,7 @@ export class TcpConnection implements BackendUser {
     this.#backends = backends
     this.#context = context
     this.#options = options
-    // An error closes the socket, so it is handled in `close`.
+    // An error closes the socket, so the `close` listener handles it.
     client.on('error', ignore)
     client.once('close', () => {
       this.#isClientClosed = true
@@ -69,14 +69,14 @@ export class TcpConnection implements BackendUser {
   serve(): void {
     const { limits } = this.#context
     const shouldGiveUp = this.#tried.size >= limits.dialTriesMax || this.#client.destroyed
-    const slot = shouldGiveUp ? undefined : this.#backends.pick(this.#tried, this.#client)
-    if (slot === undefined) this.#refuse()
-    else this.#connect(slot)
+    const entry = shouldGiveUp ? undefined : this.#backends.pick(this.#tried, this.#client)
+    if (entry === undefined) this.#refuse()
+    else this.#connect(entry)
   }
 
   /** Called when the backend is dropped. */
   abort(reason: Error): void {
-    this.#dropped = reason
+    this.#dropReason = reason
     this.#dial?.cancel(reason)
     this.#relay?.drop(reason)
   }
@@ -86,44 +86,45 @@ export class TcpConnection implements BackendUser {
     resetSocket(this.#client)
   }
 
-  #connect(slot: BackendEntry): void {
+  #connect(entry: BackendEntry): void {
     const { clock, limits } = this.#context
-    this.#dropped = undefined
-    slot.users.add(this)
-    const bounds = { clock, timeoutMs: limits.dialTimeoutMs }
-    this.#dial = dialBackend(slot.backend, this.#context, bounds, {
-      onConnect: (backend) => this.#onConnected(slot, backend),
-      onFailure: (error) => this.#onDialFailed(slot, error),
+    this.#dropReason = undefined
+    entry.users.add(this)
+    const dialLimits = { clock, timeoutMs: limits.dialTimeoutMs }
+    this.#dial = dialBackend(entry.backend, this.#context, dialLimits, {
+      onConnect: (backend) => this.#onConnected(entry, backend),
+      onFailure: (error) => this.#onDialFailed(entry, error),
     })
   }
 
-  #onConnected(slot: BackendEntry, backend: Duplex): void {
+  #onConnected(entry: BackendEntry, backend: Duplex): void {
     this.#dial = undefined
     // The backend was dropped just as the connection was established.
-    if (this.#dropped !== undefined) {
+    if (this.#dropReason !== undefined) {
       backend.on('error', ignore).destroy()
-      this.#tryAnother(slot)
+      this.#tryAnother(entry)
       return
     }
     if (this.#options.proxyProtocol !== undefined) backend.write(proxyHeader(this.#client))
     const { clock, limits } = this.#context
     this.#relay = new Relay(this.#client, backend, { clock, flushMs: limits.flushMs }, () => {
-      slot.users.delete(this)
+      entry.users.delete(this)
       this.#options.onClosed()
     })
   }
 
-  #onDialFailed(slot: BackendEntry, error: unknown): void {
+  #onDialFailed(entry: BackendEntry, error: unknown): void {
     this.#dial = undefined
-    if (this.#dropped === undefined && isBackendFailure(error)) this.#backends.startCooldown(slot)
+    if (this.#dropReason === undefined && isBackendFailure(error))
+      this.#backends.startCooldown(entry)
     const { log } = this.#context
-    log.debug({ task: slot.backend.taskId, reason: errorText(error) }, 'could not reach backend')
-    this.#tryAnother(slot)
+    log.debug({ task: entry.backend.taskId, reason: errorText(error) }, 'could not reach backend')
+    this.#tryAnother(entry)
   }
 
-  #tryAnother(slot: BackendEntry): void {
-    slot.users.delete(this)
-    this.#tried = new Set([...this.#tried, slot.key])
+  #tryAnother(entry: BackendEntry): void {
+    entry.users.delete(this)
+    this.#tried = new Set([...this.#tried, entry.key])
     this.serve()
   }
 

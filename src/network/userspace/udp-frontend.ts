@@ -101,18 +101,18 @@ export class UdpFrontend implements Frontend {
   }
 
   #openSession(socket: Socket, key: string, client: RemoteInfo): UdpSession | undefined {
-    const slot = this.#backends.pick(new Set(), { remoteAddress: client.address })
-    if (slot === undefined) return undefined
+    const entry = this.#backends.pick(new Set(), { remoteAddress: client.address })
+    if (entry === undefined) return undefined
     const { limits } = this.#context
     if (this.#sessions.size >= limits.udpSessionsMax) this.#sessions.values().next().value?.close()
-    const session = new UdpSession(slot, this.#context, {
+    const session = new UdpSession(entry, this.#context, {
       onReply: (reply) => {
         this.#touch(key, session)
         // A client that has gone away is not an error, and other failures surface on the socket.
         if (!this.#closed) sendDatagram(socket, reply, client, () => {})
       },
       onClose: (failed) => {
-        if (failed) this.#backends.startCooldown(slot)
+        if (failed) this.#backends.startCooldown(entry)
         if (this.#sessions.get(key) === session) this.#sessions.delete(key)
       },
     })
@@ -143,9 +143,9 @@ export class UdpFrontend implements Frontend {
   }
 
   #closeIdle(): void {
-    const beforeMs = this.#context.clock.monotonicMs() - this.#context.limits.udpIdleMs
+    const cutoffMs = this.#context.clock.monotonicMs() - this.#context.limits.udpIdleMs
     for (const session of this.#sessions.values()) {
-      if (session.usedMs > beforeMs) return
+      if (session.usedMs > cutoffMs) return
       session.close()
     }
   }
@@ -161,17 +161,17 @@ interface UdpSessionEvents {
 class UdpSession {
   /** Monotonic time of the last datagram in either direction. */
   usedMs = 0
-  readonly #slot: BackendEntry
+  readonly #entry: BackendEntry
   readonly #abortController = new AbortController()
   readonly #events: UdpSessionEvents
   readonly #link: DatagramLink
   #closed = false
 
-  constructor(slot: BackendEntry, context: FrontendContext, events: UdpSessionEvents) {
-    this.#slot = slot
+  constructor(entry: BackendEntry, context: FrontendContext, events: UdpSessionEvents) {
+    this.#entry = entry
     this.#events = events
     this.#link = this.#openLink(context)
-    slot.users.add(this.#abortController)
+    entry.users.add(this.#abortController)
     this.#abortController.signal.addEventListener('abort', () => this.close(), { once: true })
   }
 
@@ -188,21 +188,25 @@ class UdpSession {
   }
 
   #openLink({ clock, dialer, limits }: FrontendContext): DatagramLink {
-    const { backend } = this.#slot
+    const { backend } = this.#entry
     const pendingMax = limits.udpPendingMax
     const events = {
       onDatagram: (datagram: Uint8Array) => this.#events.onReply(datagram),
       onEnd: () => this.#end(true),
     }
     if (backend.local) return new SocketLink(backend, pendingMax, events)
-    const bounds = { clock, signal: this.#abortController.signal, timeoutMs: limits.dialTimeoutMs }
-    return new StreamLink(dialDatagrams(backend, dialer, bounds), pendingMax, events)
+    const dialLimits = {
+      clock,
+      signal: this.#abortController.signal,
+      timeoutMs: limits.dialTimeoutMs,
+    }
+    return new StreamLink(dialDatagrams(backend, dialer, dialLimits), pendingMax, events)
   }
 
   #end(failed: boolean): void {
     if (this.#closed) return
     this.#closed = true
-    this.#slot.users.delete(this.#abortController)
+    this.#entry.users.delete(this.#abortController)
     this.#link.close()
     this.#abortController.abort(new Error('datagrams: session closed'))
     this.#events.onClose(failed)

@@ -102,7 +102,7 @@ test('a backend in cooldown is avoided unless it is the last one', (t) => {
   return undefined
 })
 
-test('with affinity, a client has one fallback replica and later returns to its own', (t) => {
+test('with affinity, a client falls back to a single replica and later returns to its preferred one', (t) => {
   const set = newSet('round-robin')
   const backends = ['a', 'b', 'c', 'd'].map((name) => backendNamed(name))
   set.update({ backends, scheduler: 'mh' })
@@ -212,7 +212,7 @@ test('a client that does not read the final response of a dropped replica is cut
   t.true(client.destroyed)
 })
 
-test('at the connection limit, a new client is reset and existing ones stay', async (t) => {
+test('at the connection limit, a new client is reset and existing clients stay connected', async (t) => {
   const peer = await TestBackend.start('a')
   const balancer = createBalancer({ connectionsMax: 2 })
   t.teardown(async () => {
@@ -341,7 +341,7 @@ test('a reset always closes the socket, even while a shutdown is pending', async
   await once(listener.listen(0, LOOPBACK), 'listening')
   t.teardown(() => listener.close())
   const { port } = listener.address() as AddressInfo
-  const dropped = async (prepare: (socket: Socket) => void): Promise<boolean> => {
+  const closesOnReset = async (prepare: (socket: Socket) => void): Promise<boolean> => {
     const socket = connect({ port, host: LOOPBACK, allowHalfOpen: true })
     await once(socket, 'connect')
     prepare(socket)
@@ -349,10 +349,10 @@ test('a reset always closes the socket, even while a shutdown is pending', async
     await until(() => socket.closed, 'the socket is closed')
     return true
   }
-  t.true(await dropped(() => {}))
-  t.true(await dropped((socket) => socket.end()))
-  t.true(await dropped((socket) => socket.end('final data')))
-  t.true(await dropped((socket) => socket.write('data')))
+  t.true(await closesOnReset(() => {}))
+  t.true(await closesOnReset((socket) => socket.end()))
+  t.true(await closesOnReset((socket) => socket.end('final data')))
+  t.true(await closesOnReset((socket) => socket.write('data')))
 })
 
 test('the connection limit reserves file descriptors for the rest of the daemon', (t) => {
@@ -371,7 +371,7 @@ test('the open file limit matches that of the process', (t) => {
 /**
  * A script that ends a connection and resets it while the shutdown is pending. It should then exit.
  */
-const ENDING_AND_RESET = `
+const END_THEN_RESET_SCRIPT = `
   import { connect, createServer } from 'node:net'
   import { resetSocket } from '${new URL('relay.ts', import.meta.url).href}'
   const server = createServer((peer) => peer.on('error', () => {}).resume())
@@ -385,7 +385,7 @@ const ENDING_AND_RESET = `
 `
 
 test('a process can exit after resetting a socket with a pending shutdown', (t) => {
-  const args = ['--input-type=module', '--eval', ENDING_AND_RESET]
+  const args = ['--input-type=module', '--eval', END_THEN_RESET_SCRIPT]
   t.notThrows(() => execFileSync(process.execPath, args, { timeout: 20_000, stdio: 'pipe' }))
 })
 
@@ -426,8 +426,11 @@ test('with the PROXY protocol, a replica receives the client’s address before 
   client.resume().end('hello')
   await once(client, 'close')
   const hex = (number: number): string => number.toString(16).padStart(4, '0')
-  const ends = `7f0000017f000001${hex(localPort)}${hex(port)}`
-  t.is(await received.promise, `${SIGNATURE}2111000c${ends}${Buffer.from('hello').toString('hex')}`)
+  const endpoints = `7f0000017f000001${hex(localPort)}${hex(port)}`
+  t.is(
+    await received.promise,
+    `${SIGNATURE}2111000c${endpoints}${Buffer.from('hello').toString('hex')}`,
+  )
 })
 
 const SIGNATURE = '0d0a0d0a000d0a515549540a'

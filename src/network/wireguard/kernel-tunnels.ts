@@ -1,10 +1,11 @@
 /**
  * Manages this node's WireGuard tunnels in the kernel: the device, its peers, its nftables rules
- * and the VXLAN device inside it. The plane's routes decide which task traffic uses the tunnels.
+ * and the VXLAN device inside it. The data plane's routes decide which task traffic uses the
+ * tunnels.
  *
  * The private key is generated with the device and stored nowhere else, so it changes on every
- * boot. If the desired plane has no information about a node, the kernel's existing configuration
- * for it is kept, so a daemon restart interrupts nothing.
+ * boot. If the desired state has no information about a node, the kernel's existing configuration
+ * for that node is kept, so a daemon restart interrupts nothing.
  */
 import { randomBytes } from 'node:crypto'
 import { kernelNames } from '../../host/kernel-names.ts'
@@ -61,7 +62,10 @@ interface TunnelComponents {
 export class KernelTunnels {
   readonly #components: TunnelComponents
   #isUnsupported = false
-  /** The endpoint host configured for each key. WireGuard itself then tracks a peer behind NAT. */
+  /**
+   * The endpoint host configured for each public key. Once the endpoint is set, WireGuard itself
+   * tracks the address of a peer behind NAT.
+   */
   #hosts: ReadonlyMap<string, string | undefined> = new Map()
 
   constructor(components: TunnelComponents) {
@@ -163,7 +167,10 @@ async function ensureKey(
   return decodeWireguard(await socket.dump(dumpWireguard(ref)))
 }
 
-/** The inner device is bound to the outer one, so its packets cannot leave by another route. */
+/**
+ * Sets up the inner VXLAN device. It is bound to the outer WireGuard device, so its packets cannot
+ * leave by another route.
+ */
 async function ensureInner(
   route: NetlinkSocket,
   desired: DesiredDataPlane,
@@ -180,7 +187,7 @@ async function ensureInner(
   return link
 }
 
-/** Returns each peer's state from the desired plane, falling back to the kernel's state. */
+/** Returns each peer's desired state, falling back to its current state in the kernel. */
 function resolvePeers(
   desired: DesiredDataPlane,
   device: WireguardDevice,
@@ -197,7 +204,7 @@ function resolvePeers(
   )
 }
 
-/** Assigns this node's WireGuard address and adds a route to each peer's. */
+/** Assigns this node's WireGuard address and adds a route to each peer's address. */
 async function ensureAddressing(
   socket: NetlinkSocket,
   desired: DesiredDataPlane,

@@ -2,9 +2,9 @@
  * Addresses, ports and IDs for the WireGuard tunnels, which every node derives in the same way.
  * This module is pure. See decision 0006.
  *
- * WireGuard filters packets by source address, but clients from anywhere must reach a replica with
- * their own address. WireGuard therefore only connects one address per node, and a second VXLAN
- * network runs between those addresses.
+ * WireGuard filters packets by source address, but a replica must see a client's real address,
+ * wherever the client is. WireGuard therefore only connects one address per node, and a second
+ * VXLAN network runs between those addresses.
  */
 import { ipv4Number, formatIpv4 } from '../../base/ipv4.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'

@@ -23,7 +23,7 @@ export function wireguardTable(nodeId: string): ManagedTable {
   return { family: 'inet', name: `${kernelNames(nodeId).table}_wg` }
 }
 
-/** Returns the rules for a plane with at least one peer, and the script that loads them. */
+/** Returns the rules for a data plane with at least one peer, and the script that loads them. */
 export function wireguardRules(
   desired: DesiredDataPlane,
 ): TableRules & { readonly script: string } {
