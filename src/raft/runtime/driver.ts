@@ -38,7 +38,7 @@ import { memberNumber } from './membership/member-numbers.ts'
 import { Members } from './membership/members.ts'
 import { decodeContext, type Membership } from './membership/membership.ts'
 import { isWireMessage } from './wire/message-rows.ts'
-import { LOCAL_ONLY, sortMessages } from './wire/message-sorting.ts'
+import { LOCAL_ONLY_MESSAGE_TYPES, sortMessages } from './wire/message-sorting.ts'
 import type * as limits from './options.ts'
 import { PendingCalls } from './log/pending-calls.ts'
 import type { ServerId, SnapshotTransfer, TransportHandler } from './ports.ts'
@@ -286,7 +286,7 @@ export class Driver<R> implements TransportHandler {
 
   onMessage(from: ServerId, message: Message): void {
     if (this.#status !== 'running' || !isWireMessage(message)) return
-    if (!this.#isValidEnvelope(from, message) || LOCAL_ONLY.has(message.type)) {
+    if (!this.#isValidEnvelope(from, message) || LOCAL_ONLY_MESSAGE_TYPES.has(message.type)) {
       this.#components.log.warn({ peer: from, type: message.type }, 'rejected a raft message')
       return
     }

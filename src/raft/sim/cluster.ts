@@ -45,7 +45,10 @@ export class Cluster {
     return this.#nodes.filter(({ isGone }) => !isGone)
   }
 
-  /** The leader with the highest term. */
+  /**
+   * The current leader. If several nodes believe that they are the leader, the one with the highest
+   * term.
+   */
   get leader(): SimNode | undefined {
     let leader: SimNode | undefined
     for (const node of this.#nodes) {

@@ -1,6 +1,7 @@
 /**
- * Makes real time, real randomness and real timers throw while a simulation runs. Simulation events
- * run without interruption while these globals are blocked, so no other code is affected.
+ * Makes the real clock, random number generator and timers throw if they are used during a
+ * simulation. No other code is affected, because only simulation events run while these globals are
+ * blocked.
  */
 
 type Owner = Record<string, unknown>

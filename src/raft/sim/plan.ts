@@ -21,7 +21,7 @@ export interface OperationsPlan {
 }
 
 /** The relative frequency of each kind of fault. */
-export interface Weights {
+export interface FaultWeights {
   crash: number
   blackout: number
   pause: number
@@ -40,7 +40,7 @@ export interface Weights {
 
 /** Properties of slow links, in addition to their delay. */
 interface SlowLinks {
-  /** Minimum interval between heartbeats on some of the links. */
+  /** Minimum interval between heartbeats. It applies to only some of the links. */
   readonly beatMs: number
 }
 
@@ -52,7 +52,7 @@ export interface Plan {
   readonly electionTicks: number
   readonly snapshotThreshold: number
   readonly trailingEntries: number
-  /** Length of the safety phase, in election timeouts. */
+  /** Length of the safety phase, during which faults are injected, in election timeouts. */
   readonly durationInTimeouts: number
   /** Mean time between client calls (and, below, between faults), in election timeouts. */
   readonly meanCallInterval: number
@@ -65,7 +65,7 @@ export interface Plan {
   /** Maximum deviation of a clock's rate from 1. */
   readonly drift: number
   readonly timersFirst: boolean
-  readonly weights: Weights
+  readonly weights: FaultWeights
   readonly network: NetworkProfile
   readonly disk: DiskProfile
   /** Operator actions. Only some runs have them. */
@@ -74,7 +74,7 @@ export interface Plan {
   readonly scenario?: Scenario
   /** Timeout of a client call, in election timeouts. */
   readonly callTimeoutFactor?: number
-  /** Set if timeouts adapt to slow links. */
+  /** Set if the run simulates slow links, to which the nodes adapt their timeouts. */
   readonly slowLinks?: SlowLinks
   /** Overrides for the default size limits. */
   readonly limits?: { readonly messageBytes: number; readonly writeBytes: number }
@@ -85,8 +85,8 @@ export function electionMs({ tickMs, electionTicks }: Plan): number {
   return tickMs * electionTicks
 }
 
-/** Large enough that a few dozen commands do not fit in one message. */
-const LARGE_BYTES = 60_000
+/** A command size large enough that a few dozen commands do not fit in one message. */
+const LARGE_PADDING_BYTES = 60_000
 
 /** Probability that a kind of fault is disabled for an entire run. */
 const DISABLED_PROBABILITY = 0.45
@@ -107,7 +107,7 @@ export function randomPlan(rng: Rng): Plan {
     meanFaultInterval: rng.between(0.3, 4),
     reads: rng.pick([0.1, 0.3, 0.5, 0.8]),
     keys: rng.integer(1, 4),
-    padding: rng.pick([0, 0, 0, 0, 20, 20, 300, 300, 300, LARGE_BYTES]),
+    padding: rng.pick([0, 0, 0, 0, 20, 20, 300, 300, 300, LARGE_PADDING_BYTES]),
     applyMs: rng.chance(0.25) ? rng.between(0, timeoutMs / 50) : 0,
     drift: rng.pick([0, 0.01, 0.1, 0.3]),
     timersFirst: rng.chance(0.6),
@@ -121,7 +121,7 @@ export function randomPlan(rng: Rng): Plan {
   }
 }
 
-function randomWeights(rng: Rng): Weights {
+function randomWeights(rng: Rng): FaultWeights {
   const weight = (max: number): number =>
     rng.chance(DISABLED_PROBABILITY) ? 0 : rng.between(0, max)
   return {

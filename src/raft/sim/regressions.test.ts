@@ -43,8 +43,8 @@ test('a failing run is shrunk to the actions that cause the failure', async (t) 
   const script = buildScript(7)
   const [first, second] = [script.actions[10], script.actions.at(-10)]
   const smallest = await shrink(script, async ({ actions }) => {
-    const both = [first, second].every((each) => actions.some((action) => action === each))
-    return both ? 'liveness' : undefined
+    const hasBoth = [first, second].every((each) => actions.some((action) => action === each))
+    return hasBoth ? 'liveness' : undefined
   })
   t.deepEqual(smallest.actions, [first, second])
   t.false(smallest.plan.network.reorders)
@@ -52,7 +52,7 @@ test('a failing run is shrunk to the actions that cause the failure', async (t) 
 
 test('a trace file reproduces a run exactly', async (t) => {
   const script = buildScript(11)
-  const read = readTrace(writeTrace(script, 'a test'))
-  t.is(read.reason, 'a test')
-  t.is((await simulate(read)).hash, (await simulate(script)).hash)
+  const parsed = readTrace(writeTrace(script, 'a test'))
+  t.is(parsed.reason, 'a test')
+  t.is((await simulate(parsed)).hash, (await simulate(script)).hash)
 })

@@ -6,11 +6,11 @@
  */
 import type { Rng } from './rng.ts'
 import { WRITE_KINDS } from './environment/sim-disk.ts'
-import { electionMs, type Plan, type Weights } from './plan.ts'
+import { electionMs, type Plan, type FaultWeights } from './plan.ts'
 import { SHAPES, CHANGES } from './scenarios/actions.ts'
 import type { Target, Action } from './scenarios/actions.ts'
 
-type FaultKind = keyof Weights
+type FaultKind = keyof FaultWeights
 
 /** Range of random node indexes. It is a multiple of every small cluster size. */
 export const NODE_INDEX_RANGE = 840
@@ -41,7 +41,7 @@ export function randomSchedule(rng: Rng, plan: Plan): readonly Action[] {
   return actions.toSorted((a, b) => a.atMs - b.atMs)
 }
 
-function pickWeighted(rng: Rng, weights: Weights, kinds: readonly FaultKind[]): FaultKind {
+function pickWeighted(rng: Rng, weights: FaultWeights, kinds: readonly FaultKind[]): FaultKind {
   let remaining = rng.fraction() * kinds.reduce((sum, kind) => sum + weights[kind], 0)
   for (const kind of kinds) {
     remaining -= weights[kind]

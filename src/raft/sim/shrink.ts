@@ -42,7 +42,7 @@ class Shrinker {
     return (await this.#run(script)) === this.#invariant
   }
 
-  /** Ends the run earlier. */
+  /** Repeatedly halves the duration of the run for as long as it still fails. */
   async #shorten(script: Script): Promise<Script> {
     let smallest = script
     for (

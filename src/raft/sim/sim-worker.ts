@@ -14,7 +14,7 @@ export interface WorkerTask {
   readonly step: number
   readonly end: number
   readonly mutation: string | undefined
-  /** Stops at the first failure. */
+  /** Whether to stop at the first failure. */
   readonly firstOnly: boolean
 }
 

@@ -5,7 +5,7 @@
 import test from 'ava'
 import { buildScript, simulate, type Outcome } from './simulation.ts'
 
-/** A sample; `npm run sim` runs many more. */
+/** Number of seeds to run. This is only a sample; `npm run sim` runs many more. */
 const SEEDS = 20
 
 async function runSeeds(first: number, count: number): Promise<readonly Outcome[]> {
@@ -20,7 +20,7 @@ function sum(outcomes: readonly Outcome[], count: (outcome: Outcome) => number):
   return outcomes.reduce((total, outcome) => total + count(outcome), 0)
 }
 
-// Runs must not overlap, so one test does them all.
+// Runs must not overlap, so a single test runs all the seeds.
 test.serial(
   'no fault violates an invariant, and the group recovers when faults stop',
   async (t) => {

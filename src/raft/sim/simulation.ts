@@ -58,7 +58,10 @@ export interface Outcome {
   readonly snapshots: number
   /** Number of disaster recoveries from a single surviving member. */
   readonly recoveries: number
-  /** Number of registers checked for linearizability, and of checks that ran out of steps. */
+  /**
+   * `searched` is the number of registers checked for linearizability. `gaveUp` is the number of
+   * those checks that reached the step limit.
+   */
   readonly searched: number
   readonly gaveUp: number
 }
@@ -81,8 +84,8 @@ const SEARCH_SAMPLE_INTERVAL = 3
 const SEARCHED_OPERATIONS_MAX = 400
 
 /**
- * Builds the script for a seed. Stream names are hashed into the generators, so changing a name
- * changes the run of every seed.
+ * Builds the script for a seed. The name passed to each `Rng` is hashed into its state, so changing
+ * one of these names changes the run of every seed.
  */
 export function buildScript(seed: number): Script {
   const basePlan = withScenario(randomPlan(new Rng(seed, 'plan')), new Rng(seed, 'focus'))
@@ -129,8 +132,8 @@ class Simulation {
       lastIndex: (id) => this.#cluster.byId(id)?.raft?.lastIndex ?? 0,
       instance: (id) => this.#cluster.byId(id)?.instanceName ?? id,
     })
-    const parts = { loop: this.#loop, observer: this.#wire }
-    this.#network = new SimNetwork(parts, seed, { ...plan.network })
+    const dependencies = { loop: this.#loop, observer: this.#wire }
+    this.#network = new SimNetwork(dependencies, seed, { ...plan.network })
     this.#cluster = this.#newCluster()
     const inFlightMs = IN_FLIGHT_TIMEOUTS * electionMs(plan)
     this.#admin = new MembershipAdmin(this.#cluster, new Rng(seed, 'operators'), inFlightMs)
@@ -240,7 +243,7 @@ class Simulation {
     this.#cluster.schedule(ROUND_TIMEOUTS * electionTimeoutMs, round)
   }
 
-  /** Runs until `untilMs`, a failure, or `isDone`. */
+  /** Runs until the time `untilMs` is reached, an invariant fails, or `isDone` returns true. */
   #runUntil(untilMs: number, isDone: () => boolean): Promise<void> {
     return this.#loop.run(untilMs, (host) => {
       this.#observe(host)
@@ -294,8 +297,8 @@ class Simulation {
     const rng = new Rng(seed, 'disaster')
     if (!Disaster.shouldOccur(rng)) return
     const timeoutMs = electionMs(plan)
-    const parts = { cluster: this.#cluster, clients: this.#clients, verdict: this.#verdict }
-    const disaster = new Disaster({ ...parts, rng, keys: plan.keys, timeoutMs })
+    const dependencies = { cluster: this.#cluster, clients: this.#clients, verdict: this.#verdict }
+    const disaster = new Disaster({ ...dependencies, rng, keys: plan.keys, timeoutMs })
     disaster.begin()
     for (const phase of [() => {}, () => disaster.exerciseSurvivor()]) {
       phase()
@@ -317,7 +320,10 @@ class Simulation {
   #searched = 0
   #gaveUp = 0
 
-  /** Checks some histories for linearizability by search, without using log indexes. */
+  /**
+   * Checks a sample of the registers for linearizability by searching for a valid order of their
+   * operations, without using log indexes.
+   */
   #checkLinearizability(): void {
     const { seed, plan } = this.#script
     for (let key = 1; key <= plan.keys; key += 1) {

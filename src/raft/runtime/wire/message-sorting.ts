@@ -7,7 +7,7 @@ interface SortedMessages {
   readonly toWrite: readonly StorageAppend[]
   readonly toApply: readonly StorageApply[]
   readonly toSelf: readonly Message[]
-  /** Snapshot requests, which are sent together with the content. */
+  /** Snapshot requests. Each is sent together with the snapshot's content. */
   readonly snapshots: readonly SnapshotRequest[]
   readonly toOthers: ReadonlyMap<PeerId, readonly Message[]>
 }
@@ -33,10 +33,11 @@ export function sortMessages(messages: readonly Message[], self: PeerId): Sorted
 }
 
 /**
- * Message types that are rejected if they arrive as ordinary messages. The runtime never forwards
- * proposals or transfers through the core, and `snap` only arrives with a snapshot transfer.
+ * Message types that are rejected if they arrive from a peer as ordinary messages. The runtime
+ * never forwards proposals or leadership transfers through the core, and `snap` only arrives as
+ * part of a snapshot transfer.
  */
-export const LOCAL_ONLY: ReadonlySet<Message['type']> = new Set([
+export const LOCAL_ONLY_MESSAGE_TYPES: ReadonlySet<Message['type']> = new Set([
   'prop',
   'transferLeader',
   'snap',

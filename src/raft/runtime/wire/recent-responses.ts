@@ -5,20 +5,20 @@
  */
 import type { EntryId, Index, Term } from '../../core/log/entry.ts'
 
-/** Maximum buffered responses. The oldest are dropped beyond this. */
+/** Maximum number of buffered responses. Beyond this, the oldest are dropped. */
 const RESPONSES_MAX = 65_536
 
-interface Recorded<R> {
+interface RecordedResponse<R> {
   readonly term: Term
   readonly response: R | undefined
 }
 
 /** Recent responses, keyed by log entry. */
 export class RecentResponses<R> {
-  readonly #recorded = new Map<Index, Recorded<R>>()
+  readonly #recorded = new Map<Index, RecordedResponse<R>>()
   #waiting = 0
 
-  /** Buffers responses while `use` runs. */
+  /** Buffers responses while `operation` runs. */
   async recordWhile<T>(use: () => Promise<T>): Promise<T> {
     this.#waiting += 1
     try {
@@ -39,7 +39,7 @@ export class RecentResponses<R> {
   }
 
   /** Returns an entry's response, or `undefined` if it is unknown or the entry was replaced. */
-  get({ index, term }: EntryId): Recorded<R> | undefined {
+  get({ index, term }: EntryId): RecordedResponse<R> | undefined {
     const recorded = this.#recorded.get(index)
     return recorded?.term === term ? recorded : undefined
   }

@@ -7,7 +7,7 @@ export class RowReader {
   #next = 0
 
   constructor(value: unknown) {
-    if (!Array.isArray(value)) throw malformed('an array')
+    if (!Array.isArray(value)) throw malformedError('an array')
     this.#fields = value
   }
 
@@ -15,7 +15,7 @@ export class RowReader {
   uint(): number {
     const value = this.#take()
     if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0) {
-      throw malformed('a non-negative integer')
+      throw malformedError('a non-negative integer')
     }
     return value
   }
@@ -27,13 +27,13 @@ export class RowReader {
 
   boolean(): boolean {
     const value = this.#take()
-    if (typeof value !== 'boolean') throw malformed('a boolean')
+    if (typeof value !== 'boolean') throw malformedError('a boolean')
     return value
   }
 
   bytes(): Uint8Array {
     const value = this.#take()
-    if (!(value instanceof Uint8Array)) throw malformed('a byte string')
+    if (!(value instanceof Uint8Array)) throw malformedError('a byte string')
     return value
   }
 
@@ -46,14 +46,14 @@ export class RowReader {
 
   string(): string {
     const value = this.#take()
-    if (typeof value !== 'string') throw malformed('a string')
+    if (typeof value !== 'string') throw malformedError('a string')
     return value
   }
 
   /** Reads an index and returns that element of `choices`. */
   oneOf<T>(choices: readonly T[]): T {
     const choice = choices[this.uint()]
-    if (choice === undefined) throw malformed('a known type')
+    if (choice === undefined) throw malformedError('a known type')
     return choice
   }
 
@@ -73,6 +73,6 @@ export class RowReader {
   }
 }
 
-function malformed(expected: string): RaftError {
+function malformedError(expected: string): RaftError {
   return new RaftError('INVALID_ARGUMENT', `raft message: expected ${expected}`)
 }

@@ -6,7 +6,7 @@
  * FoundationDB's workloads and knobs (Zhou et al., SIGMOD 2021, §4), swarm testing (see `plan.ts`).
  */
 import type { Rng } from '../rng.ts'
-import { electionMs, type Plan, type Weights } from '../plan.ts'
+import { electionMs, type Plan, type FaultWeights } from '../plan.ts'
 import type { OperationsPlan } from '../plan.ts'
 import { BASIC_SCENARIOS, OPERATOR_SCENARIOS, LEADER_EXIT_SCENARIOS } from './scenario-names.ts'
 import type { Scenario } from './scenario-names.ts'
@@ -173,7 +173,7 @@ function emptyOperationsPlan(leases: boolean): OperationsPlan {
   return { leases, heartbeatTicks: 1, meanInterval: 2, weights }
 }
 
-const NO_FAULTS: Weights = {
+const NO_FAULTS: FaultWeights = {
   crash: 0,
   blackout: 0,
   pause: 0,
@@ -191,6 +191,6 @@ const NO_FAULTS: Weights = {
 }
 
 /** Disables random membership changes, transfers and clock faults. */
-function withoutBackgroundChanges(weights: Weights): Weights {
+function withoutBackgroundChanges(weights: FaultWeights): FaultWeights {
   return { ...weights, member: 0, transfer: 0, clock: 0 }
 }
