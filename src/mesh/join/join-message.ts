@@ -1,7 +1,7 @@
 /**
  * The join protocol's messages:
  *
- * |  joiner → manager  hello      version, nonce, name of the token
+ * |  joiner → manager  hello      version, nonce, token ID
  *   manager → joiner  challenge  root public key, certificate, nonce, proof of the token's secret
  *   joiner → manager  proof      proof, the joining node's details
  *   manager → joiner  admitted   the state that a new member needs
@@ -31,7 +31,9 @@ export type JoinMessage =
   | { readonly type: 'proof'; readonly proof: Uint8Array; readonly details: unknown }
   | { readonly type: 'admitted'; readonly admission: unknown }
   | { readonly type: 'refused'; readonly code: string; readonly message: string }
-  /** These two belong to the inquiry protocol, which shares the framing (`inquiry.ts`). */
+  /**
+   * The request and response of the inquiry protocol, which uses the same framing (`inquiry.ts`).
+   */
   | { readonly type: 'inquiry'; readonly body: unknown }
   | { readonly type: 'finding'; readonly body: unknown }
 
@@ -50,12 +52,12 @@ export interface JoinChallenge {
   readonly rootPublicKey: Uint8Array
   readonly certificate: Uint8Array
   readonly nonce: Uint8Array
-  /** If the hello named a token, both proofs are for that token. */
+  /** If the hello carried a token ID, both proofs are for that token. */
   readonly workerProof: Uint8Array
   readonly managerProof: Uint8Array
   /**
-   * Proofs for the one-time tokens (at most `ONE_TIME_TOKENS_MAX`), sent if the hello named no
-   * token.
+   * Proofs for the one-time tokens (at most `ONE_TIME_TOKENS_MAX`). They are sent only if the hello
+   * carried no token ID.
    */
   readonly onceProofs: readonly Uint8Array[]
 }
@@ -114,7 +116,7 @@ function decodeFields(fields: Readonly<Record<string, unknown>>): JoinMessage {
   }
 }
 
-/** The field is missing if the manager does not support one-time tokens. */
+/** Decodes `onceProofs`, which is missing if the manager does not support one-time tokens. */
 function decodeOneTimeProofs(value: unknown): readonly Uint8Array[] {
   if (value === undefined) return []
   if (!Array.isArray(value) || value.length > ONE_TIME_TOKENS_MAX) {

@@ -41,7 +41,9 @@ import { toWireError } from '../streams/wire-errors.ts'
 export const JOIN_PROOF_TIMEOUT_MS = 5_000
 /** Timeout for committing the admission through Raft and delivering it to the joining node. */
 export const JOIN_ADMIT_TIMEOUT_MS = 30_000
-/** Maximum number of concurrent admissions, which contend for the log. Further ones are queued. */
+/**
+ * Maximum number of concurrent admissions, which contend for the Raft log. Further ones are queued.
+ */
 const JOIN_ADMISSIONS_MAX = 16
 /**
  * Minimum interval between legacy (0.1.0) join requests, which carry no token ID. Each one requires
@@ -64,13 +66,16 @@ export interface JoiningNode {
 /** The result of a successful proof. */
 type ProofResult = MatchedSecret & { readonly details: unknown }
 
-/** The cluster's side of a join. Results may change from one call to the next. */
+/**
+ * The cluster state and operations that a join needs. The methods' results may change between
+ * calls.
+ */
 export interface JoinAuthority {
   rootPublicKey(): Uint8Array
   /** Returns this manager's certificate, or undefined if the node is not a manager. */
   certificate(): Uint8Array | undefined
   secrets(): JoinSecrets
-  /** Makes the node a member. The return value is sent to it as msgpack. */
+  /** Makes the node a member. The return value is sent to the node as msgpack. */
   admit(node: JoiningNode): Promise<unknown>
 }
 
@@ -157,7 +162,7 @@ export class JoinServer {
       managerNonce: new Uint8Array(randomBytes(JOIN_NONCE_BYTES)),
       joinerNonce: hello.nonce,
     }
-    const candidates = await this.#candidates(hello, timeout.signal)
+    const candidates = await this.#candidateSecrets(hello, timeout.signal)
     await exchange.send(this.#buildChallenge(context, candidates))
     timeout.extend()
     const { proof, details } = expectType(await exchange.receive(timeout.signal), 'proof')
@@ -172,7 +177,10 @@ export class JoinServer {
    * Returns the secrets that the joining node might hold.
    * @throws NOT_MANAGER, RESOURCE_EXHAUSTED
    */
-  async #candidates(hello: JoinHello, signal: AbortSignal): Promise<readonly JoinCandidate[]> {
+  async #candidateSecrets(
+    hello: JoinHello,
+    signal: AbortSignal,
+  ): Promise<readonly JoinCandidate[]> {
     const secrets = this.#authority.secrets()
     if (hello.token !== undefined) return this.#secretIndex.find(secrets, hello.token)
     const now = this.#clock.monotonicMs()
@@ -189,8 +197,8 @@ export class JoinServer {
   }
 
   /**
-   * Builds the challenge. With no candidates the proofs are random, so that the joining node still
-   * gets to check the root key first.
+   * Builds the challenge. If there are no candidate secrets, it contains random proofs, so that the
+   * joining node can still check the root key before it finds that its secret is unknown.
    */
   #buildChallenge(context: ProofContext, candidates: readonly JoinCandidate[]): JoinMessage {
     const certificate = this.#authority.certificate()
@@ -256,22 +264,25 @@ class SecretIndex {
   #secrets: JoinSecrets | undefined
   #byId: ReadonlyMap<string, JoinCandidate> = new Map()
 
-  /** Returns the secret with this token ID, or an empty list if there is no such token. */
+  /**
+   * Returns a list that contains the secret with this token ID, or is empty if there is no such
+   * token.
+   */
   find(secrets: JoinSecrets, id: Uint8Array): readonly JoinCandidate[] {
     const { worker, manager, once } = this.#secrets ?? {}
     if (worker !== secrets.worker || manager !== secrets.manager || once !== secrets.once) {
       const entries = joinCandidates(secrets).map(
-        (candidate) => [hex(tokenId(candidate.secret)), candidate] as const,
+        (candidate) => [toHex(tokenId(candidate.secret)), candidate] as const,
       )
       this.#byId = new Map(entries)
       this.#secrets = secrets
     }
-    const found = this.#byId.get(hex(id))
+    const found = this.#byId.get(toHex(id))
     return found === undefined ? [] : [found]
   }
 }
 
-function hex(bytes: Uint8Array): string {
+function toHex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex')
 }
 
@@ -311,7 +322,8 @@ function mapNotManager(error: unknown): unknown {
 }
 
 /**
- * Whether a non-member can cause this error, through a wrong proof, silence or a broken exchange.
+ * Whether the error counts towards the address's backoff: a wrong proof, a timeout or a broken
+ * exchange, all of which a non-member can cause.
  */
 function countsAsFailure(error: unknown): boolean {
   return (

@@ -70,7 +70,7 @@ async function startManager(cluster: Cluster): Promise<MeshHost> {
   return mesh
 }
 
-function token(cluster: Cluster, role: 'worker' | 'manager' = 'worker'): string {
+function tokenFor(cluster: Cluster, role: 'worker' | 'manager' = 'worker'): string {
   return formatJoinToken(cluster.root.publicKey, cluster.secrets[role])
 }
 
@@ -90,7 +90,7 @@ test.serial(
     await using mesh = await startManager(cluster)
     for (const role of ['worker', 'manager'] as const) {
       const seed = systemRandom.bytes(32)
-      const joined = await tryJoin(mesh, token(cluster, role), seed)
+      const joined = await tryJoin(mesh, tokenFor(cluster, role), seed)
       t.deepEqual(joined.admission, { clusterId: 'c', role })
       t.deepEqual(joined.rootPublicKey, cluster.root.publicKey)
       const { nodeId, peerId } = nodeKey(seed)
@@ -106,7 +106,7 @@ test.serial('host:port works like a multiaddr, and a dead address is skipped', a
   const joined = await join(components, {
     privateKeySeed: systemRandom.bytes(32),
     addresses: ['127.0.0.1:1', `${host}:${port}`],
-    token: token(cluster),
+    token: tokenFor(cluster),
     details: null,
   })
   t.is(joined.address, `/ip4/127.0.0.1/tcp/${port}`)
@@ -125,7 +125,7 @@ testRequiring('ipv6')('a manager is found by name and over IPv6', async (t) => {
     const joined = await join(components, {
       privateKeySeed: systemRandom.bytes(32),
       addresses: [address],
-      token: token(cluster),
+      token: tokenFor(cluster),
       details: null,
     })
     t.deepEqual(joined.admission, { clusterId: 'c', role: 'worker' })
@@ -137,7 +137,7 @@ test.serial('an admitted node becomes a member with the same key', async (t) => 
   await using mesh = await startManager(cluster)
   mesh.handle('hello', (_body, from) => Promise.resolve(from))
   const privateKeySeed = systemRandom.bytes(32)
-  await tryJoin(mesh, token(cluster), privateKeySeed)
+  await tryJoin(mesh, tokenFor(cluster), privateKeySeed)
   await using member = await loopbackMesh({ privateKeySeed })
   connectAll([mesh, member])
   await waitUntilConnected([mesh, member])
@@ -147,7 +147,7 @@ test.serial('an admitted node becomes a member with the same key', async (t) => 
 test.serial('a wrong or rotated secret is rejected and no node is admitted', async (t) => {
   const cluster = newCluster()
   await using mesh = await startManager(cluster)
-  const old = token(cluster)
+  const old = tokenFor(cluster)
   const wrong = formatJoinToken(cluster.root.publicKey, newJoinSecret(systemRandom))
   const error = await rejectionOf(tryJoin(mesh, wrong))
   t.is(error.code, 'UNAUTHENTICATED')
@@ -155,7 +155,7 @@ test.serial('a wrong or rotated secret is rejected and no node is admitted', asy
   cluster.secrets = { ...cluster.secrets, worker: newJoinSecret(systemRandom) }
   t.is((await rejectionOf(tryJoin(mesh, old))).code, 'UNAUTHENTICATED')
   t.deepEqual(cluster.admitted, [])
-  await tryJoin(mesh, token(cluster))
+  await tryJoin(mesh, tokenFor(cluster))
   t.is(cluster.admitted.length, 1)
 })
 
@@ -188,8 +188,8 @@ test.serial('a one-time token is recognised even when the token list is full', a
 })
 
 /**
- * Starts a join with `secret`, naming the token `name` if given, and returns the manager's
- * challenge.
+ * Starts a join with `secret` and returns the manager's challenge. If `name` is given, it is sent
+ * as the token ID.
  */
 async function requestChallenge(
   t: ExecutionContext,
@@ -232,7 +232,7 @@ async function requestChallenge(
 }
 
 test.serial(
-  'a manager sends a proof only for the named token, or for all if none is named',
+  'a manager sends a proof only for the given token ID, or for all tokens if there is no ID',
   async (t) => {
     const cluster = newCluster()
     await using mesh = await startManager(cluster)
@@ -295,7 +295,7 @@ test.serial('a certificate that belongs to another node is rejected', async (t) 
   await using real = await startManager(cluster)
   await using thief = await loopbackMesh()
   thief.serveJoins(createAuthority(cluster, real.self.peerId))
-  const error = await rejectionOf(tryJoin(thief, token(cluster)))
+  const error = await rejectionOf(tryJoin(thief, tokenFor(cluster)))
   t.is(error.code, 'UNAUTHENTICATED')
   t.regex(error.message, /belongs to another node/)
 })
@@ -308,7 +308,7 @@ test.serial('a certificate from another root is rejected', async (t) => {
     ...createAuthority(impostor, mesh.self.peerId),
     rootPublicKey: () => cluster.root.publicKey,
   })
-  const error = await rejectionOf(tryJoin(mesh, token(cluster)))
+  const error = await rejectionOf(tryJoin(mesh, tokenFor(cluster)))
   t.is(error.code, 'UNAUTHENTICATED')
   t.regex(error.message, /not signed by the root key/)
 })
@@ -321,7 +321,7 @@ test.serial('a manager that does not know the secret gets no proof', async (t) =
     ...createAuthority(cluster, mesh.self.peerId),
     secrets: () => unrelated.secrets,
   })
-  t.is((await rejectionOf(tryJoin(mesh, token(cluster)))).code, 'UNAUTHENTICATED')
+  t.is((await rejectionOf(tryJoin(mesh, tokenFor(cluster)))).code, 'UNAUTHENTICATED')
   t.deepEqual(cluster.admitted, [])
 })
 
@@ -332,7 +332,7 @@ test.serial('a worker replies that it is not a manager', async (t) => {
     ...createAuthority(cluster, worker.self.peerId),
     certificate: () => undefined,
   })
-  const error = await rejectionOf(tryJoin(worker, token(cluster)))
+  const error = await rejectionOf(tryJoin(worker, tokenFor(cluster)))
   t.is(error.code, 'FAILED_PRECONDITION')
   worker.serveJoins({
     ...createAuthority(cluster, worker.self.peerId),
@@ -340,13 +340,13 @@ test.serial('a worker replies that it is not a manager', async (t) => {
       throw new SwarmError('NOT_MANAGER', 'no data key')
     },
   })
-  t.is((await rejectionOf(tryJoin(worker, token(cluster)))).code, 'FAILED_PRECONDITION')
+  t.is((await rejectionOf(tryJoin(worker, tokenFor(cluster)))).code, 'FAILED_PRECONDITION')
 })
 
 test.serial('the error for an unreachable address names the address and the cause', async (t) => {
   const cluster = newCluster()
   const unreachable = { self: { nodeId: '', peerId: '', addresses: ['/ip4/127.0.0.1/tcp/1'] } }
-  const error = await rejectionOf(tryJoin(unreachable, token(cluster)))
+  const error = await rejectionOf(tryJoin(unreachable, tokenFor(cluster)))
   t.is(error.code, 'UNAVAILABLE')
   t.is(error.message, 'cannot reach the manager at 127.0.0.1:1')
   t.regex(String(error.cause), /ECONNREFUSED/)
@@ -365,7 +365,7 @@ test.serial('an admission that fails is reported with its own code', async (t) =
     ...createAuthority(cluster, mesh.self.peerId),
     admit: () => Promise.reject(new SwarmError('NO_LEADER', 'swarm: no leader')),
   })
-  t.is((await rejectionOf(tryJoin(mesh, token(cluster)))).code, 'NO_LEADER')
+  t.is((await rejectionOf(tryJoin(mesh, tokenFor(cluster)))).code, 'NO_LEADER')
 })
 
 test.serial('losing the connection during admission fails only the join', async (t) => {
@@ -380,7 +380,7 @@ test.serial('losing the connection during admission fails only the join', async 
         return admission.promise
       },
     })
-    const joining = rejectionOf(tryJoin(mesh, token(cluster)))
+    const joining = rejectionOf(tryJoin(mesh, tokenFor(cluster)))
     await started.promise
     await mesh.close()
     admission[outcome](new SwarmError('NO_LEADER', 'swarm: no leader'))
@@ -418,7 +418,7 @@ test.serial('neither the secret nor the role is sent before admission', async (t
     server.onStream(recordTraffic(stream, wire), connection)
   })
   const self = { nodeId: '', peerId, addresses: host.addresses() }
-  await tryJoin({ self }, token(cluster))
+  await tryJoin({ self }, tokenFor(cluster))
   t.is(cluster.admitted.length, 1)
   t.true(wire.length >= 4)
   const bytes = Buffer.concat(wire)

@@ -1,8 +1,8 @@
 /**
  * Detects two machines that run as the same node, for example after a disk was cloned. Each start
- * of a node has its own incarnation. If an incarnation reappears after a different one was seen,
- * the node has not restarted: both are alive and take the link from each other in turn. Only ping
- * responses count, because a hello can arrive after its process has exited.
+ * of a node has its own random ID, its incarnation. If an incarnation reappears after a different
+ * one was seen, this was not a restart: two machines are alive and keep taking the link from each
+ * other. Only ping responses count, because a hello can arrive after its sender has exited.
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
 

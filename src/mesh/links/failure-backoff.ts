@@ -20,7 +20,7 @@ export const SOURCES_MAX = 1_024
 /** Counts failures by source address. */
 export class FailureBackoff {
   readonly #clock: Clock
-  /** Insertion order is the order of the last failure. */
+  /** Ordered by the time of each address's last failure. */
   readonly #failures = new BoundedMap<string, { readonly count: number; readonly lastMs: number }>(
     SOURCES_MAX,
   )

@@ -3,15 +3,18 @@
  * frequent on fast links and rare on metered ones, and the timeout grows when responses are slow.
  *
  * On a metered link, an idle pair of nodes exchanges one request and response (about 290 bytes
- * including all headers) every `beatMs`. A node with fewer links sends them more often, so that all
- * its links together use half of 1 kbit/s. The overlay uses the other half to probe its tunnels.
+ * including all headers) every `beatMs`. The interval grows with the node's number of links, so
+ * that all of them together use half of a 1 kbit/s budget. The overlay network uses the other half
+ * to probe its tunnels.
  */
 
 import type { KeepaliveIntervals } from '../transport/idle-keepalive.ts'
 
 /** Raft's heartbeat interval when the link itself monitors the peer's liveness. */
 export const MONITORED_HEARTBEAT_MS = 20_000
-/** The same interval on metered links, as a multiple of the link's heartbeat interval. */
+/**
+ * Raft's heartbeat interval on metered links, as a multiple of the link's own heartbeat interval.
+ */
 export const MONITORED_HEARTBEAT_FACTOR = 10
 /** Keepalive interval of an idle connection, as a fraction of the ping interval. */
 const KEEPALIVE_FRACTION = 0.8
@@ -25,23 +28,29 @@ const INTERVAL_PER_LINK_MS = 5_000
 /** Bounds of the metered heartbeat interval. */
 const MIN_METERED_INTERVAL_MS = 10_000
 const MAX_METERED_INTERVAL_MS = 300_000
-/** Pings are this much less frequent than Raft's heartbeats, which already show liveness. */
+/**
+ * Ping interval on a metered link, as a multiple of its heartbeat interval. Pings can be less
+ * frequent than Raft's heartbeats, which already show liveness.
+ */
 const PING_FACTOR = 1.25
 /** Time allowed for a response on a metered link, on top of the link's usual latency. */
 const METERED_RESPONSE_MS = 10_000
-/** Latency allowance for a peer that has not responded yet. */
+/** Extra time allowed for responses from a peer whose latency has not been measured yet. */
 const INITIAL_ALLOWANCE_MS = 5_000
 /** Interval between RTT measurements, even if the peer is never silent. */
 const RTT_INTERVAL_MS = 10_000
 /** Interval between RTT measurements while the samples still vary. */
-const RTT_UNSETTLED_MS = 1_000
+const UNSETTLED_RTT_INTERVAL_MS = 1_000
 
 /** The measured properties of a link. */
 interface LinkMeasurements {
-  /** The latency allowance. Undefined before the first response. */
+  /**
+   * Extra time allowed for a response because of the link's latency. Undefined before the first
+   * response.
+   */
   readonly lateMs: number | undefined
   readonly isSettled: boolean
-  /** 0 on links that are not metered. */
+  /** The heartbeat interval of a metered link, or 0 if the link is not metered. */
   readonly beatMs: number
 }
 
@@ -50,7 +59,7 @@ export interface HeartbeatIntervals {
   /** A ping is sent after either side has been silent for this long. */
   readonly pingIntervalMs: number
   readonly deadAfterMs: number
-  /** A ping is sent after this long regardless, to measure the RTT. */
+  /** A ping is sent after this long even if there is other traffic, to measure the RTT. */
   readonly measureAfterMs: number
 }
 
@@ -67,7 +76,7 @@ export function heartbeatIntervals(
   timers: Pick<HeartbeatIntervals, 'pingIntervalMs' | 'deadAfterMs'>,
   { lateMs = INITIAL_ALLOWANCE_MS, isSettled, beatMs }: LinkMeasurements,
 ): HeartbeatIntervals {
-  const measureAfterMs = isSettled ? RTT_INTERVAL_MS : RTT_UNSETTLED_MS
+  const measureAfterMs = isSettled ? RTT_INTERVAL_MS : UNSETTLED_RTT_INTERVAL_MS
   const { pingIntervalMs, deadAfterMs } = timers
   if (beatMs === 0) return { pingIntervalMs, deadAfterMs: deadAfterMs + lateMs, measureAfterMs }
   const meteredPingMs = PING_FACTOR * beatMs
