@@ -3,14 +3,14 @@
  * `PacketMarks` marks the packets.
  *
  * - The first `apply` reads the kernel's table, so connections survive a restart and leftovers from
- *   an earlier run are found. After that, the driver trusts its own model and sends only the
- *   differences. It reads the table again every minute and after every error, because an error,
- *   especially ENOBUFS, does not say what was applied.
- * - We own a service if its mark is that of a published port, that of an address in
- *   `virtualRanges`, or a desired one. Other services are never touched.
+ *   an earlier run are found. After that, the driver trusts its in-memory model of the table and
+ *   sends only the differences. It reads the table again every minute and after every error,
+ *   because an error, especially ENOBUFS, does not say what was applied.
+ * - We own a service if its mark belongs to a published port, to an address in `virtualRanges`, or
+ *   to a desired server. Other services are never touched.
  * - A mark is removed before its service is deleted and installed after its service exists, so a
- *   marked packet always finds a service. A published port whose service failed gets no mark, which
- *   leaves it to the userspace balancer.
+ *   marked packet always finds a service. A published port whose service failed gets no mark, so
+ *   the userspace balancer handles it.
  * - Changes, checks and statistics run one at a time.
  */
 import { release } from 'node:os'
@@ -66,9 +66,11 @@ export interface IpvsOptions {
   readonly netns?: string | undefined
   /** Schedulers that the kernel lacks, from `missingSchedulers`. Substitutes are used instead. */
   readonly missingSchedulers?: readonly Scheduler[]
-  /** Records the changes to the namespace's settings. Without it, they are not restored. */
+  /** Records the changes to the namespace's settings. If omitted, the settings are not restored. */
   readonly settings?: HostSettings
-  /** We own the mark services of addresses in these ranges, even before the first `apply`. */
+  /**
+   * The driver owns the IPVS services for addresses in these ranges, even before the first `apply`.
+   */
   readonly virtualRanges?: readonly string[]
   /** Why this driver was chosen, for `info`. */
   readonly reason?: string
@@ -94,7 +96,7 @@ export class IpvsBalancer implements LoadBalancer {
   /** Netlink socket for connection tracking. */
   readonly #conntrack: NetlinkSocket
   /** Flows waiting to be flushed. */
-  readonly #dropped: DroppedTarget[] = []
+  readonly #flowsToFlush: DroppedTarget[] = []
   /** Whether `apply` has been called. Until then, the table holds an earlier run's state. */
   #hasApplied = false
 
@@ -119,7 +121,7 @@ export class IpvsBalancer implements LoadBalancer {
 
   private constructor(
     components: IpvsComponents,
-    parts: {
+    dependencies: {
       readonly table: KernelTable
       readonly desired: DesiredPlacements
       readonly slices: TimeSlices
@@ -129,18 +131,22 @@ export class IpvsBalancer implements LoadBalancer {
   ) {
     const { reason, checkIntervalMs, virtualRanges = PRIVATE_RANGES } = options
     this.#components = components
-    this.#desired = parts.desired
-    this.#conntrack = parts.tracking
+    this.#desired = dependencies.desired
+    this.#conntrack = dependencies.tracking
     this.#checkIntervalMs = checkIntervalMs ?? CHECK_INTERVAL_MS
     this.reason = reason ?? 'the kernel has IPVS'
-    const isOurRange = markRanges(virtualRanges)
+    const isOurMark = createMarkFilter(virtualRanges)
     const isDesired = (key: ServiceKey): boolean =>
       this.#desired.service(serviceText(key)) !== undefined
     const isOurs = (key: ServiceKey): boolean =>
-      key.type === 'mark' && (isOurRange(key.mark) || isDesired(key))
-    this.#reconciler = new TableReconciler({ ...parts, isOurs })
+      key.type === 'mark' && (isOurMark(key.mark) || isDesired(key))
+    this.#reconciler = new TableReconciler({ ...dependencies, isOurs })
     const isRejected = (id: string): boolean => this.#rejections.has(id)
-    this.#marks = new AppliedMarks({ marks: components.marks, desired: parts.desired, isRejected })
+    this.#marks = new AppliedMarks({
+      marks: components.marks,
+      desired: dependencies.desired,
+      isRejected,
+    })
     this.#startTimer()
   }
 
@@ -200,7 +206,7 @@ export class IpvsBalancer implements LoadBalancer {
 
   async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const { services, marks, dropped } = await this.#desired.change(change)
-    this.#dropped.push(...dropped)
+    this.#flowsToFlush.push(...dropped)
     this.#hasApplied = true
     this.#reconciler.markDirty(services)
     this.#marks.markDirty(marks)
@@ -208,13 +214,15 @@ export class IpvsBalancer implements LoadBalancer {
     this.#setRejected((await this.#reconciler.reconcile()).rejected)
     await this.#marks.install()
     await this.#flushDroppedFlows()
-    const refused = [...this.#rejections].map(([id, message]) => ({ id, message }))
-    return [...this.#desired.failures(), ...refused]
+    const rejections = [...this.#rejections].map(([id, message]) => ({ id, message }))
+    return [...this.#desired.failures(), ...rejections]
   }
 
-  /** Flushes flows to removed backends, which would otherwise move only when they expire. */
+  /**
+   * Flushes flows to removed backends. Otherwise they would move to another backend only on expiry.
+   */
   async #flushDroppedFlows(): Promise<void> {
-    const dropped = this.#dropped.splice(0)
+    const dropped = this.#flowsToFlush.splice(0)
     if (dropped.length === 0) return
     try {
       await flushFlows(this.#conntrack, dropped)
@@ -224,13 +232,13 @@ export class IpvsBalancer implements LoadBalancer {
     }
   }
 
-  #setRejected(refused: Rejections): void {
-    const ids = new Set(refused.keys()).symmetricDifference(new Set(this.#rejections.keys()))
-    this.#rejections = refused
+  #setRejected(rejections: Rejections): void {
+    const ids = new Set(rejections.keys()).symmetricDifference(new Set(this.#rejections.keys()))
+    this.#rejections = rejections
     this.#marks.markDirty([...ids].flatMap((id) => this.#desired.markOf(id) ?? []))
   }
 
-  /** Runs periodic checks until closed. A failed check is logged and does not stop the next. */
+  /** Runs periodic checks until closed. A failed check is logged, and later checks still run. */
   #startTimer(): void {
     const { clock, log } = this.#components
     this.#timer = clock.after(this.#checkIntervalMs, () => {
@@ -255,7 +263,7 @@ export class IpvsBalancer implements LoadBalancer {
 }
 
 /** Returns a predicate for the marks of published ports and of addresses in the ranges. */
-function markRanges(ranges: readonly string[]): (mark: number) => boolean {
+function createMarkFilter(ranges: readonly string[]): (mark: number) => boolean {
   const parsed = ranges.map(ipv4Range)
   const isInside = (mark: number): boolean => parsed.some((range) => isInRange(mark, range))
   return (mark) => isPublishedMark(mark) || isInside(mark) || isInside(flipMarkFamily(mark))

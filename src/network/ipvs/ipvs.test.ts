@@ -1,5 +1,6 @@
 /**
- * Tests the pure parts, and the marks against this machine's kernel. The table is tested in VMs.
+ * Tests the pure functions, and tests packet marks against this machine's kernel. The IPVS table is
+ * tested in VMs.
  */
 import test from 'ava'
 import * as fc from 'fast-check'

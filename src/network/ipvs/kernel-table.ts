@@ -2,8 +2,9 @@
  * Reads and writes the IPVS table of a namespace. Long operations yield to the event loop every few
  * milliseconds.
  *
- * The table has no transactions, and its dumps have no consistency marker. There is therefore a
- * single writer, which compares its model with the actual table, especially after an error.
+ * The table has no transactions, and its dumps have no consistency marker. It must therefore have a
+ * single writer, which compares its in-memory model with the actual table, especially after an
+ * error.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Native } from '../../host/addon.ts'
@@ -86,25 +87,25 @@ export class KernelTable implements AsyncDisposable {
   }
 
   /**
-   * Reads the services that match `isListed`.
+   * Reads the services that match `shouldList`.
    *
    * @yields a service with its destinations
    * @throws NetlinkError
    */
-  async *list(isListed: (key: ServiceKey) => boolean): AsyncGenerator<ListedService> {
+  async *list(shouldList: (key: ServiceKey) => boolean): AsyncGenerator<ListedService> {
     for (const message of await this.#socket.dump(dumpServices(this.#family))) {
       await this.#slices.maybeYield()
       const service = decodeService(message)
-      if (!isListed(service.key)) continue
+      if (!shouldList(service.key)) continue
       const found = await this.#socket.dump(dumpDestinations(this.#family, service.key))
       yield { service, destinations: found.map(decodeDestination) }
     }
   }
 
   /** Collects {@link list} into a table for comparison. @throws NetlinkError */
-  async read(isListed: (key: ServiceKey) => boolean): Promise<Map<string, TableService>> {
+  async read(shouldList: (key: ServiceKey) => boolean): Promise<Map<string, TableService>> {
     const table = new Map<string, TableService>()
-    for await (const { service, destinations } of this.list(isListed)) {
+    for await (const { service, destinations } of this.list(shouldList)) {
       const { key, options } = service
       table.set(serviceText(key), tableService(key, options, destinations.map(tableDestination)))
     }
@@ -133,10 +134,10 @@ export class KernelTable implements AsyncDisposable {
   async write(operations: readonly TableOperation[]): Promise<OperationFailure[]> {
     const failures: OperationFailure[] = []
     for (let start = 0; start < operations.length; start += OPERATIONS_PER_BATCH) {
-      const part = operations.slice(start, start + OPERATIONS_PER_BATCH)
-      const requests = part.map((operation) => buildRequest(this.#family, operation))
+      const batch = operations.slice(start, start + OPERATIONS_PER_BATCH)
+      const requests = batch.map((operation) => buildRequest(this.#family, operation))
       for (const { index, error } of await this.#socket.batch(requests)) {
-        const operation = part[index]
+        const operation = batch[index]
         if (operation !== undefined) failures.push({ operation, error })
       }
     }

@@ -4,10 +4,11 @@
  * - IPVS intercepts marked packets on local delivery, and on output for this node's own processes.
  *   Packets carry the mark for that step only, because other programs' rules would misread its bits
  *   (kube-proxy masquerades 0x4000 and drops 0x8000).
- * - Packets to a virtual address are always marked, since only IPVS may answer for it. Packets to a
- *   published port are marked only for new connections, so connections accepted by the userspace
- *   balancer stay with it. IPVS finds its existing connections by address, without a mark.
- * - 127.0.0.0/8 and ::1 stay with the userspace balancer.
+ * - Packets to a virtual address are always marked, since only IPVS may answer on that address.
+ *   Packets to a published port are marked only for new connections, so the userspace balancer
+ *   keeps the connections that it accepted. IPVS finds its existing connections by address, without
+ *   a mark.
+ * - Packets to 127.0.0.0/8 and ::1 are left to the userspace balancer.
  */
 import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
@@ -35,14 +36,14 @@ interface MarkElement {
   readonly element: SetElement
 }
 
-const BY_PORT = 'meta l4proto { tcp, udp, sctp } meta mark set meta l4proto . th dport map'
+const MARK_BY_PORT = 'meta l4proto { tcp, udp, sctp } meta mark set meta l4proto . th dport map'
 const RULES = `    meta mark set ip daddr map @vips return
     meta mark set ip6 daddr map @vips6 return
     ct state established,related return
     ip daddr 127.0.0.0/8 return
     ip6 daddr ::1 return
-    meta nfproto ipv4 fib daddr type local ${BY_PORT} @ports
-    meta nfproto ipv6 fib daddr type local ${BY_PORT} @ports6`
+    meta nfproto ipv4 fib daddr type local ${MARK_BY_PORT} @ports
+    meta nfproto ipv6 fib daddr type local ${MARK_BY_PORT} @ports6`
 
 const UNMARK = '    meta mark @given meta mark set 0'
 

@@ -5,13 +5,14 @@
  * - `conntrack`: tracks connections, so that a replica connecting to itself can be masqueraded and
  *   nft's connection state is accurate.
  * - `expire_nodest_conn`, `expire_quiescent_template`: a client of a deleted backend is reset on
- *   its next packet, and a client of a draining backend gets another one next time. Without these,
- *   its packets are silently dropped.
+ *   its next packet, and a client of a draining backend gets another backend next time. Without
+ *   these settings, the client's packets are silently dropped.
  * - `conn_reuse_mode`: a reused client port gets a backend immediately. Before Linux 5.9, mode 1
  *   adds a one-second delay, so we use 0 there.
- * - `sloppy_tcp`: with `mh`, a connection that lost its entry continues on the same backend.
+ * - `sloppy_tcp`: with the `mh` scheduler, a connection that lost its IPVS entry continues on the
+ *   same backend.
  * - Idle timeouts: 8,100 s for TCP exceeds the two hours after which the kernel sends keepalive
- *   probes. 60 s for UDP lets flows move quickly.
+ *   probes. 60 s for UDP lets flows move to another backend quickly.
  *
  * Source: `Documentation/networking/ipvs-sysctl.rst`.
  */
@@ -52,6 +53,8 @@ export async function setNamespaceSettings(
 }
 
 function isAtLeast(release: string, major: number, minor: number): boolean {
-  const [first = 0, second = 0] = release.split('.', 2).map((part) => Number.parseInt(part, 10))
-  return first > major || (first === major && second >= minor)
+  const [actualMajor = 0, actualMinor = 0] = release
+    .split('.', 2)
+    .map((part) => Number.parseInt(part, 10))
+  return actualMajor > major || (actualMajor === major && actualMinor >= minor)
 }

@@ -25,7 +25,9 @@ export class NftMarks implements PacketMarks {
   }
 
   /**
-   * Creates the table. One left by an earlier run keeps marking until `apply`. @throws SwarmError
+   * Creates the table. A table left by an earlier run keeps marking packets until `apply` is
+   * called.
+   * @throws SwarmError
    */
   static async open(native: Native, options: NftMarksOptions): Promise<NftMarks> {
     const { netns } = options

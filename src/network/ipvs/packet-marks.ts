@@ -11,7 +11,10 @@ export interface MarkChange {
 }
 
 export interface PacketMarks {
-  /** Replaces all marks. @throws SwarmError if the outcome is unknown; call it again */
+  /**
+   * Replaces all marks.
+   * @throws SwarmError if the outcome is unknown, in which case `apply` must be called again
+   */
   apply(desired: readonly PacketMark[]): Promise<void>
   /** Changes the most recently applied marks. @throws the same errors as `apply` */
   change(change: MarkChange): Promise<void>

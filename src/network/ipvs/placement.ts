@@ -3,18 +3,18 @@
  * address family, and the packets that get the mark. See decision 0006.
  *
  * - The mark of a virtual address is the address as a number. Marks of published ports lie in
- *   254.0.0.0/8, which no network uses. IPv6 has separate marks: the corresponding IPv4 address
- *   with its top bit flipped, and 252.0.0.0/8.
- * - A mark service accepts every port of an address, and destinations with port 0 preserve the
- *   original destination port.
+ *   254.0.0.0/8, which no network uses. IPv6 has separate marks: a virtual address uses the
+ *   corresponding IPv4 address with its top bit flipped, and published ports use 252.0.0.0/8.
+ * - A firewall-mark service accepts every port of an address, and destinations with port 0 preserve
+ *   the original destination port.
  * - A published port with no backend that accepts new connections gets no mark. Its packets go to
  *   the userspace balancer or to a closed port, and are refused with a reset. IPVS would instead
- *   send `port unreachable`, which a client on this host misses while it still holds its socket, so
- *   it retries after a second. Existing connections need no mark. A virtual address always keeps
- *   its mark, because otherwise the node's own sockets would answer there.
+ *   send `port unreachable`. A client on this host misses that error while it still holds its
+ *   socket, and retries after a second. Existing connections need no mark. A virtual address always
+ *   keeps its mark, because otherwise the node's own sockets would answer on that address.
  * - A destination with weight 0 keeps its connections and gets no new ones. UDP flows never end, so
- *   on a published UDP port a draining backend is omitted and its flows move, unless there is no
- *   other backend.
+ *   on a published UDP port a draining backend is omitted, which moves its flows to another
+ *   backend. It is kept if there is no other backend.
  */
 import { isIPv4, isIPv6 } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
@@ -29,7 +29,7 @@ import type { TableDestination, TableService } from './table.ts'
 
 /** The first mark for published ports in each family. */
 const PUBLISHED_MARK_BASE = { ipv4: 0xfe00_0000, ipv6: 0xfc00_0000 } as const
-const PUBLISHED_MARKS = 0x100_0000
+const PUBLISHED_MARK_COUNT = 0x100_0000
 /** The bit that distinguishes an IPv6 address's mark from that of its IPv4 counterpart. */
 const IPV6_MARK_BIT = 0x8000_0000
 const PORT_MAX = 65_535
@@ -84,7 +84,7 @@ export function buildPlacement(
   }
 }
 
-/** The firewall mark of a server. */
+/** Returns the firewall mark of a server. */
 export function computeMark(server: VirtualServer): number {
   const { protocol, address, port } = server
   const family = serverFamily(server)
@@ -97,7 +97,7 @@ export function computeMark(server: VirtualServer): number {
 /** Whether a mark belongs to a published port. */
 export function isPublishedMark(mark: number): boolean {
   return Object.values(PUBLISHED_MARK_BASE).some(
-    (base) => mark >= base && mark < base + PUBLISHED_MARKS,
+    (base) => mark >= base && mark < base + PUBLISHED_MARK_COUNT,
   )
 }
 
@@ -160,16 +160,16 @@ function kernelBackends({ protocol, backends }: VirtualServer): readonly Backend
 function buildDestinations(backends: readonly Backend[]): TableDestination[] {
   // Two tasks can share an address when it is reused. The one that is serving wins.
   const byWeight = backends.toSorted((a, b) => a.weight - b.weight)
-  let options = masquerade(0)
+  let options = masqueradeOptions(0)
   return byWeight.map((backend) => {
     // Most weights are equal, so sharing the options object saves memory in a large table.
     if (options.weight !== Math.min(backend.weight, WEIGHT_MAX))
-      options = masquerade(backend.weight)
+      options = masqueradeOptions(backend.weight)
     return { key: { address: backend.address, port: backend.port }, options }
   })
 }
 
-function masquerade(weight: number): DestinationOptions {
+function masqueradeOptions(weight: number): DestinationOptions {
   return {
     forwarding: 'masquerade',
     weight: Math.min(weight, WEIGHT_MAX),

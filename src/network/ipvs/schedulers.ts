@@ -22,7 +22,7 @@ const KINDS: readonly (readonly Scheduler[])[] = [
 const PROBE_MARK = 1
 
 /**
- * Returns those of `names` that the kernel lacks. It tries each one, which loads its module.
+ * Returns the schedulers in `names` that the kernel lacks. Probing a scheduler loads its module.
  * @param socket a `generic` socket in a namespace that is not used for load balancing
  * @throws NetlinkError
  */
