@@ -1,8 +1,9 @@
 /**
  * Chooses the path by which this node's kernel reaches the tasks on each other node. The default is
- * the overlay tunnel. If NAT, two sites with the same private range or a firewall block the tunnel,
- * the mesh is used instead. A tunnel is probed (`tunnel-prober.ts`) only while the nodes have a
- * link. Without a link there is no alternative path either, so nothing changes.
+ * the overlay tunnel. If the tunnel is blocked (by NAT, by a firewall, or because two sites use the
+ * same private range), packets are sent over the mesh instead. A tunnel is probed
+ * (`tunnel-prober.ts`) only while the two nodes have a mesh link. Without a link there is no
+ * alternative to the tunnel, so the path is left unchanged.
  *
  * This class wraps the mesh's links, and reports a path change to their listeners as a link change.
  */
@@ -38,8 +39,8 @@ export interface PathComponents {
   readonly openEcho: (address: string, onReply: (reply: EchoReply) => void) => Promise<EchoSocket>
 }
 
-/** The part of the plane that tunnels depend on. */
-type TunnelledPlane = Pick<DesiredDataPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
+/** The part of the desired data plane that tunnels depend on. */
+type DesiredTunnels = Pick<DesiredDataPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 
 interface Peer {
   readonly prober: TunnelProber
@@ -58,18 +59,18 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   readonly #unsubscribe: () => void
   #echo: { readonly address: string; readonly opened: Promise<EchoSocket | undefined> } | undefined
   #openedEcho: EchoSocket | undefined
-  #plane: { readonly desired: TunnelledPlane; readonly mtu: number } | undefined
+  #dataPlane: { readonly desired: DesiredTunnels; readonly mtu: number } | undefined
   #usesMeshCarrier = false
   #isClosed = false
 
   constructor(components: PathComponents) {
     this.#components = components
-    this.#unsubscribe = components.links.onChange(() => this.#probeChanged())
+    this.#unsubscribe = components.links.onChange(() => this.#probeChangedPaths())
   }
 
   /**
-   * Whether this node carries packets over the mesh. Once true, it stays true until the daemon
-   * restarts, because connections that started on that path must stay on it.
+   * Whether this node sends or accepts overlay packets over the mesh. Once true, it stays true
+   * until the daemon restarts, because connections that started on that path must stay on it.
    */
   get carries(): boolean {
     return this.#usesMeshCarrier
@@ -83,7 +84,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     return this.#components.links.relayTo(nodeId)
   }
 
-  /** Returns which packets the tunnel to a node is known to let through. */
+  /** Returns which packet sizes the tunnel to a node delivers, according to the probes. */
   reachabilityOf(nodeId: string): TunnelReachability {
     return this.#peers.get(nodeId)?.prober.reachability ?? 'all'
   }
@@ -105,28 +106,28 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     this.#notify()
   }
 
-  /** Records the plane that was applied to the kernel, and its MTU. */
-  follow(desired: TunnelledPlane, mtu: number): void {
-    // The plane may finish an apply after this object was closed.
+  /** Records the data plane state that was applied to the kernel, and the overlay's MTU. */
+  follow(desired: DesiredTunnels, mtu: number): void {
+    // The data plane may finish applying a change after this object was closed.
     if (this.#isClosed) return
-    this.#plane = { desired, mtu }
+    this.#dataPlane = { desired, mtu }
     const current = new Set(desired.peers.map(({ nodeId }) => nodeId))
-    for (const nodeId of this.#peers.keys()) if (!current.has(nodeId)) this.#forget(nodeId)
-    this.#probeChanged()
+    for (const nodeId of this.#peers.keys()) if (!current.has(nodeId)) this.#removePeer(nodeId)
+    this.#probeChangedPaths()
   }
 
   close(): void {
     this.#isClosed = true
     this.#unsubscribe()
-    for (const nodeId of this.#peers.keys()) this.#forget(nodeId)
-    this.#plane = undefined
+    for (const nodeId of this.#peers.keys()) this.#removePeer(nodeId)
+    this.#dataPlane = undefined
     this.#closeEcho()
   }
 
   /** Starts probing each tunnel whose path has changed. */
-  #probeChanged(): void {
-    if (this.#plane === undefined) return
-    const { desired, mtu } = this.#plane
+  #probeChangedPaths(): void {
+    if (this.#dataPlane === undefined) return
+    const { desired, mtu } = this.#dataPlane
     const { links } = this.#components
     for (const { nodeId, tunnelAddress, underlayAddress, nextHop } of desired.peers) {
       const link = links.linkTo(nodeId)
@@ -142,7 +143,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     }
   }
 
-  #forget(nodeId: string): void {
+  #removePeer(nodeId: string): void {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return
     peer.pathKey = ''
@@ -162,18 +163,21 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     return peer
   }
 
-  /** Never rejects. A node that cannot send probes assumes that its tunnels work. */
+  /**
+   * Opens the echo socket if necessary and starts probing a peer. Never rejects: a node that cannot
+   * send probes assumes that its tunnels work.
+   */
   async #startProbing(peer: Peer, address: string, mtu: number): Promise<void> {
     const { pathKey } = peer
     if (this.#echo?.address !== address) {
       this.#closeEcho()
-      this.#echo = { address, opened: this.#open(address) }
+      this.#echo = { address, opened: this.#openEchoSocket(address) }
     }
     this.#openedEcho = await this.#echo.opened
     if (this.#openedEcho !== undefined && peer.pathKey === pathKey) peer.prober.begin(mtu)
   }
 
-  async #open(address: string): Promise<EchoSocket | undefined> {
+  async #openEchoSocket(address: string): Promise<EchoSocket | undefined> {
     const { openEcho, log } = this.#components
     try {
       return await openEcho(address, ({ from, bytes }) => this.#onReply(from, bytes))

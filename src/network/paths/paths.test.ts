@@ -61,7 +61,7 @@ class Fixture {
     }
     this.paths = new OverlayPaths({ clock, log: silentLogger, links, openEcho })
     this.paths.onChange(() => (this.changes += 1))
-    // The paths also follow link changes themselves.
+    // On a link change, apply the data plane again so that the paths are re-evaluated.
     links.onChange(() => this.paths.follow(this.plane(), MTU))
   }
 
@@ -80,7 +80,7 @@ class Fixture {
   }
 }
 
-test('no probes are sent after closing, even if the plane changes', async (t) => {
+test('no probes are sent after closing, even if the data plane changes', async (t) => {
   const fixture = new Fixture()
   fixture.paths.close()
   fixture.paths.follow(fixture.plane(), MTU)

@@ -8,11 +8,11 @@
  *    └─ small probe unanswered ──┘   └── small probe answered ──┘
  * ```
  *
- * Only packets of the overlay's full MTU prove that a tunnel works, because some paths drop them
- * while passing small ones. Late replies count too, so that a slow link is not mistaken for a
- * blocked one. The previous state holds until a reply arrives or the probes run out, and initially
- * the tunnel is assumed to work. The peer may still be setting up its end, so probes are repeated
- * for a while.
+ * Only packets of the overlay's full MTU prove that a tunnel works, because some paths drop large
+ * packets while delivering small ones. Late replies count too, so that a slow link is not mistaken
+ * for a blocked one. The previous state holds until a reply arrives or all attempts have failed.
+ * Initially the tunnel is assumed to work. The peer may still be setting up its end, so probes are
+ * repeated for a while.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -22,9 +22,9 @@ import { ECHO_BYTES_MIN } from './echo-socket.ts'
 export const PROBE_INTERVAL_MS = 400
 /**
  * Number of unanswered attempts (ten seconds) after which the tunnel counts as blocked. Switching
- * paths breaks masqueraded connections, so a briefly overloaded host must not trigger it. Large
- * probes are only sent on attempts 1, 2, 4, 8 and so on, because sending all of them would saturate
- * a 4 kB/s link.
+ * paths breaks masqueraded connections, so a briefly overloaded host must not trigger a switch.
+ * Large probes are only sent on attempts 1, 2, 4, 8 and so on, because sending one on every attempt
+ * would saturate a 4 kB/s link.
  */
 export const PROBE_ATTEMPTS = 25
 /**
@@ -32,7 +32,8 @@ export const PROBE_ATTEMPTS = 25
  */
 const SMALL_PROBE_ATTEMPTS = 3
 /**
- * Interval between checks of a working tunnel. Both ends probe, so there is one every ten seconds.
+ * Interval between checks of a working tunnel. Both ends probe, so the tunnel is checked every ten
+ * seconds on average.
  */
 export const OPEN_CHECK_MS = 20_000
 /** Interval between checks of a blocked tunnel. It doubles while only small packets pass. */
@@ -67,9 +68,9 @@ export class TunnelProber {
   #timer: Timer | undefined
   /** How many times the delay between probes of a blocked tunnel has doubled. */
   #backoffSteps = 0
-  /** Whether a small packet has passed since the path last changed. */
+  /** Whether a small probe has been answered since the path last changed. */
   #hasSmallReply = false
-  #checks = 0
+  #checkCount = 0
 
   constructor(components: ProberComponents, presumed: TunnelReachability = 'all') {
     this.#reachability = presumed
@@ -91,7 +92,7 @@ export class TunnelProber {
 
   /** Adopts the peer's view that the tunnel is blocked, until a probe is answered. */
   assumeBlocked(): void {
-    if (this.#probing?.size === 'large') this.#set('none')
+    if (this.#probing?.size === 'large') this.#setReachability('none')
   }
 
   /** Stops probing and keeps the current result. */
@@ -104,7 +105,7 @@ export class TunnelProber {
   onReply(bytes: number): void {
     if (bytes >= this.#largeBytes) {
       this.#backoffSteps = 0
-      this.#set('all')
+      this.#setReachability('all')
       this.#scheduleCheck(OPEN_CHECK_MS)
       return
     }
@@ -142,7 +143,7 @@ export class TunnelProber {
 
   #onTimeout(size: 'small' | 'large'): void {
     if (size === 'small') this.#hasSmallReply = false
-    this.#set(this.#hasSmallReply ? 'small' : 'none')
+    this.#setReachability(this.#hasSmallReply ? 'small' : 'none')
     this.#scheduleCheck(
       backoffMs(this.#backoffSteps, { minMs: BLOCKED_CHECK_MS, maxMs: BLOCKED_CHECK_MS_MAX }),
     )
@@ -157,12 +158,12 @@ export class TunnelProber {
   }
 
   #check(): void {
-    this.#checks += 1
-    const isLarge = this.#reachability === 'all' && this.#checks % CHECKS_PER_LARGE_PROBE === 0
+    this.#checkCount += 1
+    const isLarge = this.#reachability === 'all' && this.#checkCount % CHECKS_PER_LARGE_PROBE === 0
     this.#probe(isLarge ? 'large' : 'small')
   }
 
-  #set(reachability: TunnelReachability): void {
+  #setReachability(reachability: TunnelReachability): void {
     if (reachability === this.#reachability) return
     this.#reachability = reachability
     this.#components.changed()

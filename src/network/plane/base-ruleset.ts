@@ -6,9 +6,9 @@
  * applies to every balancer. A task may reach the members of its networks, the resolver and
  * external addresses. Apart from that, only replies may enter the cluster's ranges. One more rule
  * runs after the balancers and rejects any packet for a virtual address that no balancer claimed.
- * Virtual addresses are local, so without that rule every port of the host would be open on each of
- * them. The node itself answers pings from network members, so that a user who tests a service name
- * with `ping` does not conclude that the service is down.
+ * Virtual addresses are local, so without that rule every port of the host would be open on each
+ * virtual address. The node itself answers pings that network members send to a virtual address, so
+ * that a user who tests a service name with `ping` does not conclude that the service is down.
  *
  * A task's set of networks is represented by one number, its profile, which is held in the packet
  * mark during the lookup. Every packet in the original direction of a connection is looked up, so a
@@ -17,26 +17,27 @@
  *
  * Return paths are symmetric. An external connection that arrives through the tunnel is marked with
  * its ingress node, identified by that node's MAC address. Replies get the same mark and are routed
- * back to that node. Traffic that originates on another node, or that its containers send under its
- * address, is masqueraded. Otherwise that node would treat its own address as spoofed on incoming
- * packets and as local on replies.
+ * back to that node. Traffic whose source is another node's address, whether that node or one of
+ * its containers sent it, is masqueraded. Otherwise that node would treat its own address as
+ * spoofed on incoming packets and as local on replies.
  *
- * A replica therefore sees the client's real address, whichever node the client connected to. A
- * client picks source ports per destination, so it may use the same port for two nodes, and both
- * nodes may pick the same replica. That gives two connections with the same 4-tuple. To keep them
- * apart, the original direction is tracked in a conntrack zone for the ingress node. If the replies
- * would be ambiguous, the kernel gives the later connection a different source port, as it does
- * when masquerading. IPVS is unaware of this and would match the replies to its own connection with
- * that 4-tuple. External connections therefore enter the tunnel with a different source port, from
- * a range that clients rarely use. Datagrams are exempt, because a reply that is in flight when
- * their flow moves could not be mapped back to the client's port.
+ * With symmetric return paths, a replica sees the client's real address, whichever node the client
+ * connected to. A client picks source ports per destination, so it may use the same port for two
+ * nodes, and both nodes may pick the same replica. That gives two connections with the same
+ * 4-tuple. To keep them apart, the original direction is tracked in a conntrack zone for the
+ * ingress node. If the replies would be ambiguous, the kernel gives the later connection a
+ * different source port, as it does when masquerading. IPVS is unaware of the new port and would
+ * match the replies to its own connection with that 4-tuple. External connections therefore enter
+ * the tunnel with a different source port, from a range that clients rarely use. Datagrams are
+ * exempt, because a reply that is in flight when their flow moves could not be mapped back to the
+ * client's port.
  *
  * Traffic between a task on an encrypted network and other nodes may only use an encrypting device.
- * This holds before a route has been installed, and also for packets that an attacker injects on
- * the wire. Devices whose names start with `sk` lead either to tasks or to an encrypted path. There
- * is one exception. IPVS routes by destination only, so a task that is also on an unencrypted
- * network may reach that network's members in clear text, if they are known not to be on an
- * encrypted network.
+ * This holds even before a route has been installed, and also for packets that an attacker injects
+ * on the wire. Devices whose names start with `sk` lead either to tasks or to an encrypted path.
+ * There is one exception, because IPVS routes by destination only: a task that is also on an
+ * unencrypted network may reach members of that network in clear text, provided that those members
+ * are known not to be on an encrypted network.
  *
  * Containers may not send to any node's tunnel port, because the encapsulated frame would appear to
  * come from a peer.

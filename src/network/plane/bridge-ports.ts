@@ -4,8 +4,8 @@
  *
  * On hosts that filter bridged packets, as Docker and Kubernetes hosts do, a packet that a balancer
  * sends back to the bridge it came from is bridged instead of routed (`br_nf_pre_routing_finish`),
- * so isolated ports would drop it. Ports are therefore open when the port guard separates the tasks
- * (`port-guard.ts`), and isolated otherwise.
+ * so isolated ports would drop it. Ports are therefore only isolated if the port guard
+ * (`port-guard.ts`) does not already separate the tasks.
  */
 import { vethName } from '../../host/kernel-names.ts'
 import type { HostSettings } from '../host-settings.ts'
@@ -27,7 +27,10 @@ export function portFlags(isGuarded: boolean): {
   return { isolated: !isGuarded, hairpin: isGuarded }
 }
 
-/** Opens the ports of guarded tasks and isolates all others. @throws NetlinkError */
+/**
+ * Turns isolation off for the ports of tasks that the port guard covers, and on for all other
+ * ports. @throws NetlinkError
+ */
 export async function ensurePorts(
   socket: NetlinkSocket,
   master: number,

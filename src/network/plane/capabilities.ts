@@ -36,7 +36,7 @@ interface Capability {
 interface NetworkCapabilities {
   readonly root: Capability
   readonly addon: Capability
-  /** Whether `nft` can load the plane's rules, including a NAT chain. */
+  /** Whether `nft` can load the data plane's rules, including a NAT chain. */
   readonly nftables: Capability
   readonly vxlan: Capability
   readonly ipvs: Capability
@@ -44,7 +44,9 @@ interface NetworkCapabilities {
   readonly missingSchedulers: readonly Scheduler[]
   /** Whether the nftables `bridge` family is available to filter each task's frames. */
   readonly portGuard: Capability
-  /** Whether a TAP device, whose packets this process encrypts, can be created. */
+  /**
+   * Whether a TAP device can be created. This process encrypts the packets that pass through it.
+   */
   readonly encryption: Capability
   readonly macvlan: Capability
   readonly ipvlan: Capability
@@ -76,7 +78,10 @@ export async function probeCapabilities(load: NativeLoad): Promise<NetworkCapabi
   }
 }
 
-/** Chooses the best balancer that the host supports, but none better than `best`. */
+/**
+ * Chooses the best balancer that the host supports, in the order IPVS, nftables, userspace.
+ * Balancers that come before `best` are not considered.
+ */
 export function chooseDriver(
   found: NetworkCapabilities,
   best: DriverChoice['driver'] = 'ipvs',
@@ -111,21 +116,21 @@ function sameForAll(capability: Capability): KernelCapabilities {
 async function probeKernel(native: Native, netns: string): Promise<KernelCapabilities> {
   const { ipvs, missingSchedulers: absent } = await probeIpvs(native, netns)
   return {
-    nftables: await attempt('nftables with nat', () => probeNft(netns)),
-    vxlan: await attempt('VXLAN devices', () =>
+    nftables: await runProbe('nftables with nat', () => probeNft(netns)),
+    vxlan: await runProbe('VXLAN devices', () =>
       withSocket(native, { protocol: 'route', netns }, (socket) =>
         socket.request(newLink({ name: 'probe0' }, { kind: 'vxlan', id: 1, port: 4789 })),
       ),
     ),
     ipvs,
     missingSchedulers: absent,
-    portGuard: await attempt('nftables for bridges', () => probeGuard(netns)),
-    encryption: await attempt('TUN devices', () => probeTap(native, netns)),
-    macvlan: await attempt('macvlan devices', () =>
-      probeChild(native, netns, (parent) => ({ kind: 'macvlan', parent, mode: 'bridge' })),
+    portGuard: await runProbe('nftables for bridges', () => probeGuard(netns)),
+    encryption: await runProbe('TUN devices', () => probeTap(native, netns)),
+    macvlan: await runProbe('macvlan devices', () =>
+      probeChildDevice(native, netns, (parent) => ({ kind: 'macvlan', parent, mode: 'bridge' })),
     ),
-    ipvlan: await attempt('ipvlan devices', () =>
-      probeChild(native, netns, (parent) => ({ kind: 'ipvlan', parent, mode: 'l2' })),
+    ipvlan: await runProbe('ipvlan devices', () =>
+      probeChildDevice(native, netns, (parent) => ({ kind: 'ipvlan', parent, mode: 'l2' })),
     ),
   }
 }
@@ -139,7 +144,7 @@ async function probeTap(native: Native, netns: string): Promise<void> {
 }
 
 /** Tries to create a device on top of a parent device. */
-async function probeChild(
+async function probeChildDevice(
   native: Native,
   netns: string,
   childKind: (parent: number) => LinkKind,
@@ -163,7 +168,7 @@ async function probeIpvs(
   netns: string,
 ): Promise<Pick<KernelCapabilities, 'ipvs' | 'missingSchedulers'>> {
   let absent: readonly Scheduler[] = []
-  const ipvs = await attempt('IPVS', () =>
+  const ipvs = await runProbe('IPVS', () =>
     withSocket(native, { protocol: 'generic', netns }, async (socket) => {
       absent = await missingSchedulers(socket)
     }),
@@ -187,7 +192,7 @@ async function probeGuard(netns: string): Promise<void> {
   )
 }
 
-/** Loads the plane's real rules, with one element in each set. */
+/** Loads the data plane's real rules, with one element in each set. */
 async function probeNft(netns: string): Promise<void> {
   const examples = {
     address: '192.0.2.1',
@@ -204,7 +209,7 @@ async function probeNft(netns: string): Promise<void> {
   await runNft(script, netns)
 }
 
-async function attempt(subject: string, step: () => Promise<unknown>): Promise<Capability> {
+async function runProbe(subject: string, step: () => Promise<unknown>): Promise<Capability> {
   try {
     await step()
     return available(`the kernel has ${subject}`)

@@ -1,19 +1,19 @@
 /**
  * Finds cluster ranges that overlap a network this host already uses, such as its LAN, a VPN or
- * another cluster. Making such a range local, or closing it to non-members, would disconnect the
- * host, so the range is skipped and reported. This module is pure.
+ * another cluster. Making an overlapping range local, or closing it to non-members, would
+ * disconnect the host, so the range is skipped and reported. This module is pure.
  */
 import { ipv4Range, rangesOverlap } from '../../base/ipv4.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** An interface address or route destination on a device that does not belong to the plane. */
+/** An interface address or route destination on a device that does not belong to the data plane. */
 export interface ForeignAddress {
   readonly device: string
   /** For example `192.168.1.7/24`. Prefixes that are not IPv4 are ignored. */
   readonly prefix: string
   /**
-   * True for a route, such as a VPN installs. A route that is wider than a cluster range does not
-   * conflict with it, because the plane's own route is more specific.
+   * True for a route, such as one that a VPN installs. A route that is wider than a cluster range
+   * does not conflict with that range, because the data plane's own route is more specific.
    */
   readonly isRoute?: boolean
 }
@@ -46,7 +46,10 @@ export function findConflicts(
   })
 }
 
-/** Removes `ranges` from the plane. Returns undefined if they include this node's subnet. */
+/**
+ * Removes `ranges` from the desired data plane. Returns undefined if they include this node's
+ * subnet.
+ */
 export function withoutRanges(
   desired: DesiredDataPlane,
   ranges: readonly string[],
