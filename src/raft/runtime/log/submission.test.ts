@@ -47,13 +47,13 @@ test('a command that is not a Uint8Array is rejected and changes nothing', async
 test('every member accepts commands and responds from its own state machine', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const [one, two] = others(cluster, leader.id).map((id) => cluster.raft(id))
+  const [followerA, followerB] = others(cluster, leader.id).map((id) => cluster.raft(id))
   const first = await cluster.settled(
-    at([one], 0)?.submit(bytes('a')) ?? Promise.reject(new Error()),
+    at([followerA], 0)?.submit(bytes('a')) ?? Promise.reject(new Error()),
   )
   t.is(first.response, 1)
   t.is(first.term, leader.term)
-  const all = [leader, one, two].flatMap((raft) =>
+  const all = [leader, followerA, followerB].flatMap((raft) =>
     raft === undefined ? [] : [raft.submit(bytes('b'))],
   )
   const results = await cluster.settled(Promise.all(all))

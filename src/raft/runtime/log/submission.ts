@@ -1,8 +1,8 @@
 /**
- * Submits commands from any member: the leader applies them, and the others forward them to it. An
- * attempt that certainly had no effect is retried until the caller's timeout, but one that may have
- * taken effect never is. The response comes from the local state machine, which applies the same
- * entry, so responses never cross the network.
+ * Submits commands from any member. The leader applies a command itself, and any other member
+ * forwards it to the leader. An attempt that certainly had no effect is retried until the caller's
+ * timeout. An attempt that may have taken effect is never retried. The response comes from the
+ * local state machine, which applies the same entry, so responses never cross the network.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { isRaftError, RaftError, type RaftErrorCode } from '../../base/errors.ts'
@@ -64,7 +64,10 @@ const PASS_THROUGH_CODES: ReadonlySet<string> = new Set<RaftErrorCode>([
   'RESOURCE_EXHAUSTED',
 ])
 
-/** Applies a forwarded command. If the leader stops or fails, the outcome is unknown. */
+/**
+ * Applies a forwarded command on the leader. If the leader stops or fails meanwhile, the outcome is
+ * unknown, which is reported as TIMED_OUT.
+ */
 export async function applyForwarded(
   raft: Pick<Submitter<unknown>, 'apply'>,
   command: Uint8Array,

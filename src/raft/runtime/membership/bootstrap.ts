@@ -1,7 +1,7 @@
 /**
  * Bootstraps a new cluster. Each initial member becomes one committed configuration entry at the
- * start of the log (etcd-io/raft `bootstrap.go`), so members that join later learn of them through
- * normal replay. Every initial member must be given the same list.
+ * start of the log (etcd-io/raft `bootstrap.go`), so members that join later learn about the
+ * initial members through normal log replay. Every initial member must be given the same list.
  */
 import { RaftError } from '../../base/errors.ts'
 import { encodeConfChange } from '../../core/membership/conf-change-codec.ts'

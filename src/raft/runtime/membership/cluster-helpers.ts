@@ -48,8 +48,11 @@ export function runAndGetErrorCode(
   return cluster.settled(errorCodeOf(promise))
 }
 
-/** Returns each running member's entries in the committed range that all of them have. */
-async function logs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])[]> {
+/**
+ * Returns each running member's log entries, limited to the committed range that all members still
+ * have.
+ */
+async function readCommonLogs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])[]> {
   const from = Math.max(...cluster.running.map((raft) => raft.stats().firstIndex))
   const to = Math.min(...cluster.running.map(({ commitIndex }) => commitIndex))
   return Promise.all(cluster.running.map(({ id }) => cluster.node(id).logStore.read(from, to + 1)))
@@ -65,7 +68,9 @@ export async function isConsistent(
 ): Promise<boolean> {
   await cluster.leader()
   await cluster.converged()
-  const [first, ...otherLogs] = (await logs(cluster)).map((entries) => JSON.stringify(entries))
+  const [first, ...otherLogs] = (await readCommonLogs(cluster)).map((entries) =>
+    JSON.stringify(entries),
+  )
   const machines = cluster.running.map(({ id }) => cluster.commands(id).join())
   const applied = new Set(cluster.commands(at(cluster.running, 0).id))
   const isSame = otherLogs.every((item) => item === first) && new Set(machines).size === 1

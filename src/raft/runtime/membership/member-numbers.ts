@@ -1,9 +1,9 @@
 /**
  * Members have string IDs in the API and numbers in the core. The number is a hash of the ID, so
- * all nodes derive the same one without coordination, and a node can respond to a non-member, such
- * as the leader of a cluster that it is about to join. Numbers have 53 bits to fit JavaScript's
- * safe integers. An ID that collides with an existing member's is rejected when it is added (about
- * 1 in 10^10 with 1,000 members).
+ * all nodes derive the same number without coordination. This also lets a node respond to a
+ * non-member, such as the leader of a cluster that the node is about to join. Numbers have 53 bits
+ * to fit JavaScript's safe integers. An ID whose number collides with an existing member's is
+ * rejected when it is added (a chance of about 1 in 10^10 with 1,000 members).
  */
 import { createHash } from 'node:crypto'
 import type { PeerId } from '../../core/log/entry.ts'

@@ -1,6 +1,6 @@
 /**
- * Keeps the current membership together with the IDs of members and recent senders, so that the two
- * are always updated together.
+ * Holds the current membership and the map from member numbers to server IDs (for members and
+ * recent senders), so that the two are always updated together.
  */
 import type { ConfState, Index, PeerId } from '../../core/log/entry.ts'
 import { MemberNames, memberNumber } from './member-numbers.ts'
@@ -50,7 +50,10 @@ export class Members {
     return this.#names.recordSender(id)
   }
 
-  /** Applies the configuration change at `index`, which yields `conf` and lists `servers`. */
+  /**
+   * Applies the configuration change at `index`. `conf` is the resulting configuration, and
+   * `servers` are the IDs and addresses that the change carries.
+   */
   change(conf: ConfState, servers: readonly NamedAddress[], index: Index): void {
     this.replace(this.#membership.withChange(conf, servers, index))
   }

@@ -44,16 +44,16 @@ export function toConfChange(
   changes: readonly MembershipChange[],
 ): ConfChange {
   checkIds(membership, changes)
-  const singles = changes.map(toSingle)
-  checkVotersLeft(membership, singles)
+  const singleChanges = changes.map(toSingleChange)
+  checkVotersRemain(membership, singleChanges)
   const named = changes.filter((change): change is MembershipChange & NamedAddress => {
     return change.type === 'addVoter' || change.type === 'addLearner'
   })
   const context = encodeContext(named.map(({ id, address }) => ({ id, address })))
-  return { transition: 'auto', changes: singles, context }
+  return { transition: 'auto', changes: singleChanges, context }
 }
 
-function toSingle(change: MembershipChange): ConfChangeSingle {
+function toSingleChange(change: MembershipChange): ConfChangeSingle {
   const peer = memberNumber(change.id)
   switch (change.type) {
     case 'addVoter':
@@ -85,9 +85,12 @@ function checkIds(membership: Membership, changes: readonly MembershipChange[]):
   }
 }
 
-function checkVotersLeft(membership: Membership, singles: readonly ConfChangeSingle[]): void {
+function checkVotersRemain(
+  membership: Membership,
+  singleChanges: readonly ConfChangeSingle[],
+): void {
   const voters = new Set<PeerId>(membership.conf.voters)
-  for (const { type, peer } of singles) {
+  for (const { type, peer } of singleChanges) {
     if (type === 'addVoter') voters.add(peer)
     else voters.delete(peer)
   }

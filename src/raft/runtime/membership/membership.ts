@@ -1,8 +1,8 @@
 /**
- * Server IDs and addresses. The core only knows numbers and suffrage (`ConfState`). IDs and
- * addresses are stored in the `context` of configuration changes and in the membership bytes of
- * snapshots, so replicas that have applied the same log know the same servers. The core is always
- * the authority on suffrage.
+ * Server IDs and addresses. The core only knows each member's number and whether it votes
+ * (`ConfState`). IDs and addresses are stored in the `context` of configuration changes and in the
+ * membership bytes of snapshots, so replicas that have applied the same log know the same servers.
+ * The core is always the authority on who votes.
  */
 import { Packr } from 'msgpackr'
 import { RaftError } from '../../base/errors.ts'
@@ -66,7 +66,8 @@ export class Membership {
   }
 
   /**
-   * Returns the membership after the change at `index`, which yields `conf` and lists `servers`.
+   * Returns the membership after the change at `index`. `conf` is the resulting configuration, and
+   * `servers` are the IDs and addresses that the change carries.
    */
   withChange(conf: ConfState, servers: readonly NamedAddress[], index: Index): Membership {
     const names = new Map(this.#names)

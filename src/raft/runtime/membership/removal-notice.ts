@@ -1,7 +1,7 @@
 /**
  * A leader stops sending to a member once it applies that member's removal, so the member would
- * never learn that the removal is committed. A final heartbeat with the commit index notifies it,
- * provided that it has the entry.
+ * never learn that the removal is committed. The leader therefore sends a final heartbeat with the
+ * commit index. This notifies the member, provided that it has received the removal entry.
  */
 import type { ConfChange, Index } from '../../core/log/entry.ts'
 import type { HeartbeatRequest } from '../../core/message.ts'

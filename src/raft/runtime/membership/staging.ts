@@ -2,11 +2,11 @@
  * Stages new voters. A voter that lacks the log reduces availability, because it raises the quorum
  * but cannot contribute until it has caught up. A staged server therefore joins as a learner and
  * catches up in rounds, each of which replicates everything that the leader had when the round
- * began. It is promoted once a round takes at most an election timeout, since the remaining gap is
- * then small.
+ * began. The server is promoted once a round takes at most an election timeout, since the remaining
+ * gap is then small.
  *
  *   not a member ─► learner ─► round ─► … ─► round within an election timeout ─► voter
- *                                 └─► no progress, time over, leader lost: stays a learner
+ *                                 └─► no progress, timeout, leadership lost: stays a learner
  *
  * Source: Ongaro §4.2.1; LogCabin's staging; etcd, which does not promote a lagging learner.
  */
@@ -56,7 +56,7 @@ interface StagingComponents {
 interface Candidate {
   readonly id: ServerId
   readonly address: string
-  /** The leader's term. Staging is abandoned when it ends. */
+  /** The leader's term. Staging is abandoned when this term ends. */
   readonly term: Term
   readonly endMs: number
   readonly signal: AbortSignal
@@ -132,14 +132,15 @@ export class Staging {
       await this.#proposeChange(candidate, 'addLearner')
     }
     for (;;) {
-      // Wait before timing the round, because progress made before a long wait proves nothing.
+      // Wait for any pending change before timing the round. A fast round that is followed by a
+      // long wait does not show that the server is still caught up.
       await this.#waitForPendingChange(candidate)
       const startMs = clock.monotonicMs()
       await this.#waitForCatchUp(candidate, raft.lastIndex)
       candidate.rounds += 1
       this.#emit(candidate, 'caughtUpRound')
       if (this.#components.isChangePending()) continue
-      if (clock.monotonicMs() - startMs <= this.#electionMs) break
+      if (clock.monotonicMs() - startMs <= this.#electionTimeoutMs) break
     }
     return this.#proposeChange(candidate, 'addVoter')
   }
@@ -195,17 +196,20 @@ export class Staging {
     }
     const nowMs = clock.monotonicMs()
     if (nowMs >= endMs) throw new RaftError('TIMED_OUT', `server ${id} did not catch up in time`)
-    if (nowMs - sinceMs >= CATCH_UP_STALL_TIMEOUTS * this.#electionMs) {
+    if (nowMs - sinceMs >= CATCH_UP_STALL_TIMEOUTS * this.#electionTimeoutMs) {
       throw new RaftError('TIMED_OUT', `server ${id} is not making progress; it remains a learner`)
     }
   }
 
   #hasRecentContact(id: ServerId): boolean {
     const lastMs = this.#components.raft.lastContactMs(id)
-    return lastMs !== undefined && this.#components.clock.monotonicMs() - lastMs <= this.#electionMs
+    return (
+      lastMs !== undefined &&
+      this.#components.clock.monotonicMs() - lastMs <= this.#electionTimeoutMs
+    )
   }
 
-  get #electionMs(): number {
+  get #electionTimeoutMs(): number {
     const { tickMs, electionTicks } = this.#components.options()
     return tickMs * electionTicks
   }
@@ -225,7 +229,10 @@ export function notCaughtUpError(id: ServerId): RaftError {
   return new RaftError('FAILED_PRECONDITION', message)
 }
 
-/** A server that was removed during staging must not be re-added as a voter. */
+/**
+ * Builds the error for a server that was removed during staging, which must not be re-added as a
+ * voter.
+ */
 function removedError({ id }: Candidate): RaftError {
   return new RaftError('NOT_FOUND', `server ${id} was removed during staging`)
 }

@@ -9,7 +9,7 @@ import type { CounterName, MetricsSink } from './metrics.ts'
 import type { ServerId } from '../ports.ts'
 
 /** Events that are counted. */
-const COUNTED: Partial<Record<CoreEvent['type'], CounterName>> = {
+const EVENT_COUNTERS: Partial<Record<CoreEvent['type'], CounterName>> = {
   electionStarted: 'raft_elections_started_total',
   quorumLost: 'raft_quorum_lost_total',
   proposalDropped: 'raft_proposals_dropped_total',
@@ -42,7 +42,7 @@ export class EventReporter {
   }
 
   report(event: CoreEvent): void {
-    const counter = COUNTED[event.type]
+    const counter = EVENT_COUNTERS[event.type]
     if (counter !== undefined) this.#metrics?.count(counter, 1)
     const warning = WARNINGS[event.type]
     if (warning === undefined) this.#log.debug(this.#fields(event), 'raft core event')

@@ -14,7 +14,8 @@ export class LatestValue<T> {
   }
 
   /**
-   * Iterates over the current value and its changes until `signal` aborts. Supports one reader.
+   * Iterates over the current value and its changes until `signal` aborts, then calls `release`.
+   * Supports one reader.
    * @yields the latest value
    */
   async *iterate(release: () => void, signal?: AbortSignal): AsyncGenerator<T> {
