@@ -60,9 +60,9 @@ function start(t: ExecutionContext, id: string): Member {
     process: child,
     request: async (line) => {
       const response = once(lines, 'line')
-      const end = once(child, 'exit').then(() => Promise.reject(new Error(`${id}: ${errors}`)))
+      const exited = once(child, 'exit').then(() => Promise.reject(new Error(`${id}: ${errors}`)))
       child.stdin.write(`${line}\n`)
-      const [text] = (await Promise.race([response, end])) as [string]
+      const [text] = (await Promise.race([response, exited])) as [string]
       return text
     },
   }
@@ -93,7 +93,7 @@ test.serial(
 
 test.serial('the type declarations of all entry points compile', async (t) => {
   t.timeout(TIMEOUT_MS)
-  const use = `import { JsonMachine, Raft, type Applied } from 'raft-ts'
+  const source = `import { JsonMachine, Raft, type Applied } from 'raft-ts'
 import { logStoreConformance, type LogStore } from 'raft-ts/storage'
 import { MemoryNetwork } from 'raft-ts/testing'
 import type { Transport } from 'raft-ts/transport'
@@ -104,7 +104,7 @@ export const applied: Applied<number> = await raft.submit(counter.encode(1))
 export const values = [logStoreConformance, MemoryNetwork]
 export type Ports = [Transport, LogStore]
 `
-  await writeFile(join(folder, 'use.mts'), use)
+  await writeFile(join(folder, 'use.mts'), source)
   const compiler = [join(root, 'node_modules/typescript/bin/tsc'), '--strict', '--noEmit']
   const options = [
     '--module',

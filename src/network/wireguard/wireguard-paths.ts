@@ -1,11 +1,12 @@
 /**
  * Determines which nodes are reached over WireGuard. Whenever their link or a key changes, two
- * nodes exchange public keys over the mesh, which authenticates them. A tunnel counts as open once
- * large packets have crossed it in both directions, and stays open while small ones do
- * (`../paths/tunnel-prober.ts`). Otherwise the mesh carries the packets. Each node decides
- * independently and accepts packets on both paths.
+ * nodes exchange public keys over the mesh, which authenticates both nodes. A tunnel counts as open
+ * once large packets have crossed it in both directions, and stays open as long as small packets
+ * still cross it (`../paths/tunnel-prober.ts`). While a tunnel is not open, the mesh carries the
+ * packets. Each node decides independently and accepts packets on both paths.
  *
- * Metered links get no tunnel, because its handshakes and probes would exceed their entire budget.
+ * Metered links get no tunnel, because a tunnel's handshakes and probes would exceed such a link's
+ * entire traffic budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { PlanePeer, DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
@@ -15,10 +16,13 @@ import { TunnelProber } from '../paths/tunnel-prober.ts'
 import type { Tunnels } from './kernel-tunnels.ts'
 import { wireguardAddress } from './layout.ts'
 
-/** The key exchange method. The request and the response are each a key, or empty for none. */
+/**
+ * The key exchange method. The request and the response are each a public key, or an empty string
+ * if the sender has no key to offer.
+ */
 export const KEYS_METHOD = 'network.wireguard'
 
-const KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
+const KEY_PATTERN = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
 export interface WireguardComponents extends Omit<PathComponents, 'links'> {
   readonly links: Pick<PathComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
@@ -31,7 +35,10 @@ export interface WireguardComponents extends Omit<PathComponents, 'links'> {
 interface Peer {
   readonly key: string | undefined
   readonly prober: TunnelProber
-  /** A key for the inputs of the running probe. When it changes, probing restarts. */
+  /**
+   * Identifies the inputs of the running probe (the peer's address and the MTU). When it changes,
+   * probing restarts.
+   */
   probeKey: string
 }
 
@@ -63,8 +70,8 @@ export class WireguardPaths {
   }
 
   /**
-   * Records a node's key and returns ours. A node without a key starts its own exchange once it has
-   * one.
+   * Records another node's key and returns this node's key. If this node has no key yet, it starts
+   * an exchange of its own once it has one.
    */
   handleKeyExchange(nodeId: string, key: unknown): string {
     this.#recordKey(nodeId, key)
@@ -72,7 +79,8 @@ export class WireguardPaths {
   }
 
   /**
-   * Records the plane and tunnels that were applied to the kernel. Calls must not overlap.
+   * Records the desired state and the tunnels that were applied to the kernel. Calls must not
+   * overlap.
    * @throws NetlinkError
    */
   async follow(
@@ -162,16 +170,16 @@ export class WireguardPaths {
   }
 
   /**
-   * Exchanges keys with a node. A failure is retried at the plane's next full comparison with the
-   * kernel.
+   * Exchanges keys with a node. A failed exchange is retried at the data plane's next full resync
+   * with the kernel.
    */
   async #exchangeKeys(nodeId: string, key: string): Promise<void> {
     const { exchangeKeys, log } = this.#components
     this.#sentKeys.set(nodeId, key)
     try {
-      const theirs = await exchangeKeys(nodeId, key)
+      const peerKey = await exchangeKeys(nodeId, key)
       // A daemon that has just started has no key yet, although its kernel still has the tunnel.
-      if (theirs !== '' || key === '') this.#recordKey(nodeId, theirs)
+      if (peerKey !== '' || key === '') this.#recordKey(nodeId, peerKey)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#sentKeys.delete(nodeId)
@@ -182,7 +190,7 @@ export class WireguardPaths {
   #recordKey(nodeId: string, received: unknown): void {
     const existing = this.#peers.get(nodeId)
     const isUsable =
-      typeof received === 'string' && KEY.test(received) && this.#keyFor(nodeId) !== ''
+      typeof received === 'string' && KEY_PATTERN.test(received) && this.#keyFor(nodeId) !== ''
     const key = isUsable ? received : undefined
     if (existing === undefined || existing.key === key) return
     // The kernel identifies peers by key, so accepting a duplicate would hijack another node's

@@ -1,7 +1,8 @@
 /**
- * An injectable clock. Safety and liveness never depend on wall time, because boards without a
- * clock battery boot into 1970. `monotonicMs` drives timers and leases; `wallMs` is for display
- * only. Only the composition root should refer to `systemClock`.
+ * An injectable clock. Safety and liveness never depend on wall time, because single-board
+ * computers without a clock battery start up with the date set to 1970. `monotonicMs` drives timers
+ * and leases; `wallMs` is for display only. Only the composition root should refer to
+ * `systemClock`.
  */
 import { performance } from 'node:perf_hooks'
 

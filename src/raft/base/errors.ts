@@ -1,5 +1,5 @@
 /**
- * Operating errors: failures that are not bugs. Callers compare `code`, never the message. Every
+ * Operational errors: failures that are not bugs. Callers compare `code`, never the message. Every
  * message starts with its subject (`server b is not a voter`).
  */
 

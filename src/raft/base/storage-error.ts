@@ -25,11 +25,11 @@ export function asStorageError(subject: string, error: unknown): RaftError {
 }
 
 /** Returns the `code` of a system error, such as `ENOENT`. */
-export function systemCode(error: unknown): string | undefined {
+export function systemErrorCode(error: unknown): string | undefined {
   if (!(error instanceof Error) || !('code' in error)) return undefined
   return typeof error.code === 'string' ? error.code : undefined
 }
 
 function errorCodes(error: unknown): readonly (string | undefined)[] {
-  return error instanceof Error ? [systemCode(error), ...errorCodes(error.cause)] : []
+  return error instanceof Error ? [systemErrorCode(error), ...errorCodes(error.cause)] : []
 }

@@ -1,6 +1,6 @@
 /**
  * Events emitted by the core. The core does not log: the runtime turns events into log lines and
- * metrics, and the script harness formats them the way etcd does.
+ * metrics, and the harness for etcd's test scripts formats them the way etcd does.
  */
 import type { ConfChange, ConfState, EntryId, Index, PeerId, Term } from './log/entry.ts'
 import type { MessageType } from './message.ts'

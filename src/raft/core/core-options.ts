@@ -14,14 +14,14 @@ type ReadOnlyMode = 'safe' | 'lease'
 export interface CoreOptions {
   /** ID of the local member. */
   readonly id: PeerId
-  /** A follower campaigns after [electionTicks, 2 * electionTicks) without a leader. */
+  /** A follower campaigns after [electionTicks, 2 * electionTicks) ticks without a leader. */
   readonly electionTicks: number
   /** Interval between a leader's heartbeats. Must be less than `electionTicks`. */
   readonly heartbeatTicks: number
   /**
-   * Interval between heartbeats to learners (an extension to etcd). Learners get no heartbeats for
-   * reads, which do not need their acknowledgement. Must be less than `electionTicks`. Defaults to
-   * `heartbeatTicks`.
+   * Interval between heartbeats to learners (an extension to etcd). The heartbeats that confirm
+   * reads are not sent to learners, because reads do not need their acknowledgement. Must be less
+   * than `electionTicks`. Defaults to `heartbeatTicks`.
    */
   readonly learnerHeartbeatTicks?: number
   /** Used to randomise election timeouts. */
@@ -48,7 +48,10 @@ export interface CoreOptions {
    * through a tick.
    */
   readonly leaseTicks?: number
-  /** Maximum entry bytes per append message. At least one entry is sent, so 0 means one each. */
+  /**
+   * Maximum entry bytes per append message. At least one entry is always sent, so 0 means one entry
+   * per message.
+   */
   readonly maxBytesPerMessage?: number
   /** Maximum bytes of committed entries per `Ready`. At least one entry is always delivered. */
   readonly maxCommittedBytesPerReady?: number
@@ -66,15 +69,16 @@ export interface CoreOptions {
   readonly stepDownOnRemoval?: boolean
   /**
    * An extension to etcd: vote messages report committed configuration changes, and a member that
-   * has no leader and may not campaign informs the voters of them. Without this, a group can be
-   * stuck forever if its leader demotes or removes itself and disappears before the others learn
-   * that the change is committed.
+   * has no leader and may not campaign tells the voters about those changes. Without this, a group
+   * can be stuck forever if its leader demotes or removes itself and disappears before the others
+   * learn that the change is committed.
    */
   readonly informVoters?: boolean
   /**
    * Lets a candidate become leader on the votes of others before its own vote is on disk, as etcd
-   * does. This is unsafe with asynchronous storage writes: after a crash, it could be elected again
-   * in the same term with a different log. Meant for scripts that expect etcd's behaviour.
+   * does. This is unsafe with asynchronous storage writes: after a crash, the member could be
+   * elected again in the same term with a different log. Meant for test scripts that expect etcd's
+   * behaviour.
    */
   readonly leadsBeforeOwnVote?: boolean
   /** Returns an entry's size for the byte limits. Defaults to the length of its data. */

@@ -21,7 +21,8 @@ test('a stale pre-vote is rejected with the current term, which the sender adopt
   const behind = new TestMember(2, { voters, terms: [1, 1], hard: { term: 2 } }, SAFE)
   const [response] = ofType(ahead.receive(preVote(2, 1, 3)), 'preVoteResp')
   t.like(response, { reject: true, term: 5 })
-  // Otherwise they would reject each other forever: one has the longer log, one the higher term.
+  // Without adopting the term, the two members would reject each other forever: one has the longer
+  // log and the other the higher term.
   behind.core.campaign()
   behind.drain()
   if (response !== undefined) behind.receive(response)
@@ -60,7 +61,8 @@ test('a member stuck in a higher term recovers by responding to the stale leader
 test('a leader with one follower steps down so that the others can form a quorum', (t) => {
   const group = TestGroup.of(5, SAFE)
   group.elect(1)
-  // 5 is down. 1 can only reach 2, and the others have no majority without 2.
+  // Member 5 is down. Member 1 can only reach member 2, and the others have no majority without
+  // member 2.
   const pairs = [
     [1, 2],
     [2, 3],
