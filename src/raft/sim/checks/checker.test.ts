@@ -2,7 +2,10 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { checkRegister, type Operation } from './checker.ts'
 
-/** `at` is [call, return]. An `undefined` return time means that the call never returned. */
+/**
+ * `at` holds the call time and the return time. An `undefined` return time means that the call
+ * never returned.
+ */
 function write(id: number, at: readonly [number, number?], output?: number): Operation {
   return operation({ kind: 'write', id, output }, at)
 }
@@ -93,7 +96,10 @@ test('a search gives up at its step limit', (t) => {
   t.is(checkRegister([...writes, read(99, [50, 51]), ...reads], 1000), 'gaveUp')
 })
 
-/** Generates histories of a register that applies each call between its call and its return. */
+/**
+ * Generates histories of a correct register, in which each operation takes effect at some point
+ * between its call and its return.
+ */
 const validHistory = fc
   .array(
     fc.record({

@@ -1,12 +1,12 @@
 /**
- * Checks whether the history of one register is linearizable, by search and without using the log.
- * Some order of the operations must respect real time and explain every result. An operation with
- * an unknown outcome may take effect at any time after its call, or never.
+ * Checks whether the history of one register is linearizable, without using the log. It searches
+ * for an order of the operations that respects real time and explains every result. An operation
+ * with an unknown outcome may take effect at any time after its call, or never.
  *
- * The search tries any operation whose call precedes the earliest remaining return, and backtracks
- * when it reaches a return that it cannot pass. It skips states that it has already visited (the
- * same completed operations and the same value). Source: Wing and Gong 1993; Lowe 2017
- * (memoisation).
+ * At each step, the search tries an operation that was called before the earliest remaining return.
+ * It backtracks when it reaches the return of an operation that it has not been able to linearize.
+ * It skips states that it has already visited (the same completed operations and the same value).
+ * Source: Wing and Gong 1993; Lowe 2017 (memoisation).
  */
 import { at } from '../../base/assert.ts'
 
@@ -16,7 +16,10 @@ export interface Operation {
   readonly key: number
   /** The value that a write stores. */
   readonly id: number
-  /** A write only takes effect if the register holds this value. `undefined` means always. */
+  /**
+   * Makes a write a compare-and-swap, which only takes effect if the register holds this value. If
+   * `undefined`, the write is unconditional.
+   */
   readonly expected: number | undefined
   readonly invokedAt: number
   /** Infinite when the outcome is unknown. */
@@ -31,7 +34,7 @@ type Linearizability = 'linearizable' | 'violation' | 'gaveUp'
 /** Default step limit of a search. */
 const STEPS_MAX = 200_000
 
-interface Event {
+interface HistoryEvent {
   readonly operation: number
   readonly isCall: boolean
   /** For a call, the position of its return event. */
@@ -73,11 +76,14 @@ function withoutUnobservedWrites(operations: readonly Operation[]): readonly Ope
 
 class Search {
   readonly #operations: readonly Operation[]
-  /** A linked list; 0 is its head. */
-  readonly #events: Event[]
-  readonly #done: Uint32Array
-  /** A 16-bit view of `#done`. Each element becomes one character, which keeps keys short. */
-  readonly #doneAsUint16: Uint16Array
+  /** Call and return events, as a linked list whose head is element 0. */
+  readonly #events: HistoryEvent[]
+  readonly #linearized: Uint32Array
+  /**
+   * A 16-bit view of the bit set of linearized operations. Each element becomes one character of a
+   * key in `#visited`, which keeps the keys short.
+   */
+  readonly #linearizedAsUint16: Uint16Array
   readonly #visited = new Set<string>()
   readonly #path: { readonly call: number; readonly value: number }[] = []
   #value = 0
@@ -87,8 +93,8 @@ class Search {
   constructor(operations: readonly Operation[]) {
     this.#operations = operations
     this.#events = toEvents(operations)
-    this.#done = new Uint32Array(Math.ceil(operations.length / 32))
-    this.#doneAsUint16 = new Uint16Array(this.#done.buffer)
+    this.#linearized = new Uint32Array(Math.ceil(operations.length / 32))
+    this.#linearizedAsUint16 = new Uint16Array(this.#linearized.buffer)
     this.#remaining = operations.filter(hasKnownOutcome).length
   }
 
@@ -101,7 +107,8 @@ class Search {
         position = this.#tryLinearize(position) ? this.#event(0).next : event.next
         continue
       }
-      // We reached a return that cannot be passed, or the end, so backtrack.
+      // We reached the return of an operation that is not linearized, or the end of the list, so
+      // backtrack.
       const last = this.#path.pop()
       if (last === undefined) return 'violation'
       this.#undo(last)
@@ -111,16 +118,17 @@ class Search {
   }
 
   /**
-   * Linearizes the operation called at `position` next, if it is valid and leads to a new state.
+   * Tries to linearize the operation whose call is at `position`. Returns false if the operation is
+   * invalid at this point or leads to a state that was already visited.
    */
   #tryLinearize(position: number): boolean {
     const { operation } = this.#event(position)
     const after = applyOperation(at(this.#operations, operation), this.#value)
     if (after === undefined) return false
-    this.#toggleDone(operation)
-    const state = `${after} ${String.fromCharCode(...this.#doneAsUint16)}`
+    this.#toggleLinearized(operation)
+    const state = `${after} ${String.fromCharCode(...this.#linearizedAsUint16)}`
     if (this.#visited.has(state)) {
-      this.#toggleDone(operation)
+      this.#toggleLinearized(operation)
       return false
     }
     this.#visited.add(state)
@@ -134,14 +142,14 @@ class Search {
   #undo({ call, value }: { readonly call: number; readonly value: number }): void {
     const { operation } = this.#event(call)
     this.#value = value
-    this.#toggleDone(operation)
+    this.#toggleLinearized(operation)
     this.#relink(call)
     if (hasKnownOutcome(at(this.#operations, operation))) this.#remaining += 1
   }
 
-  #toggleDone(operation: number): void {
+  #toggleLinearized(operation: number): void {
     const word = operation >> 5
-    this.#done[word] = (this.#done[word] ?? 0) ^ (1 << (operation & 31))
+    this.#linearized[word] = (this.#linearized[word] ?? 0) ^ (1 << (operation & 31))
   }
 
   /** Removes a call and its return from the list. */
@@ -161,7 +169,7 @@ class Search {
     }
   }
 
-  #event(position: number): Event {
+  #event(position: number): HistoryEvent {
     return at(this.#events, position)
   }
 }
@@ -180,14 +188,16 @@ function hasKnownOutcome({ returnedAt }: Operation): boolean {
   return Number.isFinite(returnedAt)
 }
 
-function toEvents(operations: readonly Operation[]): Event[] {
+function toEvents(operations: readonly Operation[]): HistoryEvent[] {
   const order = operations
     .flatMap(({ invokedAt, returnedAt }, operation) => [
       { operation, isCall: true, time: invokedAt },
       { operation, isCall: false, time: returnedAt },
     ])
     .toSorted((a, b) => (a.time === b.time ? 0 : a.time - b.time))
-  const events: Event[] = [{ operation: -1, isCall: false, returnEvent: 0, previous: 0, next: 0 }]
+  const events: HistoryEvent[] = [
+    { operation: -1, isCall: false, returnEvent: 0, previous: 0, next: 0 },
+  ]
   const calls = new Map<number, number>()
   for (const { operation, isCall } of order) {
     const position = events.length

@@ -79,8 +79,8 @@ export class DiskChecks implements DiskObserver {
   }
 
   /**
-   * Entries being written must not already count as durable, because the last of several writes to
-   * one index wins (`stale-write-ack`).
+   * Checks that the entries being written are not already considered durable, because the last of
+   * several writes to an index wins (see `stale-write-ack`).
    */
   #checkNotYetDurable(disk: SimDisk, first: Index): void {
     const durable = this.#view.durableIndex(disk)
@@ -90,9 +90,9 @@ export class DiskChecks implements DiskObserver {
   }
 
   /**
-   * Committed entries from `from` on must be kept or rewritten unchanged, unless a quorum holds
-   * them elsewhere. The exception covers a write that was in flight when a later leader took over
-   * and that completes after other nodes' writes.
+   * Checks that committed entries at index `from` or later are kept or rewritten unchanged, unless
+   * a quorum holds them elsewhere. That exception covers a write that was in flight when a later
+   * leader took over and that completes after other nodes' writes.
    */
   #checkNothingLost(
     disk: SimDisk,

@@ -1,7 +1,7 @@
 /**
- * The simulation's outside view of the one log that all members must agree on, plus every entry
- * ever seen. Log matching is checked inductively: the entry at a given index and term never
- * changes, and neither does the term before it (Ongaro §3.5).
+ * The simulation's global view of the log that all members must agree on, plus every entry ever
+ * seen. Log matching is checked inductively: the entry at a given index and term never changes, and
+ * neither does the term of the preceding entry (Ongaro §3.5).
  */
 import {
   isConfChange,
@@ -101,7 +101,9 @@ export class GlobalLog {
     return this.#leaders.size
   }
 
-  /** Records an entry that was seen after an entry of `previousTerm`. */
+  /**
+   * Records an entry and checks log matching. `previousTerm` is the term of the preceding entry.
+   */
   recordEntry(entry: Entry, previousTerm: Term | undefined): void {
     const key = entry.index * TERM_LIMIT + entry.term
     const hash = hashEntry(entry)
@@ -160,7 +162,10 @@ export class GlobalLog {
     }
   }
 
-  /** Records that an operator declared everything on `disk`, followed by `entries`, committed. */
+  /**
+   * Records a forced recovery, in which an operator declares that all entries on `disk`, followed
+   * by `entries`, are committed.
+   */
   force(disk: SimDisk, entries: readonly Entry[], commitTerm: Term): void {
     this.commit(disk, disk.lastIndex, commitTerm)
     for (const entry of entries) {
@@ -190,7 +195,10 @@ export class GlobalLog {
   }
 }
 
-/** Whether a majority of each half of `conf` satisfies `predicate`. */
+/**
+ * Whether a majority of the voters in `conf` satisfies `predicate`. A joint configuration needs a
+ * majority of both the incoming and the outgoing voters.
+ */
 export function quorumSatisfies(conf: ConfState, predicate: (peer: PeerId) => boolean): boolean {
   return [conf.voters, conf.votersOutgoing].every(
     (half) => half.length === 0 || 2 * half.filter(predicate).length > half.length,

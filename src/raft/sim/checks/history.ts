@@ -1,7 +1,8 @@
 /**
- * Records client calls and their results, and checks that they are consistent. Every result names
- * its log index, so the log acts as a witness: index order must agree with real time, and each
- * value must match the state at its index. Source: Herlihy and Wing 1990, with the order given.
+ * Records client calls and their results, and checks that they are consistent. Every result
+ * includes its log index, so no search is needed: index order must agree with real time, and each
+ * value must match the state at its index. Source: Herlihy and Wing 1990, with the order supplied
+ * by the log.
  */
 import type { Index } from '../../core/log/entry.ts'
 import type { Operation } from './checker.ts'
@@ -26,7 +27,7 @@ export interface PendingCall {
 }
 
 /** Rate of the slowest simulated clock relative to true time (`schedule.ts`). */
-const SLOWEST_CLOCK = 0.7
+const SLOWEST_CLOCK_RATE = 0.7
 
 /** All calls of a run. */
 export class History {
@@ -37,8 +38,8 @@ export class History {
   readonly #nowMs: () => number
   /** Each increase of the highest index seen by a client, with its time, in ascending order. */
   readonly #highWaterMarks: { readonly atMs: number; readonly highest: Index }[] = []
-  #highest: Index = 0
-  #clock = 0
+  #highestIndex: Index = 0
+  #logicalClock = 0
   readonly #lastValues = new Map<number, number>()
   #lastId = 0
   counts = { reads: 0, bounded: 0, writes: 0, restores: 0, rejected: 0, unknown: 0 }
@@ -61,8 +62,8 @@ export class History {
   }
 
   begin(call: Omit<PendingCall, 'invokedAt' | 'floor'>): PendingCall {
-    this.#clock += 1
-    const pending = { ...call, invokedAt: this.#clock, floor: this.#highest }
+    this.#logicalClock += 1
+    const pending = { ...call, invokedAt: this.#logicalClock, floor: this.#highestIndex }
     this.#pending.add(pending)
     return pending
   }
@@ -95,7 +96,10 @@ export class History {
     }
   }
 
-  /** Checks a local read that was allowed to be at most `boundMs` stale by the node's own clock. */
+  /**
+   * Checks the result of a local read that was allowed to be stale by at most `boundMs`, as
+   * measured by the node's own clock.
+   */
   onBoundedRead(
     call: PendingCall,
     { index, boundMs }: { readonly index: Index; readonly boundMs: number },
@@ -103,7 +107,7 @@ export class History {
   ): void {
     this.counts.bounded += 1
     this.#pending.delete(call)
-    const sinceMs = this.#nowMs() - boundMs / SLOWEST_CLOCK
+    const sinceMs = this.#nowMs() - boundMs / SLOWEST_CLOCK_RATE
     const floor = this.#highWaterMarks.findLast(({ atMs }) => atMs < sinceMs)?.highest ?? 0
     const expected = this.#machines.valueAt(call.key, index)
     if (index >= floor && value === expected) return
@@ -162,16 +166,16 @@ export class History {
   }
 
   #end(call: PendingCall, index: Index, output: number | undefined): void {
-    this.#clock += 1
+    this.#logicalClock += 1
     this.#pending.delete(call)
-    this.#operations.push(...toOperations(call, this.#clock, output))
+    this.#operations.push(...toOperations(call, this.#logicalClock, output))
     const inOrder = call.kind === 'read' ? index >= call.floor : index > call.floor
     if (!inOrder) {
       const detail = `a ${call.kind} took effect at ${index}, but ${call.floor} was already known`
       this.#verdict.fail('linearizability', detail)
     }
-    if (index <= this.#highest) return
-    this.#highest = index
+    if (index <= this.#highestIndex) return
+    this.#highestIndex = index
     this.#highWaterMarks.push({ atMs: this.#nowMs(), highest: index })
   }
 }

@@ -20,7 +20,7 @@ const PROBE_TIMEOUTS = 0.5
 const VICTIM_PROBABILITY = 0.5
 /** Probability that a victim is down rather than just isolated. */
 const DOWN_PROBABILITY = 0.4
-/** Probability that the victims can still reach one of the other nodes. */
+/** Probability that the victims can still reach one healthy node (the bridge). */
 const BRIDGE_PROBABILITY = 0.5
 /** Operator actions that must succeed in a healthy cluster. */
 const DRILLS = ['nothing', 'transfer', 'remove', 'demote'] as const
@@ -40,7 +40,7 @@ interface LivenessComponents {
 export class Liveness {
   readonly #components: LivenessComponents
   readonly #victims = new Set<SimNode>()
-  /** A healthy node that the victims can also reach (`partial-partition`). */
+  /** A healthy node that the victims can also reach (see `partial-partition`). */
   #bridge: string | undefined
   /** The highest term of any victim when it was isolated. */
   #victimTerm: Term = 0
@@ -113,8 +113,8 @@ export class Liveness {
   }
 
   /**
-   * Whether the leader has stayed the same since the victims rejoined. With pre-vote, they cannot
-   * have raised their terms while they were isolated (`returning-member`).
+   * Whether the leader has stayed the same since the victims rejoined. With pre-vote, the victims
+   * cannot have raised their terms while they were isolated (see `returning-member`).
    */
   get isStable(): boolean {
     if (this.#leaderAtRejoin === undefined || this.#victimTerm > this.#leaderAtRejoin.term)
@@ -136,8 +136,8 @@ export class Liveness {
     const kind = rng.pick(DRILLS)
     if (leader === undefined || others === undefined || others.length === 0) return
     // Do not remove or demote the leader while another voter is permanently lost.
-    const isComplete = leader.configuration.servers.every(({ id }) => !isGone(cluster, id))
-    if (kind === 'nothing' || (kind !== 'transfer' && !isComplete)) return
+    const hasNoLostMembers = leader.configuration.servers.every(({ id }) => !isGone(cluster, id))
+    if (kind === 'nothing' || (kind !== 'transfer' && !hasNoLostMembers)) return
     this.#isDrilling = true
     const act = async (): Promise<void> => {
       if (kind === 'transfer') await leader.transferLeadership(rng.pick(others).id)
@@ -193,13 +193,13 @@ export class Liveness {
     const { leader } = cluster
     if (leader?.raft === undefined || this.#isProbing) return
     this.#isProbing = true
-    this.#check(leader).catch(expectRaftError)
+    this.#writeAndRead(leader).catch(expectRaftError)
     cluster.schedule(4 * timeoutMs, () => {
       this.#isProbing = false
     })
   }
 
-  async #check({ raft }: SimNode): Promise<void> {
+  async #writeAndRead({ raft }: SimNode): Promise<void> {
     if (raft === undefined) return
     try {
       const command = {
@@ -237,13 +237,14 @@ export class Liveness {
   }
 
   /**
-   * The victims and the bridge must not form a quorum, or they could legitimately elect a leader.
+   * May choose a healthy node that the victims can reach. The victims and this bridge must not form
+   * a quorum, or they could legitimately elect a leader.
    */
   #chooseBridge(requiredConfs: readonly ConfState[]): void {
     const { cluster, rng } = this.#components
-    const core = cluster.activeNodes.filter((node) => !this.#victims.has(node))
-    if (core.length === 0 || !rng.chance(BRIDGE_PROBABILITY)) return
-    const bridge = rng.pick(core)
+    const healthyNodes = cluster.activeNodes.filter((node) => !this.#victims.has(node))
+    if (healthyNodes.length === 0 || !rng.chance(BRIDGE_PROBABILITY)) return
+    const bridge = rng.pick(healthyNodes)
     const isReachable = (peer: number): boolean => {
       const node = cluster.byNumber(peer)
       return node !== undefined && (node === bridge || this.#victims.has(node))

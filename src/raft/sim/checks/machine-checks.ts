@@ -11,13 +11,16 @@ interface Version {
   readonly value: number
 }
 
-/** The first state machine to apply an entry sets the state that all others must reach. */
+/**
+ * Checks that the state machines agree. The first one to apply an entry defines the state that all
+ * others must reach at that index.
+ */
 export class MachineChecks {
   readonly #verdict: Verdict
   readonly #log: GlobalLog
   readonly restores: RestoreChecks
   /** Indexes at which an external state was restored. */
-  readonly #replaced = new Set<Index>()
+  readonly #externalRestoreIndexes = new Set<Index>()
   /** State hash after each command. */
   readonly #hashes = new Map<Index, number>()
   readonly #versions = new Map<number, Version[]>()
@@ -56,7 +59,10 @@ export class MachineChecks {
     this.#verdict.fail('state-machine-safety', detail)
   }
 
-  /** Checks an external state restored on `node`. It acts like a write to every register. */
+  /**
+   * Checks the state of `node` after it has restored an external state. The restore counts as a
+   * write to every register.
+   */
   onReplaced(node: string, index: Index, machine: RegisterMachine): void {
     this.#verdict.mix(index * 5 + machine.hash)
     this.restores.onReplaced(node, index, machine)
@@ -73,7 +79,7 @@ export class MachineChecks {
       )
     }
     this.#hashes.set(index, machine.hash)
-    this.#replaced.add(index)
+    this.#externalRestoreIndexes.add(index)
     for (const key of new Set([...this.#versions.keys(), ...machine.keys])) {
       this.#addVersion(key, index, machine.get(key))
     }
@@ -82,7 +88,7 @@ export class MachineChecks {
   /** Returns the index of the last command or restore at or before `index`. */
   lastCommand(index: Index): Index {
     let last = index
-    while (last > 0 && !this.#replaced.has(last)) {
+    while (last > 0 && !this.#externalRestoreIndexes.has(last)) {
       if (this.#log.committed(last)?.isCommand === true) break
       last -= 1
     }
