@@ -50,8 +50,8 @@ export interface LogStore {
   /** Atomically drops all entries and restarts the log after `base`, an installed snapshot. */
   reset(base: LogContents['base'], hardState: HardState): Promise<void>
   /**
-   * Erases the bytes of dropped entries from the disk. If a store does not implement this, there is
-   * no bound on how long they remain.
+   * Erases the bytes of dropped entries from the disk. If a store does not implement this, those
+   * bytes may stay on the disk indefinitely.
    */
   purge?(): Promise<void>
   close(): Promise<void>
@@ -86,8 +86,8 @@ export interface PartialSink {
   readonly offset: number
   write(chunk: Uint8Array): Promise<void>
   /**
-   * Like `SnapshotSink.commit`, but first compares the size and digest with the announced ones and
-   * discards the snapshot if they differ.
+   * Like `SnapshotSink.commit`, but first compares the size and digest with the identity passed to
+   * `resume`, and discards the snapshot if they differ.
    * @throws UNAVAILABLE if they differ
    */
   commit(): Promise<StoredSnapshot>
@@ -105,9 +105,9 @@ export interface SnapshotStore {
   open(): Promise<void>
   create(metadata: SnapshotMetadata, membership: Uint8Array): Promise<SnapshotSink>
   /**
-   * Resumes receiving this snapshot, or starts from the beginning. A store holds one partial
-   * snapshot, so one with a different identity is dropped. The part that can be verified survives a
-   * restart.
+   * Resumes receiving this snapshot, or starts from the beginning. A store holds only one partial
+   * snapshot, so an existing one with a different identity is dropped. The data that has been
+   * received and can be verified survives a restart.
    * @throws FAILED_PRECONDITION while a partial snapshot is being written
    */
   resume(identity: SnapshotIdentity): Promise<PartialSink>

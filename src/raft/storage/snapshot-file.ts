@@ -72,8 +72,8 @@ export async function readHeaderAndFooter(
   const fileBytes = (await file.stat()).size
   const prefix = await readExactly(file, 0, PREFIX_BYTES)
   const tail = await readExactly(file, fileBytes - TAIL_BYTES, TAIL_BYTES)
-  const digestBytes = isFramed(MAGIC, prefix, tail) ? DIGEST_BYTES : 0
-  const hasKnownMagic = digestBytes > 0 || isFramed(MAGIC_WITHOUT_DIGEST, prefix, tail)
+  const digestBytes = hasMagicAtBothEnds(MAGIC, prefix, tail) ? DIGEST_BYTES : 0
+  const hasKnownMagic = digestBytes > 0 || hasMagicAtBothEnds(MAGIC_WITHOUT_DIGEST, prefix, tail)
   if (prefix === undefined || tail === undefined || !hasKnownMagic) {
     throw corruptError(name, 'the file is incomplete')
   }
@@ -113,8 +113,8 @@ export async function* readContent(
     checksum = crc32(chunk, checksum)
     position += chunk.length
     remaining -= chunk.length
-    const isBad = remaining === 0 && offset === 0 && checksum !== envelope.checksum
-    if (isBad) throw corruptError(name, 'content checksum mismatch')
+    const isCorrupt = remaining === 0 && offset === 0 && checksum !== envelope.checksum
+    if (isCorrupt) throw corruptError(name, 'content checksum mismatch')
     yield chunk
   }
 }
@@ -129,7 +129,7 @@ function decodeHeader(payload: Uint8Array): Pick<SnapshotEnvelope, 'metadata' | 
   return { metadata: { index, term, conf }, membership }
 }
 
-function isFramed(
+function hasMagicAtBothEnds(
   magic: Uint8Array,
   prefix: Uint8Array | undefined,
   tail: Uint8Array | undefined,

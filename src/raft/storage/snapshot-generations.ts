@@ -10,7 +10,8 @@ import type { SnapshotIdentity, StoredSnapshot } from './ports.ts'
 export const SNAPSHOT_GENERATIONS = 2
 
 /**
- * Orders by log index, then by serial number, so the later of two at the same index comes first.
+ * Sorts newest first by log index. Of two snapshots at the same index, the one with the higher
+ * serial number comes first.
  */
 export function newestFirst(a: StoredSnapshot, b: StoredSnapshot): number {
   return b.metadata.index - a.metadata.index || parseSerial(b.id) - parseSerial(a.id)

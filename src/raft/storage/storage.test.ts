@@ -92,7 +92,7 @@ async function createTamperedLog(
   return location
 }
 
-const flipped = (bytes: Uint8Array): Uint8Array => {
+const flipLastBit = (bytes: Uint8Array): Uint8Array => {
   const copy = bytes.slice()
   const last = copy.length - 1
   copy[last] = (copy[last] ?? 0) ^ 1
@@ -107,7 +107,7 @@ test('any damaged batch is reported as corruption, because it was acknowledged',
   for (const first of [1, 4, 7]) {
     const location = await createTamperedLog(t, async (database) => {
       const value = await database.get(batchKey(first))
-      await database.put(batchKey(first), flipped(value))
+      await database.put(batchKey(first), flipLastBit(value))
     })
     t.is(await tryOpen(location), 'STORAGE_CORRUPT')
   }
@@ -125,7 +125,7 @@ test('a damaged or missing state record is corruption, because the vote is lost'
   t.is(await tryOpen(missing), 'STORAGE_CORRUPT')
   const damaged = await createTamperedLog(t, async (database) => {
     const value = await database.get(STATE_KEY)
-    await database.put(STATE_KEY, flipped(value))
+    await database.put(STATE_KEY, flipLastBit(value))
   })
   t.is(await tryOpen(damaged), 'STORAGE_CORRUPT')
 })
@@ -148,7 +148,7 @@ test('a misplaced batch, an overlap or a decreasing term is reported as corrupti
 test('unacknowledged entries beyond the last index are truncated and reported', async (t) => {
   const location = await createTamperedLog(t, async (database) => {
     await database.put(batchKey(10), encodeBatch(entriesFrom(10, 4, 1)))
-    await database.put(batchKey(14), flipped(encodeBatch(entriesFrom(14, 1, 1))))
+    await database.put(batchKey(14), flipLastBit(encodeBatch(entriesFrom(14, 1, 1))))
   })
   const store = new LevelLogStore({ location })
   const found = await store.open()
@@ -228,7 +228,7 @@ test('a state record in an unknown layout is rejected', async (t) => {
     sequence: 3,
   })
   const location = await createTamperedLog(t, (database) =>
-    database.put(STATE_KEY, flipped(record)),
+    database.put(STATE_KEY, flipLastBit(record)),
   )
   t.is(await tryOpen(location), 'STORAGE_CORRUPT')
 })

@@ -75,10 +75,10 @@ testRequiring('procfs')('segments of the file log are open for synchronous write
     await store.open()
     await store.append({ entries: [entry(1)], hardState: { term: 1, vote: 1, commit: 0 } })
     const flags: number[] = []
-    for (const number of await readdir('/proc/self/fd')) {
-      const path = await readlink(`/proc/self/fd/${number}`).catch(() => '')
+    for (const fd of await readdir('/proc/self/fd')) {
+      const path = await readlink(`/proc/self/fd/${fd}`).catch(() => '')
       if (!path.startsWith(location) || !path.endsWith('.segment')) continue
-      const info = await readFile(`/proc/self/fdinfo/${number}`, 'utf8')
+      const info = await readFile(`/proc/self/fdinfo/${fd}`, 'utf8')
       flags.push(Number.parseInt(/^flags:\s*(\d+)$/m.exec(info)?.[1] ?? '0', 8))
     }
     await store.close()

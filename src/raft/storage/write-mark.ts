@@ -1,14 +1,15 @@
 /**
  * A small file next to the log that records the sequence number of the newest acknowledged write,
  * so that the loss of an acknowledged tail can be detected. LevelDB silently truncates a damaged
- * tail of its own log. That is harmless if the tail was torn in flight. If it had been
- * acknowledged, the node has forgotten a vote or a committed entry and must no longer participate.
+ * tail of its own log. That is harmless if the tail was a torn write that never completed. If the
+ * tail had been acknowledged, the node has forgotten a vote or a committed entry and must no longer
+ * take part in the group.
  *
  * The mark is written after the log write is durable, and is not synced. It may lag behind the log,
- * in which case it detects less, but it never runs ahead, so it raises no false alarms. It is
- * written `DELAY_MS` after the log write, so that it neither delays the responses waiting for that
- * write nor doubles the cost of many small writes. Writes alternate between two slots, so the
- * previous mark survives a torn write.
+ * in which case the loss of the latest writes goes undetected, but it never runs ahead, so it
+ * raises no false alarms. It is written `DELAY_MS` after the log write, so that it neither delays
+ * the responses waiting for that write nor doubles the cost of many small writes. Writes alternate
+ * between two slots, so the previous mark survives a torn write.
  */
 import { constants, write } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -23,7 +24,8 @@ const SEQUENCE_BYTES = 8
 const DELAY_MS = 10
 
 /**
- * Records the newest acknowledged write. One file write is in flight, and the latest value wins.
+ * Records the newest acknowledged write. At most one file write is in flight at a time, and only
+ * the latest pending value is written.
  */
 export class WriteMark {
   readonly #path: string
@@ -54,7 +56,7 @@ export class WriteMark {
   /** Records that write `sequence` is durable. Returns immediately. */
   record(sequence: number): void {
     this.#pending = sequence
-    if (this.#timer === undefined && this.#writing === undefined) this.#arm()
+    if (this.#timer === undefined && this.#writing === undefined) this.#scheduleWrite()
   }
 
   /** Flushes the last mark and closes the file. */
@@ -63,24 +65,24 @@ export class WriteMark {
     await this.#writing
     clearTimeout(this.#timer)
     this.#timer = undefined
-    await this.#drain()
+    await this.#writePending()
     await this.#file?.close()
     this.#file = undefined
   }
 
-  #arm(): void {
+  #scheduleWrite(): void {
     this.#timer = setTimeout(() => {
       this.#timer = undefined
-      this.#writing = this.#drain().finally(() => {
+      this.#writing = this.#writePending().finally(() => {
         this.#writing = undefined
-        if (this.#pending !== undefined && this.failure === undefined) this.#arm()
+        if (this.#pending !== undefined && this.failure === undefined) this.#scheduleWrite()
       })
     }, DELAY_MS)
   }
 
-  async #drain(): Promise<void> {
+  async #writePending(): Promise<void> {
     if (this.#pending === undefined || this.failure !== undefined) return
-    const bytes = slotBytes(this.#pending)
+    const bytes = encodeSlot(this.#pending)
     this.#pending = undefined
     try {
       if (this.#file !== undefined) await writeAt(this.#file, bytes, this.#slot * SLOT_BYTES)
@@ -91,7 +93,10 @@ export class WriteMark {
   }
 }
 
-/** Uses the callback API, which is cheaper than the file handle's. This runs 100 times a second. */
+/**
+ * Writes with the callback API, which is cheaper than `FileHandle.write`. The cost matters because
+ * this runs up to 100 times a second.
+ */
 function writeAt(file: FileHandle, bytes: Uint8Array, position: number): Promise<void> {
   return new Promise((resolve, reject) => {
     write(file.fd, bytes, 0, bytes.length, position, (error) => {
@@ -101,7 +106,7 @@ function writeAt(file: FileHandle, bytes: Uint8Array, position: number): Promise
   })
 }
 
-function slotBytes(sequence: number): Uint8Array {
+function encodeSlot(sequence: number): Uint8Array {
   const bytes = new Uint8Array(SLOT_BYTES)
   const view = new DataView(bytes.buffer)
   view.setBigUint64(0, BigInt(sequence))

@@ -28,32 +28,32 @@ async function tryOpen(store: LogStore): Promise<string> {
 
 /**
  * Registers tests for processes that compete for a log or are killed while writing it. `kind` is
- * passed to `crash-writer.ts` and must match the store that `store` creates.
+ * passed to `crash-writer.ts` and must match the store that `factories.store` creates.
  */
 export function logLockConformance(
   test: TestFn,
   kind: 'level' | 'file',
-  parts: {
+  factories: {
     readonly location: (t: ExecutionContext) => Promise<string>
     readonly store: (location: string) => LogStore
   },
 ): void {
   test(`${kind}: an open log cannot be opened by anyone else until it is closed`, async (t) => {
-    const location = await parts.location(t)
-    const first = parts.store(location)
+    const location = await factories.location(t)
+    const first = factories.store(location)
     await first.open()
-    t.is(await tryOpen(parts.store(location)), 'FAILED_PRECONDITION')
+    t.is(await tryOpen(factories.store(location)), 'FAILED_PRECONDITION')
     await first.append({ entries: entriesFrom(1, 3, 1) })
     const competitor = spawn(process.execPath, [writer, location, 'read', kind], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
     t.is(String((await once(competitor.stdout, 'data'))[0]).trim(), 'FAILED_PRECONDITION')
     await first.close()
-    t.is(await tryOpen(parts.store(location)), 'opened')
+    t.is(await tryOpen(factories.store(location)), 'opened')
   })
 
   test(`${kind}: SIGKILL in the middle of writing frees the log and loses nothing`, async (t) => {
-    const location = await parts.location(t)
+    const location = await factories.location(t)
     for (const writes of [40, 77, 114]) {
       const child = spawn(process.execPath, [writer, location, 'write', kind], {
         stdio: ['ignore', 'pipe', 'inherit'],
@@ -65,11 +65,11 @@ export function logLockConformance(
       for await (const line of createInterface({ input: child.stdout })) {
         acknowledged = Number(line)
         seen += 1
-        if (seen === 1) t.is(await tryOpen(parts.store(location)), 'FAILED_PRECONDITION')
+        if (seen === 1) t.is(await tryOpen(factories.store(location)), 'FAILED_PRECONDITION')
         if (seen === writes) child.kill('SIGKILL')
       }
       await exited
-      const store = parts.store(location)
+      const store = factories.store(location)
       const { lastIndex, hardState } = await store.open()
       t.true(
         lastIndex >= acknowledged,

@@ -39,7 +39,7 @@ async function openStore(storage: StoragePlace<SnapshotStore>): Promise<Snapshot
   return store
 }
 
-/** Writes chunks up to `end`. */
+/** Writes chunks from the sink's current offset up to, but not including, chunk number `end`. */
 async function fill(sink: PartialSink, seed: number, end = CHUNKS): Promise<void> {
   for (let position = sink.offset / CHUNK_BYTES; position < end; position += 1) {
     await sink.write(buildChunk(seed, position))
@@ -64,7 +64,7 @@ async function readContent(store: SnapshotStore, id: string, offset = 0): Promis
   return Buffer.concat(parts)
 }
 
-/** See `snapshotStoreConformance`. */
+/** The scenarios that `snapshotStoreConformance` runs for partial snapshots and pins. */
 export const PARTIAL_SCENARIOS: readonly Scenario[] = [
   [
     'a partial snapshot resumes where it stopped and becomes a normal snapshot',
