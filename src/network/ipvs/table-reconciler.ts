@@ -1,12 +1,12 @@
 /**
- * Reconciles the kernel's IPVS table with the desired services, using a model of the services that
- * we own.
+ * Reconciles the kernel's IPVS table with the desired services, using an in-memory model of the
+ * services that we own.
  *
  * Invariants: the model of a service is trusted only while every operation on it since the last
  * read has succeeded. After a rejected operation the service is read again, and after a lost
- * response the whole table is. The next step then computes the remaining work, so nothing is
- * repeated blindly, and a permanently rejected service does not affect the others. Services that
- * others created are not in the model, so no operation refers to them.
+ * response the whole table is read again. The next attempt then computes the remaining work, so
+ * nothing is repeated blindly, and a permanently rejected service does not affect the others.
+ * Services that other programs created are not in the model, so no operation refers to them.
  */
 import type { ServiceKey } from '../netlink/generic/ipvs.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
@@ -32,7 +32,7 @@ interface TableReconcilerComponents {
 export type Rejections = ReadonlyMap<string, string>
 
 /** The result of {@link TableReconciler.reconcile}. */
-interface CheckResult {
+interface ReconcileResult {
   /** Number of operations sent. */
   readonly repaired: number
   readonly rejected: Rejections
@@ -58,7 +58,7 @@ export class TableReconciler {
   }
 
   /** Reconciles the changed services, or all of them after a full read. @throws NetlinkError */
-  async reconcile(): Promise<CheckResult> {
+  async reconcile(): Promise<ReconcileResult> {
     let repaired = 0
     let failures: readonly OperationFailure[] = []
     for (let attempt = 1; attempt <= ATTEMPTS_MAX; attempt += 1) {
@@ -68,8 +68,8 @@ export class TableReconciler {
         failures = await this.#write(operations)
       } catch (error) {
         this.#model = undefined
-        const isLost = isNetlinkError(error, 'ENOBUFS', 'ETIMEDOUT', 'EINTR')
-        if (!isLost || attempt === ATTEMPTS_MAX) throw error
+        const isResponseLost = isNetlinkError(error, 'ENOBUFS', 'ETIMEDOUT', 'EINTR')
+        if (!isResponseLost || attempt === ATTEMPTS_MAX) throw error
         continue
       }
       if (failures.length === 0) break
@@ -78,7 +78,7 @@ export class TableReconciler {
   }
 
   /** Reads the table and reconciles all services. @throws NetlinkError */
-  check(): Promise<CheckResult> {
+  check(): Promise<ReconcileResult> {
     this.#model = undefined
     return this.reconcile()
   }

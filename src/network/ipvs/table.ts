@@ -76,7 +76,10 @@ export function tableDifference(current: IpvsTable, desired: IpvsTable): TableOp
   return operations
 }
 
-/** Returns the operations for one service. Undefined means that it does not or should not exist. */
+/**
+ * Returns the operations for one service. `current` is undefined if the service does not exist, and
+ * `desired` is undefined if it should not exist.
+ */
 export function serviceDifference(
   current: TableService | undefined,
   desired: TableService | undefined,

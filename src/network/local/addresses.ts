@@ -1,8 +1,9 @@
 /**
  * Pure functions that allocate subnets and addresses for node-local networks.
  *
- * The candidate subnets are Docker's, in the same order, so that existing notes and configuration
- * stay valid. Any subnet that the host has an address in or a route to is skipped.
+ * The candidate subnets are the same as Docker's, in the same order, so that a user's existing
+ * notes and configuration stay valid. Any subnet that the host has an address in or a route to is
+ * skipped.
  */
 import { SwarmError } from '../../base/errors.ts'
 import {
@@ -19,7 +20,7 @@ import type { LocalNetwork, LocalNetworkRequest } from './local-network.ts'
 /** A range that cannot be allocated, and the reason. */
 export interface TakenRange {
   readonly range: string
-  /** Human-readable description of its user, such as `network front` or `route via eth0`. */
+  /** Describes what uses the range, such as `network front` or `route via eth0`. */
   readonly holder: string
 }
 
@@ -32,7 +33,7 @@ type NetworkRange = Pick<LocalNetwork, 'subnet' | 'gateway'>
  */
 const PREFIX_MAX = 30
 
-const RANGES: readonly string[] = [
+const CANDIDATE_SUBNETS: readonly string[] = [
   ...Array.from({ length: 15 }, (_, index) => `172.${17 + index}.0.0/16`),
   ...Array.from({ length: 16 }, (_, index) => `192.168.${16 * index}.0/20`),
 ]
@@ -49,7 +50,7 @@ export function chooseRange(
     if (gateway !== undefined) {
       throw new SwarmError('INVALID_ARGUMENT', `network ${name}: a gateway needs a subnet`)
     }
-    const free = RANGES.find((range) => describeOverlap(range, taken) === undefined)
+    const free = CANDIDATE_SUBNETS.find((range) => describeOverlap(range, taken) === undefined)
     if (free !== undefined) return { subnet: free, gateway: firstAddress(free) }
     const message = `network ${name}: no free subnet on this host; specify one with --subnet`
     throw new SwarmError('RESOURCE_EXHAUSTED', message)
@@ -65,7 +66,7 @@ export function chooseRange(
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   const chosen = { subnet: formatCidr(range), gateway: gateway ?? firstAddress(subnet) }
-  assertInside(chosen.gateway, chosen, `network ${name}: gateway`)
+  assertInSubnet(chosen.gateway, chosen, `network ${name}: gateway`)
   return chosen
 }
 
@@ -81,7 +82,7 @@ export function chooseAddress(
   const isFree = (address: string): boolean => address !== network.gateway && !inUse.has(address)
   if (requested !== undefined) {
     const subject = `network ${network.name}: address`
-    assertInside(requested, network, subject)
+    assertInSubnet(requested, network, subject)
     if (isFree(requested)) return requested
     throw new SwarmError('FAILED_PRECONDITION', `${subject} ${requested} is already in use`)
   }
@@ -105,7 +106,7 @@ function describeOverlap(subnet: string, taken: readonly TakenRange[]): string |
 }
 
 /** Checks that the address is in the subnet and is not its network or broadcast address. */
-function assertInside(address: string, { subnet }: NetworkRange, subject: string): void {
+function assertInSubnet(address: string, { subnet }: NetworkRange, subject: string): void {
   const { base, size } = ipv4Range(subnet)
   if (isInRange(ipv4Number(address), { base: base + 1, size: size - 2 })) return
   throw new SwarmError('INVALID_ARGUMENT', `${subject} ${address} is not in ${subnet}`)

@@ -1,6 +1,7 @@
 /**
- * Names a container's network interfaces. It has one for each node-local network, and a single one
- * for all swarm networks, which is a veth pair to the data plane just like a task's.
+ * Names a container's network interfaces. A container has one interface for each node-local
+ * network, and a single interface for all swarm networks. The latter is a veth pair to the data
+ * plane, just like a task's.
  */
 import { localVethName, vethName } from '../../host/kernel-names.ts'
 import { isSwarmEndpoint } from './local-network.ts'
@@ -9,7 +10,7 @@ import type { KnownNames } from '../dns/responder.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 
 /** The part of the swarm's data plane that standalone containers need. */
-export interface OverlayPlane {
+export interface OverlayDataPlane {
   /** Connects a container whose attachment the swarm has already stored. @throws SwarmError */
   plug(containerId: string, endpoint: Pick<DeviceEndpoint, 'network' | 'device'>): Promise<Endpoint>
   /** Returns the swarm's DNS names, or undefined outside a swarm. */

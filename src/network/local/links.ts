@@ -97,7 +97,10 @@ export class LocalLinks implements AsyncDisposable {
     ]
   }
 
-  /** Creates or updates a bridge. @throws NetlinkError, FAILED_PRECONDITION if it is not ours */
+  /**
+   * Creates or updates a bridge.
+   * @throws NetlinkError, or FAILED_PRECONDITION if a device of that name exists and is not ours
+   */
   async ensureBridge({ name, cidr, mtu }: DesiredBridge): Promise<void> {
     if (await this.#isForeign(name)) {
       const message = `device "${name}" exists and was not created by Skein; choose another name`
@@ -146,8 +149,8 @@ export class LocalLinks implements AsyncDisposable {
   async createNamespace(containerId: string): Promise<string> {
     const path = this.namespacePath(containerId)
     await createNamespace(this.#native, path)
-    await this.#withNamespaceSocket(containerId, (inside) =>
-      inside.request(setLink('lo', { up: true })),
+    await this.#withNamespaceSocket(containerId, (socket) =>
+      socket.request(setLink('lo', { up: true })),
     )
     return path
   }
@@ -181,11 +184,11 @@ export class LocalLinks implements AsyncDisposable {
       await this.#socket.request(setBridgePort(port.index, { hairpin: true }))
     }
     await this.#socket.request(setLink(name, { up: true }))
-    await this.#withNamespaceSocket(containerId, async (inside) => {
-      await disableLinkLocal(inside, device)
-      await inside.request(setLink(device, { up: true }))
-      const link = (await findLink(inside, device))?.index ?? 0
-      await inside.request(setAddress({ link, prefix: cidr }))
+    await this.#withNamespaceSocket(containerId, async (socket) => {
+      await disableLinkLocal(socket, device)
+      await socket.request(setLink(device, { up: true }))
+      const link = (await findLink(socket, device))?.index ?? 0
+      await socket.request(setAddress({ link, prefix: cidr }))
     })
     return macAddress
   }
@@ -195,9 +198,9 @@ export class LocalLinks implements AsyncDisposable {
     containerId: string,
     { device, gateway }: { readonly device: string; readonly gateway: string },
   ): Promise<void> {
-    await this.#withNamespaceSocket(containerId, async (inside) => {
-      const link = (await findLink(inside, device))?.index ?? 0
-      await inside.request(
+    await this.#withNamespaceSocket(containerId, async (socket) => {
+      const link = (await findLink(socket, device))?.index ?? 0
+      await socket.request(
         setRoute({ destination: DEFAULT_DESTINATION, gateway, link, onlink: true }),
       )
     })
@@ -209,14 +212,17 @@ export class LocalLinks implements AsyncDisposable {
 
   async #withNamespaceSocket(
     containerId: string,
-    use: (inside: NetlinkSocket) => Promise<unknown>,
+    use: (socket: NetlinkSocket) => Promise<unknown>,
   ): Promise<void> {
     const netns = this.namespacePath(containerId)
-    await using inside = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
-    await use(inside)
+    await using socket = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
+    await use(socket)
   }
 
-  /** Our bridges are recognisable by a MAC address that is derived from their name. */
+  /**
+   * Whether a device of this name exists but is not one of our bridges. Ours are recognisable by a
+   * MAC address that is derived from their name.
+   */
   async #isForeign(name: string): Promise<boolean> {
     const found = await findLink(this.#socket, name)
     return found !== undefined && found.macAddress !== bridgeMac(name)

@@ -1,7 +1,7 @@
 /**
  * The kernel state of node-local networks: bridges and veth pairs (`links.ts`), one nftables table
- * (`rules.ts`), and IP forwarding. It is created when the first container needs it, and stays in
- * place when the daemon exits.
+ * (`rules.ts`), and IP forwarding. This state is created when the first container needs it, and
+ * stays in place when the daemon exits.
  */
 import { localBridgeName } from '../../host/kernel-names.ts'
 import type { LocalKernelNames } from '../../host/kernel-names.ts'
@@ -50,10 +50,10 @@ export class LocalKernel {
   private constructor(
     components: LocalKernelComponents,
     options: LocalKernelOptions,
-    parts: { readonly links: LocalLinks; readonly netfilter: NetlinkSocket },
+    dependencies: { readonly links: LocalLinks; readonly netfilter: NetlinkSocket },
   ) {
-    this.links = parts.links
-    this.#netfilter = parts.netfilter
+    this.links = dependencies.links
+    this.#netfilter = dependencies.netfilter
     this.#components = components
     this.#options = options
   }
@@ -155,7 +155,7 @@ export class LocalKernel {
     }
   }
 
-  /** Removes the bridges of these networks, and the tables. */
+  /** Removes the bridges of these networks, and our nftables tables. */
   async removeAll(networks: readonly LocalNetwork[]): Promise<void> {
     const { names, netns } = this.#options
     for (const network of networks) await this.links.removeBridge(this.bridgeOf(network))

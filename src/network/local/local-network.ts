@@ -26,7 +26,9 @@ export interface LocalNetwork extends LocalNetworkRequest {
   readonly id: string
   /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /** Whether the user chose the subnet. If not, it may change while the network is unused. */
+  /**
+   * Whether the user chose the subnet. If not, the subnet may change while the network is unused.
+   */
   readonly isRangeFixed: boolean
   readonly subnet: string
   readonly gateway: string
@@ -128,7 +130,7 @@ export function isSwarmEndpoint({ network }: Pick<EndpointRequest, 'network'>): 
 /** A container with all the networks that it should be connected to. */
 export type JoiningContainer = Omit<NetworkedContainer, 'ports'>
 
-/** The swarm's side of connecting a container to its networks. Implemented in `daemon/`. */
+/** Connects standalone containers to the swarm's attachable networks. Implemented in `daemon/`. */
 export interface AttachableNetworks {
   nameOf(networkId: string): string | undefined
   /**
@@ -137,11 +139,12 @@ export interface AttachableNetworks {
    */
   checked(request: EndpointRequest): EndpointRequest
   /**
-   * Stores the attachment that `read` returns when its turn comes, and then calls `connect`.
+   * Stores the container's attachment in the swarm, and then calls `connect`. The operation is
+   * queued, so `read` is called to get the container's current state when the operation runs.
    * @throws NO_LEADER, or the same errors as {@link checked}
    */
   join<T>(read: () => JoiningContainer, connect: () => Promise<T>): Promise<T>
-  /** Reports a rename or disconnect to the swarm, now or as soon as it has a leader. */
+  /** Reports a rename or disconnect to the swarm, now or as soon as the swarm has a leader. */
   report(containerId: string): Promise<void>
   /** Reserves the container's address across restarts, until {@link release}. */
   hold(containerId: string): void

@@ -35,7 +35,7 @@ import { NetworkFiles } from './network-files.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 import { NetworkRegistry, PREDEFINED } from './network-registry.ts'
 import { hostVethName, chooseDeviceName, withName } from './endpoints.ts'
-import type { OverlayPlane } from './endpoints.ts'
+import type { OverlayDataPlane } from './endpoints.ts'
 import { PublishedPorts } from './published-ports.ts'
 import type { PublishedPortsComponents, PublishingContainer } from './published-ports.ts'
 import { LocalResolvers } from './resolvers.ts'
@@ -49,7 +49,7 @@ export interface LocalNetworksComponents
     Pick<LocalKernelComponents, 'enableForwarding'> {
   readonly native: NativeLoad
   /** If omitted, containers cannot connect to swarm networks. */
-  readonly overlays?: OverlayPlane
+  readonly overlays?: OverlayDataPlane
   /** Returns the swarm's address pools. */
   readonly swarmRanges: () => readonly string[]
 }

@@ -17,7 +17,7 @@ import type {
 import { findNetwork } from '../../../control/allocator/networks.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
 import type { DeviceEndpoint } from '../../../network/local/network-files.ts'
-import type { OverlayPlane } from '../../../network/local/endpoints.ts'
+import type { OverlayDataPlane } from '../../../network/local/endpoints.ts'
 import { features, releaseWithout } from '../../../store/features.ts'
 import { assertAttachable } from '../../../store/tables/networks.ts'
 import type { Network } from '../../../store/tables/networks.ts'
@@ -36,7 +36,7 @@ interface Membership extends OverlayMembership {
   readonly reporter: AttachmentReporter
 }
 
-export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane {
+export class NodeAttachableNetworks implements AttachableNetworks, OverlayDataPlane {
   readonly #held = new Set<string>()
   readonly #opened = Promise.withResolvers<void>()
   #membership: Membership | undefined
