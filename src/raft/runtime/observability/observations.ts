@@ -13,7 +13,7 @@ export type StagingPhase = 'started' | 'caughtUpRound' | 'promoted' | 'abandoned
 
 /**
  * A phase of a snapshot transfer. `resumed` means a retry or a start from a non-zero offset, and
- * `moved` reports progress.
+ * `moved` is a progress update.
  */
 export type TransferPhase = 'started' | 'resumed' | 'moved' | 'finished' | 'failed'
 
@@ -37,7 +37,10 @@ export type Observation =
       readonly term: Term
       readonly sizeBytes: number
     }
-  /** This leader is sending a snapshot to `peer`. `moved` is reported about once a second. */
+  /**
+   * This leader is sending a snapshot to `peer`. The `moved` phase is a progress update, reported
+   * about once a second.
+   */
   | {
       readonly type: 'snapshotTransfer'
       readonly peer: ServerId
@@ -80,7 +83,9 @@ export interface ObserveOptions {
   readonly limit?: number
 }
 
-/** Default limit on an observer's unread observations. The oldest are dropped beyond it. */
+/**
+ * Default limit on an observer's unread observations. When it is exceeded, the oldest are dropped.
+ */
 export const OBSERVATIONS_MAX = 256
 
 /**

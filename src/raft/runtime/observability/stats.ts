@@ -19,7 +19,7 @@ export interface DriverStats {
   readonly proposalsWaiting: number
 }
 
-interface Sources {
+interface StatsSources {
   readonly role: Role
   readonly core: Pick<RaftCore, 'term' | 'lastIndex' | 'commitIndex'>
   readonly cache: Pick<LogCache, 'firstIndex' | 'sizeBytes'>
@@ -28,7 +28,7 @@ interface Sources {
   readonly proposals: { readonly waitingCount: number }
 }
 
-export function collectStats(sources: Sources): DriverStats {
+export function collectStats(sources: StatsSources): DriverStats {
   const { role, core, cache, appliedIndex, snapshots, proposals } = sources
   return {
     role,

@@ -34,7 +34,10 @@ interface ReadIndexResult {
 
 export class Freshness {
   readonly #clock: Clock
-  /** Unapplied read indexes. One is dropped if a later request returned the same or a lower one. */
+  /**
+   * Read indexes that have not been applied yet. A result is dropped if a later request returned
+   * the same or a lower index.
+   */
   #unapplied: ReadIndexResult[] = []
   /** Every write acknowledged before this time has been applied locally. */
   #freshAsOfMs = Number.NEGATIVE_INFINITY

@@ -4,7 +4,10 @@ import { LeaderLease } from './lease.ts'
 
 const options = { leaseReads: true, tickMs: 100, electionTicks: 10 }
 
-/** Checks a lease whose latest round, 3, is confirmed. `openedRound` predates the tick. */
+/**
+ * Reports whether the lease is held after a tick, given that the latest round (3) is confirmed.
+ * `openedRound` is the latest round before that tick.
+ */
 function isHeldAfterTick(openedRound: number): boolean {
   const clock = { ...systemClock, monotonicMs: () => 5000 }
   const core = { term: 1, leaseRounds: { openedRound: 3, confirmedRound: 3 } }

@@ -1,21 +1,21 @@
 /**
  * A leader's lease, measured in real time. A member that responds to a round of heartbeats votes
- * for no one else within an election timeout of receiving it. No other leader can therefore exist
- * for almost that long after a round that a quorum acknowledged was *sent*, and this leader may
- * serve reads locally.
+ * for no one else for an election timeout after receiving the heartbeat. So once a quorum
+ * acknowledges a round, no other leader can exist until almost an election timeout after that round
+ * was *sent*. Until then, this leader may serve reads locally.
  *
  * - The lease is checked against the monotonic clock at the time of the read, so a leader that was
  *   suspended finds it expired regardless of its tick count (sofa-jraft 25, 34).
  * - A round's timestamp is never later than the moment it was sent.
  * - The lease is two ticks shorter than the election timeout, because each side may be partway
  *   through a tick, and is shortened further to allow for clock drift.
- * - A transfer ends the lease for the rest of the term, because voters ignore leases for its target
- *   (the core then exposes no rounds). A configuration change ends it until the new voters confirm
- *   a round.
+ * - A leadership transfer ends the lease for the rest of the term, because voters ignore leases
+ *   when the transfer's target campaigns (the core then exposes no rounds). A configuration change
+ *   suspends the lease until the new voters confirm a round.
  *
  * Limitation: if the monotonic clock stops while the machine sleeps (a suspended laptop, a paused
- * virtual machine), a lease lasts too long. Do not use leases there. Source: Ongaro §6.4.1;
- * etcd-io/raft `ReadOnlyLeaseBased`.
+ * virtual machine), a lease lasts too long. Do not use leases on such machines. Source: Ongaro
+ * §6.4.1; etcd-io/raft `ReadOnlyLeaseBased`.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Term } from '../../core/log/entry.ts'
@@ -39,7 +39,7 @@ interface SentRound {
 /** Timestamps heartbeat rounds and decides whether the lease is valid. */
 class Lease {
   #term: Term = 0
-  /** Sorted by round. */
+  /** The timestamped rounds, sorted by round number. */
   #sent: SentRound[] = []
 
   /** Records that all new rounds up to `rounds.openedRound` were sent at or after `atMs`. */
@@ -73,7 +73,7 @@ class Lease {
     this.#sent = []
   }
 
-  /** Only the latest confirmed round needs to be kept. */
+  /** Discards the rounds before the latest confirmed round, which are no longer needed. */
   #prune(confirmed: number): void {
     const newest = this.#sent.findLastIndex(({ round }) => round <= confirmed)
     if (newest > 0) this.#sent.splice(0, newest)
@@ -98,9 +98,9 @@ export class LeaderLease {
   }
 
   /**
-   * Timestamps the heartbeats sent by a tick that began at `startMs`. `openedRound` is the latest
-   * round from before the tick. It gets no timestamp, because a read may have sent it long ago if
-   * the process was suspended since.
+   * Timestamps the heartbeat round sent by a tick that began at `startMs`. `openedRound` is the
+   * latest round from before the tick. That earlier round gets no timestamp, because a read may
+   * have sent it long ago, before the process was suspended.
    */
   onTick(
     { leaseReads }: LeaseOptions,
@@ -120,7 +120,7 @@ export class LeaderLease {
     this.#lease.forget()
   }
 
-  /** Reports whether the lease is valid now. A sole voter's lease always is. */
+  /** Reports whether the lease is valid now. A sole voter's lease is always valid. */
   isHeld({ leaseReads, tickMs, electionTicks }: LeaseOptions, isOnlyVoter: boolean): boolean {
     const { term, leaseRounds } = this.#components.core
     if (!leaseReads || leaseRounds === undefined) return false

@@ -1,9 +1,9 @@
 /**
  * Linearizable reads. The leader picks an index and confirms its leadership with a round of
  * heartbeats; a read at or after that index sees every write acknowledged before the request.
- * Requests and responses can be lost, so they are retried, each time with a new ID: reusing one
- * would let responses to an old round confirm a new one (etcd 20418, `reused-read-id`). IDs
- * start at a random offset, so that those from before a restart are not reused.
+ * Requests and responses can be lost, so requests are retried, each time with a new ID. Reusing an
+ * ID would let responses to an old round confirm a new request (etcd 20418; the `reused-read-id`
+ * bug family). IDs start at a random offset, so that IDs from before a restart are not reused.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
@@ -12,14 +12,20 @@ import type { ReadState } from '../../core/ready.ts'
 import { Freshness } from './freshness.ts'
 import type { CallOptions, PendingCall, PendingCalls } from '../log/pending-calls.ts'
 
-/** IDs per run, and the number of random offsets. 2^32 * 2^20 is below 2^53. */
+/**
+ * On each start, request IDs begin at one of `EPOCHS` random offsets, which are `IDS_PER_EPOCH`
+ * apart. 2^32 * 2^20 is below 2^53.
+ */
 const IDS_PER_EPOCH = 0x10_0000
 const EPOCHS = 0x1_0000_0000
 
 interface ReadRequest {
   readonly calls: readonly PendingCall<Index>[]
   readonly requestedAtMs: number
-  /** Whether its calls were also added to a later request. A late response is still valid. */
+  /**
+   * Whether this request's calls were also added to a later request. A late response to this
+   * request is still valid.
+   */
   isRetried: boolean
 }
 
@@ -34,7 +40,7 @@ export class Reads {
   #lastRequestId: number
   /** Whether to send a request even if no call is waiting. */
   #isRenewing = false
-  /** The bound on the local state's age that the responses establish. */
+  /** The upper bound on the age of the local state, derived from the responses. */
   readonly freshness: Freshness
 
   constructor(

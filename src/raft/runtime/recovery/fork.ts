@@ -5,9 +5,9 @@
  * and term are far above those of any other member. Each member that returns is therefore behind,
  * and replaces its whole log and state with that snapshot under Raft's ordinary rules.
  *
- * Terms are divided into ranges, one per history, so a message's term identifies its history.
- * Storing the snapshot is the only step that matters after a crash, because startup resets the log
- * to it.
+ * Terms are divided into ranges, one per history, so a message's term identifies its history. A
+ * fork takes effect once the snapshot is stored: after a crash at any later point, startup resets
+ * the log to that snapshot.
  */
 import { RaftError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -24,8 +24,9 @@ import { membershipAfter, withOpenStores, type Stores } from '../stored-state.ts
 /** Terms and indexes per history: enough for ten entries a second for 13 years. */
 const HISTORY_SPAN = 2 ** 32
 /**
- * A fork skips a random number of histories up to this one, so that two survivors that were both
- * forked can be told apart. Safe integers leave room for at least 512 forks.
+ * Maximum step between history numbers. A fork advances the number by a random step, so that two
+ * survivors that were both forked can be told apart. Safe integers leave room for at least 512
+ * forks.
  */
 const HISTORY_STEP_MAX = 4_096
 

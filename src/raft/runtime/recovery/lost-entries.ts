@@ -1,12 +1,13 @@
 /**
  * Detects lost log entries. A member whose disk was cloned or restored from a backup has forgotten
- * entries that it acknowledged, and possibly its vote. It cannot tell by itself, but a heartbeat
- * carries the last committed index that the member has acknowledged to the leader. A member that
- * lacks that entry must neither vote again nor be caught up as if it were merely slow.
+ * entries that it acknowledged, and possibly its vote. The member cannot detect this by itself, but
+ * each heartbeat carries the last committed index that the member has acknowledged to the leader. A
+ * member that lacks that entry must not vote again, and must not catch up as if it were merely
+ * slow.
  *
  * The opposite can happen after `recoverCluster`: the leader lacks entries that this member has
- * committed. Raft would then acknowledge the leader's entries at those indexes without storing
- * them.
+ * committed. Without this check, the member would acknowledge the leader's entries at those indexes
+ * without storing them.
  */
 import { RaftError } from '../../base/errors.ts'
 import type { EntryId } from '../../core/log/entry.ts'
