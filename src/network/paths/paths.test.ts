@@ -3,7 +3,7 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import type { PlanePeer } from '../plane/desired-plane.ts'
+import type { DataPlanePeer } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoReply } from './echo-socket.ts'
 import { OverlayPaths } from './overlay-paths.ts'
@@ -16,7 +16,7 @@ import {
 } from './tunnel-prober.ts'
 
 const MTU = 1_450
-const PEER: PlanePeer = {
+const PEER: DataPlanePeer = {
   nodeId: 'remote',
   subnet: '10.32.2.0/24',
   tunnelAddress: '10.32.2.0',

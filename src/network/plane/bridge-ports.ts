@@ -14,7 +14,7 @@ import { dumpLinks, setBridgePort } from '../netlink/rtnetlink/link.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { RouteChanges } from './routes.ts'
-import type { PlaneTask } from './desired-plane.ts'
+import type { DataPlaneTask } from './desired-plane.ts'
 
 const IPV4_FILTER = 'net/bridge/bridge-nf-call-iptables'
 const IPV6_FILTER = 'net/bridge/bridge-nf-call-ip6tables'
@@ -34,7 +34,7 @@ export function portFlags(isGuarded: boolean): {
 export async function ensurePorts(
   socket: NetlinkSocket,
   master: number,
-  guarded: readonly PlaneTask[],
+  guarded: readonly DataPlaneTask[],
 ): Promise<RouteChanges> {
   const names = new Set(guarded.map(({ id }) => vethName(id)))
   const links = (await socket.dump(dumpLinks({ master }))).map(decodeLink)

@@ -1,4 +1,7 @@
-/** Tests for the pure parts (names, the desired plane and its elements) and for the reconciler. */
+/**
+ * Tests the pure parts of the data plane (names, the desired state and its set elements) and the
+ * reconciler.
+ */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { silentLogger } from '../../base/log.ts'
@@ -30,7 +33,7 @@ import { buildBaseRuleset } from './base-ruleset.ts'
 import { buildDesiredDataPlane } from './desired-plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** A store with helpers that write to it. The local node is called `self`. */
+/** A store with helpers that write to it. The local node's ID is `here`. */
 class Fixture {
   readonly store = new Store()
 
@@ -75,7 +78,7 @@ class Fixture {
   }
 }
 
-test('kernel names and marks match the design decision', (t) => {
+test('kernel object names and marks have the documented format', (t) => {
   t.deepEqual(kernelNames('0123456789abcdefghijklmno'), {
     bridge: 'skhijklmno',
     vxlan: 'svhijklmno',
@@ -96,13 +99,13 @@ test('an IPv6 address is the cluster prefix followed by the IPv4 address', (t) =
   t.is(toIpv6Range('fd16:4cf1:ca83::', '0.0.0.0/0'), 'fd16:4cf1:ca83::/96')
 })
 
-test('a node without a subnet has no plane', (t) => {
+test('a node without a subnet has no data plane', (t) => {
   const { store } = new Fixture()
   t.is(buildDesiredDataPlane({ store, nodeId: 'other' }), undefined)
   t.is(buildDesiredDataPlane({ store: new Store(), nodeId: 'here' }), undefined)
 })
 
-test('nodes that a tunnel can reach are peers, and the others get an explanation', (t) => {
+test('nodes that a tunnel can reach become peers, and a note explains why each other node does not', (t) => {
   const fixture = new Fixture()
   const { description } = nodeDraft('remote')
   fixture.node('remote', 2, {
@@ -137,17 +140,17 @@ test('nodes that a tunnel can reach are peers, and the others get an explanation
 test('the mesh carries packets when the tunnel is blocked', (t) => {
   const fixture = new Fixture()
   const { description } = nodeDraft('remote')
-  const carries = { description: { ...description, encrypts: true } }
+  const meshCapable = { description: { ...description, encrypts: true } }
   const { meta, ...self } = fixture.store.get('nodes', 'here') ?? t.fail()
   const port = '/ip4/192.0.2.1/tcp/2377'
   fixture.write(
     { type: 'remove', table: 'nodes', id: 'here', version: meta.version },
-    { type: 'create', table: 'nodes', object: { ...self, ...carries, addresses: [port] } },
+    { type: 'create', table: 'nodes', object: { ...self, ...meshCapable, addresses: [port] } },
   )
-  fixture.node('cut', 2, carries)
+  fixture.node('cut', 2, meshCapable)
   fixture.node('old', 3)
-  fixture.node('six', 4, { ...carries, advertiseHost: '2001:db8::6' })
-  fixture.node('twin', 5, { ...carries, advertiseHost: '192.0.2.1', addresses: [port] })
+  fixture.node('six', 4, { ...meshCapable, advertiseHost: '2001:db8::6' })
+  fixture.node('twin', 5, { ...meshCapable, advertiseHost: '192.0.2.1', addresses: [port] })
   const reachabilityOf = (id: string) => (id === 'cut' || id === 'old' ? 'none' : 'all')
   const desired = buildDesiredDataPlane({ store: fixture.store, nodeId: 'here', reachabilityOf })
   t.deepEqual(
@@ -166,7 +169,7 @@ test('the mesh carries packets when the tunnel is blocked', (t) => {
   )
 })
 
-test("a task reaches its networks' members, and external hosts unless all are internal", (t) => {
+test("a task reaches its networks' members, and external hosts unless all its networks are internal", (t) => {
   const fixture = new Fixture()
   fixture.node('remote', 2)
   fixture.network('front', '10.96.0.0/24')
@@ -327,8 +330,8 @@ test('ranges that conflict with the host are skipped and reported', (t) => {
   t.is(withoutRanges(desired, ['10.32.1.0/24']), undefined)
 })
 
-/** A fake plane that records what is applied to it. */
-class RecordingPlane {
+/** A fake data plane that records what is applied to it. */
+class RecordingDataPlane {
   readonly applied: DesiredDataPlane[] = []
   forgotten = 0
   report: PlaneReport = { changes: 0, problems: [] }
@@ -347,7 +350,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   const fixture = new Fixture()
   const { store } = fixture
   const clock = new ManualClock()
-  const plane = new RecordingPlane()
+  const plane = new RecordingDataPlane()
   const reconciler = new PlaneReconciler(
     { store, plane, clock, log: silentLogger },
     { nodeId: 'here' },
@@ -396,7 +399,7 @@ test('progress advances after an apply, even a failed one, and immediately for i
   const fixture = new Fixture()
   const { store } = fixture
   const clock = new ManualClock()
-  const plane = new RecordingPlane()
+  const plane = new RecordingDataPlane()
   const reconciler = new PlaneReconciler(
     { store, plane, clock, log: silentLogger },
     { nodeId: 'here' },

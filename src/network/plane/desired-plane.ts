@@ -2,10 +2,10 @@
  * Derives the desired state of this node's data plane from the store. This module is pure.
  *
  * A task has one address, however many networks it is on; a network only determines who may talk to
- * whom. The plane therefore needs the peers (one route each), the virtual address ranges, this
+ * whom. The data plane therefore needs the peers (one route each), the virtual address ranges, this
  * node's tasks with their networks, and the address of every member of those networks. A network
- * that has no task on this node costs nothing here. For its own tasks, a node trusts its local
- * state over the store. See decision 0006.
+ * that has no task on this node needs no membership entries here. For its own tasks, a node trusts
+ * its local state over the store. See decision 0006.
  */
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
@@ -32,10 +32,10 @@ const NO_NETWORK = 'none'
 const SLOW_PATH_NOTE = 'its containers are reached through the mesh or WireGuard, which is slower'
 
 /** A pseudo-network of all tasks on encrypted networks. No real network has this ID. */
-export const ENCRYPTED = '*encrypted'
+export const ENCRYPTED_NETWORK_ID = '*encrypted'
 
-/** The inputs from which the plane is derived. */
-export interface PlaneInputs {
+/** The inputs from which the desired data plane is derived. */
+export interface DataPlaneInputs {
   readonly store: StoreView
   readonly nodeId: string
   /** This node's own view of its tasks. Defaults to the tasks in the store. */
@@ -43,12 +43,14 @@ export interface PlaneInputs {
   /** Returns the relay node for `nodeId`, or undefined for a direct path, which is the default. */
   readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
   readonly reachabilityOf?: ReachabilityLookup
-  /** Whether to run the mesh packet carrier even when no peer needs it. Defaults to false. */
+  /**
+   * Whether to send and accept packets over the mesh even when no peer needs it. Defaults to false.
+   */
   readonly carries?: () => boolean
 }
 
 /** A node that is reached over the overlay. */
-export interface PlanePeer {
+export interface DataPlanePeer {
   readonly nodeId: string
   /** For example `10.32.2.0/24`. */
   readonly subnet: string
@@ -65,18 +67,19 @@ export interface PlanePeer {
   readonly macAddress: string
   /**
    * The mark for connections that arrived through this peer, and the number of the routing table
-   * that leads back to it. It is even; setting the lowest bit selects the encrypted path.
+   * that leads back to the peer. The mark is even; setting the lowest bit selects the encrypted
+   * path.
    */
   readonly mark: number
 }
 
 /** Returns the mark and return routing table for connections that arrived encrypted from a peer. */
-export function encryptedMark({ mark }: Pick<PlanePeer, 'mark'>): number {
+export function encryptedMark({ mark }: Pick<DataPlanePeer, 'mark'>): number {
   return mark + 1
 }
 
 /** A task on this node. */
-export interface PlaneTask {
+export interface DataPlaneTask {
   readonly id: string
   readonly address: string
   readonly macAddress: string
@@ -92,20 +95,23 @@ export interface Members extends Iterable<string> {
 }
 
 /** A network with a task on this node. */
-export interface PlaneNetwork {
+export interface DataPlaneNetwork {
   readonly id: string
   /** Addresses of the network's tasks and services. */
   readonly members: Members
   readonly hasIpv6: boolean
 }
 
-/** Maps each node ID to the node's public key, if any, and whether its traffic uses WireGuard. */
+/**
+ * Maps each node ID to the node's public key, if any, and whether its traffic uses WireGuard
+ * (`isOpen`).
+ */
 export type WireguardPeers = ReadonlyMap<
   string,
   { readonly key: string | undefined; readonly isOpen: boolean }
 >
 
-/** The complete desired state of the plane. */
+/** The complete desired state of the data plane. */
 export interface DesiredDataPlane {
   readonly nodeId: string
   readonly subnet: string
@@ -119,12 +125,12 @@ export interface DesiredDataPlane {
     /** This node's underlay address; undefined if it cannot be used as a tunnel endpoint. */
     readonly underlayAddress?: string
   }
-  readonly peers: readonly PlanePeer[]
+  readonly peers: readonly DataPlanePeer[]
   readonly virtualRanges: readonly string[]
   /** All of the cluster's ranges: node subnets and virtual address ranges. */
   readonly insideRanges: readonly string[]
-  readonly tasks: readonly PlaneTask[]
-  readonly networks: readonly PlaneNetwork[]
+  readonly tasks: readonly DataPlaneTask[]
+  readonly networks: readonly DataPlaneNetwork[]
   /** Whether the mesh carries packets, for encrypted networks or because a tunnel is blocked. */
   readonly encrypts: boolean
   /** Addresses of tasks on encrypted networks, on all nodes. */
@@ -137,39 +143,42 @@ export interface DesiredDataPlane {
   readonly notes: readonly string[]
 }
 
-/** The part of the plane that does not depend on tasks and services. */
-export type PlaneBase = Omit<DesiredDataPlane, 'tasks' | 'networks' | 'encrypted'>
+/** The part of the desired data plane that does not depend on tasks and services. */
+export type DataPlaneBase = Omit<DesiredDataPlane, 'tasks' | 'networks' | 'encrypted'>
 
 /** The store's networks, keyed by ID. */
 export type Networks = ReadonlyMap<string, Network>
 
-/** Derives a node's desired plane. Returns undefined until the node has a subnet. */
-export function buildDesiredDataPlane(inputs: PlaneInputs): DesiredDataPlane | undefined {
-  const base = buildPlaneBase(inputs)
+/** Derives a node's desired data plane. Returns undefined until the node has a subnet. */
+export function buildDesiredDataPlane(inputs: DataPlaneInputs): DesiredDataPlane | undefined {
+  const base = buildDataPlaneBase(inputs)
   if (base === undefined) return undefined
   const networks = networksById(inputs.store)
   const tasks = [
     ...placedTasks(inputs),
     ...inputs.store.list('attachments').flatMap((entry) => toPlacedTask(entry, networks) ?? []),
   ]
-  const own = ownPlaneTasks(
+  const own = buildLocalTasks(
     tasks.filter((task) => task.nodeId === inputs.nodeId),
     base,
     networks,
   )
   const encrypted = tasks
     .flatMap((task) => taskMemberships(task, inputs.nodeId, networks))
-    .flatMap(([id, address]) => (id === ENCRYPTED ? [address] : []))
+    .flatMap(([id, address]) => (id === ENCRYPTED_NETWORK_ID ? [address] : []))
   return {
     ...base,
     tasks: own,
-    networks: planeNetworks(inputs, { tasks, own, networks }),
+    networks: buildNetworks(inputs, { tasks, own, networks }),
     encrypted: new Set(encrypted),
   }
 }
 
-/** Derives the part that depends only on nodes and networks; undefined without a subnet. */
-export function buildPlaneBase(inputs: PlaneInputs): PlaneBase | undefined {
+/**
+ * Derives the part of the desired data plane that depends only on nodes and networks. Returns
+ * undefined until the node has a subnet.
+ */
+export function buildDataPlaneBase(inputs: DataPlaneInputs): DataPlaneBase | undefined {
   const { store, nodeId } = inputs
   const cluster = store.cluster()
   const node = store.get('nodes', nodeId)
@@ -209,7 +218,10 @@ export function networksById(store: StoreView): Networks {
   return new Map(store.list('networks').map((network) => [network.id, network]))
 }
 
-/** The task fields that the plane uses. */
+/**
+ * The fields that the data plane uses of a placed task, that is, a task that holds an overlay
+ * address.
+ */
 export type PlacedTask = Pick<Task, 'id' | 'nodeId' | 'address' | 'networks'>
 
 /** Converts an attached container to a task. Returns undefined if its networks are gone. */
@@ -223,7 +235,7 @@ export function toPlacedTask(
 }
 
 /** Returns the tasks that hold an overlay address. */
-function placedTasks({ store, nodeId, own }: PlaneInputs): readonly Task[] {
+function placedTasks({ store, nodeId, own }: DataPlaneInputs): readonly Task[] {
   const known = store.list('tasks')
   const all =
     own === undefined ? known : [...known.filter((task) => task.nodeId !== nodeId), ...own]
@@ -239,14 +251,14 @@ export function isPlaced(task: Task): boolean {
   )
 }
 
-/** Converts this node's tasks to plane tasks, sorted by ID. */
-export function ownPlaneTasks(
+/** Converts this node's tasks to data plane tasks, sorted by ID. */
+export function buildLocalTasks(
   placed: readonly PlacedTask[],
-  { subnet }: Pick<PlaneBase, 'subnet'>,
+  { subnet }: Pick<DataPlaneBase, 'subnet'>,
   networks: Networks,
-): PlaneTask[] {
+): DataPlaneTask[] {
   return placed
-    .map((task) => toPlaneTask(task, subnet, networks))
+    .map((task) => toDataPlaneTask(task, subnet, networks))
     .toSorted((a, b) => (a.id < b.id ? -1 : 1))
 }
 
@@ -270,7 +282,7 @@ export function taskMemberships(
     const network = networks.get(networkId)
     return network !== undefined && isEncrypted(network)
   })
-  return needsEncryption ? [...memberships, [ENCRYPTED, address]] : memberships
+  return needsEncryption ? [...memberships, [ENCRYPTED_NETWORK_ID, address]] : memberships
 }
 
 export function serviceMemberships(service: Service): Membership[] {
@@ -279,7 +291,7 @@ export function serviceMemberships(service: Service): Membership[] {
   })
 }
 
-function toPlaneTask(task: PlacedTask, subnet: string, networks: Networks): PlaneTask {
+function toDataPlaneTask(task: PlacedTask, subnet: string, networks: Networks): DataPlaneTask {
   const ids = (task.networks ?? []).map((entry) => entry.networkId)
   const address = task.address ?? ''
   return {
@@ -293,14 +305,14 @@ function toPlaneTask(task: PlacedTask, subnet: string, networks: Networks): Plan
   }
 }
 
-function planeNetworks(
-  { store, nodeId }: PlaneInputs,
+function buildNetworks(
+  { store, nodeId }: DataPlaneInputs,
   context: {
     readonly tasks: readonly PlacedTask[]
-    readonly own: readonly PlaneTask[]
+    readonly own: readonly DataPlaneTask[]
     readonly networks: Networks
   },
-): PlaneNetwork[] {
+): DataPlaneNetwork[] {
   const members = new Map<string, Set<string>>()
   for (const id of new Set(context.own.flatMap((task) => task.networkIds)))
     members.set(id, new Set())
@@ -324,10 +336,10 @@ export function hasIpv6(network: Network | undefined): boolean {
 }
 
 function buildPeers(
-  inputs: PlaneInputs,
+  inputs: DataPlaneInputs,
   self: Node,
-): { readonly peers: PlanePeer[]; readonly notes: string[] } {
-  const peers: PlanePeer[] = []
+): { readonly peers: DataPlanePeer[]; readonly notes: string[] } {
+  const peers: DataPlanePeer[] = []
   const notes: string[] = []
   for (const node of inputs.store.list('nodes')) {
     const { id, subnet } = node
@@ -352,10 +364,10 @@ function buildPeers(
 
 /** Builds the peer fields that do not depend on the path to its tasks. */
 function buildPeer(
-  { store, relayTo }: PlaneInputs,
+  { store, relayTo }: DataPlaneInputs,
   self: Node,
   node: Node & { readonly subnet: string },
-): PlanePeer {
+): DataPlanePeer {
   const { id: nodeId, subnet, advertiseHost, description } = node
   const tunnelAddress = baseAddressOf(subnet)
   const relay = store.get('nodes', relayTo?.(nodeId) ?? nodeId)
@@ -384,7 +396,7 @@ function needsIpv6(networks: Networks): boolean {
   )
 }
 
-/** Whether the network's members may talk to each other through the plane. */
+/** Whether the network's members may talk to each other through the data plane. */
 function connectsMembers(network: Network | undefined): boolean {
   const driver = driverOf(network)
   return driver === 'overlay' || driver === 'bridge'

@@ -1,12 +1,12 @@
 /**
- * Manages the plane's devices and their addresses: the bridge that this node's tasks attach to, the
- * VXLAN device that leads to other nodes, and the device whose frames are sent encrypted. Missing
- * devices are created and differing ones are corrected. A device that has one of these names but is
- * of another kind is left alone.
+ * Manages the data plane's devices and their addresses: the bridge that this node's tasks attach
+ * to, the VXLAN device that leads to other nodes, and the device whose frames are sent encrypted.
+ * Missing devices are created, and devices with the wrong settings are corrected. A device that has
+ * one of these names but is of another kind is left alone.
  *
- * The bridge has a fixed MAC address. Otherwise it would take one from its ports, and tasks could
- * end up sending to an address that no longer exists. No device gets a link-local address, so only
- * the addresses that we assign can answer.
+ * The bridge has a fixed MAC address. Otherwise it would take the address of one of its ports, and
+ * tasks could end up sending to an address that no longer exists. No device gets a link-local
+ * address, so the node only answers on the addresses that we assign.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
@@ -38,10 +38,10 @@ export const OVERHEAD_BYTES = { ipv4: 50, ipv6: 70 } as const
  * The MTU assumed when the underlay address is not on this host, because the host is behind NAT.
  */
 const UNDERLAY_MTU_DEFAULT = 1_500
-const IPV6_ALL = 128
+const IPV6_HOST_PREFIX_BITS = 128
 
 /** The current state of the devices. */
-export interface PlaneDevices {
+export interface DataPlaneDevices {
   readonly bridge: Link
   /** Undefined if this node has no usable underlay address. */
   readonly vxlan: Link | undefined
@@ -82,7 +82,7 @@ export async function deleteDevice(socket: NetlinkSocket, name: string): Promise
 export async function ensureDevices(
   socket: NetlinkSocket,
   desired: DesiredDataPlane,
-): Promise<PlaneDevices> {
+): Promise<DataPlaneDevices> {
   const names = kernelNames(desired.nodeId)
   const underlay = await findUnderlay(socket, desired)
   const macAddress = bridgeMac(desired.nodeId)
@@ -101,7 +101,7 @@ export async function ensureDevices(
  * Configures the device whose frames are encrypted. `open` creates it if necessary.
  * @throws NetlinkError
  */
-export async function ensureEncrypted(
+export async function ensureEncryptedDevice(
   socket: NetlinkSocket,
   { desired, mtu }: { readonly desired: DesiredDataPlane; readonly mtu: number },
   open: (name: string) => Promise<void>,
@@ -121,15 +121,18 @@ export async function ensureEncrypted(
 export async function ensureAddresses(
   socket: NetlinkSocket,
   desired: DesiredDataPlane,
-  { bridge, vxlan, encrypted, wireguard }: PlaneDevices,
+  { bridge, vxlan, encrypted, wireguard }: DataPlaneDevices,
 ): Promise<number> {
   const { gateway, tunnelAddress, ipv6Prefix } = desired
   const ipv6 = (address: string): string[] =>
-    ipv6Prefix === undefined ? [] : [`${toIpv6Address(ipv6Prefix, address)}/${IPV6_ALL}`]
+    ipv6Prefix === undefined
+      ? []
+      : [`${toIpv6Address(ipv6Prefix, address)}/${IPV6_HOST_PREFIX_BITS}`]
   const bits = desired.subnet.split('/')[1] ?? '32'
   const hostPrefixes = (address: string): string[] => [`${address}/32`, ...ipv6(address)]
-  // Masqueraded packets take the address of their device, and replies to the tunnel address only
-  // travel through the tunnel.
+  // The encrypting devices get the gateway address instead of the tunnel address. Masqueraded
+  // packets take the address of their device, and replies to the tunnel address would only travel
+  // through the unencrypted tunnel.
   const expected = [
     { link: bridge, prefixes: [`${gateway}/${bits}`, ...ipv6(gateway)] },
     { link: vxlan, prefixes: hostPrefixes(tunnelAddress) },
@@ -152,10 +155,10 @@ export async function ensureAddresses(
 }
 
 /**
- * Lists the addresses and on-link routes of all devices that do not belong to the plane.
+ * Lists the addresses and on-link routes of all devices that do not belong to the data plane.
  * @throws NetlinkError
  */
-export async function foreignAddresses(
+export async function listForeignAddresses(
   socket: NetlinkSocket,
   nodeId: string,
 ): Promise<ForeignAddress[]> {
@@ -181,7 +184,7 @@ function isOnLink({ type, table, gateway, link }: Route): boolean {
   return isUnicast && gateway === undefined && link !== undefined
 }
 
-/** The kernel's link kind for each of the plane's devices. */
+/** The kernel's link kind for each of the data plane's devices. */
 const DEVICE_KINDS = {
   encrypted: 'tun',
   vxlan: 'vxlan',
@@ -289,7 +292,10 @@ async function correctDevice(
   return { link: { ...found, ...values, isUp: true }, changes: 1 }
 }
 
-/** Brings the device up last, because that is when the kernel would add a link-local address. */
+/**
+ * Creates a device. It is brought up last, after link-local addresses have been disabled, because
+ * the kernel would add one at that moment.
+ */
 async function createDevice(socket: NetlinkSocket, desired: DesiredDevice): Promise<EnsuredDevice> {
   const { name, kind, values } = desired
   await socket.request(newLink({ name, ...values, up: false }, kind))

@@ -1,18 +1,21 @@
 /** Compares the kernel's current state with the desired state. */
 
-interface Difference<H, W> {
+interface Difference<Current, Expected> {
   /** Desired entries that the kernel lacks. */
-  readonly missing: readonly W[]
+  readonly missing: readonly Expected[]
   /** Entries in the kernel that are not desired. */
-  readonly surplus: readonly H[]
+  readonly surplus: readonly Current[]
 }
 
 /** Compares two lists by key. Entries with equal keys are considered identical. */
-export function difference<H, W>(
-  current: readonly H[],
-  expected: readonly W[],
-  keyOf: { readonly current: (entry: H) => string; readonly expected: (entry: W) => string },
-): Difference<H, W> {
+export function difference<Current, Expected>(
+  current: readonly Current[],
+  expected: readonly Expected[],
+  keyOf: {
+    readonly current: (entry: Current) => string
+    readonly expected: (entry: Expected) => string
+  },
+): Difference<Current, Expected> {
   const currentKeys = new Set(current.map(keyOf.current))
   const desiredKeys = new Set(expected.map(keyOf.expected))
   return {

@@ -1,9 +1,9 @@
 /**
- * Routing for tasks on encrypted networks. Each such task on another node gets a host route. Each
- * one on this node gets a rule that sends its packets for other nodes through a separate routing
- * table (`routes.ts`). Its traffic is therefore encrypted even before this node has learned about
- * the task at the other end. The firewall drops anything that would still take another path
- * (`base-ruleset.ts`).
+ * Routing for tasks on encrypted networks. If the task is on another node, it gets a host route. If
+ * it is on this node, it gets a rule that sends its packets for other nodes through a separate
+ * routing table (`routes.ts`). A local task's traffic is therefore encrypted even before this node
+ * has learned about the task at the other end. The firewall drops anything that would still take
+ * another path (`base-ruleset.ts`).
  */
 import { formatCidr, ipv4Range } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
@@ -32,10 +32,13 @@ import {
   sendBatch,
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
-import { ENCRYPTED } from './desired-plane.ts'
+import { ENCRYPTED_NETWORK_ID } from './desired-plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** Comes after the rules for replies, which must return along the path that the client used. */
+/**
+ * The priority of our rules. They come after the rules for replies, which must return along the
+ * path that the client used.
+ */
 const PRIORITY = RULE_PRIORITY + 10
 
 /** The inputs to the routes, other than the tasks. */
@@ -68,13 +71,13 @@ export class EncryptedTasks {
   }
 
   /**
-   * Applies the desired state. If given, `touched` must list every task that was added or removed
+   * Applies the desired state. If given, `changed` must list every task that was added or removed
    * since the previous call.
    */
   async apply(
     desired: DesiredDataPlane,
     devices: RouteDevices,
-    touched?: ChangedAddresses,
+    changed?: ChangedAddresses,
   ): Promise<RouteChanges> {
     const routed = this.#routedAddresses
     const ruleSources = this.#ruleSources
@@ -88,12 +91,12 @@ export class EncryptedTasks {
     )
     const requests = ruleSources === local.join() ? [] : await this.#ruleRequests(desired, local)
     const isRemote = (address: string): boolean => links.has(subnetOf(address, desired))
-    if (routed === undefined || touched === undefined) {
+    if (routed === undefined || changed === undefined) {
       const remote = [...desired.encrypted].filter(isRemote)
       requests.push(...(await this.#routeRequests(context, remote)))
       this.#routedAddresses = new Set(remote)
     } else {
-      for (const address of touched.get(ENCRYPTED) ?? []) {
+      for (const address of changed.get(ENCRYPTED_NETWORK_ID) ?? []) {
         const isDesired = desired.encrypted.has(address) && isRemote(address)
         if (isDesired === routed.has(address)) continue
         requests.push(...routesTo(context, address).map(isDesired ? setRoute : deleteRoute))

@@ -14,7 +14,7 @@ import type { ForwardingEntry, Neighbour } from '../netlink/rtnetlink/neighbour.
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
 import { addressInFamily, enabledFamilies } from './families.ts'
-import type { PlanePeer, DesiredDataPlane } from './desired-plane.ts'
+import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
 
 /** Returns the requests that leave a device with exactly these permanent neighbours. */
 export async function neighbourRequests(
@@ -49,7 +49,7 @@ export async function forwardingRequests(
   socket: NetlinkSocket,
   desired: DesiredDataPlane,
   link: number,
-  endpointOf: (peer: PlanePeer) => string | undefined,
+  endpointOf: (peer: DataPlanePeer) => string | undefined,
 ): Promise<NetlinkRequest[]> {
   const current = (await socket.dump(dumpForwardingEntries(link)))
     .map(decodeForwardingEntry)

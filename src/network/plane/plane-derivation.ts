@@ -13,13 +13,13 @@ import type { Change, Commit } from '../../store/view.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import {
-  ENCRYPTED,
+  ENCRYPTED_NETWORK_ID,
   toPlacedTask,
   hasIpv6,
   isPlaced,
   networksById,
-  ownPlaneTasks,
-  buildPlaneBase,
+  buildLocalTasks,
+  buildDataPlaneBase,
   serviceMemberships,
   taskMemberships,
 } from './desired-plane.ts'
@@ -28,10 +28,10 @@ import type {
   Membership,
   Networks,
   PlacedTask,
-  PlaneBase,
-  PlaneNetwork,
-  PlaneInputs,
-  PlaneTask,
+  DataPlaneBase,
+  DataPlaneNetwork,
+  DataPlaneInputs,
+  DataPlaneTask,
   DesiredDataPlane,
 } from './desired-plane.ts'
 
@@ -44,7 +44,7 @@ interface DerivedPlane {
   readonly touched: ChangedAddresses
 }
 
-interface PlaneSources extends Omit<PlaneInputs, 'own'> {
+interface PlaneSources extends Omit<DataPlaneInputs, 'own'> {
   readonly slices: Pick<TimeSlices, 'maybeYield'>
   /** Defaults to this node's tasks in the store. */
   readonly ownTasks?: (() => readonly Task[]) | undefined
@@ -54,14 +54,14 @@ interface PlaneSources extends Omit<PlaneInputs, 'own'> {
 export class PlaneDerivation {
   readonly #sources: PlaneSources
   /** The part derived from nodes and networks; undefined when it is out of date. */
-  #base: PlaneBase | undefined
+  #base: DataPlaneBase | undefined
   #networks: Networks = new Map()
   readonly #members = new Map<string, CountedMembers>()
   /** The memberships of each task and service, keyed by table and ID. */
   readonly #memberships = new Map<string, readonly Membership[]>()
   readonly #touched = new Map<string, Set<string>>()
   readonly #ownTasks: TaskSnapshot
-  #tasks: readonly PlaneTask[] = []
+  #tasks: readonly DataPlaneTask[] = []
   #isAllDirty = true
   /** IDs of the tasks and attachments that need to be derived again. */
   readonly #dirtyTasks = new Set<string>()
@@ -104,7 +104,7 @@ export class PlaneDerivation {
 
   /** Returns the current desired plane, or undefined until the node has a subnet. */
   async derive(): Promise<DerivedPlane | undefined> {
-    this.#base ??= buildPlaneBase(this.#sources)
+    this.#base ??= buildDataPlaneBase(this.#sources)
     const base = this.#base
     if (base === undefined) {
       this.#clearDirty()
@@ -132,7 +132,7 @@ export class PlaneDerivation {
       ...base,
       tasks: this.#tasks,
       networks: this.#planeNetworks(),
-      encrypted: this.#membersOf(ENCRYPTED),
+      encrypted: this.#membersOf(ENCRYPTED_NETWORK_ID),
     }
     return { desired, touched }
   }
@@ -181,7 +181,7 @@ export class PlaneDerivation {
     return true
   }
 
-  #refreshOwn(base: PlaneBase): void {
+  #refreshOwn(base: DataPlaneBase): void {
     const changed = this.#ownTasks.refresh()
     if (changed === undefined) return
     for (const { id } of changed) this.#dirtyTasks.add(id)
@@ -190,7 +190,7 @@ export class PlaneDerivation {
     const attached = store
       .find('attachments', 'nodeId', nodeId)
       .flatMap((attachment) => toPlacedTask(attachment, this.#networks) ?? [])
-    const tasks = ownPlaneTasks([...placed, ...attached], base, this.#networks)
+    const tasks = buildLocalTasks([...placed, ...attached], base, this.#networks)
     if (!isDeepStrictEqual(tasks, this.#tasks)) this.#tasks = tasks
   }
 
@@ -245,7 +245,7 @@ export class PlaneDerivation {
     else addresses.add(address)
   }
 
-  #planeNetworks(): PlaneNetwork[] {
+  #planeNetworks(): DataPlaneNetwork[] {
     const ids = new Set(this.#tasks.flatMap((task) => task.networkIds))
     return [...ids].toSorted().map((id) => ({
       id,

@@ -8,8 +8,8 @@ import type { ElementUpdate } from '../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { formatIpv4, mergedRanges } from '../../base/ipv4.ts'
-import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
-import type { PlaneNetwork, PlaneTask, DesiredDataPlane } from './desired-plane.ts'
+import { ENCRYPTED_NETWORK_ID, encryptedMark } from './desired-plane.ts'
+import type { DataPlaneNetwork, DataPlaneTask, DesiredDataPlane } from './desired-plane.ts'
 
 export type IpFamily = 'ipv4' | 'ipv6'
 
@@ -98,7 +98,7 @@ function peerAddresses({ peers }: DesiredDataPlane, family: IpFamily): readonly 
 }
 
 /** Returns a key for a task's set of networks. Tasks with equal keys share a profile. */
-function profileKey(task: PlaneTask): string {
+function profileKey(task: DataPlaneTask): string {
   return task.networkIds.join(' ')
 }
 
@@ -106,7 +106,7 @@ function profileKey(task: PlaneTask): string {
  * Assigns a number to each combination of networks on this node. The number is a hash of the
  * network IDs, so it is stable across daemon restarts. On a collision the next free number is used.
  */
-function assignProfiles(tasks: readonly PlaneTask[]): ReadonlyMap<string, number> {
+function assignProfiles(tasks: readonly DataPlaneTask[]): ReadonlyMap<string, number> {
   const keys = new Set(tasks.filter((task) => task.networkIds.length > 0).map(profileKey))
   const numbers = new Map<string, number>()
   const used = new Set<number>([0])
@@ -122,7 +122,7 @@ function assignProfiles(tasks: readonly PlaneTask[]): ReadonlyMap<string, number
 /** The networks that a profile can reach. */
 interface ProfileAccess {
   readonly profile: string
-  readonly networks: readonly PlaneNetwork[]
+  readonly networks: readonly DataPlaneNetwork[]
 }
 
 function listProfileAccess(
@@ -194,7 +194,7 @@ export function touchedElements(
   touched: ReadonlyMap<string, ReadonlySet<string>>,
 ): ElementUpdate<LargeSet>[] {
   const address = addressConverter(desired, family)
-  const encrypted = [...(touched.get(ENCRYPTED) ?? [])].map((member) => ({
+  const encrypted = [...(touched.get(ENCRYPTED_NETWORK_ID) ?? [])].map((member) => ({
     set: 'encrypted' as const,
     element: { key: [address(member)] },
     isDesired: desired.encrypted.has(member),

@@ -27,12 +27,12 @@ import type { Conflict } from './conflicts.ts'
 import {
   ensureAddresses,
   ensureDevices,
-  ensureEncrypted,
+  ensureEncryptedDevice,
   findLink,
-  foreignAddresses,
+  listForeignAddresses,
   removeDevices,
 } from './devices.ts'
-import type { PlaneDevices } from './devices.ts'
+import type { DataPlaneDevices } from './devices.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
 import { enabledFamilies, rangeInFamily } from './families.ts'
 import { Firewall } from './firewall/firewall.ts'
@@ -45,7 +45,7 @@ import { ensurePeers, ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } 
 import { ensureSettings } from './settings.ts'
 import { ensureSubnetRules } from './firewall/subnet-rules.ts'
 import { ensureTunnelEnd } from './tunnel-end.ts'
-import type { PlaneTask, DesiredDataPlane } from './desired-plane.ts'
+import type { DataPlaneTask, DesiredDataPlane } from './desired-plane.ts'
 import { StepRunner } from './step-runner.ts'
 
 interface PlaneOptions {
@@ -99,12 +99,12 @@ export class Plane implements AsyncDisposable {
   #applied:
     | {
         readonly requested: DesiredDataPlane
-        readonly devices: PlaneDevices
+        readonly devices: DataPlaneDevices
         readonly host: HostFindings
       }
     | undefined
   /** The tasks whose MAC addresses the bridge knows; undefined if they must be checked. */
-  #appliedTasks: readonly PlaneTask[] | undefined
+  #appliedTasks: readonly DataPlaneTask[] | undefined
   #mtu: number | undefined
   #encrypts = false
   readonly #queue = new SerialQueue()
@@ -219,7 +219,7 @@ export class Plane implements AsyncDisposable {
     update: {
       readonly desired: DesiredDataPlane
       readonly touched: ChangedAddresses | undefined
-      readonly devices: PlaneDevices
+      readonly devices: DataPlaneDevices
       readonly isBaseNew: boolean
     },
     steps: StepRunner,
@@ -247,7 +247,7 @@ export class Plane implements AsyncDisposable {
     let conflicts: readonly Conflict[] = []
     let blocked: readonly string[] = []
     await steps.run('host addresses', async () => {
-      conflicts = findConflicts(desired, await foreignAddresses(this.#route, desired.nodeId))
+      conflicts = findConflicts(desired, await listForeignAddresses(this.#route, desired.nodeId))
     })
     const { bridge } = kernelNames(this.#options.nodeId)
     const hasIpv6 = desired.ipv6Prefix !== undefined
@@ -264,8 +264,8 @@ export class Plane implements AsyncDisposable {
   async #ensureBase(
     desired: DesiredDataPlane,
     steps: StepRunner,
-  ): Promise<PlaneDevices | undefined> {
-    let devices: PlaneDevices | undefined
+  ): Promise<DataPlaneDevices | undefined> {
+    let devices: DataPlaneDevices | undefined
     await steps.run('devices', async () => {
       devices = await ensureDevices(this.#route, desired)
       this.#mtu = devices.mtu
@@ -299,9 +299,9 @@ export class Plane implements AsyncDisposable {
   /** Sets up the encrypting device. Returns undefined if it is not needed or cannot be created. */
   async #ensureEncrypted(
     desired: DesiredDataPlane,
-    { mtu }: PlaneDevices,
+    { mtu }: DataPlaneDevices,
     steps: StepRunner,
-  ): Promise<PlaneDevices['encrypted']> {
+  ): Promise<DataPlaneDevices['encrypted']> {
     const { carrier } = this.#options
     this.#encrypts = false
     if (carrier === undefined) return undefined
@@ -312,11 +312,11 @@ export class Plane implements AsyncDisposable {
       await steps.run('encrypted networks', remove)
       return undefined
     }
-    let link: PlaneDevices['encrypted']
+    let link: DataPlaneDevices['encrypted']
     this.#encrypts = await steps.run('encrypted networks', async () => {
       carrier.follow(desired)
       const open = (name: string): Promise<void> => carrier.open(name)
-      const ensured = await ensureEncrypted(this.#route, { desired, mtu }, open)
+      const ensured = await ensureEncryptedDevice(this.#route, { desired, mtu }, open)
       link = ensured.link
       steps.changes += ensured.changes
     })
@@ -325,7 +325,7 @@ export class Plane implements AsyncDisposable {
 
   async #ensureWireguard(
     desired: DesiredDataPlane,
-    { mtu }: PlaneDevices,
+    { mtu }: DataPlaneDevices,
   ): Promise<Tunnels | undefined> {
     const steps = new StepRunner()
     let tunnels: Tunnels | undefined
@@ -350,7 +350,7 @@ export class Plane implements AsyncDisposable {
     return tunnels
   }
 
-  async #ensurePorts({ bridge }: PlaneDevices, steps: StepRunner): Promise<void> {
+  async #ensurePorts({ bridge }: DataPlaneDevices, steps: StepRunner): Promise<void> {
     await steps.run('task ports', async () => {
       steps.add(await ensurePorts(this.#route, bridge.index, this.#guard.tasks))
       if (this.#options.guardsPorts !== false) await restoreBridgeFilter(this.#settings)
@@ -359,7 +359,7 @@ export class Plane implements AsyncDisposable {
 
   async #ensureTasks(
     desired: DesiredDataPlane,
-    devices: PlaneDevices,
+    devices: DataPlaneDevices,
     steps: StepRunner,
   ): Promise<void> {
     const { tasks } = desired

@@ -26,7 +26,7 @@ import { decodeRule, deleteRule, dumpRules, newRule } from '../netlink/rtnetlink
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { wireguardAddress } from '../wireguard/layout.ts'
-import type { PlaneDevices } from './devices.ts'
+import type { DataPlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
 import { addressInFamily, encryptedHop, enabledFamilies, rangeInFamily } from './families.ts'
 import { forwardingRequests, neighbourRequests } from './neighbours.ts'
@@ -34,7 +34,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import type { IpFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
-import type { PlanePeer, DesiredDataPlane } from './desired-plane.ts'
+import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
 
 /** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83
@@ -51,7 +51,7 @@ export const ADDRESS_BITS = { ipv4: 32, ipv6: 128 } as const
 const IPV6_METRIC = 1024
 
 /** The devices that the routes use. */
-export type RouteDevices = Pick<PlaneDevices, 'bridge' | 'vxlan' | 'encrypted' | 'wireguard'>
+export type RouteDevices = Pick<DataPlaneDevices, 'bridge' | 'vxlan' | 'encrypted' | 'wireguard'>
 
 /** The outcome of a batch of kernel requests. */
 export interface RouteChanges {
@@ -67,7 +67,7 @@ export function encryptedTable(desired: Pick<DesiredDataPlane, 'tunnelAddress'>)
 /** Returns the device for the encrypted path to a peer. */
 export function encryptedDevice(
   { encrypted, wireguard }: RouteDevices,
-  { nodeId }: PlanePeer,
+  { nodeId }: DataPlanePeer,
 ): RouteDevices['encrypted'] {
   return wireguard?.peers.get(nodeId)?.isOpen === true ? wireguard.inner : encrypted
 }
@@ -89,7 +89,7 @@ export async function ensurePeers(
     return { address: peer.tunnelAddress, macAddress: peer.macAddress }
   })
   for (const [device, formatAddress, endpointOf] of [
-    [vxlan, addressInFamily, (peer: PlanePeer) => peer.underlayAddress],
+    [vxlan, addressInFamily, (peer: DataPlanePeer) => peer.underlayAddress],
     [encrypted, encryptedHop, undefined],
     [wireguard?.inner, encryptedHop, wireguardAddress],
   ] as const) {

@@ -11,7 +11,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { toIpv6Range } from '../../store/ipv6.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { ManagedTable, TableRules } from '../nft/table-rules.ts'
-import type { PlanePeer, DesiredDataPlane } from '../plane/desired-plane.ts'
+import type { DataPlanePeer, DesiredDataPlane } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId } from './layout.ts'
 
 /** Fields of a VXLAN packet, in bits from the start of its UDP header (RFC 7348). */
@@ -29,7 +29,7 @@ export function wireguardRules(
 ): TableRules & { readonly script: string } {
   const { wireguard, inWireguard } = kernelNames(desired.nodeId)
   const inner = `udp dport ${desired.vxlan.port} ${NETWORK_ID} ${innerVxlanId(desired)}`
-  const byPeer = (chain: string, keyOf: (peer: PlanePeer) => string): string =>
+  const byPeer = (chain: string, keyOf: (peer: DataPlanePeer) => string): string =>
     `vmap { ${desired.peers.map((peer) => `${keyOf(peer)} : jump ${chain}_${peer.mark}`).join(', ')} }`
   const text = `${desired.peers.map((peer) => peerChains(desired, peer)).join('')}  chain ends {
     type filter hook input priority raw; policy accept;
@@ -63,7 +63,10 @@ export function wireguardRules(
   return { ...rules, script: tableScript(rules, text) }
 }
 
-function peerChains(desired: DesiredDataPlane, { mark, macAddress, subnet }: PlanePeer): string {
+function peerChains(
+  desired: DesiredDataPlane,
+  { mark, macAddress, subnet }: DataPlanePeer,
+): string {
   return `  chain mac_${mark} { ${SENDER_MAC} 0x${macAddress.replaceAll(':', '')} accept; }
   chain tasks_${mark} { ${sourceRules(desired, [subnet], 'accept')}; }
 `

@@ -9,7 +9,7 @@
  * entire traffic budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { PlanePeer, DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
+import type { DataPlanePeer, DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import type { EchoSocket, EchoReply } from '../paths/echo-socket.ts'
 import type { PathComponents } from '../paths/overlay-paths.ts'
 import { TunnelProber } from '../paths/tunnel-prober.ts'
@@ -111,7 +111,7 @@ export class WireguardPaths {
 
   /** Starts probing once the kernel has the peer's key, and again whenever the path changes. */
   #maybeStartProbing(
-    { nodeId, underlayAddress }: PlanePeer,
+    { nodeId, underlayAddress }: DataPlanePeer,
     { peers, mtu }: Omit<Tunnels, 'inner'>,
   ): void {
     const configured = peers.get(nodeId)
