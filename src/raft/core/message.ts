@@ -92,7 +92,7 @@ export type ProposedEntry = Pick<Entry, 'type' | 'data'>
 
 export interface ReadIndexRequest extends Envelope {
   readonly type: 'readIndex'
-  /** The requester's ID for this read. A requester never reuses one. */
+  /** The requester's ID for this read. A requester never reuses an ID. */
   readonly context: number
 }
 
@@ -114,7 +114,10 @@ export type LocalMessage =
   | Local<'unreachable'>
   | Local<'forgetLeader'>
 
-/** Sent by the runtime to report the outcome of a snapshot transfer to `from`. */
+/**
+ * Sent by the runtime to report the outcome of a snapshot transfer. `from` is the member that the
+ * snapshot was sent to.
+ */
 interface SnapshotStatus extends Envelope {
   readonly type: 'snapStatus'
   readonly reject: boolean

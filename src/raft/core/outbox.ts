@@ -20,14 +20,14 @@ type MutableReady = { -readonly [Field in keyof Ready]: Ready[Field] }
 /** The pending output of one member. */
 export class Outbox {
   readonly #raft: Raft
-  #soft: SoftState
+  #reportedSoft: SoftState
   #hard: HardState
   /** In synchronous mode, the self-addressed messages of the outstanding `Ready`. */
-  #stepsOnAdvance: readonly Message[] | undefined
+  #messagesOnAdvance: readonly Message[] | undefined
 
   constructor(raft: Raft) {
     this.#raft = raft
-    this.#soft = this.#currentSoft()
+    this.#reportedSoft = this.#currentSoft()
     this.#hard = raft.hardState()
   }
 
@@ -47,12 +47,13 @@ export class Outbox {
 
   /** Removes and returns all pending work. */
   take(): Ready {
-    assert(this.#stepsOnAdvance === undefined, 'the previous Ready was not advanced')
+    assert(this.#messagesOnAdvance === undefined, 'the previous Ready was not advanced')
     const ready = this.#assemble()
-    if (ready.soft !== undefined) this.#soft = ready.soft
+    if (ready.soft !== undefined) this.#reportedSoft = ready.soft
     if (ready.hard !== undefined) this.#hard = ready.hard
     const raft = this.#raft
-    if (!raft.options.asyncStorageWrites) this.#stepsOnAdvance = this.#selfAddressedMessages(ready)
+    if (!raft.options.asyncStorageWrites)
+      this.#messagesOnAdvance = this.#selfAddressedMessages(ready)
     raft.messages = []
     raft.afterAppend = []
     raft.readStates = []
@@ -67,9 +68,9 @@ export class Outbox {
 
   /** Returns the messages to step once the last `Ready` has been handled. */
   takeSteps(): readonly Message[] {
-    const steps = this.#stepsOnAdvance
+    const steps = this.#messagesOnAdvance
     assert(steps !== undefined, 'advance must follow a synchronous Ready')
-    this.#stepsOnAdvance = undefined
+    this.#messagesOnAdvance = undefined
     return steps
   }
 
@@ -129,11 +130,12 @@ export class Outbox {
   }
 
   /**
-   * Builds the acknowledgement for this write. Writes complete in order, so it covers the log up to
-   * its current end. The term and entry are checked on delivery, because the tail may have been
-   * replaced in the meantime, possibly by the same entries, with other writes still in flight (the
-   * ABA problem, `stale-write-ack`). It is sent whenever there are unstable entries, even if
-   * nothing new is written, since an earlier one may have been dropped for its stale term.
+   * Builds the acknowledgement for this write. Writes complete in order, so the acknowledgement
+   * covers the log up to its current end. Its term and last entry are checked on delivery, because
+   * the tail may have been replaced in the meantime, possibly by the same entries, with other
+   * writes still in flight (the ABA problem, `stale-write-ack`). An acknowledgement is sent
+   * whenever there are unstable entries, even if nothing new is written, because an earlier
+   * acknowledgement may have been dropped for having a stale term.
    */
   #appendResponses({
     snapshot,
@@ -180,7 +182,7 @@ export class Outbox {
 
   #changedSoft(): SoftState | undefined {
     const { lead, role } = this.#raft
-    const same = lead === this.#soft.lead && role === this.#soft.role
+    const same = lead === this.#reportedSoft.lead && role === this.#reportedSoft.role
     return same ? undefined : this.#currentSoft()
   }
 

@@ -67,9 +67,9 @@ function runTenMinutes(extendTimeouts: boolean): {
     if (second % 20 === 0) cluster.leader?.core.propose([normal(`write ${second}`)])
     for (let tick = 0; tick < TICKS_PER_SECOND; tick += 1) cluster.tick()
   }
-  const last = Math.max(...cluster.members.map((member) => member.term))
+  const lastTerm = Math.max(...cluster.members.map((member) => member.term))
   const written = cluster.members[0]?.applied.filter(({ data }) => data.length > 0).length ?? 0
-  return { changes: last - term, written }
+  return { changes: lastTerm - term, written }
 }
 
 test('three satellite-linked sites keep their leader and commit every write', (t) => {
@@ -110,7 +110,10 @@ test('an isolated leader steps down once the extended timeout for its slow links
   t.is(leader.role, 'follower')
 })
 
-/** Marks all links as monitored. Those to `silent` members have been quiet for `silentTicks`. */
+/**
+ * Marks all links as monitored. Links between the `silent` members and the rest have carried no
+ * traffic for `silentTicks`.
+ */
 function monitorLinks(group: TestGroup, silent: readonly PeerId[] = [], silentTicks = 0): void {
   for (const [id, { core }] of group.members) {
     const isPartitioned = (peer: PeerId): boolean => silent.includes(id) !== silent.includes(peer)

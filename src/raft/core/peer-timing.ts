@@ -4,9 +4,9 @@
  * therefore extends its timeouts for peers behind such links, and keeps `electionTicks` for all
  * others.
  *
- * Invariant: timeouts are only ever lengthened. A member that has heard from a leader supports it
- * for at least `electionTicks`, whatever link properties it measures. Leases rely on this
- * (`reads.ts`).
+ * Invariant: timeouts are only ever lengthened. A member that has heard from a leader keeps
+ * following that leader for at least `electionTicks`, whatever link properties it measures. Leases
+ * rely on this (`reads.ts`).
  */
 import type { ResolvedOptions } from './core-options.ts'
 import { NO_PEER, type PeerId } from './log/entry.ts'
@@ -42,7 +42,9 @@ interface MemberTimingState {
   readonly peerTimings: ReadonlyMap<PeerId, PeerTiming>
 }
 
-/** Missed heartbeats to tolerate: one in flight, and one that a busy machine sends late. */
+/**
+ * Number of missed heartbeats to tolerate: one in flight, and one that a busy machine sends late.
+ */
 export const MISSED_HEARTBEATS_MAX = 2
 
 /** Returns the number of ticks within which a live `peer` responds. */
@@ -53,7 +55,7 @@ export function responseTimeoutTicks(
   return options.electionTicks + (peerTimings.get(peer)?.extraDelayTicks ?? 0)
 }
 
-/** Returns the number of ticks for which a live `peer` may send no Raft message. */
+/** Returns the number of ticks that a live `peer` may go without sending a Raft message. */
 export function allowedSilenceTicks(raft: MemberTimingState, peer: PeerId): number {
   const { idleHeartbeatTicks = 0, watched } = raft.peerTimings.get(peer) ?? {}
   return (
@@ -74,7 +76,7 @@ export function silentTicks({ peerTimings }: MemberTimingState, peer: PeerId): n
 
 /**
  * Returns how many ticks this member waits for the leader's next message or, if there is no leader,
- * for votes. It waits up to twice as long before campaigning.
+ * for votes. The randomised timeout before it campaigns is up to twice as long.
  */
 export function leaderTimeoutTicks(raft: MemberTimingState): number {
   const { lead, id, options, peerTimings, tracker } = raft

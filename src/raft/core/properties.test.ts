@@ -12,11 +12,11 @@ import { Tracker } from './membership/tracker.ts'
 const LIMITS = { maxInflightMessages: 10, maxInflightBytes: 1000 }
 const peer = fc.integer({ min: 1, max: 7 })
 const peers = fc.uniqueArray(peer, { maxLength: 7 })
-const single: fc.Arbitrary<ConfChangeSingle> = fc.record({
+const singleChange: fc.Arbitrary<ConfChangeSingle> = fc.record({
   type: fc.constantFrom('addVoter', 'addLearner', 'remove', 'update'),
   peer,
 })
-const singles = fc.array(single, { minLength: 1, maxLength: 5 })
+const changeLists = fc.array(singleChange, { minLength: 1, maxLength: 5 })
 
 function joint(incoming: readonly PeerId[], outgoing: readonly PeerId[]): JointConfig {
   return new JointConfig(new MajorityConfig(incoming), new MajorityConfig(outgoing))
@@ -31,12 +31,15 @@ test('the committed index is the highest that a majority of both configurations 
   const indexes = fc.array(fc.integer({ min: 0, max: 20 }), { minLength: 8, maxLength: 8 })
   fc.assert(
     fc.property(peers, peers, indexes, (incoming, outgoing, acked) => {
-      const enough = (ids: readonly PeerId[], index: number): boolean =>
+      const hasMajority = (ids: readonly PeerId[], index: number): boolean =>
         ids.length === 0 || ids.filter((id) => (acked[id] ?? 0) >= index).length * 2 > ids.length
       let expected = Number.POSITIVE_INFINITY
       if (incoming.length + outgoing.length > 0) {
         expected = 20
-        while (expected > 0 && !(enough(incoming, expected) && enough(outgoing, expected)))
+        while (
+          expected > 0 &&
+          !(hasMajority(incoming, expected) && hasMajority(outgoing, expected))
+        )
           expected -= 1
       }
       t.is(
@@ -52,12 +55,16 @@ test('an election is decided once the outstanding votes cannot change the result
   fc.assert(
     fc.property(peers, peers, votes, (incoming, outgoing, ballots) => {
       const cast = new Map(Object.entries(ballots).map(([id, vote]) => [Number(id), vote] as const))
-      const wonIf = (missing: boolean): boolean =>
+      const winsIfMissingVotesAre = (missing: boolean): boolean =>
         [incoming, outgoing].every(
           (ids) =>
             ids.length === 0 || ids.filter((id) => cast.get(id) ?? missing).length * 2 > ids.length,
         )
-      const expected = wonIf(false) ? 'won' : wonIf(true) ? 'pending' : 'lost'
+      const expected = winsIfMissingVotesAre(false)
+        ? 'won'
+        : winsIfMissingVotesAre(true)
+          ? 'pending'
+          : 'lost'
       t.is(joint(incoming, outgoing).voteResult(cast), expected)
     }),
   )
@@ -65,7 +72,7 @@ test('an election is decided once the outstanding votes cannot change the result
 
 test('a joint change yields the same members as applying its steps one by one', (t) => {
   fc.assert(
-    fc.property(singles, (changes) => {
+    fc.property(changeLists, (changes) => {
       let stepwise = withVoters([1, 2, 3])
       for (const change of changes) {
         const result = new ConfChanger(stepwise, 1).simple([change])
@@ -93,7 +100,7 @@ test('the quorums before and after a configuration change always overlap', (t) =
         ) === 'won',
     )
   fc.assert(
-    fc.property(singles, (changes) => {
+    fc.property(changeLists, (changes) => {
       const before = withVoters([1, 2, 3])
       const result = new ConfChanger(before, 1).change({ transition: 'auto', changes })
       if (!result.ok) return
@@ -107,7 +114,7 @@ test('the quorums before and after a configuration change always overlap', (t) =
 
 test('a configuration survives being stored and restored', (t) => {
   fc.assert(
-    fc.property(singles, fc.boolean(), fc.boolean(), (changes, autoLeave, leave) => {
+    fc.property(changeLists, fc.boolean(), fc.boolean(), (changes, autoLeave, leave) => {
       const entered = new ConfChanger(withVoters([1, 2, 3]), 1).enterJoint(autoLeave, changes)
       if (!entered.ok) return
       const result = leave ? new ConfChanger(entered.tracker, 1).leaveJoint() : entered
@@ -126,7 +133,7 @@ test('a configuration survives being stored and restored', (t) => {
 
 test('a changer never mutates its input tracker', (t) => {
   fc.assert(
-    fc.property(singles, (changes) => {
+    fc.property(changeLists, (changes) => {
       const tracker = withVoters([1, 2, 3])
       const capture = (): unknown => [
         tracker.confState(),
@@ -142,7 +149,7 @@ test('a changer never mutates its input tracker', (t) => {
 
 test('configuration changes round-trip, and a leave-joint change encodes as zero bytes', (t) => {
   const safe = fc.record({
-    type: single.map(({ type }) => type),
+    type: singleChange.map(({ type }) => type),
     peer: fc.maxSafeNat(),
   })
   const change: fc.Arbitrary<ConfChange> = fc

@@ -121,15 +121,18 @@ export class RaftCore {
 
   /**
    * Requests an index at which reads are linearizable. The result appears in `Ready.readStates`
-   * with `context`. If there is no leader or it is lost, no result arrives, and the caller should
-   * retry with a new `context`.
+   * with `context`. If there is no leader or the leader is lost, no result arrives, and the caller
+   * should retry with a new `context`.
    */
   readIndex(context: number): void {
     const { id } = this.#raft
     step(this.#raft, { type: 'readIndex', from: id, to: id, term: 0, context })
   }
 
-  /** Asks the leader to transfer leadership to `to`. Aborted after one election timeout. */
+  /**
+   * Asks the leader to transfer leadership to `to`. The transfer is aborted after one election
+   * timeout.
+   */
   transferLeader(to: PeerId): void {
     step(this.#raft, { type: 'transferLeader', from: to, to: this.#raft.id, term: 0 })
   }
@@ -144,7 +147,10 @@ export class RaftCore {
     step(this.#raft, { type: 'unreachable', from: peer, to: this.#raft.id, term: 0 })
   }
 
-  /** Reports the outcome of a snapshot transfer. Replication to `peer` is paused until then. */
+  /**
+   * Reports the outcome of a snapshot transfer. Replication to `peer` is paused until this is
+   * called.
+   */
   reportSnapshot(peer: PeerId, ok: boolean): void {
     const { id } = this.#raft
     step(this.#raft, { type: 'snapStatus', from: peer, to: id, term: 0, reject: !ok })
@@ -170,7 +176,10 @@ export class RaftCore {
     this.#raft.electionTimeout = ticks
   }
 
-  /** This and the following getters are cheaper than `status`, for the runtime's hot paths. */
+  /**
+   * The current term. This getter and the following ones are cheaper than `status`, and are meant
+   * for the runtime's hot paths.
+   */
   get term(): Term {
     return this.#raft.term
   }
