@@ -1,6 +1,6 @@
 /** Guarantees that the core makes beyond those in the Raft paper. */
 import test from 'ava'
-import { acceptance, append, ofType, vote } from '../testing/core-messages.ts'
+import { appendAck, append, ofType, vote } from '../testing/core-messages.ts'
 import {
   LEASE,
   SAFE,
@@ -83,7 +83,7 @@ test('in-flight appends to a follower are limited by count and by bytes', (t) =>
     t.is(first.length, sent)
     t.true(leader.core.progress().get(2)?.paused)
     // An acknowledgement opens the window again.
-    const more = leader.receive(acceptance(2, 1, first[0]?.entries.at(-1)?.index ?? 0))
+    const more = leader.receive(appendAck(2, 1, first[0]?.entries.at(-1)?.index ?? 0))
     t.is(ofType(more, 'app').filter(({ entries }) => entries.length > 0).length, 1)
   }
 })
@@ -173,7 +173,7 @@ test('local messages from the network and responses from non-members are rejecte
   const { core } = TestGroup.of(3).elect(1)
   for (const type of ['hup', 'beat', 'checkQuorum', 'unreachable', 'forgetLeader'] as const)
     t.is(core.step({ type, from: 2, to: 1, term: 0 }), 'localMessage')
-  t.is(core.step(acceptance(9, 1, 1)), 'peerNotFound')
+  t.is(core.step(appendAck(9, 1, 1)), 'peerNotFound')
 })
 
 test('a follower that forgets its leader can vote immediately, except with leases', (t) => {

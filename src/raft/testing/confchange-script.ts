@@ -9,7 +9,7 @@ import { Tracker } from '../core/membership/tracker.ts'
 import { CHANGE_LETTERS, describeConf, describeProgressMap } from './describe.ts'
 import { CommandError, argumentValue, type ScriptCase } from './script.ts'
 
-/** In-flight limits for scripts, which never reach them. */
+/** In-flight limits that are high enough that no script reaches them. */
 const LIMITS = { maxInflightMessages: 10, maxInflightBytes: Number.MAX_SAFE_INTEGER }
 
 /** A configuration under test. */
@@ -22,7 +22,7 @@ export class ConfChangeScript {
   run(test: ScriptCase): string {
     const changer = new ConfChanger(this.#tracker, this.#lastIndex)
     this.#lastIndex += 1
-    const result = perform(changer, test)
+    const result = runCommand(changer, test)
     if (!result.ok) return `${result.reason}\n`
     this.#tracker = result.tracker
     const progress = this.#tracker.entries().map(([id, value]) => [id, value.status()] as const)
@@ -30,7 +30,7 @@ export class ConfChangeScript {
   }
 }
 
-function perform(changer: ConfChanger, test: ScriptCase): ChangeResult {
+function runCommand(changer: ConfChanger, test: ScriptCase): ChangeResult {
   const changes = parseChanges(test.input)
   switch (test.command) {
     case 'simple':
@@ -46,7 +46,7 @@ function perform(changer: ConfChanger, test: ScriptCase): ChangeResult {
   }
 }
 
-/** Parses `v1 l2 r3 u4`. */
+/** Parses a list of changes such as `v1 l2 r3 u4`. `CHANGE_LETTERS` defines the letters. */
 export function parseChanges(input: string): ConfChangeSingle[] {
   return input
     .split(/\s+/)

@@ -17,7 +17,7 @@ export function ofType<T extends MessageType>(
 }
 
 /** Builds a follower's response to member 1 that accepts everything up to `index`. */
-export function acceptance(from: PeerId, term: Term, index: Index): Message {
+export function appendAck(from: PeerId, term: Term, index: Index): Message {
   const defaults = { reject: false, rejectHint: 0, logTerm: 0, commit: 0 }
   return { type: 'appResp', from, to: 1, term, index, ...defaults }
 }

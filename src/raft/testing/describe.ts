@@ -27,7 +27,7 @@ const ENTRY_TYPES: Readonly<Record<EntryType, string>> = {
   restore: 'EntryRestore',
 }
 
-/** Letters of configuration changes in scripts: `v1 l2 r3 u4`. */
+/** The letter that stands for each type of configuration change in scripts, as in `v1 l2 r3 u4`. */
 export const CHANGE_LETTERS = { addVoter: 'v', addLearner: 'l', remove: 'r', update: 'u' } as const
 
 /** Returns etcd's name for a role. */
@@ -35,16 +35,16 @@ export function describeRole(role: Role): string {
   return ROLES[role]
 }
 
-function group(ids: readonly PeerId[]): string {
+function formatIds(ids: readonly PeerId[]): string {
   return `(${ids.join(' ')})`
 }
 
 /** Formats a configuration: `voters=(1 2)&&(1) learners=(3) learners_next=(2) autoleave`. */
 export function describeConf(conf: ConfState): string {
-  let text = `voters=${group(conf.voters)}`
-  if (conf.votersOutgoing.length > 0) text += `&&${group(conf.votersOutgoing)}`
-  if (conf.learners.length > 0) text += ` learners=${group(conf.learners)}`
-  if (conf.learnersNext.length > 0) text += ` learners_next=${group(conf.learnersNext)}`
+  let text = `voters=${formatIds(conf.voters)}`
+  if (conf.votersOutgoing.length > 0) text += `&&${formatIds(conf.votersOutgoing)}`
+  if (conf.learners.length > 0) text += ` learners=${formatIds(conf.learners)}`
+  if (conf.learnersNext.length > 0) text += ` learners_next=${formatIds(conf.learnersNext)}`
   return conf.autoLeave ? `${text} autoleave` : text
 }
 

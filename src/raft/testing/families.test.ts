@@ -53,11 +53,14 @@ test('a replacement uses only identifiers that its pattern contains', (t) => {
 })
 
 test('every test that is listed for a mutant exists', (t) => {
-  const scripts = "etcd's 383 cases in testdata pass byte for byte"
+  const etcdScriptsTitle = "etcd's 383 cases in testdata pass byte for byte"
   for (const { file, title } of DETECTIONS) {
     const scriptName = title.replace(/^additional script: /, '').replaceAll(' ', '_')
-    const named = read(file).includes(title) || title === scripts
-    t.true(named || existsSync(new URL(`testdata-own/${scriptName}.txt`, import.meta.url)), title)
+    const isKnownTitle = read(file).includes(title) || title === etcdScriptsTitle
+    t.true(
+      isKnownTitle || existsSync(new URL(`testdata-own/${scriptName}.txt`, import.meta.url)),
+      title,
+    )
   }
 })
 

@@ -2,7 +2,7 @@
  * Lists mutants for each bug family (`../sim/mutants/bug-families.ts`), with the test that must
  * fail for each. `scripts/raft-families.ts` installs the mutants and runs those tests, and
  * `families.test.ts` checks that everything named here still exists. If several tests detect a
- * mutant, it is listed with the one written for that purpose.
+ * mutant, only the test that was written for that bug is listed.
  */
 import { defined } from '../base/assert.ts'
 import { BUG_FAMILIES, byFamily } from '../sim/mutants/bug-families.ts'

@@ -37,8 +37,8 @@ export const familyMutants: readonly Mutant[] = [
       },
     ],
   },
-  // The runtime cannot trigger these two (docs/internals/raft-mutations.md), but direct users of
-  // the core can.
+  // The runtime cannot trigger the next two bugs (docs/internals/raft-mutations.md), but code that
+  // uses the core directly can.
   {
     name: 'commits-beyond-match',
     family: 'early-commit',

@@ -48,11 +48,11 @@ export function hex(peer: PeerId): string {
   return peer.toString(16)
 }
 
-function target(peer: PeerId): string {
+function describePeer(peer: PeerId): string {
   return peer === NO_PEER ? 'None' : hex(peer)
 }
 
-function goSlice(ids: readonly PeerId[]): string {
+function formatGoSlice(ids: readonly PeerId[]): string {
   return `[${ids.join(' ')}]`
 }
 
@@ -74,7 +74,7 @@ interface MessageFields {
 export function describeMessage(message: Message, indent = ''): string {
   const fields: MessageFields = message
   const parts = [
-    `${indent}${target(message.from)}->${target(message.to)} ${messageName(message.type)}`,
+    `${indent}${describePeer(message.from)}->${describePeer(message.to)} ${messageName(message.type)}`,
     `Term:${message.term} Log:${fields.logTerm ?? 0}/${fields.index ?? 0}`,
   ]
   if (fields.reject === true) parts.push(`Rejected (Hint: ${fields.rejectHint ?? 0})`)
@@ -121,10 +121,10 @@ function describeHardState({ term, vote, commit }: HardState): string {
 /** Formats the position and configuration of a snapshot. */
 function describeSnapshot({ metadata: { index, term, conf } }: Snapshot): string {
   const state = [
-    `Voters:${goSlice(conf.voters)}`,
-    `VotersOutgoing:${goSlice(conf.votersOutgoing)}`,
-    `Learners:${goSlice(conf.learners)}`,
-    `LearnersNext:${goSlice(conf.learnersNext)}`,
+    `Voters:${formatGoSlice(conf.voters)}`,
+    `VotersOutgoing:${formatGoSlice(conf.votersOutgoing)}`,
+    `Learners:${formatGoSlice(conf.learners)}`,
+    `LearnersNext:${formatGoSlice(conf.learnersNext)}`,
     `AutoLeave:${conf.autoLeave}`,
   ]
   return `Index:${index} Term:${term} ConfState:${state.join(' ')}`
@@ -136,7 +136,7 @@ function formatList(items: readonly string[], indent: string): string {
   return `${items.map((text) => `\n${indent}  ${text}`).join('')}\n${indent}`
 }
 
-/** Only these message types carry a commit index in etcd. */
+/** Returns the message's commit index, or 0 if etcd sends none with this type of message. */
 function commitOf(message: Message): Index {
   if (message.type === 'app' || message.type === 'heartbeat') return message.commit
   return message.type === 'storageAppend' ? (message.hardState?.commit ?? 0) : 0

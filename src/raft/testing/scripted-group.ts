@@ -2,7 +2,7 @@
  * Helpers for testing a single member. The test plays the other members by supplying their
  * responses.
  */
-import { acceptance, voteResponse } from './core-messages.ts'
+import { appendAck, voteResponse } from './core-messages.ts'
 import { peerIds, TestMember } from './test-member.ts'
 
 /** Creates member 1 of a group of `size`, as leader with its first entry committed. */
@@ -24,5 +24,5 @@ export function winElection(member: TestMember, size: number): void {
 /** Makes every other member acknowledge the leader's entire log. */
 export function commitEverything(member: TestMember, size: number): void {
   for (const id of peerIds(size).slice(1))
-    member.receive(acceptance(id, member.term, member.log.lastIndex()))
+    member.receive(appendAck(id, member.term, member.log.lastIndex()))
 }

@@ -1,6 +1,6 @@
 /** One test for each rule in the Raft paper about replication and safety (§5.3 and §5.4). */
 import test from 'ava'
-import { acceptance, append, ofType, voteRequest } from '../../testing/core-messages.ts'
+import { appendAck, append, ofType, voteRequest } from '../../testing/core-messages.ts'
 import { winElection, commitEverything, createLeader } from '../../testing/scripted-group.ts'
 import { entry, normal, TestGroup, TestMember } from '../../testing/test-member.ts'
 import type { Entry, Index } from '../log/entry.ts'
@@ -28,7 +28,7 @@ test('§5.3: a leader applies a committed entry and broadcasts the commit index'
   const last = leader.log.lastIndex()
   leader.core.propose([normal('data')])
   leader.drain()
-  const sent = ofType(leader.receive(acceptance(2, 1, last + 1)), 'app')
+  const sent = ofType(leader.receive(appendAck(2, 1, last + 1)), 'app')
   t.is(leader.commit, last + 1)
   t.deepEqual(leader.applied.at(-1), entry(last + 1, 1, 'data'))
   t.deepEqual(
@@ -57,7 +57,7 @@ test('§5.3: an entry is committed once a majority has it', (t) => {
     leader.core.propose([normal('data')])
     leader.drain()
     const last = leader.log.lastIndex()
-    for (const id of others) leader.receive(acceptance(id, 1, last))
+    for (const id of others) leader.receive(appendAck(id, 1, last))
     t.is(leader.commit >= last, committed, `${others.length + 1} of ${size}`)
   }
 })
@@ -201,7 +201,7 @@ test('§5.4.2: a leader commits by counting replicas only for entries of its ter
     t.is(leader.term, 3)
     leader.core.propose([normal()])
     leader.drain()
-    leader.receive(acceptance(2, 3, index))
+    leader.receive(appendAck(2, 3, index))
     t.is(leader.commit, commit)
   }
 })

@@ -1,6 +1,6 @@
 /** Leadership transfer. */
 import test from 'ava'
-import { acceptance, change } from '../../testing/core-messages.ts'
+import { appendAck, change } from '../../testing/core-messages.ts'
 import { SAFE, normal, TestGroup, TestMember, TEST_TICKS } from '../../testing/test-member.ts'
 
 const { electionTicks } = TEST_TICKS
@@ -58,7 +58,7 @@ test('a transfer ends when its target is removed', (t) => {
   leader.drain()
   group.isolate(3)
   leader.core.transferLeader(3)
-  leader.receive(acceptance(2, 1, 2))
+  leader.receive(appendAck(2, 1, 2))
   t.deepEqual(leader.core.status().conf.voters, [1, 2])
   t.is(leader.core.status().transferee, 0)
 })

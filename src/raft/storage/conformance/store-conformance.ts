@@ -12,7 +12,7 @@ import { PARTIAL_SCENARIOS } from './partial-conformance.ts'
 import type { LogContents, LogStore, SnapshotStore } from '../ports.ts'
 import type { StoragePlace } from '../storage-place.ts'
 
-/** Covers every entry type. */
+/** The entry types that `entriesFrom` cycles through. Includes every type. */
 const TYPES: readonly EntryType[] = [
   ...Array<EntryType>(4).fill('normal'),
   'confChange',
@@ -30,7 +30,7 @@ export function entriesFrom(first: Index, count: number, term: Term): Entry[] {
   }))
 }
 
-async function collect(source: AsyncIterable<Uint8Array>): Promise<string> {
+async function readText(source: AsyncIterable<Uint8Array>): Promise<string> {
   const decoder = new TextDecoder()
   let text = ''
   for await (const chunk of source) text += decoder.decode(chunk, { stream: true })
@@ -38,20 +38,20 @@ async function collect(source: AsyncIterable<Uint8Array>): Promise<string> {
 }
 
 /** Converts entry data to plain arrays, so that the type of byte array does not matter. */
-function plain(entries: readonly Entry[]): unknown[] {
+function toPlainEntries(entries: readonly Entry[]): unknown[] {
   return entries.map((entry) => ({ ...entry, data: [...entry.data] }))
 }
 
 const base = { index: 7, term: 2, conf: { ...EMPTY_CONFIGURATION, voters: [1, 2 ** 52 + 1] } }
 const hardState = { term: 3, vote: 2 ** 52 + 1, commit: 7 }
 
-interface Opened {
+interface OpenedLog {
   readonly store: LogStore
   readonly found: LogContents
 }
 
 /** Closes `from`, if given, and opens a new store on the same location. */
-type Reopen = (from?: LogStore) => Promise<Opened>
+type Reopen = (from?: LogStore) => Promise<OpenedLog>
 type LogScenario = readonly [string, (t: ExecutionContext, reopen: Reopen) => Promise<void>]
 
 const LOG_SCENARIOS: readonly LogScenario[] = [
@@ -76,8 +76,8 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
       const { store, found } = await reopen(first.store)
       t.is(found.lastIndex, 10)
       t.deepEqual(found.hardState, hardState)
-      t.deepEqual(plain(await store.read(1, 11)), plain(entries))
-      t.deepEqual(plain(await store.read(3, 7)), plain(entries.slice(2, 6)))
+      t.deepEqual(toPlainEntries(await store.read(1, 11)), toPlainEntries(entries))
+      t.deepEqual(toPlainEntries(await store.read(3, 7)), toPlainEntries(entries.slice(2, 6)))
       await store.close()
     },
   ],
@@ -108,12 +108,15 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
       expected.push(...entriesFrom(8, 2, 2))
       const { store, found } = await reopen(first.store)
       t.is(found.lastIndex, 9)
-      t.deepEqual(plain(await store.read(1, 10)), plain(expected))
+      t.deepEqual(toPlainEntries(await store.read(1, 10)), toPlainEntries(expected))
       await store.append({ entries: entriesFrom(8, 1, 3) })
       await store.append({ entries: entriesFrom(1, 3, 4) })
       const reopened = await reopen(store)
       t.is(reopened.found.lastIndex, 3)
-      t.deepEqual(plain(await reopened.store.read(1, 4)), plain(entriesFrom(1, 3, 4)))
+      t.deepEqual(
+        toPlainEntries(await reopened.store.read(1, 4)),
+        toPlainEntries(entriesFrom(1, 3, 4)),
+      )
       await reopened.store.close()
     },
   ],
@@ -130,7 +133,10 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
       const { store, found } = await reopen(first.store)
       t.deepEqual(found.base, base)
       t.is(found.lastIndex, 10)
-      t.deepEqual(plain(await store.read(8, 11)), plain(entriesFrom(6, 5, 2).slice(2)))
+      t.deepEqual(
+        toPlainEntries(await store.read(8, 11)),
+        toPlainEntries(entriesFrom(6, 5, 2).slice(2)),
+      )
       await store.append({ entries: entriesFrom(8, 1, 3) })
       await store.compact({ ...base, index: 8, term: 3 })
       const reopened = await reopen(store)
@@ -150,7 +156,7 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
       const { store, found } = await reopen(first.store)
       t.deepEqual(found, { hardState, base, lastIndex: 7, tornEntries: 0 })
       await store.append({ entries: entriesFrom(8, 2, 3) })
-      t.deepEqual(plain(await store.read(8, 10)), plain(entriesFrom(8, 2, 3)))
+      t.deepEqual(toPlainEntries(await store.read(8, 10)), toPlainEntries(entriesFrom(8, 2, 3)))
       await store.close()
     },
   ],
@@ -191,7 +197,10 @@ const LOG_SCENARIOS: readonly LogScenario[] = [
           await store.append({ entries: [], hardState: { term: step, vote: 0, commit: start } })
         }
         if (step % 13 === 0) ({ store } = await reopen(store))
-        t.deepEqual(plain(await store.read(start + 1, start + model.length + 1)), plain(model))
+        t.deepEqual(
+          toPlainEntries(await store.read(start + 1, start + model.length + 1)),
+          toPlainEntries(model),
+        )
       }
       await store.close()
     },
@@ -253,9 +262,9 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
       t.deepEqual(listed.metadata, metadataAt(5))
       t.deepEqual([...listed.membership], [...membership])
       t.is(listed.sizeBytes, 11)
-      t.is(await collect(store.read(stored.id)), 'hello world')
-      t.is(await collect(store.read(stored.id, 6)), 'world')
-      t.is(await collect(store.read(stored.id, 11)), '')
+      t.is(await readText(store.read(stored.id)), 'hello world')
+      t.is(await readText(store.read(stored.id, 6)), 'world')
+      t.is(await readText(store.read(stored.id, 11)), '')
       await store.close()
     },
   ],
@@ -266,7 +275,7 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
       const store = storage.store()
       await store.open()
       const id = await write(store, 3, [])
-      t.is(await collect(store.read(id)), '')
+      t.is(await readText(store.read(id)), '')
       await store.close()
     },
   ],
@@ -282,7 +291,7 @@ const SNAPSHOT_SCENARIOS: readonly SnapshotScenario[] = [
         listed.map(({ metadata }) => metadata.index),
         [12, 9],
       )
-      const failure = await t.throwsAsync(collect(store.read('2-5-1')))
+      const failure = await t.throwsAsync(readText(store.read('2-5-1')))
       t.true(isRaftError(failure, 'NOT_FOUND'))
       await store.close()
     },
