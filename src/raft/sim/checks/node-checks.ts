@@ -54,7 +54,7 @@ export class NodeChecks {
   observe(node: ObservedNode): NodeView {
     const { core, before, instance } = node
     if (before !== undefined && isUnchanged(node, before)) {
-      if (before.role === 'leader') this.#checkWindows(instance, core.progress())
+      if (before.role === 'leader') this.#checkReplicationProgress(instance, core.progress())
       return before
     }
     return this.#checkStatus({ ...node, status: core.status() })
@@ -65,13 +65,13 @@ export class NodeChecks {
     const { hard, role, conf } = status
     const commitChanged = before === undefined || before.commit !== hard.commit
     if (commitChanged) this.#verdict.mix(hard.commit)
-    this.#checkOrder(node)
+    this.#checkIndexOrder(node)
     if (hard.commit > this.#log.last) this.#checkCommit(node)
     const isCampaigning = role === 'preCandidate' || role === 'candidate'
     if (isCampaigning && before?.role !== role) this.#checkConfiguration(node)
     if (role === 'leader') {
       this.#log.recordLeader(hard.term, instance)
-      this.#checkWindows(instance, status.progress)
+      this.#checkReplicationProgress(instance, status.progress)
       if (before?.role !== 'leader' || before.term !== hard.term) this.#checkNewLeader(node)
     }
     const { term, commit } = hard
@@ -79,7 +79,7 @@ export class NodeChecks {
     return { role, term, commit, conf, lastIndex, appliedIndex, membership }
   }
 
-  #checkOrder({ instance, status, appliedIndex, disk, before }: ObservedStatus): void {
+  #checkIndexOrder({ instance, status, appliedIndex, disk, before }: ObservedStatus): void {
     const { hard, lastIndex, applied } = status
     const ordered =
       applied <= appliedIndex && appliedIndex <= hard.commit && hard.commit <= lastIndex
@@ -95,7 +95,10 @@ export class NodeChecks {
     }
   }
 
-  /** A new commit must come from a leader and be an entry of its term that a quorum holds. */
+  /**
+   * Checks that a new commit index comes from a leader, and that its entry is from the leader's
+   * term and is stored by a quorum.
+   */
   #checkCommit({ instance, status, before }: ObservedStatus): void {
     const { commit } = status.hard
     if (before?.role !== 'leader') {
@@ -123,7 +126,10 @@ export class NodeChecks {
     this.#verdict.fail('commit-durability', `${instance}: no disk holds entry ${commit}`)
   }
 
-  /** A candidate must have applied every change that it knows to be committed (Ongaro §4.1). */
+  /**
+   * Checks that a candidate has applied every membership change that it knows to be committed
+   * (Ongaro §4.1).
+   */
   #checkConfiguration({ instance, status }: ObservedStatus): void {
     const { applied, hard } = status
     for (let index = applied + 1; index <= hard.commit; index += 1) {
@@ -150,7 +156,7 @@ export class NodeChecks {
     this.#verdict.fail('leader-completeness', `${detail} are committed`)
   }
 
-  #checkWindows(instance: string, members: CoreStatus['progress']): void {
+  #checkReplicationProgress(instance: string, members: CoreStatus['progress']): void {
     for (const [peer, progress] of members) {
       if (progress.inflight > INFLIGHT_MESSAGES_MAX || progress.match >= progress.next) {
         const detail = `${progress.inflight} in flight, match ${progress.match}`

@@ -1,7 +1,8 @@
 /**
- * Invariants for a server that is being staged. It may become a voter only once, only when it has
- * the entries that the leader had an election timeout earlier, and not after it has been removed.
- * The checks look from the outside, at the leader's log and configuration and at the server's disk.
+ * Invariants for a server that is being staged, which means that it catches up as a learner before
+ * it is promoted to voter. It may be promoted only once, only when it has the entries that the
+ * leader had an election timeout earlier, and not after it has been removed. The checks only
+ * observe the leader's log and configuration and the server's disk.
  */
 import type { Index } from '../../core/log/entry.ts'
 import type { Configuration } from '../../runtime/ports.ts'
@@ -10,7 +11,10 @@ import type { CommandResult } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from './verdict.ts'
 
-/** Election timeouts allowed for a catch-up round, on any clock, including its final response. */
+/**
+ * Election timeouts allowed for a catch-up round, including its final response, whichever node's
+ * clock measures it.
+ */
 const ROUND_TIMEOUTS = 2
 
 interface StagingCheckerComponents {
@@ -41,13 +45,16 @@ export class StagingChecker {
     this.sample()
   }
 
-  /** Must be called on every tick. */
+  /** Records the leader's last index. Must be called on every tick. */
   sample(): void {
     const { raft, nowMs } = this.#components
     if (raft.role === 'leader') this.#samples.push({ atMs: nowMs(), lastIndex: raft.lastIndex })
   }
 
-  /** Called once all of this leader's attempts have ended, `promotions` of them successfully. */
+  /**
+   * Runs the final checks once all of this leader's attempts to stage the server have ended.
+   * `promotions` is the number of attempts that succeeded.
+   */
   end(promotions: number): void {
     this.#unsubscribe()
     const { server } = this.#components

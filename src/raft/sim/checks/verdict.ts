@@ -2,7 +2,7 @@
 
 /** An invariant violation. */
 export interface Failure {
-  /** The name is stable and is used to compare runs. */
+  /** The violated invariant. Its name is stable and is used to compare runs. */
   readonly invariant: Invariant
   readonly detail: string
   readonly atMs: number

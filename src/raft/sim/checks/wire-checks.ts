@@ -1,6 +1,6 @@
 /**
  * Invariants that are checked on every message a node sends. Above all, a message must not
- * acknowledge anything that is not synced.
+ * acknowledge anything that has not been synced to disk.
  */
 import type {
   AppendRequest,
@@ -16,7 +16,7 @@ import type { SimDisk } from '../environment/sim-disk.ts'
 import type { WireObserver } from '../environment/sim-network.ts'
 import type { Verdict } from './verdict.ts'
 
-/** Only the leader of a term sends these. */
+/** Message types that only the leader of a term sends. */
 const LEADER_MESSAGES: ReadonlySet<Message['type']> = new Set([
   'app',
   'heartbeat',
@@ -25,15 +25,15 @@ const LEADER_MESSAGES: ReadonlySet<Message['type']> = new Set([
 ] as const)
 
 /**
- * Back-off steps allowed per follower and term, plus one per term in the follower's uncommitted
- * tail.
+ * Number of times that a leader may step back in a follower's log within one term to find the
+ * matching entry. One more step is allowed for each term in the follower's uncommitted tail.
  */
 const BACK_OFFS_MAX = 5
 
 /** Access to the nodes being checked. */
 interface WireView {
   readonly disk: (id: ServerId) => SimDisk | undefined
-  /** The last entry in a node's log, durable or not. */
+  /** The index of the last entry in a node's log, durable or not. */
   readonly lastIndex: (id: ServerId) => Index
   /** The name of the node's current instance. */
   readonly instance: (id: ServerId) => string
@@ -45,7 +45,7 @@ export class WireChecks implements WireObserver {
   readonly #view: WireView
   /** The lowest rejected index and the remaining steps, by follower and term. */
   readonly #backOffs = new Map<string, { readonly lowest: Index; readonly remaining: number }>()
-  /** Messages by type, for statistics. */
+  /** Number of messages sent, by type, for statistics. */
   readonly sent = new Map<Message['type'], number>()
 
   constructor(verdict: Verdict, log: GlobalLog, view: WireView) {
@@ -73,7 +73,7 @@ export class WireChecks implements WireObserver {
     this.#verdict.mix(messages.length)
   }
 
-  /** The acknowledged term and entries must be on disk. */
+  /** Checks that the acknowledged term and entries are on disk. */
   #checkAcceptance(disk: SimDisk, { term, index }: AppendResponse): void {
     this.#checkSynced(disk, disk.hardState.term >= term, `term ${term}`)
     // In a later term, the accepted entries may have been replaced, before or after being written.
@@ -86,8 +86,9 @@ export class WireChecks implements WireObserver {
   }
 
   /**
-   * A granted vote, or a later term, must be on disk. The voter must also grant a repeated request,
-   * unless the candidate has lost unsynced entries and its log has become shorter.
+   * Checks that a granted vote, or a later term, is on disk. A voter must also grant a repeated
+   * request from the same candidate, unless the candidate has lost unsynced entries and its log has
+   * become shorter.
    */
   #checkVote(disk: SimDisk, candidate: ServerId, { term, to, reject }: VoteResponse): void {
     const { hardState, id } = disk
@@ -106,7 +107,7 @@ export class WireChecks implements WireObserver {
     return this.#view.lastIndex(candidate) < this.#view.lastIndex(voter.id)
   }
 
-  /** The target of a leadership transfer must have all of the leader's entries. */
+  /** Checks that the target of a leadership transfer has all of the leader's entries. */
   #checkTransfer(from: ServerId, to: ServerId, term: Term): void {
     const target = this.#view.disk(to)
     const lastIndex = this.#view.lastIndex(from)
@@ -117,8 +118,8 @@ export class WireChecks implements WireObserver {
   }
 
   /**
-   * A leader must find the point where a follower's log matches in one step per term, not per
-   * entry.
+   * Checks that a leader searching for the last matching entry in a follower's log steps back a
+   * term at a time, not an entry at a time.
    */
   #checkBackOff(disk: SimDisk, { term, index }: AppendResponse): void {
     const key = `${disk.id} ${term}`

@@ -1,8 +1,8 @@
 /**
  * The simulation's single event queue, ordered by virtual time and then by creation. All promise
  * jobs that an event triggers run before the next event, so there is exactly one possible order.
- * Events belong to a process (`Host`). They are dropped if it is dead, and deferred while it is
- * paused or busy.
+ * Events belong to a process (`Host`). They are dropped if the process is dead, and deferred while
+ * it is paused or busy.
  *
  * Promise jobs are drained without real I/O. Node runs `process.nextTick` callbacks only once the
  * promise queue is empty, so calling `nextTick` from a promise job waits for all other jobs.
@@ -18,7 +18,10 @@ interface ScheduledEvent {
   cancel(): void
 }
 
-/** Events to run before yielding to the real event loop, which reports unhandled rejections. */
+/**
+ * Number of events to run before yielding to the real event loop, which reports unhandled
+ * rejections.
+ */
 const EVENTS_PER_TURN = 512
 
 /** Runs events in virtual time. */
@@ -30,7 +33,7 @@ export class EventLoop {
   nowMs = 0
   /** The process that the current event runs in. */
   currentHost: Host | undefined
-  /** Events run so far. */
+  /** Number of events run so far. */
   count = 0
 
   constructor(options: { readonly timersFirst: boolean }) {
@@ -61,8 +64,8 @@ export class EventLoop {
   }
 
   /**
-   * Runs events until `untilMs` or until `observe`, called after each one with its host, returns
-   * false. Rejects when an event throws.
+   * Runs events until the time `untilMs`, or until `observe` returns false. `observe` is called
+   * after each event with that event's host. Rejects if an event throws.
    */
   run(untilMs: number, observe: (host: Host | undefined) => boolean): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()

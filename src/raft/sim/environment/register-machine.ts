@@ -11,7 +11,10 @@ import type { CommittedEntry, StateMachine } from '../../runtime/ports.ts'
 export interface Command {
   readonly id: number
   readonly key: number
-  /** Write only if the register holds this value. `undefined` means always. */
+  /**
+   * Makes the command a compare-and-swap, which only writes if the register holds this value. If
+   * `undefined`, the write is unconditional.
+   */
   readonly expected: number | undefined
   /** Extra bytes to add to the entry. */
   readonly padding: number
@@ -26,8 +29,11 @@ export interface CommandResult {
 const HEADER_BYTES = 16
 const UNCONDITIONAL = 0xffff_ffff
 const HASH_PRIME = 0x01000193
-/** Sentinel that replaces the index in an external state. */
-const EXTERNAL = 0xffff_ffff
+/**
+ * Marks an encoded state as external (restored by an operator). It takes the place of the log
+ * index.
+ */
+const EXTERNAL_STATE_MARKER = 0xffff_ffff
 
 export function encodeCommand({ id, key, expected, padding }: Command): Uint8Array {
   const bytes = new Uint8Array(HEADER_BYTES + padding)
@@ -52,7 +58,7 @@ function decodeCommand(bytes: Uint8Array): Command {
 
 /** Encodes an external state as chunks. `id` serves as its hash until the next command. */
 export function encodeExternalState(id: number, values: ReadonlyMap<number, number>): Uint8Array[] {
-  return toChunks([id, EXTERNAL, ...[...values].flat()])
+  return toChunks([id, EXTERNAL_STATE_MARKER, ...[...values].flat()])
 }
 
 function toChunks(words: readonly number[]): Uint8Array[] {
@@ -116,15 +122,15 @@ export class RegisterMachine implements StateMachine<CommandResult> {
     for await (const chunk of source) {
       words.push(...new Uint32Array(chunk.slice().buffer))
     }
-    const [hash = 0, at = 0, ...pairs] = words
+    const [hash = 0, encodedIndex = 0, ...pairs] = words
     if (pairs.length % 2 !== 0) throw new AssertionError('the snapshot is incomplete')
     this.hash = hash
-    this.index = at === EXTERNAL ? index : Math.max(at, index)
+    this.index = encodedIndex === EXTERNAL_STATE_MARKER ? index : Math.max(encodedIndex, index)
     this.#registers.clear()
     for (let position = 0; position < pairs.length; position += 2) {
       this.#registers.set(pairs[position] ?? 0, pairs[position + 1] ?? 0)
     }
-    if (at === EXTERNAL) this.#observer.onReplaced(index, this)
+    if (encodedIndex === EXTERNAL_STATE_MARKER) this.#observer.onReplaced(index, this)
     else this.#observer.onRestore(index, this)
   }
 

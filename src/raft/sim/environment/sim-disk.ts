@@ -1,8 +1,8 @@
 /**
- * The disk of one node, which outlives its processes. It has two layers: the synced state, and the
- * one write in flight (the runtime must never have two). A crash keeps the synced state, while the
- * write in flight is lost, kept or torn. A torn write is detected and truncated when the log is
- * opened. A write failure is permanent, and the write may or may not have reached the disk.
+ * The disk of one node, which outlives the node's processes. It has two layers: the synced state,
+ * and the one write in flight (the runtime must never have two). A crash keeps the synced state,
+ * while the write in flight is lost, kept or torn. A torn write is detected and truncated when the
+ * log is opened. A write failure is permanent, and the write may or may not have reached the disk.
  */
 import { RaftError } from '../../base/errors.ts'
 import type { Entry, HardState, Index, Term } from '../../core/log/entry.ts'
@@ -77,12 +77,12 @@ export class SimDisk {
   base: LogContents['base'] = EMPTY_BASE
   hardState: HardState = EMPTY_HARD_STATE
   snapshots: readonly DiskSnapshot[] = []
-  /** Entries that the last crash left torn. */
+  /** Number of entries that the last crash left torn. */
   tornEntries = 0
   /** Mean duration of a write while the disk is slow, otherwise 0. */
   slowMeanMs = 0
   #isHealed = false
-  /** Triggered when the next write of the given kind starts. */
+  /** A one-time hook that is triggered when the next write of the given kind starts. */
   trap: { readonly kind: WriteKind; readonly trigger: () => void } | undefined
   /** Set while a forced recovery marks this disk's contents as committed. */
   isRecovering = false
@@ -162,7 +162,10 @@ export class SimDisk {
     })
   }
 
-  /** Stores a finished snapshot so that `list` returns it. Keeps two generations. */
+  /**
+   * Stores a finished snapshot so that `list` returns it. The disk keeps the two newest snapshots
+   * and any that are pinned.
+   */
   storeSnapshot(
     host: Host,
     content: SnapshotIdentity,
@@ -175,12 +178,12 @@ export class SimDisk {
     const apply = (): void => {
       const all = [{ id, stored, chunks }, ...this.snapshots]
       this.snapshots = all.toSorted((a, b) => newestFirst(a.stored, b.stored))
-      this.#reap()
+      this.#deleteOldSnapshots()
     }
     return this.#startWrite({ host, kind: 'snapshot', entries: 0, apply }).then(() => stored)
   }
 
-  /** Keeps a snapshot until it is released, or the process ends. */
+  /** Keeps a snapshot until the returned pin is released or the process ends. */
   pin(id: string): SnapshotPin {
     const pins = this.#pins
     pins.add(id)
@@ -189,12 +192,15 @@ export class SimDisk {
       release: async () => {
         const wasHeld = isHeld
         isHeld = false
-        if (wasHeld && pins.remove(id) && pins === this.#pins) this.#reap()
+        if (wasHeld && pins.remove(id) && pins === this.#pins) this.#deleteOldSnapshots()
       },
     }
   }
 
-  /** Returns the chunks received so far, to append to. Drops any other partial snapshot. */
+  /**
+   * Returns the chunks of this snapshot received so far, in an array that the caller appends to.
+   * Drops any other partial snapshot.
+   */
   resumePartial(identity: SnapshotIdentity): Uint8Array[] {
     const existing = this.#partial
     if (existing !== undefined && isSameSnapshot(existing.identity, identity))
@@ -235,18 +241,21 @@ export class SimDisk {
     this.#failedHost = undefined
   }
 
-  /** A partial snapshot is never synced, so any prefix of it may survive. */
+  /**
+   * Releases all pins and truncates the partial snapshot at a random point. A partial snapshot is
+   * never synced, so any prefix of it may survive a crash.
+   */
   #truncatePartialSnapshot(): void {
     const { rng } = this.#components
     this.#pins = new SnapshotPins()
-    this.#reap()
+    this.#deleteOldSnapshots()
     const partial = this.#partial
     if (partial === undefined || partial.chunks.length === 0) return
     const count = rng.integer(0, partial.chunks.length)
     this.#partial = { ...partial, chunks: partial.chunks.slice(0, count) }
   }
 
-  #reap(): void {
+  #deleteOldSnapshots(): void {
     const surplus = this.#pins.surplus(this.snapshots)
     this.snapshots = this.snapshots.filter((each) => !surplus.includes(each))
   }
