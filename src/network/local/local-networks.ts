@@ -3,9 +3,10 @@
  * resolve each other by name on every network except the predefined `bridge`, and a network can be
  * removed only when it has no containers.
  *
- * Invariants: changes run one at a time. A container's file describes its kernel state and is
- * written last. Leftovers from an interrupted attempt are removed using names derived from IDs.
- * Containers keep running while the daemon is down, so existing state is adopted as it is.
+ * Invariants: changes run one at a time. A container's file (`network-files.ts`) describes its
+ * kernel state and is written last. Leftovers from an interrupted attempt can be found and removed
+ * because their names are derived from IDs. Containers keep running while the daemon is down, so
+ * existing state is adopted as it is.
  */
 import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
@@ -33,7 +34,7 @@ import type { LocalKernelComponents } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
-import { NetworkRegistry, PREDEFINED } from './network-registry.ts'
+import { NetworkRegistry, PREDEFINED_NETWORK } from './network-registry.ts'
 import { hostVethName, chooseDeviceName, withName } from './endpoints.ts'
 import type { OverlayDataPlane } from './endpoints.ts'
 import { PublishedPorts } from './published-ports.ts'
@@ -150,7 +151,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return this.#enqueue(async () => {
       const network = this.#registry.get(id)
       const { name } = network
-      if (name === PREDEFINED) {
+      if (name === PREDEFINED_NETWORK) {
         const message = `${name} is a pre-defined network and cannot be removed`
         throw new SwarmError('PERMISSION_DENIED', message)
       }
@@ -375,7 +376,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const { aliases = [] } = request
     const device = chooseDeviceName(request, endpoints)
     if (overlays !== undefined && isSwarmEndpoint(request)) {
-      // Remove any veth left by a failed attempt, which leads to a deleted namespace.
+      // Remove any veth pair left by a failed attempt, because its other end is in a deleted
+      // namespace.
       if (!endpoints.some(isSwarmEndpoint)) await kernel.links.remove(hostVethName(id, request))
       const endpoint = await overlays.plug(id, { network: request.network, device })
       return { ...endpoint, containerName: name, aliases, device }
@@ -427,7 +429,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const { kernel } = this.#requireDrivers()
     const networks = endpoints.flatMap(({ network }) => this.find(network) ?? [])
     const overlay = endpoints.find(isSwarmEndpoint)
-    const hasNames = overlay !== undefined || networks.some(({ name }) => name !== PREDEFINED)
+    const hasNames =
+      overlay !== undefined || networks.some(({ name }) => name !== PREDEFINED_NETWORK)
     const gateways = networks.map(({ gateway }) => gateway)
     const nameservers =
       overlay !== undefined && networks.length === 0
@@ -458,7 +461,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   async #currentNames(): Promise<KnownNames> {
     const swarm = await this.#components.overlays?.names()
     this.#names ??= new LocalNames(
-      this.list().map((network) => ({ ...network, hasNames: network.name !== PREDEFINED })),
+      this.list().map((network) => ({ ...network, hasNames: network.name !== PREDEFINED_NETWORK })),
       [...this.#containers.values()],
     )
     return swarm === undefined ? this.#names : withSwarmNames(this.#names, swarm, this.#containers)

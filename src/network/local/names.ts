@@ -98,7 +98,7 @@ export function withSwarmNames(
   swarm: KnownNames,
   containers: ReadonlyMap<string, NamedContainer>,
 ): KnownNames {
-  const inSwarm = <T>({ taskId }: Caller, query: (caller: Caller) => T): T | undefined => {
+  const querySwarm = <T>({ taskId }: Caller, query: (caller: Caller) => T): T | undefined => {
     const endpoint = containers.get(taskId)?.places.find(isSwarmEndpoint)
     const caller = endpoint && swarm.callerAt(endpoint.address)
     return caller && query(caller)
@@ -107,9 +107,9 @@ export function withSwarmNames(
     callerAt: (address) => local.callerAt(address),
     lookup: (caller, name) =>
       local.lookup(caller, name) ??
-      inSwarm(caller, (swarmCaller) => swarm.lookup(swarmCaller, name)),
+      querySwarm(caller, (swarmCaller) => swarm.lookup(swarmCaller, name)),
     reverse: (caller, address) =>
       local.reverse(caller, address) ??
-      inSwarm(caller, (swarmCaller) => swarm.reverse(swarmCaller, address)),
+      querySwarm(caller, (swarmCaller) => swarm.reverse(swarmCaller, address)),
   }
 }

@@ -1,7 +1,7 @@
 /**
- * Stores node-local networks under `networks/` in the data directory. Each network has a file that
- * is written durably, because users refer to it. Each connected container has a file that describes
- * its kernel state, which is meaningless after a reboot.
+ * Stores node-local networks under `networks/` in the data directory. Each network has a file,
+ * which is written durably because users refer to the network. Each connected container has a file
+ * that describes its kernel state and is meaningless after a reboot.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
@@ -70,44 +70,44 @@ const containerSchema = z.object({
 
 /** Reads and writes the network files of a data directory. */
 export class NetworkFiles {
-  readonly #networks: string
-  readonly #containers: string
+  readonly #networksDirectory: string
+  readonly #containersDirectory: string
   readonly #log: Logger
 
   constructor(dataDirectory: string, log: Logger) {
-    this.#networks = join(dataDirectory, 'networks')
-    this.#containers = join(this.#networks, 'containers')
+    this.#networksDirectory = join(dataDirectory, 'networks')
+    this.#containersDirectory = join(this.#networksDirectory, 'containers')
     this.#log = log
   }
 
   /** Reads the stored networks. */
   networks(): Promise<LocalNetwork[]> {
-    return this.#readAll(this.#networks, networkSchema)
+    return this.#readAll(this.#networksDirectory, networkSchema)
   }
 
   /** Reads the containers that were connected when the daemon exited. */
   containers(): Promise<ConnectedContainer[]> {
-    return this.#readAll(this.#containers, containerSchema)
+    return this.#readAll(this.#containersDirectory, containerSchema)
   }
 
   /** @throws STORAGE_FULL */
   async saveNetwork(network: LocalNetwork): Promise<void> {
-    await mkdir(this.#networks, { recursive: true, mode: 0o700 })
+    await mkdir(this.#networksDirectory, { recursive: true, mode: 0o700 })
     const content = new TextEncoder().encode(`${JSON.stringify(network, undefined, 2)}\n`)
-    await writeFileDurably(filePath(this.#networks, network.id), content)
+    await writeFileDurably(filePath(this.#networksDirectory, network.id), content)
   }
 
   async saveContainer(container: ConnectedContainer): Promise<void> {
-    await mkdir(this.#containers, { recursive: true, mode: 0o700 })
-    await writeJsonFile(filePath(this.#containers, container.id), container)
+    await mkdir(this.#containersDirectory, { recursive: true, mode: 0o700 })
+    await writeJsonFile(filePath(this.#containersDirectory, container.id), container)
   }
 
   dropNetwork(id: string): Promise<void> {
-    return removeDurably(filePath(this.#networks, id))
+    return removeDurably(filePath(this.#networksDirectory, id))
   }
 
   dropContainer(id: string): Promise<void> {
-    return rm(filePath(this.#containers, id), { force: true })
+    return rm(filePath(this.#containersDirectory, id), { force: true })
   }
 
   async #readAll<T>(directory: string, schema: z.ZodType<T>): Promise<T[]> {
@@ -116,8 +116,8 @@ export class NetworkFiles {
     for (const name of await readdir(directory)) {
       if (!/^[0-9a-z]+\.json$/.test(name)) continue
       const path = join(directory, name)
-      const read = schema.safeParse(await readJsonFile(path))
-      if (read.success) found.push(read.data)
+      const parsed = schema.safeParse(await readJsonFile(path))
+      if (parsed.success) found.push(parsed.data)
       else this.#log.warn({ path }, 'skipping damaged local network file')
     }
     return found

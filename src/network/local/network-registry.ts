@@ -20,10 +20,10 @@ import type { TakenRange } from './addresses.ts'
 import type { NetworkFiles } from './network-files.ts'
 
 /** Name of the network that always exists. */
-export const PREDEFINED = 'bridge'
+export const PREDEFINED_NETWORK = 'bridge'
 
 const ID_BYTES = 32
-const OPTIONS: readonly string[] = [MTU_OPTION, BRIDGE_OPTION]
+const SUPPORTED_OPTIONS: readonly string[] = [MTU_OPTION, BRIDGE_OPTION]
 /** Valid Linux device names, excluding characters that would need quoting. */
 const DEVICE_NAME = /^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$/
 
@@ -49,7 +49,7 @@ export class NetworkRegistry {
     for (const network of await this.#components.files.networks()) {
       this.#networks.set(network.id, network)
     }
-    if (this.find(PREDEFINED) !== undefined) return
+    if (this.find(PREDEFINED_NETWORK) !== undefined) return
     const id = createHash('sha256').update(`skein bridge ${dataDirectory}`).digest('hex')
     await this.#savePredefined(id)
   }
@@ -80,9 +80,9 @@ export class NetworkRegistry {
     const { name, options = {} } = request
     assertNetworkName(name)
     parseMtu(name, options)
-    const unknown = Object.keys(options).find((option) => !OPTIONS.includes(option))
+    const unknown = Object.keys(options).find((option) => !SUPPORTED_OPTIONS.includes(option))
     if (unknown !== undefined) {
-      const known = OPTIONS.join(', ')
+      const known = SUPPORTED_OPTIONS.join(', ')
       const message = `network ${name}: unknown bridge option "${unknown}"; use one of ${known}`
       throw new SwarmError('UNIMPLEMENTED', message)
     }
@@ -100,8 +100,8 @@ export class NetworkRegistry {
   }
 
   /**
-   * Returns the network after checking that its subnet is still free on the host. If it is not, and
-   * the user did not choose it, the network moves to another subnet.
+   * Returns the network after checking that its subnet is still free on the host. If the subnet is
+   * taken and the user did not choose it, the network moves to another subnet.
    * @throws FAILED_PRECONDITION if a subnet that the user chose is no longer free
    */
   async ensureSubnetFree(id: string): Promise<LocalNetwork> {
@@ -129,10 +129,11 @@ export class NetworkRegistry {
   }
 
   /**
-   * If no subnet is free, the first container reports it, rather than the daemon failing to start.
+   * Stores the predefined network. If no subnet is free, the network is stored with a conflicting
+   * one, so that the daemon still starts and the error surfaces when the first container connects.
    */
   async #savePredefined(id: string): Promise<LocalNetwork> {
-    const request = { name: PREDEFINED }
+    const request = { name: PREDEFINED_NETWORK }
     try {
       return await this.#save({ id }, request)
     } catch (error) {

@@ -1,7 +1,8 @@
 /**
- * Publishes the ports of standalone containers, using the same drivers as the swarm. Userspace
- * listens, which reserves the port and serves loopback. If nftables is available, the kernel
- * handles all other traffic, and its table outlives the daemon.
+ * Publishes the ports of standalone containers, using the same load balancer drivers as the swarm.
+ * The userspace balancer listens on each port, which reserves the port and serves loopback clients.
+ * If nftables is available, the kernel handles all other traffic, and its table outlives the
+ * daemon.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -17,7 +18,7 @@ import type { LoadBalancer, VirtualServer } from '../ports.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 
 /** The range for automatically assigned host ports. It matches Linux's ephemeral range. */
-const FREE_PORTS = { first: 32_768, last: 60_999 } as const
+const EPHEMERAL_PORTS = { first: 32_768, last: 60_999 } as const
 
 /** Maximum number of ports to try when assigning one automatically. */
 const ATTEMPTS_MAX = 64
@@ -65,18 +66,18 @@ export class PublishedPorts {
   #balancer: LoadBalancer | undefined
   readonly #families = isIpv6Host() ? (['ipv4', 'ipv6'] as const) : (['ipv4'] as const)
   /** The next port to assign. It rotates, because clients may still try a recently closed port. */
-  #nextFree: number
+  #nextPort: number
 
   constructor(components: PublishedPortsComponents, options: PublishedPortsOptions) {
     this.#components = components
     this.#options = options
-    const { first, last } = FREE_PORTS
-    this.#nextFree = first + components.random.integer(last - first + 1)
+    const { first, last } = EPHEMERAL_PORTS
+    this.#nextPort = first + components.random.integer(last - first + 1)
   }
 
   /**
-   * Opens the ports and returns them with their assigned numbers, or redirects them to the
-   * container's new address.
+   * Opens the ports and returns them with their assigned numbers. If they are already open, they
+   * are redirected to the container's new address.
    * @throws FAILED_PRECONDITION if a port is taken, in which case none stays open
    */
   async publish(
@@ -173,8 +174,8 @@ export class PublishedPorts {
       return
     }
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt += 1) {
-      const port = this.#nextFree
-      this.#nextFree = port === FREE_PORTS.last ? FREE_PORTS.first : port + 1
+      const port = this.#nextPort
+      this.#nextPort = port === EPHEMERAL_PORTS.last ? EPHEMERAL_PORTS.first : port + 1
       yield port
     }
   }
@@ -184,7 +185,7 @@ export class PublishedPorts {
     if (address === undefined) return []
     return ports.flatMap(({ containerPort, protocol, hostAddress, hostPort }) => {
       const isWildcard = hostAddress === ''
-      // Only userspace can forward from IPv6 to IPv4, and it does not support SCTP.
+      // Only the userspace balancer can forward from IPv6 to IPv4, and it does not support SCTP.
       const families = protocol === 'sctp' ? (['ipv4'] as const) : this.#families
       const addresses = isWildcard ? families.map((item) => ANY_ADDRESS[item]) : [hostAddress]
       const backend = { taskId: id, nodeId: '', local: true, address, port: containerPort }
@@ -227,7 +228,10 @@ function isSamePort(a: HostPort, b: HostPort): boolean {
   return a.hostPort === b.hostPort && a.protocol === b.protocol && overlap
 }
 
-/** Scripts match on "port is already allocated", which is Docker's wording. */
+/**
+ * Builds the error for a port that is in use. Scripts match on "port is already allocated", which
+ * is Docker's wording.
+ */
 function portTakenError({ hostPort, protocol }: HostPort, holder: string | undefined): SwarmError {
   const owner = holder ?? 'another program'
   const message = `cannot publish ${hostPort}/${protocol}: port is already allocated to ${owner}`

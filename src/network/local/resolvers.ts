@@ -58,9 +58,9 @@ export class LocalResolvers {
 
   /**
    * Returns the name servers for a container with these gateways. If its networks have no container
-   * names, the host's servers are included as a fallback for when the daemon is down. Other
-   * containers must not use them, because some programs query all servers in parallel and accept
-   * the first response.
+   * names, the host's servers are included as a fallback for when the daemon is down. Containers
+   * that rely on container names must not get this fallback, because some programs query all
+   * servers in parallel and accept the first response.
    */
   serversFor(
     addresses: readonly string[],
@@ -77,9 +77,9 @@ export class LocalResolvers {
   }
 
   async #open(address: string): Promise<void> {
-    const parts = { ...this.#components, upstream: this.#upstream }
+    const components = { ...this.#components, upstream: this.#upstream }
     try {
-      this.#resolvers.set(address, await Resolver.listen(parts, { address }))
+      this.#resolvers.set(address, await Resolver.listen(components, { address }))
     } catch (error) {
       if (!isSwarmError(error, 'UNAVAILABLE')) throw error
       this.#components.log.warn(

@@ -2,10 +2,10 @@
  * Pure function that builds the nftables rules for node-local networks. The rules depend only on
  * the networks, never on their containers.
  *
- * - A container can reach its own networks, this host and, masqueraded, the outside. A container on
- *   an internal network can reach only that network and this host. From anywhere else, a container
- *   is reachable only through a published port, whose packets we have redirected (`ct status
- *   dnat`).
+ * - A container can reach its own networks and this host, and external hosts through masquerading.
+ *   A container on an internal network can reach only that network and this host. From anywhere
+ *   else, a container is reachable only through a published port, whose packets we have redirected
+ *   (`ct status dnat`).
  * - A client that connects to a published port from the target container's own network is
  *   masqueraded. Otherwise the reply would bypass the host, which has to reverse the translation.
  * - Traffic within a bridge also passes these rules if the host filters it (`br_netfilter`).
@@ -24,9 +24,9 @@ export function localRules(
   table: string,
   networks: readonly BridgedNetwork[],
 ): TableRules & { readonly script: string } {
-  const ours = `{ ${networks.map(({ bridge }) => `"${bridge}"`).join(', ')} }`
+  const ourBridges = `{ ${networks.map(({ bridge }) => `"${bridge}"`).join(', ')} }`
   const internal = networks.filter(({ isInternal }) => isInternal === true)
-  const open = networks.filter(({ isInternal }) => isInternal !== true)
+  const nonInternal = networks.filter(({ isInternal }) => isInternal !== true)
   const lines = [
     '  chain refuse {',
     '    meta l4proto tcp reject with tcp reset',
@@ -34,7 +34,7 @@ export function localRules(
     '  }',
     '  chain forward {',
     '    type filter hook forward priority filter; policy accept;',
-    `    iifname != ${ours} oifname != ${ours} accept`,
+    `    iifname != ${ourBridges} oifname != ${ourBridges} accept`,
     '    ct state established,related accept',
     ...networks.map(({ bridge }) => `    iifname "${bridge}" oifname "${bridge}" accept`),
     ...internal.flatMap(({ bridge }) => [
@@ -42,17 +42,17 @@ export function localRules(
       `    oifname "${bridge}" goto refuse`,
     ]),
     '    ct status dnat accept',
-    `    oifname ${ours} goto refuse`,
+    `    oifname ${ourBridges} goto refuse`,
     '  }',
     '  chain redirects {',
     '    type filter hook output priority filter; policy accept;',
-    `    oifname ${ours} icmp type redirect drop`,
+    `    oifname ${ourBridges} icmp type redirect drop`,
     '  }',
     '  chain leave {',
     '    type nat hook postrouting priority srcnat; policy accept;',
-    ...open.flatMap(({ subnet, bridge }) => [
+    ...nonInternal.flatMap(({ subnet, bridge }) => [
       `    ip saddr ${subnet} oifname "${bridge}" ct status dnat masquerade`,
-      `    ip saddr ${subnet} oifname != ${ours} masquerade`,
+      `    ip saddr ${subnet} oifname != ${ourBridges} masquerade`,
     ]),
     '  }',
   ]

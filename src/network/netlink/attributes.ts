@@ -50,7 +50,7 @@ export class Attributes {
     const start = this.#find(type, 4)
     return start === undefined ? undefined : this.#view.getUint32(start)
   }
-  /** A 64-bit counter; inexact above 2^53. */
+  /** Reads a 64-bit counter. The result is inexact above 2^53. */
   u64(type: number): number | undefined {
     const start = this.#find(type, 8)
     return start === undefined ? undefined : Number(this.#view.getBigUint64(start, IS_LITTLE))
