@@ -126,7 +126,7 @@ test('members that are ahead of a forked survivor replace their state with its o
   for (const count of [1, 4, 60]) {
     const fixture = await createDivergedCluster(numberedCommands(0, count))
     await using cluster = fixture.cluster
-    // Among themselves, the others also reach a higher term.
+    // The other members also reach a higher term by holding elections among themselves.
     for (let round = 0; round < 3; round += 1) {
       for (const id of fixture.returning) await cluster.up(id)
       await cluster.leader()

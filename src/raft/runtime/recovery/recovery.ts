@@ -3,9 +3,9 @@
  * the log with it; the core then reapplies the rest of the log.
  *
  * After a crash between storing a received snapshot and resetting the log, the log ends before the
- * snapshot or has a different term at its index, so it is reset here (`conflicting-log`). If the
- * snapshot is older than the start of the log, there is a gap and the node refuses to start
- * (`log-gap`).
+ * snapshot or has a different term at the snapshot's index, so the log is reset here (the
+ * `conflicting-log` bug family). If the snapshot is older than the start of the log, there is a gap
+ * and the node refuses to start (the `log-gap` bug family).
  */
 import { RaftError, errorText, isRaftError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -34,7 +34,10 @@ export interface Recovered {
   readonly snapshot: StoredSnapshot | undefined
 }
 
-/** Opens the stores and restores the state machine. @throws STORAGE_CORRUPT and others */
+/**
+ * Opens the stores and restores the state machine.
+ * @throws STORAGE_CORRUPT, or any other error from the stores or the state machine
+ */
 export async function recover(components: RecoveryComponents): Promise<Recovered> {
   const { logStore, snapshotStore } = components
   const contents = await logStore.open()
@@ -49,7 +52,7 @@ export async function restoreStored(
 ): Promise<Recovered> {
   const { logStore } = components
   const snapshot = await restoreNewest(components, contents)
-  if (snapshot === undefined) return withoutSnapshot(logStore, contents)
+  if (snapshot === undefined) return recoverWithoutSnapshot(logStore, contents)
   const { metadata } = snapshot
   const aligned = await alignLog(components, contents, snapshot)
   const { base, lastIndex, hardState } = aligned
@@ -64,7 +67,10 @@ export async function restoreStored(
   }
 }
 
-async function withoutSnapshot(logStore: LogStore, contents: LogContents): Promise<Recovered> {
+async function recoverWithoutSnapshot(
+  logStore: LogStore,
+  contents: LogContents,
+): Promise<Recovered> {
   const { base, lastIndex, hardState } = contents
   if (base.index > 0) {
     throw new RaftError(
@@ -132,7 +138,10 @@ async function termAt(
   return entry?.term
 }
 
-/** Raises the commit index and term to those of a snapshot, which proves both were reached. */
+/**
+ * Raises the commit index and term to at least those of a snapshot. The snapshot's existence proves
+ * that both were reached.
+ */
 function raiseToSnapshot(hardState: HardState, index: Index, term: Term): HardState {
   const commit = Math.max(hardState.commit, index)
   return hardState.term >= term ? { ...hardState, commit } : { term, vote: 0, commit }

@@ -10,11 +10,12 @@
  * alone, which diverges if it then loses leadership.) The cost is that the data stays in the log
  * until the next snapshot.
  *
- * The entries of one restore are consecutive and share a term. Any other entry between them
- * abandons it, at the same index on every member. While a restore is unfinished, the state is still
- * the one before its `begin`, and a snapshot taken in that time uses that position, because it does
- * not contain the pieces. (Refusing to snapshot would be worse: the voter that needs a snapshot may
- * be the one needed to commit the next piece. The simulator found this.)
+ * The entries of one restore are consecutive and share a term. If any other entry comes between
+ * them, every member abandons the restore at the same index. While a restore is unfinished, the
+ * state is unchanged since before its `begin` entry. A snapshot taken during that time is recorded
+ * at the position before `begin`, because the snapshot does not contain the pieces. (Refusing to
+ * snapshot would be worse: a voter that needs a snapshot may also be needed to commit the next
+ * piece. The simulator found this.)
  */
 import type { Entry, EntryId, Term } from '../../core/log/entry.ts'
 

@@ -22,7 +22,7 @@ const WINDOW_PIECES = 8
 export class Restore {
   readonly #driver: Pick<Driver<unknown>, 'core' | 'proposals' | 'schedule' | 'isRunning'>
   readonly #options: RestoreOptions
-  /** The term that all of its entries must have. */
+  /** The term that all entries of this restore must have. */
   #term: Term = 0
   #sizeBytes = 0
   #pieces = 0
@@ -79,7 +79,9 @@ export class Restore {
     for (const term of await Promise.all(window)) this.#assertTerm(term)
   }
 
-  /** Every member abandons a restore that spans two terms. */
+  /**
+   * Throws if the term has changed, because every member abandons a restore that spans two terms.
+   */
   #assertTerm(term: Term): void {
     if (term === this.#term) return
     throw new RaftError('NOT_LEADER', 'restore: leadership changed; it had no effect')
@@ -93,7 +95,8 @@ export class Restore {
   }
 
   /**
-   * Cancels the restore on all members. If this fails, the next leader's first entry cancels it.
+   * Cancels the restore on all members. If this fails, the next leader's first entry cancels the
+   * restore instead.
    */
   async #cancel(): Promise<void> {
     const { signal: _signal, ...options } = this.#options

@@ -20,7 +20,10 @@ interface InstallContext<R> {
   readonly proposals: Proposals<R>
 }
 
-/** Runs between two log writes. The log is reset first; `recovery.ts` handles a crash here. */
+/**
+ * Installs the snapshot. Runs between two log writes. The log is reset before the state machine is
+ * restored; `recovery.ts` handles a crash partway through.
+ */
 export async function install<R>(
   context: InstallContext<R>,
   metadata: SnapshotMetadata,

@@ -10,7 +10,7 @@
 import { crc32 } from 'node:zlib'
 import { RaftError } from '../../base/errors.ts'
 
-/** Maximum content per chunk, which is the most that an interruption can waste. */
+/** Maximum content bytes per chunk. An interrupted transfer loses at most this much progress. */
 export const SNAPSHOT_CHUNK_BYTES_MAX = 256 * 1024
 
 const LENGTH_OFFSET = 8
@@ -82,7 +82,9 @@ function encodeChunk(position: number, data: Uint8Array): Uint8Array {
   return chunk
 }
 
-/** Returns the size of the first chunk in `bytes`, or the header size if that is incomplete. */
+/**
+ * Returns the size of the first chunk in `bytes`, or the header size if the header is incomplete.
+ */
 function chunkBytes(
   bytes: Uint8Array,
   { position, end }: { readonly position: number; readonly end: number },
