@@ -1,7 +1,8 @@
 /**
  * Volume subpaths for OCI runtimes. A runtime takes a mount's source as a path, and a container
- * that shares the volume could put a symbolic link on that path. So the daemon opens the directory
- * and mounts its descriptor at `volumes/.subpaths/TASK/N`, which no container can change.
+ * that shares the volume could replace part of that path with a symbolic link. To prevent this, the
+ * daemon opens the directory and bind-mounts the open descriptor at `volumes/.subpaths/TASK/N`, a
+ * path that no container can change.
  *
  * These mount points are outside the task directory, which is deleted recursively, and they are
  * only ever removed with rmdir(2). A leftover mount therefore cannot cause a volume's files to be
@@ -25,7 +26,10 @@ export class SubpathMounts {
     this.#directory = join(volumesDirectory, '.subpaths')
   }
 
-  /** Returns the mounts with sources that are safe to use by path. @throws INVALID_ARGUMENT */
+  /**
+   * Bind-mounts each subpath at a fixed path, and returns the mounts with those paths as sources.
+   * @throws INVALID_ARGUMENT
+   */
   async pin(taskId: string, mounts: readonly TaskMount[]): Promise<OciMount[]> {
     const pinned: OciMount[] = []
     for (const { subpath, ...mount } of mounts) {

@@ -61,7 +61,8 @@ export async function openAttachSocket(
 
 function createSession(sockets: Sockets, socket: Socket, streams: ProcessOutput): ProcessSession {
   sockets.receive(socket, (bytes, errno) => {
-    // One write per stream: a buffer of many tiny packets would cost far more than its bytes.
+    // Write once per stream, because buffering many tiny packets separately would use far more
+    // memory than the data itself.
     const parts = { stdout: new Array<Buffer>(), stderr: new Array<Buffer>() }
     for (const packet of splitPackets(bytes)) {
       parts[packet[0] === STDERR_PACKET ? 'stderr' : 'stdout'].push(packet.subarray(1))

@@ -7,7 +7,10 @@ const CGROUP_ROOT = '/sys/fs/cgroup'
 /** A container's cgroup directories, keyed by controller. The key `unified` is version 2. */
 export type Cgroups = ReadonlyMap<string, string>
 
-/** Finds the cgroups of container `id`. The result is empty if it has none of its own. */
+/**
+ * Finds the cgroups of container `id`. The result is empty if the container has no cgroups of its
+ * own.
+ */
 export async function findCgroups(pid: number, id: string): Promise<Cgroups> {
   const lines = (await readTextFile(`/proc/${pid}/cgroup`))?.split('\n') ?? []
   const found = new Map<string, string>()
@@ -23,7 +26,7 @@ export async function findCgroups(pid: number, id: string): Promise<Cgroups> {
 }
 
 /** Reads a number from a cgroup file. Returns undefined if there is no number, as with `max`. */
-export async function cgroupNumber(
+export async function readCgroupNumber(
   directory: string | undefined,
   name: string,
 ): Promise<number | undefined> {
@@ -33,7 +36,7 @@ export async function cgroupNumber(
 }
 
 /** Reads a cgroup file that has a name and a number on each line, such as `memory.stat`. */
-export async function cgroupTable(
+export async function readCgroupTable(
   directory: string | undefined,
   name: string,
 ): Promise<ReadonlyMap<string, number>> {

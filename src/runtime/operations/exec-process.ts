@@ -82,11 +82,14 @@ async function startWithPipes(command: ExecCommand): Promise<ExecProcess> {
   }
 }
 
-/** Node discards the output of a child that exits before anything reads it. */
+/**
+ * Pipes a child's output into a buffer right away, because Node discards the output of a child that
+ * exits before anything has read it.
+ */
 function bufferOutput(stream: Readable | null): Readable {
   if (stream === null) return Readable.from([])
   const copy = new PassThrough()
-  // The reader of the copy gets the error.
+  // Errors are ignored here because `pipeline` passes them on to the reader of the copy.
   pipeline(stream, copy, () => {})
   return copy
 }
@@ -98,8 +101,8 @@ async function startWithTerminal(
 ): Promise<ExecProcess> {
   const terminal = Terminal.open(size)
   const { descriptor, input, output } = terminal
-  // setsid makes this the controlling terminal, which is required for signals such as Ctrl-C. It is
-  // looked up here because `spawn` would search the host with the container's PATH.
+  // setsid makes this the controlling terminal, which is required for signals such as Ctrl-C. Its
+  // path is resolved here because `spawn` would search the host with the container's PATH.
   const child = spawn(findTool('setsid') ?? '/usr/bin/setsid', ['-c', ...argv], {
     stdio: [descriptor, descriptor, descriptor],
     env: { ...env },
@@ -116,10 +119,10 @@ async function startWithTerminal(
   }
   let desiredSize = size
   const resizeInnerTerminal = async (): Promise<void> => {
-    const end = clock.monotonicMs() + START_WAIT_MS
-    while (pid() === undefined && clock.monotonicMs() < end) await delay(clock, POLL_MS)
-    const found = pid()
-    if (found !== undefined) resizeProcessTerminal(found, desiredSize)
+    const deadline = clock.monotonicMs() + START_WAIT_MS
+    while (pid() === undefined && clock.monotonicMs() < deadline) await delay(clock, POLL_MS)
+    const execPid = pid()
+    if (execPid !== undefined) resizeProcessTerminal(execPid, desiredSize)
   }
   const streams = terminalOutput(clock, terminal, pid)
   return {
@@ -147,8 +150,8 @@ function terminalOutput(
     hasTerminal: true,
     setPaused: (isPaused) => void (isPaused ? output.pause() : output.resume()),
     hasExited: () => {
-      const found = pid()
-      return found !== undefined && identifyProcess(found) === undefined
+      const execPid = pid()
+      return execPid !== undefined && identifyProcess(execPid) === undefined
     },
     close: () => void output.destroy(),
   })

@@ -58,7 +58,8 @@ function followStream(
     if (hasGap) throw incompleteOutputError()
   }
   const stream = Readable.from(follow(), { objectMode: false })
-  // A reader that starts later finds the error in `errored`.
+  // The empty error handler loses nothing: a reader that starts later finds the error in
+  // `stream.errored`.
   return stream.on('error', () => {}).once('close', () => scope.dispose())
 }
 

@@ -42,7 +42,10 @@ export async function isFrozen(pid: number, id: string): Promise<boolean> {
   return freezer !== undefined && (await hasFrozen(freezer))
 }
 
-/** @throws UNAVAILABLE if the container has no cgroup, TIMED_OUT if it does not freeze in time */
+/**
+ * Freezes or thaws the container, and waits until the change has taken effect.
+ * @throws UNAVAILABLE if the container has no cgroup, TIMED_OUT if it does not freeze in time
+ */
 export async function setFrozen(
   clock: Clock,
   { pid, id }: { readonly pid: number; readonly id: string },
@@ -54,10 +57,10 @@ export async function setFrozen(
     throw new SwarmError('UNAVAILABLE', `cannot pause container ${id}: ${reason}`)
   }
   const { file, values } = freezer
-  const end = clock.monotonicMs() + FREEZE_TIMEOUT_MS
+  const deadline = clock.monotonicMs() + FREEZE_TIMEOUT_MS
   await writeFile(file, frozen ? values.frozen : values.thawed)
   while ((await hasFrozen(freezer)) !== frozen) {
-    if (clock.monotonicMs() > end) {
+    if (clock.monotonicMs() > deadline) {
       await writeFile(file, values.thawed)
       throw new SwarmError('TIMED_OUT', `container ${id}: timed out while freezing its processes`)
     }

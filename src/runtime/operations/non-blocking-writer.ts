@@ -14,7 +14,8 @@ interface WriteTarget {
 }
 
 /**
- * Retries for as long as the process does not read. `write` must throw once the process is gone.
+ * Returns a stream that retries each write until the process has accepted all of it. `write` must
+ * throw once the process is gone.
  */
 export function nonBlockingWriter({ write: writeSome, end }: WriteTarget): Writable {
   const writeAll = async (chunk: Uint8Array): Promise<void> => {

@@ -7,7 +7,7 @@ import { readlink } from 'node:fs/promises'
 import type { ContainerUsage, NetworkUsage, TrafficCount } from './process-session.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { hasErrno, readTextFile } from '../../base/json-file.ts'
-import { cgroupNumber, cgroupTable, findCgroups } from './cgroup.ts'
+import { readCgroupNumber, readCgroupTable, findCgroups } from './cgroup.ts'
 import type { Cgroups } from './cgroup.ts'
 
 /** `USER_HZ` is 100 on every machine that Node runs on. */
@@ -41,37 +41,37 @@ export async function readUsage(
 async function readUsageV1(cgroups: Cgroups): Promise<ResourceUsage> {
   const [memory, cpu] = [cgroups.get('memory'), cgroups.get('cpuacct')]
   const [times, memoryStats] = await Promise.all([
-    cgroupTable(cpu, 'cpuacct.stat'),
-    cgroupTable(memory, 'memory.stat'),
+    readCgroupTable(cpu, 'cpuacct.stat'),
+    readCgroupTable(memory, 'memory.stat'),
   ])
-  const limit = await cgroupNumber(memory, 'memory.limit_in_bytes')
+  const limit = await readCgroupNumber(memory, 'memory.limit_in_bytes')
   const io = await readIoBytes(cgroups.get('blkio'), 'blkio.throttle.io_service_bytes_recursive')
   return {
-    cpuNs: (await cgroupNumber(cpu, 'cpuacct.usage')) ?? 0,
+    cpuNs: (await readCgroupNumber(cpu, 'cpuacct.usage')) ?? 0,
     cpuUserNs: (times.get('user') ?? 0) * NS_PER_TICK,
     cpuSystemNs: (times.get('system') ?? 0) * NS_PER_TICK,
-    memoryBytes: (await cgroupNumber(memory, 'memory.usage_in_bytes')) ?? 0,
+    memoryBytes: (await readCgroupNumber(memory, 'memory.usage_in_bytes')) ?? 0,
     memoryCacheBytes: memoryStats.get('total_inactive_file') ?? 0,
     ...withoutUndefined({ memoryLimitBytes: (limit ?? 0) < UNLIMITED_BYTES ? limit : undefined }),
-    processes: (await cgroupNumber(cgroups.get('pids'), 'pids.current')) ?? 0,
+    processes: (await readCgroupNumber(cgroups.get('pids'), 'pids.current')) ?? 0,
     ...io,
   }
 }
 
 async function readUsageV2(directory: string | undefined): Promise<ResourceUsage> {
   const [times, memoryStats] = await Promise.all([
-    cgroupTable(directory, 'cpu.stat'),
-    cgroupTable(directory, 'memory.stat'),
+    readCgroupTable(directory, 'cpu.stat'),
+    readCgroupTable(directory, 'memory.stat'),
   ])
-  const memoryLimitBytes = await cgroupNumber(directory, 'memory.max')
+  const memoryLimitBytes = await readCgroupNumber(directory, 'memory.max')
   return {
     cpuNs: (times.get('usage_usec') ?? 0) * NS_PER_US,
     cpuUserNs: (times.get('user_usec') ?? 0) * NS_PER_US,
     cpuSystemNs: (times.get('system_usec') ?? 0) * NS_PER_US,
-    memoryBytes: (await cgroupNumber(directory, 'memory.current')) ?? 0,
+    memoryBytes: (await readCgroupNumber(directory, 'memory.current')) ?? 0,
     memoryCacheBytes: memoryStats.get('inactive_file') ?? 0,
     ...withoutUndefined({ memoryLimitBytes }),
-    processes: (await cgroupNumber(directory, 'pids.current')) ?? 0,
+    processes: (await readCgroupNumber(directory, 'pids.current')) ?? 0,
     ...(await readIoBytes(directory, 'io.stat')),
   }
 }

@@ -1,5 +1,6 @@
 /**
- * Tests which profile is passed to the parser. A script replaces it, so the host is not changed.
+ * Tests which profile is passed to `apparmor_parser`. A script stands in for the parser, so the
+ * host is not changed.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -46,7 +47,7 @@ test.serial('the profile has its own name when Docker is installed', async (t) =
 })
 
 test.serial(
-  'the loaded profile is kept if it is the administrator’s or there is no parser',
+  'the loaded profile is kept if the administrator provided it or there is no parser',
   async (t) => {
     const kept = { name: 'docker-default' }
     t.deepEqual(await loadWith('apparmor_parser', 'etc/apparmor.d/docker-default'), kept)

@@ -22,7 +22,10 @@ const ENABLED_FILE = '/sys/module/apparmor/parameters/enabled'
 /** This file is missing inside a container, where profiles belong to the host. */
 const PROFILES_FILE = '/sys/kernel/security/apparmor/profiles'
 const ADMIN_PROFILE_FILE = `/etc/apparmor.d/${DOCKER_PROFILE}`
-/** Unless a profile names this ABI, parsers from 3.0 on may leave its network rules unenforced. */
+/**
+ * Unless a profile declares this ABI, `apparmor_parser` 3.0 and later may leave the profile's
+ * network rules unenforced.
+ */
 const ABI = 'abi/3.0'
 
 /**

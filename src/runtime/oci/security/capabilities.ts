@@ -1,5 +1,5 @@
 /**
- * A container's Linux capabilities: Docker's default fourteen, adjusted by the spec's add and drop
+ * A container's Linux capabilities: Docker's fourteen defaults, adjusted by the spec's add and drop
  * lists. They go into the bounding, effective and permitted sets, never into the inheritable or
  * ambient sets (CVE-2022-29162).
  */
@@ -22,7 +22,7 @@ export const DEFAULT_CAPABILITIES: readonly string[] = [
   'CAP_SYS_CHROOT',
 ]
 
-/** All capabilities by bit number, as in `linux/capability.h` of 5.9 and later. */
+/** All capabilities, indexed by bit number, as in `linux/capability.h` of Linux 5.9 and later. */
 export const ALL_CAPABILITIES: readonly string[] = [
   'CAP_CHOWN',
   'CAP_DAC_OVERRIDE',

@@ -42,15 +42,16 @@ const profile = z.looseObject({
 })
 
 /** Maps Node's architecture names to those of Go and libseccomp. */
-const ARCHITECTURES: Readonly<Record<string, readonly [go: string, seccomp: string]>> = {
-  x64: ['amd64', 'SCMP_ARCH_X86_64'],
-  ia32: ['386', 'SCMP_ARCH_X86'],
-  arm64: ['arm64', 'SCMP_ARCH_AARCH64'],
-  arm: ['arm', 'SCMP_ARCH_ARM'],
-  riscv64: ['riscv64', 'SCMP_ARCH_RISCV64'],
-  s390x: ['s390x', 'SCMP_ARCH_S390X'],
-  ppc64: ['ppc64le', 'SCMP_ARCH_PPC64LE'],
-}
+const ARCHITECTURES: Readonly<Record<string, readonly [goArchitecture: string, seccomp: string]>> =
+  {
+    x64: ['amd64', 'SCMP_ARCH_X86_64'],
+    ia32: ['386', 'SCMP_ARCH_X86'],
+    arm64: ['arm64', 'SCMP_ARCH_AARCH64'],
+    arm: ['arm', 'SCMP_ARCH_ARM'],
+    riscv64: ['riscv64', 'SCMP_ARCH_RISCV64'],
+    s390x: ['s390x', 'SCMP_ARCH_S390X'],
+    ppc64: ['ppc64le', 'SCMP_ARCH_PPC64LE'],
+  }
 
 /** The container and host against which a profile's conditions are evaluated. */
 interface SeccompContext {
@@ -67,17 +68,21 @@ interface SeccompContext {
  */
 export function customSeccompFilter(text: string, context: SeccompContext): SeccompFilter {
   const { defaultAction, defaultErrnoRet, syscalls, ...parsed } = parse(text)
-  const [go = context.architecture, native = ''] = ARCHITECTURES[context.architecture] ?? []
+  const [goArchitecture = context.architecture, native = ''] =
+    ARCHITECTURES[context.architecture] ?? []
   const mapped = parsed.archMap?.find(({ architecture }) => architecture === native)
   const architectures = mapped && [native, ...(mapped.subArchitectures ?? [])]
-  const all = architectures ?? parsed.architectures ?? []
+  const allArchitectures = architectures ?? parsed.architectures ?? []
   const rules = (syscalls ?? []).filter(({ includes, excludes }) => {
-    return !isExcluded(excludes ?? {}, go, context) && isIncluded(includes ?? {}, go, context)
+    return (
+      !isExcluded(excludes ?? {}, goArchitecture, context) &&
+      isIncluded(includes ?? {}, goArchitecture, context)
+    )
   })
   return {
     defaultAction,
     ...(defaultErrnoRet !== undefined && { defaultErrnoRet }),
-    ...(all.length > 0 && { architectures: all }),
+    ...(allArchitectures.length > 0 && { architectures: allArchitectures }),
     syscalls: rules.map(({ names, action, errnoRet, args }): SeccompRule => ({
       names,
       action,

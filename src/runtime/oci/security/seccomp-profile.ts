@@ -4,8 +4,8 @@
  *
  * The list was compiled by subsystem from the kernel's table (`syscalls(2)`). Calls that affect the
  * whole machine (modules, mounts, clocks, keyrings, kexec, swap, raw I/O, BPF, userfaultfd,
- * io_uring, NUMA policy) are omitted unless a capability allows them. Docker's default profile
- * draws the same line, so images behave the same way.
+ * io_uring, NUMA policy) are omitted unless a capability allows them. Docker's default profile has
+ * the same restrictions, so images behave the same way.
  */
 
 /** A set of system calls and the conditions under which they are allowed. */
@@ -158,7 +158,8 @@ export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
 ]
 
 /**
- * Values of personality(2) that cannot weaken a process: Linux, 32-bit, UNAME26, both, and query.
+ * Arguments of personality(2) that cannot weaken a process's security: PER_LINUX, PER_LINUX32, each
+ * of those with UNAME26, and the value that queries the current personality.
  */
 export const PERSONALITIES: readonly number[] = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff]
 

@@ -35,7 +35,10 @@ export interface SeccompFilter {
   readonly syscalls: readonly SeccompRule[]
 }
 
-/** The machine's own architecture and the 32-bit one that its kernel also runs. */
+/**
+ * The seccomp architectures to allow for each `process.arch`: the native architecture, and its
+ * 32-bit counterpart if the kernel also runs those programs.
+ */
 const ARCHITECTURES: Readonly<Record<string, readonly string[]>> = {
   x64: ['SCMP_ARCH_X86_64', 'SCMP_ARCH_X86'],
   ia32: ['SCMP_ARCH_X86'],
@@ -89,14 +92,14 @@ function argumentRules(): SeccompRule[] {
 }
 
 /**
- * Allows every address family except two. This takes three rules, because a rule cannot compare the
- * same argument twice.
+ * Allows every address family except AF_ALG and AF_VSOCK. This takes three rules, because a rule
+ * cannot compare the same argument twice.
  */
 function socketRules(): SeccompRule[] {
-  const between = ADDRESS_FAMILY_ALG + 1
+  const familyInBetween = ADDRESS_FAMILY_ALG + 1
   const families = [
     { value: ADDRESS_FAMILY_ALG, op: 'SCMP_CMP_LT' },
-    { value: between, op: 'SCMP_CMP_EQ' },
+    { value: familyInBetween, op: 'SCMP_CMP_EQ' },
     { value: ADDRESS_FAMILY_VSOCK, op: 'SCMP_CMP_GT' },
   ]
   return families.map((family) => ({

@@ -1,8 +1,8 @@
 /**
  * SELinux support. Containers run in the host policy's container domain, each with its own
- * categories, so that they cannot access each other's files. A container's root is mounted with the
- * container file label, and files that are bound into it are relabelled. Source: selinux(8) and the
- * policy's `lxc_contexts` file.
+ * categories, so that they cannot access each other's files. A container's root filesystem is
+ * mounted with the container file label, and files that are bind-mounted into it are relabelled.
+ * Source: selinux(8) and the policy's `lxc_contexts` file.
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -22,7 +22,10 @@ const CATEGORIES = 1024
 /** Timeout for chcon(1), which visits every file in a volume. */
 const RELABEL_TIMEOUT_MS = 60 * 60_000
 
-/** Reads the policy's container labels. Undefined without SELinux or a container policy. */
+/**
+ * Reads the policy's container labels. Returns undefined if the host has no SELinux or no container
+ * policy.
+ */
 export async function readSelinuxLabels(root = '/'): Promise<Required<SelinuxLabels> | undefined> {
   if ((await readTextFile(`${root}sys/fs/selinux/enforce`)) === undefined) return undefined
   const config = await readTextFile(`${root}etc/selinux/config`)
@@ -62,12 +65,15 @@ export async function copyLabel(from: string, path: string): Promise<void> {
   if (existsSync('/sys/fs/selinux/enforce')) await runTool(['chcon', '--reference', from, path])
 }
 
-/** Derives one of 523,776 category pairs from the task ID, so that it is stable across restarts. */
+/**
+ * Derives an SELinux level (one of 523,776 category pairs) from the task ID, so that the level is
+ * stable across restarts.
+ */
 function deriveLevel(taskId: string): string {
   const hash = createHash('sha256').update(taskId).digest()
   const first = hash.readUInt32BE(0) % CATEGORIES
-  const other = (first + 1 + (hash.readUInt32BE(4) % (CATEGORIES - 1))) % CATEGORIES
-  return `s0:c${Math.min(first, other)},c${Math.max(first, other)}`
+  const second = (first + 1 + (hash.readUInt32BE(4) % (CATEGORIES - 1))) % CATEGORIES
+  return `s0:c${Math.min(first, second)},c${Math.max(first, second)}`
 }
 
 function withParts(
