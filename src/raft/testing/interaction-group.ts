@@ -6,7 +6,7 @@
 import type { Snapshot } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
 import { describeMessage, describeReady, messageName } from './interaction-describe.ts'
-import { DROPPED_TEXT, logLine } from './interaction-log.ts'
+import { DROPPED_TEXT, toLogLine } from './interaction-log.ts'
 import { ScriptNode, type NodeOptions, type Write } from './interaction-node.ts'
 import { Output } from './interaction-output.ts'
 
@@ -32,7 +32,7 @@ export class InteractionGroup {
   addNode(options: NodeOptions, start: Snapshot): void {
     const id = this.nodes.length + 1
     const onEvent: NodeOptions['onEvent'] = (event) => {
-      const line = logLine(id, event)
+      const line = toLogLine(id, event)
       if (line !== undefined) this.output.log(line)
     }
     this.nodes.push(new ScriptNode(id, { ...options, onEvent }, start))
@@ -105,37 +105,37 @@ export class InteractionGroup {
   }
 
   #stabilizeOnce(nodes: readonly ScriptNode[]): boolean {
-    let busy = false
-    const section = (title: string, work: () => void): void => {
-      busy = true
+    let didWork = false
+    const runSection = (title: string, work: () => void): void => {
+      didWork = true
       this.output.line(title)
       this.output.indented(work)
     }
     for (const node of nodes) {
       if (node.core.hasReady())
-        section(`> ${node.id} handling Ready`, () => {
+        runSection(`> ${node.id} handling Ready`, () => {
           this.processReady(node)
         })
     }
     for (const { id } of nodes) {
       if (this.#messages.some((message) => message.to === id))
-        section(`> ${id} receiving messages`, () => {
+        runSection(`> ${id} receiving messages`, () => {
           this.deliver({ id, drop: false })
         })
     }
     for (const node of nodes) {
       if (node.appendWork.length > 0)
-        section(`> ${node.id} processing append thread`, () => {
+        runSection(`> ${node.id} processing append thread`, () => {
           while (node.appendWork.length > 0) this.processAppendThread(node)
         })
     }
     for (const node of nodes) {
       if (node.applyWork.length > 0)
-        section(`> ${node.id} processing apply thread`, () => {
+        runSection(`> ${node.id} processing apply thread`, () => {
           while (node.applyWork.length > 0) this.processApplyThread(node)
         })
     }
-    return busy
+    return didWork
   }
 
   #processWork(
@@ -152,7 +152,10 @@ export class InteractionGroup {
     }
   }
 
-  /** Removes and returns matching messages. A member's local messages are never dropped. */
+  /**
+   * Removes and returns the matching in-flight messages. When dropping, leaves out a member's local
+   * messages (from itself or its storage threads), which cannot be lost.
+   */
   #take({ id, drop }: Recipient, type: string | undefined): Message[] {
     const matches = (message: Message): boolean =>
       message.to === id &&

@@ -29,7 +29,7 @@ type Formatter<E> = (id: string, event: E) => LogLine | undefined
 type Formatters = { readonly [T in CoreEvent['type']]: Formatter<EventOf<T>> }
 
 /** Returns the log line for an event of member `self`, or `undefined` if etcd logs nothing. */
-export function logLine(self: PeerId, event: CoreEvent): LogLine | undefined {
+export function toLogLine(self: PeerId, event: CoreEvent): LogLine | undefined {
   // The compiler cannot tell that the table maps each type to a formatter for that type.
   const formatter = FORMATTERS[event.type] as Formatter<CoreEvent>
   return formatter(hex(self), event)
@@ -42,8 +42,9 @@ const ROLE_NAMES = {
   leader: 'leader',
 } as const
 
-const logPosition = ({ term, index }: EntryId): string => `[logterm: ${term}, index: ${index}]`
-const snapshotAt = ({ term, index }: EntryId): string => `[index: ${index}, term: ${term}]`
+const formatLogPosition = ({ term, index }: EntryId): string =>
+  `[logterm: ${term}, index: ${index}]`
+const formatSnapshotId = ({ term, index }: EntryId): string => `[index: ${index}, term: ${term}]`
 
 const electionFormatters = {
   roleChanged: (id, { role, term }) => ['info', `${id} became ${ROLE_NAMES[role]} at term ${term}`],
@@ -51,7 +52,7 @@ const electionFormatters = {
   campaignRefused: (id, { reason, term }) => formatBlockedCampaign(id, reason, term),
   voteRequested: (id, { kind, to, last, term }) => [
     'info',
-    `${id} ${logPosition(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
+    `${id} ${formatLogPosition(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
   ],
   voteAnswered: (id, event) => formatVoteDecision(id, event),
   voteReceived: (id, { kind, from, granted, term }) => [
@@ -88,11 +89,11 @@ const termFormatters = {
   ],
   noLeader: (id, { message, term }) => [
     'info',
-    `${id} no leader at term ${term}; dropping ${DROPPED[message]}`,
+    `${id} no leader at term ${term}; dropping ${DROPPED_MESSAGE_NAMES[message]}`,
   ],
 } satisfies Partial<Formatters>
 
-const DROPPED = {
+const DROPPED_MESSAGE_NAMES = {
   prop: 'proposal',
   transferLeader: 'leader transfer msg',
   readIndex: 'index reading msg',
@@ -110,7 +111,7 @@ const proposalFormatters = {
 const replicationFormatters = {
   appendRefused: (id, { from, at, ownTerm }) => [
     'debug',
-    `${id} ${logPosition({ term: ownTerm, index: at.index })} rejected MsgApp ${logPosition(at)} from ${hex(from)}`,
+    `${id} ${formatLogPosition({ term: ownTerm, index: at.index })} rejected MsgApp ${formatLogPosition(at)} from ${hex(from)}`,
   ],
   appendRefusal: (id, { from, index, hint }) => [
     'debug',
@@ -143,7 +144,7 @@ const replicationFormatters = {
   ],
   snapshotSent: (id, { peer, snapshot, firstIndex, commit, progress }) => [
     'debug',
-    `${id} [firstindex: ${firstIndex}, commit: ${commit}] sent snapshot${snapshotAt(snapshot)} to ` +
+    `${id} [firstindex: ${firstIndex}, commit: ${commit}] sent snapshot${formatSnapshotId(snapshot)} to ` +
       `${hex(peer)} [${describeProgress(progress)}]`,
   ],
   snapshotNotSent: (id, { peer, reason }) => [
@@ -172,25 +173,25 @@ const logFormatters = {
     `log [committed=${event.committed}, applied=${event.applied}, applying=${event.applying}, ` +
       `unstable.offset=${event.offset}, unstable.offsetInProgress=${event.offsetInProgress}, ` +
       `len(unstable.Entries)=${event.unstableLength}] starts to restore snapshot ` +
-      snapshotAt(event.snapshot),
+      formatSnapshotId(event.snapshot),
   ],
   snapshotRestored: (id, { commit, last, snapshot }) => [
     'info',
     `${id} [commit: ${commit}, lastindex: ${last.index}, lastterm: ${last.term}] ` +
-      `restored snapshot ${snapshotAt(snapshot)}`,
+      `restored snapshot ${formatSnapshotId(snapshot)}`,
   ],
   snapshotFastForwarded: (id, { commit, last, snapshot }) => [
     'info',
     `${id} [commit: ${commit}, lastindex: ${last.index}, lastterm: ${last.term}] ` +
-      `fast-forwarded commit to snapshot ${snapshotAt(snapshot)}`,
+      `fast-forwarded commit to snapshot ${formatSnapshotId(snapshot)}`,
   ],
   snapshotInstalled: (id, { commit, snapshot }) => [
     'info',
-    `${id} [commit: ${commit}] restored snapshot ${snapshotAt(snapshot)}`,
+    `${id} [commit: ${commit}] restored snapshot ${formatSnapshotId(snapshot)}`,
   ],
   snapshotIgnored: (id, { commit, snapshot }) => [
     'info',
-    `${id} [commit: ${commit}] ignored snapshot ${snapshotAt(snapshot)}`,
+    `${id} [commit: ${commit}] ignored snapshot ${formatSnapshotId(snapshot)}`,
   ],
   snapshotRefused: (id, { reason, conf }) => [
     'warn',
@@ -263,7 +264,7 @@ function formatVoteDecision(id: string, event: EventOf<'voteAnswered'>): LogLine
   const verb = { granted: 'cast', refused: 'rejected', ignored: 'ignored' }[decision]
   const localState = `[logterm: ${last.term}, index: ${last.index}, vote: ${hex(vote)}]`
   const direction = decision === 'granted' ? 'for' : 'from'
-  const target = `${direction} ${hex(candidate)} ${logPosition(candidateLast)}`
+  const target = `${direction} ${hex(candidate)} ${formatLogPosition(candidateLast)}`
   const text = `${id} ${localState} ${verb} ${messageName(kind)} ${target} at term ${term}`
   const lease = `: lease is not expired (remaining ticks: ${leaseTicks})`
   return ['info', decision === 'ignored' ? text + lease : text]
@@ -375,14 +376,15 @@ const CHANGE_FORMATTERS = {
   },
 } as const
 
-const field = (name: string, ids: readonly PeerId[]): string[] => ids.map((id) => `${name}:${id}`)
+const formatRepeatedField = (name: string, ids: readonly PeerId[]): string[] =>
+  ids.map((id) => `${name}:${id}`)
 
 function formatConfState(conf: ConfState): string {
   return [
-    ...field('voters', conf.voters),
-    ...field('learners', conf.learners),
-    ...field('voters_outgoing', conf.votersOutgoing),
-    ...field('learners_next', conf.learnersNext),
+    ...formatRepeatedField('voters', conf.voters),
+    ...formatRepeatedField('learners', conf.learners),
+    ...formatRepeatedField('voters_outgoing', conf.votersOutgoing),
+    ...formatRepeatedField('learners_next', conf.learnersNext),
     `auto_leave:${conf.autoLeave}`,
   ].join(' ')
 }

@@ -1,7 +1,7 @@
 /**
  * One member in an interaction script: a core, an in-memory log, and a state machine that
- * concatenates the data of its entries. Its past states serve as snapshots. Source: etcd-io/raft
- * `rafttest/`.
+ * concatenates the data of its entries. The state machine's past states serve as snapshots. Source:
+ * etcd-io/raft `rafttest/`.
  */
 import { assert, at } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
@@ -18,7 +18,10 @@ export type NodeOptions = Partial<CoreOptions>
 /** Fixed overhead per entry. Scripts set size limits to 1, so any positive value works. */
 const ENTRY_OVERHEAD_BYTES = 8
 
-/** Matches etcd's members, including that a candidate does not wait for its own vote. */
+/**
+ * Defaults that match the members in etcd's scripts. As in etcd, a candidate may become leader
+ * before its own vote is durable.
+ */
 const SCRIPT_DEFAULTS = {
   electionTicks: 3,
   heartbeatTicks: 1,

@@ -25,7 +25,7 @@ export class Output {
       this.line(`${level.toUpperCase()} ${text}`)
   }
 
-  /** Indents the output of `work` by two spaces and ends every line with a newline. */
+  /** Runs `work`, indents its output by two spaces and ends every line with a newline. */
   indented(work: () => void): void {
     const before = this.#text
     this.#text = ''

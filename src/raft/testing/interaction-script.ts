@@ -25,7 +25,8 @@ export class InteractionScript {
 
   /**
    * Runs one case and returns its output. Except for `propose-conf-change`, the input may hold
-   * further commands, one per line. An error in one of those does not end the case.
+   * further commands, one per line. An error in one of these extra commands ends the case only if
+   * output is silenced.
    */
   run(test: ScriptCase): string {
     const { output } = this.group
@@ -78,21 +79,21 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     setLevel(group, test.args[0]?.key)
   },
   'process-append-thread': ({ group }, test) => {
-    eachNode(group, test, (node, isOnlyNode) => {
+    forEachNode(group, test, (node, isOnlyNode) => {
       withHeading(group, isOnlyNode, `> ${node.id} processing append thread`, () => {
         group.processAppendThread(node)
       })
     })
   },
   'process-apply-thread': ({ group }, test) => {
-    eachNode(group, test, (node, isOnlyNode) => {
+    forEachNode(group, test, (node, isOnlyNode) => {
       withHeading(group, isOnlyNode, `> ${node.id} processing apply thread`, () => {
         group.processApplyThread(node)
       })
     })
   },
   'process-ready': ({ group }, test) => {
-    eachNode(group, test, (node, isOnlyNode) => {
+    forEachNode(group, test, (node, isOnlyNode) => {
       withHeading(group, isOnlyNode, `> ${node.id} handling Ready`, () => {
         group.processReady(node)
       })
@@ -152,7 +153,7 @@ function firstNode(group: InteractionGroup, test: ScriptCase): ScriptNode {
   return at(group.nodes, Number(test.args[0]?.key) - 1)
 }
 
-function eachNode(
+function forEachNode(
   group: InteractionGroup,
   test: ScriptCase,
   work: (node: ScriptNode, isOnlyNode: boolean) => void,
@@ -187,12 +188,12 @@ function setLevel(group: InteractionGroup, name: string | undefined): void {
   group.output.level = level
 }
 
-function ids(test: ScriptCase, key: string): PeerId[] {
+function parseIds(test: ScriptCase, key: string): PeerId[] {
   return (argument(test, key) ?? []).map(Number)
 }
 
 /** Parses a boolean argument in any of Go's spellings. Defaults to `false`. */
-function flag(test: ScriptCase, key: string): boolean {
+function parseFlag(test: ScriptCase, key: string): boolean {
   const value = argumentValue(test, key)
   if (value === undefined || FALSE_WORDS.includes(value)) return false
   if (TRUE_WORDS.includes(value)) return true
@@ -204,10 +205,10 @@ const FALSE_WORDS: readonly string[] = ['0', 'f', 'F', 'FALSE', 'false', 'False'
 
 function addNodes({ group }: InteractionScript, test: ScriptCase): void {
   const count = Number(test.args[0]?.key)
-  for (let i = 0; i < count; i += 1) group.addNode(nodeOptions(test), startSnapshot(test))
+  for (let i = 0; i < count; i += 1) group.addNode(parseNodeOptions(test), parseStartSnapshot(test))
 }
 
-function startSnapshot(test: ScriptCase): Snapshot {
+function parseStartSnapshot(test: ScriptCase): Snapshot {
   const hasSnapshotArgs = ['voters', 'learners', 'index', 'content'].some(
     (key) => argument(test, key) !== undefined,
   )
@@ -216,29 +217,29 @@ function startSnapshot(test: ScriptCase): Snapshot {
   if (index <= 1) throw new CommandError('index must be specified as > 1 due to bootstrap')
   const conf = {
     ...EMPTY_SNAPSHOT.metadata.conf,
-    voters: ids(test, 'voters'),
-    learners: ids(test, 'learners'),
+    voters: parseIds(test, 'voters'),
+    learners: parseIds(test, 'learners'),
   }
   const data = new TextEncoder().encode(argumentValue(test, 'content') ?? '')
   return { metadata: { index, term: 1, conf }, data }
 }
 
-function nodeOptions(test: ScriptCase): NodeOptions {
+function parseNodeOptions(test: ScriptCase): NodeOptions {
   const inflight = argumentValue(test, 'inflight')
   const maxCommitted = argumentValue(test, 'max-committed-size-per-ready')
   return {
-    asyncStorageWrites: flag(test, 'async-storage-writes'),
-    preVote: flag(test, 'prevote'),
-    checkQuorum: flag(test, 'checkquorum'),
-    disableConfChangeValidation: flag(test, 'disable-conf-change-validation'),
-    stepDownOnRemoval: flag(test, 'step-down-on-removal'),
-    readOnly: readOnlyMode(argumentValue(test, 'read-only') ?? 'safe'),
+    asyncStorageWrites: parseFlag(test, 'async-storage-writes'),
+    preVote: parseFlag(test, 'prevote'),
+    checkQuorum: parseFlag(test, 'checkquorum'),
+    disableConfChangeValidation: parseFlag(test, 'disable-conf-change-validation'),
+    stepDownOnRemoval: parseFlag(test, 'step-down-on-removal'),
+    readOnly: parseReadOnlyMode(argumentValue(test, 'read-only') ?? 'safe'),
     ...(inflight === undefined ? {} : { maxInflightMessages: Number(inflight) }),
     ...(maxCommitted === undefined ? {} : { maxCommittedBytesPerReady: Number(maxCommitted) }),
   }
 }
 
-function readOnlyMode(name: string): 'safe' | 'lease' {
+function parseReadOnlyMode(name: string): 'safe' | 'lease' {
   if (name === 'safe') return 'safe'
   if (name === 'lease-based') return 'lease'
   throw new CommandError(`invalid read-only option "${name}"`)
@@ -271,7 +272,7 @@ function proposeConfChange({ group }: InteractionScript, test: ScriptCase): void
   if (transition === undefined) throw new CommandError(`unknown transition ${transitionName}`)
   const changes = parseChanges(test.input)
   const change = { transition, changes }
-  if (!flag(test, 'v1')) {
+  if (!parseFlag(test, 'v1')) {
     expectAccepted(core.proposeConfChange(change))
     return
   }

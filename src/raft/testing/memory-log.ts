@@ -79,7 +79,7 @@ export class MemoryLog implements LogView {
     this.#entries = []
   }
 
-  /** Replaces everything from the first of `entries` on. */
+  /** Appends `entries`, replacing any existing entries from their first index on. */
   append(entries: readonly Entry[]): void {
     if (entries.length === 0) return
     const position = at(entries, 0).index - this.firstIndex()

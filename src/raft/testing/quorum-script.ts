@@ -1,7 +1,7 @@
 /**
- * Runs the commands of quorum scripts: `committed` and `vote`. Each result is computed in several
- * ways that must agree. Any disagreement is printed, which fails the script. Reproduces the
- * observable behaviour of etcd-io/raft's `quorum/datadriven_test.go`.
+ * Runs the commands of quorum scripts: `runCommittedCase` and `runVoteCase`. Each result is
+ * computed in several ways that must agree. Any disagreement is printed, which fails the script.
+ * Reproduces the observable behaviour of etcd-io/raft's `quorum/datadriven_test.go`.
  */
 import { assert, at } from '../base/assert.ts'
 import type { Index, PeerId } from '../core/log/entry.ts'
@@ -23,9 +23,9 @@ export function runQuorumCase(test: ScriptCase): string {
   const quorum = readQuorum(test)
   switch (test.command) {
     case 'committed':
-      return committed(quorum, argument(test, 'idx') ?? [])
+      return runCommittedCase(quorum, argument(test, 'idx') ?? [])
     case 'vote':
-      return vote(quorum, argument(test, 'votes') ?? [])
+      return runVoteCase(quorum, argument(test, 'votes') ?? [])
     default:
       return `unknown command: ${test.command}\n`
   }
@@ -34,8 +34,8 @@ export function runQuorumCase(test: ScriptCase): string {
 function readQuorum(test: ScriptCase): QuorumCase {
   const ids = (argument(test, 'cfg') ?? []).map(Number)
   const jointValues = argument(test, 'cfgj')
-  const zero = jointValues?.length === 1 && jointValues[0] === 'zero'
-  const outgoingIds = zero ? [] : (jointValues ?? []).map(Number)
+  const isOutgoingEmpty = jointValues?.length === 1 && jointValues[0] === 'zero'
+  const outgoingIds = isOutgoingEmpty ? [] : (jointValues ?? []).map(Number)
   return {
     incoming: new MajorityConfig(ids),
     outgoing: new MajorityConfig(outgoingIds),
@@ -55,7 +55,7 @@ function assign(order: readonly PeerId[], values: readonly string[]): Map<PeerId
   return assigned
 }
 
-function committed(quorum: QuorumCase, values: readonly string[]): string {
+function runCommittedCase(quorum: QuorumCase, values: readonly string[]): string {
   const assigned = assign(quorum.order, values)
   const acked = (id: PeerId): Index | undefined => {
     const value = assigned.get(id)
@@ -76,24 +76,24 @@ function committed(quorum: QuorumCase, values: readonly string[]): string {
     alternatives['with itself'] = new JointConfig(incoming, incoming).committedIndex(acked)
   }
   for (const [method, other] of Object.entries(alternatives)) {
-    if (other !== index) output += `${show(other)} <-- ${method}\n`
+    if (other !== index) output += `${formatIndex(other)} <-- ${method}\n`
   }
-  return `${output}${show(index)}\n`
+  return `${output}${formatIndex(index)}\n`
 }
 
-/** Finds the highest index that a majority of voters has reached, by brute force. */
+/** Finds, by brute force, the highest index that a majority of voters has reached. */
 function bruteForceCommitted(
   config: MajorityConfig,
   acked: (id: PeerId) => Index | undefined,
 ): Index {
   if (config.size === 0) return Number.POSITIVE_INFINITY
-  const reached = (index: Index): number =>
+  const countVotersReaching = (index: Index): number =>
     config.ids.filter((id) => (acked(id) ?? 0) >= index).length
   const candidates = config.ids.map((id) => acked(id) ?? 0)
-  return Math.max(0, ...candidates.filter((index) => reached(index) * 2 > config.size))
+  return Math.max(0, ...candidates.filter((index) => countVotersReaching(index) * 2 > config.size))
 }
 
-function vote(quorum: QuorumCase, values: readonly string[]): string {
+function runVoteCase(quorum: QuorumCase, values: readonly string[]): string {
   const votes = new Map(
     [...assign(quorum.order, values)].map(([id, value]) => [id, value === 'y'] as const),
   )
@@ -110,7 +110,7 @@ function vote(quorum: QuorumCase, values: readonly string[]): string {
   return `${output}${RESULT_NAMES[result]}\n`
 }
 
-function show(index: Index): string {
+function formatIndex(index: Index): string {
   return Number.isFinite(index) ? String(index) : '∞'
 }
 
