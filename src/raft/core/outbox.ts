@@ -20,14 +20,14 @@ type MutableReady = { -readonly [Field in keyof Ready]: Ready[Field] }
 /** The pending output of one member. */
 export class Outbox {
   readonly #raft: Raft
-  #reportedSoft: SoftState
+  #soft: SoftState
   #hard: HardState
   /** In synchronous mode, the self-addressed messages of the outstanding `Ready`. */
   #messagesOnAdvance: readonly Message[] | undefined
 
   constructor(raft: Raft) {
     this.#raft = raft
-    this.#reportedSoft = this.#currentSoft()
+    this.#soft = this.#currentSoft()
     this.#hard = raft.hardState()
   }
 
@@ -49,7 +49,7 @@ export class Outbox {
   take(): Ready {
     assert(this.#messagesOnAdvance === undefined, 'the previous Ready was not advanced')
     const ready = this.#assemble()
-    if (ready.soft !== undefined) this.#reportedSoft = ready.soft
+    if (ready.soft !== undefined) this.#soft = ready.soft
     if (ready.hard !== undefined) this.#hard = ready.hard
     const raft = this.#raft
     if (!raft.options.asyncStorageWrites)
@@ -182,7 +182,7 @@ export class Outbox {
 
   #changedSoft(): SoftState | undefined {
     const { lead, role } = this.#raft
-    const same = lead === this.#reportedSoft.lead && role === this.#reportedSoft.role
+    const same = lead === this.#soft.lead && role === this.#soft.role
     return same ? undefined : this.#currentSoft()
   }
 

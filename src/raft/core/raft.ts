@@ -33,7 +33,7 @@ import { Tracker } from './membership/tracker.ts'
 
 /**
  * State that exists only while leading. It is discarded on every role change, so no flag can
- * outlive the role (`endless-transfer`).
+ * outlive the role (see the bug family `endless-transfer`).
  */
 export class LeaderState {
   /** Target of the leadership transfer in progress. */
@@ -47,7 +47,7 @@ export class LeaderState {
   /** Ticks since the last heartbeat to learners. */
   learnersElapsed = 0
   readonly reads = new LeaderReads()
-  /** Reads that arrived before the first commit of this term (`early-read`). */
+  /** Reads that arrived before the first commit of this term (see the bug family `early-read`). */
   earlyReads: PendingRead[] = []
 
   constructor(lastIndex: Index) {
@@ -140,8 +140,9 @@ export class Raft {
   }
 
   /**
-   * Whether this member heard from a leader too recently to vote for anyone else. With lease reads
-   * this also holds just after a restart, because it may have acknowledged a lease before stopping.
+   * Whether this member heard from a leader too recently to vote for anyone else. With lease reads,
+   * this is also true just after a restart, because the member may have acknowledged a lease before
+   * it stopped.
    */
   get inLease(): boolean {
     if (this.now < this.#noVotesUntil) return true
@@ -180,7 +181,10 @@ export class Raft {
     this.emit({ type: 'roleChanged', role: 'follower', term })
   }
 
-  /** Starts a pre-vote. Keeps the term and vote, but forgets the leader (`pre-vote-lock`). */
+  /**
+   * Starts a pre-vote. Keeps the term and vote, but forgets the leader (see the bug family
+   * `pre-vote-lock`).
+   */
   becomePreCandidate(): void {
     this.#enter('preCandidate')
     this.votes = new Map()
@@ -197,7 +201,8 @@ export class Raft {
 
   /**
    * Becomes leader. Configuration changes are rejected until the existing log has been applied,
-   * because it may contain one from an earlier leader (`overlapping-changes`).
+   * because the log may contain a pending change from an earlier leader (see the bug family
+   * `overlapping-changes`).
    */
   becomeLeader(): LeaderState {
     this.#enter('leader')

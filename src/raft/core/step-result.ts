@@ -6,6 +6,6 @@
  * - `peerNotFound`: a response came from a non-member.
  * - `localMessage`: a message type that only this member may send came from the network.
  *
- * `ok` only means that the input was accepted: a proposal can still be lost with its leader.
+ * `ok` only means that the input was accepted: a proposal can still be lost if the leader changes.
  */
 export type StepResult = 'ok' | 'dropped' | 'refused' | 'peerNotFound' | 'localMessage'

@@ -82,7 +82,8 @@ function adoptTerm(raft: Raft, message: Message): boolean {
 
 /**
  * Handles a message from a lower term. With pre-vote or check-quorum, this member cannot spread its
- * higher term by campaigning, so it responds to a stale leader to make it step down.
+ * higher term by campaigning. Instead it replies to a stale leader, which then sees the higher term
+ * and steps down.
  */
 function onLowerTerm(raft: Raft, message: Message): void {
   const { type, from } = message

@@ -21,7 +21,8 @@ export function tick(raft: Raft): void {
     hup(raft, defaultCampaignKind(raft))
   } else if (raft.options.informVoters) {
     raft.electionElapsed = 0
-    // The leader's lease has expired. Forget it, or the reset above would appear to renew it.
+    // The leader's lease has expired. Forget the leader, or resetting `electionElapsed` above would
+    // appear to renew the lease.
     raft.lead = NO_PEER
     informVoters(raft)
   }
@@ -29,8 +30,8 @@ export function tick(raft: Raft): void {
 
 /**
  * Returns the ticks left until the election timeout. The randomised timeout is scaled up for slow
- * links. It applies both to the leader's next Raft message and, if the leader is monitored, to any
- * traffic from it.
+ * links. It limits the wait for the leader's next Raft message and, if the link to the leader is
+ * monitored, also the wait for any traffic from the leader.
  */
 function ticksLeft(raft: Raft): number {
   const { electionTimeout, electionElapsed, lead, options } = raft

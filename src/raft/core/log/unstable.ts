@@ -8,8 +8,8 @@
  *      being written         to be written
  *
  * Invariant: offset <= offsetInProgress <= offset + entries.length. The class returns only copies
- * of its entry list, because a storage thread may still be reading them. Follows the semantics of
- * etcd-io/raft `log_unstable.go`.
+ * of its entry list, because a storage thread may still be reading a returned list when the log
+ * changes. Follows the semantics of etcd-io/raft `log_unstable.go`.
  */
 import { assert, at } from '../../base/assert.ts'
 import type { LogEvent } from '../core-event.ts'
@@ -95,7 +95,7 @@ export class Unstable {
 
   /**
    * Marks entries up to `id` as durable. Ignored if the tail has been replaced and the entry is no
-   * longer the one that was written (`stale-write-ack`).
+   * longer the one that was written (see the bug family `stale-write-ack`).
    */
   stableTo(id: EntryId): void {
     const term = this.term(id.index)

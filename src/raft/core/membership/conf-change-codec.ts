@@ -14,7 +14,7 @@ import type { ConfChange, ConfChangeSingle } from '../log/entry.ts'
 const VERSION = 1
 const TRANSITIONS = ['auto', 'implicit', 'explicit'] as const
 const TYPES = ['addVoter', 'addLearner', 'remove', 'update'] as const
-const CONTINUE = 0x80
+const CONTINUATION_BIT = 0x80
 /** Maximum length of the varint of a safe integer. */
 const MAX_VARINT_BYTES = 8
 
@@ -59,9 +59,9 @@ function malformed(reason: string): RaftError {
 
 function pushVarint(bytes: number[], value: number): void {
   let remaining = value
-  while (remaining >= CONTINUE) {
-    bytes.push((remaining % CONTINUE) + CONTINUE)
-    remaining = Math.floor(remaining / CONTINUE)
+  while (remaining >= CONTINUATION_BIT) {
+    bytes.push((remaining % CONTINUATION_BIT) + CONTINUATION_BIT)
+    remaining = Math.floor(remaining / CONTINUATION_BIT)
   }
   bytes.push(remaining)
 }
@@ -92,12 +92,12 @@ class Reader {
     let scale = 1
     for (let i = 0; i < MAX_VARINT_BYTES; i += 1) {
       const byte = this.byte()
-      value += (byte % CONTINUE) * scale
-      if (byte < CONTINUE) {
+      value += (byte % CONTINUATION_BIT) * scale
+      if (byte < CONTINUATION_BIT) {
         if (!Number.isSafeInteger(value)) break
         return value
       }
-      scale *= CONTINUE
+      scale *= CONTINUATION_BIT
     }
     throw malformed('number out of range')
   }
