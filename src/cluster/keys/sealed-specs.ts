@@ -33,7 +33,7 @@ import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { missingSecrets } from '../../store/tables/tasks.ts'
+import { secretsWithoutKeys } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -319,7 +319,7 @@ export class SealedSpecs {
 
   /** Returns the secret keys that a task is missing. */
   #missingSecretKeys(task: Draft<Task>): readonly (readonly [string, string])[] {
-    return missingSecrets(task).flatMap((id) => {
+    return secretsWithoutKeys(task).flatMap((id) => {
       const secret = this.#components.store.get('secrets', id)
       const grant = secret === undefined ? undefined : this.#grant(secret.keyId, task.nodeId)
       return grant === undefined ? [] : [[id, grant] as const]

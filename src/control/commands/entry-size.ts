@@ -8,7 +8,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { packedLength } from '../../store/codec.ts'
 import type { TableName, Tables } from '../../store/tables.ts'
-import { missingSecrets } from '../../store/tables/tasks.ts'
+import { secretsWithoutKeys } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_BYTES_MAX } from '../../store/transactions/transaction.ts'
 
@@ -69,7 +69,7 @@ function keyBytes(task: Task): number {
   const keys =
     (environmentKey === undefined ? 1 : 0) +
     (hasCredentials && accountKey === undefined ? 1 : 0) +
-    missingSecrets(task).length
+    secretsWithoutKeys(task).length
   return keys * TASK_KEY_BYTES
 }
 

@@ -56,7 +56,10 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map([
   ['join', { arity: [1, 1_000], call: (separator, ...items) => joinStrings(separator, items) }],
 ])
 
-/** Expands a string. With `isSecret`, errors do not quote it. @throws INVALID_ARGUMENT */
+/**
+ * Expands the templates in `text`. If `isSecret` is set, error messages do not quote the text.
+ * @throws INVALID_ARGUMENT
+ */
 export function expandTemplate(
   text: string,
   values: TemplateValues,
@@ -115,13 +118,13 @@ export function expandContent(
   values: TemplateValues,
   { isSecret, environment, secret, config }: ContentContext,
 ): Uint8Array {
-  const variable = (name: string): string => {
+  const lookUpVariable = (name: string): string => {
     const entry = environment.find((candidate) => candidate.startsWith(`${name}=`)) ?? ''
     return toByteString(entry.slice(name.length + 1))
   }
   const functions = new Map([
     ...FUNCTIONS,
-    ['env', unaryFunction(variable)],
+    ['env', unaryFunction(lookUpVariable)],
     ['secret', unaryFunction((target) => toLatin1(secret(target)))],
     ['config', unaryFunction((target) => toLatin1(config(target)))],
   ])

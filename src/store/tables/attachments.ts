@@ -19,7 +19,9 @@ export interface ContainerEndpoint {
   /** IPv4 address in the node's subnet. It is the same on all of the container's networks. */
   readonly address: string
   readonly networks: readonly NetworkAttachment[]
-  /** DNS servers for names outside the swarm (`--dns`). If empty, the node's are used. */
+  /**
+   * DNS servers for names outside the swarm (`--dns`). If empty, the node's DNS servers are used.
+   */
   readonly nameservers: readonly string[]
 }
 
@@ -31,7 +33,7 @@ const hostName: Rule = (value) =>
     ? undefined
     : 'is not a name of 1 to 253 ASCII characters without spaces'
 
-const server: Rule = (value) =>
+const ipAddress: Rule = (value) =>
   typeof value === 'string' && isIP(value) !== 0 ? undefined : 'is not an IP address'
 
 /** The rules for the fields of a {@link ContainerEndpoint}. */
@@ -41,7 +43,7 @@ export const ENDPOINT_FIELDS = {
   name: hostName,
   address: text,
   networks: listOf(fields({ networkId: identifier, aliases: listOf(hostName) })),
-  nameservers: listOf(server),
+  nameservers: listOf(ipAddress),
 }
 
 export const attachments: TableDefinition<ContainerAttachment, 'nodeId' | 'address'> = {
@@ -55,7 +57,8 @@ export const attachments: TableDefinition<ContainerAttachment, 'nodeId' | 'addre
 }
 
 /**
- * Derives an attachment's ID from its node, so that no node can address another node's container.
+ * Derives an attachment's ID from its node ID and container ID, so that a node cannot refer to
+ * another node's container.
  */
 export function attachmentId(endpoint: Pick<ContainerEndpoint, 'nodeId' | 'containerId'>): string {
   return identifierFrom('attachment', `${endpoint.nodeId} ${endpoint.containerId}`)

@@ -17,7 +17,7 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 /** The cluster's settings and keys. Its secrets are sealed under the data key (`identity/`). */
 export interface Cluster extends StoredObject {
   readonly spec: ClusterSpec
-  /** Ed25519 public key (32 bytes) whose SHA-256 the join tokens carry. */
+  /** Ed25519 public key (32 bytes). Join tokens contain its SHA-256 hash. */
   readonly rootPublicKey: Uint8Array
   /**
    * The chain that leads to the current root key (`identity/root-succession.ts`). Absent if the key
@@ -42,8 +42,8 @@ export interface Cluster extends StoredObject {
   /** Index of the last change to `spec`; see `spec-version.ts`. */
   readonly specVersion?: number
   /**
-   * Entries up to this index may hold clear-text environments from before `sealedSpecs`. Absent
-   * while the store itself still holds some.
+   * Log entries up to this index may contain clear-text environment variables that were written
+   * before the `sealedSpecs` feature was enabled. Absent while the store itself still contains any.
    */
   readonly clearUntil?: number
   /** UDP port of the tunnels between nodes. Defaults to 4789. Supported from format 2 on. */

@@ -1,8 +1,8 @@
 /**
- * The table of image copies: which nodes should hold an image even if none of their tasks runs it,
- * and the state of each copy. The leader plans copies of service images
- * (`control/image-copies/copy-plan.ts`), and users request them with `image prefetch`. A node only
- * reports on the copies assigned to it (`observeCopy`), so a worker cannot obtain an image by
+ * The table of image copies. It records which nodes should hold an image even if none of their
+ * tasks uses it, and the state of each copy. The leader plans copies of service images
+ * (`control/image-copies/copy-plan.ts`), and users request copies with `image prefetch`. A node
+ * only reports on the copies assigned to it (`observeCopy`), so a worker cannot obtain an image by
  * asking for it.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -21,11 +21,14 @@ export interface ImageCopy extends StoredObject {
   /** Reference, normally with a digest: `web:1@sha256:…`. */
   readonly image: string
   readonly state: CopyState
-  /** A user-facing reason why the node lacks the image. Empty if it has it or has not tried yet. */
+  /**
+   * A user-facing reason why the node lacks the image. Empty if the node has the image or has not
+   * tried to fetch it yet.
+   */
   readonly message: string
   /**
-   * The copy is kept until this time (RFC 3339). Without it, it is only kept while a service needs
-   * it.
+   * The copy is kept until this time (RFC 3339). If no time is set, the copy is only kept while a
+   * service needs it.
    */
   readonly keptUntil?: string
 }

@@ -1,7 +1,7 @@
 /**
- * The table of image names: the image that each manager has tagged with each name. On every node a
- * name resolves to the newest of these, whatever was loaded elsewhere. Each manager only writes its
- * own records, so managers never write the same object.
+ * The table of image names. It records, for each manager, which image each name refers to. On every
+ * node, a name resolves to the image in its newest record, regardless of what was loaded elsewhere.
+ * Each manager only writes its own records, so managers never write the same object.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -23,7 +23,10 @@ export interface ImageName extends StoredObject {
   readonly generation: number
 }
 
-/** Maximum number of records, which take 3 MB on each node. No new names are accepted beyond it. */
+/**
+ * Maximum number of records; a full table takes 3 MB on each node. Once the limit is reached, new
+ * names are rejected.
+ */
 export const IMAGE_NAMES_MAX = 5_000
 
 export const imageNames: TableDefinition<ImageName, 'name' | 'nodeId'> = {
@@ -66,7 +69,7 @@ export function tooManyNamesError(): SwarmError {
   )
 }
 
-/** @throws RESOURCE_EXHAUSTED */
+/** Rejects writes that would grow the table beyond its limit. @throws RESOURCE_EXHAUSTED */
 function assertCapacity({ written, stored, allStored }: TableWrites<ImageName>): void {
   const created = [...written].filter(
     ([id, record]) => record !== undefined && stored(id) === undefined,

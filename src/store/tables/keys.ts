@@ -10,7 +10,10 @@ import { requiredFormat } from '../features.ts'
 /** A key that is sealed under the data key. */
 export interface SealedKey extends StoredObject {
   readonly box: Uint8Array
-  /** Identifies the data key by its `dataKeyFingerprint` (`identity/sealing.ts`). */
+  /**
+   * The fingerprint of the data key that encrypts `box` (`dataKeyFingerprint` in
+   * `identity/sealing.ts`).
+   */
   readonly under: string
 }
 

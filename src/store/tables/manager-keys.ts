@@ -1,7 +1,7 @@
 /**
  * The table of manager keys. It holds the data key, which decrypts all manager-only data, sealed
- * separately for each manager. A row has the ID of its node. The rows are kept apart from the node
- * records so that rotating the data key does not change those.
+ * separately for each manager. A row has the same ID as its node. The rows are kept separate from
+ * the node records so that rotating the data key does not change the node records.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier } from '../transactions/shape.ts'

@@ -13,15 +13,15 @@ export interface Network extends StoredObject {
   readonly spec: NetworkSpec
   /**
    * CIDR range for virtual addresses (overlay) or task addresses (macvlan, ipvlan). The allocator
-   * sets it to the user's choice or takes it from the cluster's pools.
+   * uses the range that the user specified, or else takes one from the cluster's pools.
    */
   readonly subnet?: string
-  /** The range's first address or the user's choice. */
+  /** The gateway that the user specified, or else the range's first address. */
   readonly gateway?: string
   /**
-   * True if a user removed the network while its last tasks were stopping. It is deleted with them.
-   * Until then they keep their connections, but its name and range are free. Needs
-   * `deferredNetworkRemoval`.
+   * True if a user removed the network while its last tasks were stopping. The network is deleted
+   * together with those tasks. Until then the tasks keep their connections, but the network's name
+   * and range can be reused. Requires the `deferredNetworkRemoval` feature.
    */
   readonly isRemoved?: boolean
 }

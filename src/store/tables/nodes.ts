@@ -16,10 +16,10 @@ import type { NodeSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
 
-/** A node's description of itself. The node proposes a new one whenever it changes. */
+/** A node's description of itself. The node proposes an update whenever these details change. */
 export interface NodeDescription {
   readonly hostname: string
-  /** Docker's names: `linux`, `x86_64`. */
+  /** Uses Docker's names, such as `linux` and `x86_64`. */
   readonly platform: { readonly os: string; readonly architecture: string }
   readonly resources: {
     readonly nanoCpus: number
@@ -36,10 +36,10 @@ export interface NodeDescription {
     readonly isolation: string
     readonly reason: string
     /**
-     * The isolation that the operator would have to allow (`daemon --isolation`) for new services
-     * to run here. Until then, a node that already ran tasks only runs the services that predate
-     * the swarm's first upgrade, and any other node has the `name` `none`. Absent if nothing is
-     * restricted.
+     * The isolation mode that the operator would have to allow (`daemon --isolation`) for new
+     * services to run here. Until it is allowed, a node that has already run tasks only runs the
+     * services that predate the swarm's first upgrade, and any other node reports `none` as its
+     * executor's `name`. Absent if nothing is restricted.
      */
     readonly needs?: 'chroot' | 'copy' | undefined
     /** Whether the configs of a running task can be replaced. */
@@ -48,8 +48,8 @@ export interface NodeDescription {
   /** The node's load balancer (`ipvs`, `nftables`, `userspace`), and the reason for that choice. */
   readonly balancer: { readonly name: string; readonly reason: string }
   /**
-   * The host's IPv4 and IPv6 source addresses, in order. Older daemons omit them. Another node
-   * masquerades traffic from these addresses that arrives at its published ports.
+   * The host's IPv4 and IPv6 source addresses, in order. Older daemons omit them. Other nodes
+   * masquerade traffic that arrives at their published ports from these addresses.
    */
   readonly addresses?: readonly string[]
   /**
@@ -69,7 +69,8 @@ export interface Node extends StoredObject {
   readonly advertiseHost: string
   readonly description: NodeDescription
   /**
-   * `down` means no link to the leader for the grace period. It is only written when it changes.
+   * `down` means that the node has had no link to the leader for the grace period. The status is
+   * only written when it changes.
    */
   readonly status: { readonly state: 'unknown' | 'ready' | 'down'; readonly message: string }
   /**
@@ -121,7 +122,10 @@ export const nodes: TableDefinition<Node, 'name' | 'peerId'> = {
   check: assertManagerRemains,
 }
 
-/** Without this check, concurrent demotions of the last two managers could leave none. */
+/**
+ * Rejects writes that would leave the swarm without a manager, which concurrent demotions of the
+ * last two managers could otherwise do.
+ */
 function assertManagerRemains({ written, stored, allStored }: TableWrites<Node>): void {
   const demotes = [...written].some(([id, node]) => isManager(stored(id)) && !isManager(node))
   if (!demotes) return

@@ -9,8 +9,9 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 
 /**
- * The key for a secret's clear-text content on a manager. Proposing a new secret seals it. Encoders
- * skip symbol keys, so the content never appears in API responses, daemon logs or the Raft log.
+ * The property key under which a manager holds a secret's clear-text content. The content is sealed
+ * when the new secret is proposed. Encoders skip symbol keys, so the content never appears in API
+ * responses, daemon logs or the Raft log.
  */
 export const CONTENT = Symbol('content of a secret')
 

@@ -41,8 +41,8 @@ export interface Service extends StoredObject {
   readonly previousSpec?: ServiceSpec
   readonly previousSpecVersion?: number
   /**
-   * The `specVersion` before the user's last update. If the two are equal, that update changed
-   * nothing. For display only.
+   * The value of `specVersion` before the user's last update. If it equals the current
+   * `specVersion`, that update changed nothing. For display only.
    */
   readonly updatedFrom?: number
   /**
@@ -56,11 +56,16 @@ export interface Service extends StoredObject {
     /** The spec's networks, resolved to IDs. Absent if there are none. */
     readonly networks?: readonly NetworkAttachment[]
   }
-  /** A job's iteration count and the start of its last run (RFC 3339). Needs `jobs`. */
+  /**
+   * A job's iteration count and the start of its last run (RFC 3339). Requires the `jobs` feature.
+   */
   readonly jobStatus?: {
     readonly iteration: number
     readonly lastExecution: string
-    /** Present if this iteration ran before a backup. The job gets no tasks until it is updated. */
+    /**
+     * Present if the job was restored from a backup and this iteration ran before the backup was
+     * made. The job gets no tasks until it is updated.
+     */
     readonly restored?: { readonly completed: number }
   }
   /**
@@ -141,12 +146,14 @@ function completeService(service: Service, before: Service | undefined): Service
     ...withoutUndefined({ updateStatus: stale ? undefined : updateStatus }),
     ...(changed
       ? { previousSpec: before.spec, previousSpecVersion: before.specVersion }
-      : previousOf(before)),
+      : previousSpecFields(before)),
     specVersion: changed ? meta.version : before.specVersion,
   }
 }
 
-function previousOf(service: Service): Pick<Service, 'previousSpec' | 'previousSpecVersion'> {
+function previousSpecFields(
+  service: Service,
+): Pick<Service, 'previousSpec' | 'previousSpecVersion'> {
   const { previousSpec, previousSpecVersion } = service
   return withoutUndefined({ previousSpec, previousSpecVersion })
 }

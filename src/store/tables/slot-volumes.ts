@@ -43,7 +43,7 @@ export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId'> =
   }),
 }
 
-/** Derived from the service's name, so that a service that is created again finds its data. */
+/** Derives a record's ID from the service's name, so that a recreated service finds its data. */
 export function slotVolumesId(serviceName: string, slot: number): string {
   return identifierFrom('slot volumes', `${serviceName} ${slot}`)
 }

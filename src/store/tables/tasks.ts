@@ -74,7 +74,7 @@ export interface TaskStatus {
    * ports. The process executor has no address per task and reports a loopback port for each.
    */
   readonly ports?: readonly { readonly targetPort: number; readonly hostPort: number }[]
-  /** The result of `Task.reload`, once there is one. */
+  /** The result of `Task.reload`, once the node has reported it. */
   readonly reload?: {
     readonly specVersion: number
     /** Why the container still has the old configs. Absent if it has the new ones. */
@@ -93,7 +93,7 @@ export interface TaskReload {
 /** One attempt to run a service's container in one slot on one node. It never restarts or moves. */
 export interface Task extends StoredObject {
   readonly serviceId: string
-  /** 1…replicas. */
+  /** The slot number, from 1 to the number of replicas. */
   readonly slot: number
   /** Empty until the scheduler has chosen a node. */
   readonly nodeId: string
@@ -103,7 +103,10 @@ export interface Task extends StoredObject {
   readonly serviceName: string
   readonly desiredState: TaskState
   readonly status: TaskStatus
-  /** The container's IPv4 address in the node's subnet. It is allocated along with the node. */
+  /**
+   * The container's IPv4 address in the node's subnet. It is allocated when the task is assigned to
+   * a node.
+   */
   readonly address?: string
   /** The task's networks, if any, copied from its service's endpoint at creation. */
   readonly networks?: readonly NetworkAttachment[]
@@ -111,14 +114,20 @@ export interface Task extends StoredObject {
   /** The task that this one replaces, and the attempt number; see `successorTaskId`. */
   readonly predecessor?: string
   readonly attempt: number
-  /** Earlier attempts that their nodes interrupted; absent if none. Needs `interruptions`. */
+  /**
+   * Number of earlier attempts that were interrupted by their nodes; absent if there were none.
+   * Requires the `interruptions` feature.
+   */
   readonly interruptions?: number
   /**
    * End times (RFC 3339) of the slot's most recently restarted tasks, oldest first, up to the
-   * policy's attempt limit. If absent, attempts are counted without a window.
+   * restart policy's attempt limit. If absent, all attempts count, regardless of when they ended.
    */
   readonly restarts?: readonly string[]
-  /** The swarm's default at creation, if the service specifies none. Needs `defaultLogDriver`. */
+  /**
+   * The swarm's default log driver when the task was created, if the service specifies none.
+   * Requires the `defaultLogDriver` feature.
+   */
   readonly logDriver?: NonNullable<TaskSpec['LogDriver']>
   /** The generic resources of its node that the task holds, if any. */
   readonly genericResources?: readonly GenericResource[]
@@ -135,14 +144,14 @@ export interface Task extends StoredObject {
   readonly secretKeys?: Readonly<Record<string, string>>
   /** The most recent replacement of the task's configs, if there has been one. */
   readonly reload?: TaskReload
-  /** The job iteration that the task belongs to. Needs `jobs`. */
+  /** The job iteration that the task belongs to. Requires the `jobs` feature. */
   readonly jobIteration?: number
   /** Nanoseconds to wait before `ready` may become `running`; set by the restart policy. */
   readonly restartDelay?: number
 }
 
 /** Returns the IDs of the secrets that a task references but has no key for yet. */
-export function missingSecrets({
+export function secretsWithoutKeys({
   spec,
   secretKeys = {},
 }: Pick<Task, 'spec' | 'secretKeys'>): readonly string[] {
@@ -152,8 +161,8 @@ export function missingSecrets({
 }
 
 /**
- * Whether the task still holds its addresses, ports and reservations. An ended task does if its
- * desired state is not terminal, because its node may restart it.
+ * Whether the task still holds its addresses, ports and reservations. A task that has ended keeps
+ * them while its desired state is not terminal, because its node may restart it.
  */
 export function holdsResources({ status, desiredState }: Task): boolean {
   return !isTerminal(status.state) || !isTerminal(desiredState)
@@ -205,11 +214,15 @@ export const tasks: TableDefinition<Task, 'serviceId' | 'nodeId' | 'slot'> = {
     secretKeys: maybe(record),
     reload: maybe(fields({ specVersion: natural, signal: text })),
   }),
-  complete: forwardOnly,
+  complete: enforceStateOrder,
 }
 
-/** Observed and desired states never move backwards. @throws FAILED_PRECONDITION */
-function forwardOnly(task: Task, before: Task | undefined): Task {
+/**
+ * Returns `task`, after checking that neither its observed nor its desired state has moved
+ * backwards.
+ * @throws FAILED_PRECONDITION
+ */
+function enforceStateOrder(task: Task, before: Task | undefined): Task {
   if (before === undefined) return task
   const observed = compareTaskStates(task.status.state, before.status.state)
   const desired = compareTaskStates(task.desiredState, before.desiredState)
