@@ -43,7 +43,7 @@ const decoders: readonly ((message: NetlinkMessage) => unknown)[] = [
 ]
 
 /** Runs a decoder and returns whether it succeeded or failed with a typed error. */
-function failsCleanly(decode: () => unknown): boolean {
+function throwsOnlyTypedErrors(decode: () => unknown): boolean {
   try {
     decode()
     return true
@@ -55,10 +55,10 @@ function failsCleanly(decode: () => unknown): boolean {
 test('random bytes only cause typed errors', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(0xffff), (bytes, flags) => {
-      if (!failsCleanly(() => readMessages(bytes))) return false
+      if (!throwsOnlyTypedErrors(() => readMessages(bytes))) return false
       const payload = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
       const message = { type: 2, flags, sequence: 1, payload }
-      return decoders.every((decode) => failsCleanly(() => decode(message)))
+      return decoders.every((decode) => throwsOnlyTypedErrors(() => decode(message)))
     }),
     { numRuns: 3000 },
   )
@@ -79,9 +79,9 @@ test('corrupted recordings only cause typed errors', (t) => {
           0,
           truncation % 7 === 0 ? truncation % bytes.length : bytes.length,
         )
-        return failsCleanly(() => {
+        return throwsOnlyTypedErrors(() => {
           for (const message of readMessages(part)) {
-            if (!decoders.every((decode) => failsCleanly(() => decode(message))))
+            if (!decoders.every((decode) => throwsOnlyTypedErrors(() => decode(message))))
               throw new Error('escaped')
           }
         })
@@ -123,8 +123,13 @@ test('services and destinations round-trip', (t) => {
       const timeoutSeconds = (seconds >>> 1) + 1 > 0x7fff_ffff ? 1 : (seconds >>> 1) + 1
       const expected =
         prefixBits === null ? plain : { ...plain, persistence: { timeoutSeconds, prefixBits } }
-      const read = decodeService(roundTrip(newService(IPVS, { key: service, options: expected })))
-      t.deepEqual({ key: read.key, options: read.options }, { key: service, options: expected })
+      const decoded = decodeService(
+        roundTrip(newService(IPVS, { key: service, options: expected })),
+      )
+      t.deepEqual(
+        { key: decoded.key, options: decoded.options },
+        { key: service, options: expected },
+      )
     }),
   )
 })
@@ -132,10 +137,10 @@ test('services and destinations round-trip', (t) => {
 test('addresses round-trip and are formatted canonically', (t) => {
   fc.assert(
     fc.property(ipv6, (text) => {
-      const read = addressText(10, addressBytes(text))
-      t.true(isIPv6(read))
-      t.is(read, canonical(text))
-      t.deepEqual(addressBytes(read), addressBytes(text))
+      const decoded = addressText(10, addressBytes(text))
+      t.true(isIPv6(decoded))
+      t.is(decoded, canonical(text))
+      t.deepEqual(addressBytes(decoded), addressBytes(text))
     }),
     { numRuns: 1000 },
   )

@@ -150,8 +150,8 @@ export class MessageWriter {
   }
 
   /**
-   * Appends `count` zero bytes and returns their offset. This may replace the buffer, so read
-   * `#view` afterwards.
+   * Appends `count` zero bytes and returns their offset. This may replace the buffer, so callers
+   * must access `#view` only after the call.
    */
   #reserve(count: number): number {
     const start = this.#length

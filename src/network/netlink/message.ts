@@ -22,7 +22,10 @@ export const NLM_F_DUMP = 0x300
 export const NLM_F_REPLACE = 0x100
 export const NLM_F_EXCL = 0x200
 export const NLM_F_CREATE = 0x400
-/** Flags in an error: the request's payload is omitted, and extended ACK attributes follow. */
+/**
+ * Flags in an error message. `CAPPED`: the request's payload is omitted. `ACK_TLVS`: extended ACK
+ * attributes follow.
+ */
 const NLM_F_CAPPED = 0x100
 const NLM_F_ACK_TLVS = 0x200
 
@@ -88,11 +91,14 @@ export function readOutcome(message: NetlinkMessage): Outcome {
   // A finished dump carries a count or 0. Only a negative value is an error.
   const errno = Math.max(0, -payload.getInt32(0, IS_LITTLE))
   if ((flags & NLM_F_ACK_TLVS) === 0) return { errno, detail: undefined }
-  const texts = new Attributes(payload, type === NLMSG_DONE ? 4 : 4 + echoBytes(message))
-  return { errno, detail: texts.text(NLMSGERR_ATTR_MSG) }
+  const attributes = new Attributes(payload, type === NLMSG_DONE ? 4 : 4 + echoBytes(message))
+  return { errno, detail: attributes.text(NLMSGERR_ATTR_MSG) }
 }
 
-/** Returns the length of the request echoed in an error, which is only its header if capped. */
+/**
+ * Returns the length of the request echoed in an error. With `NLM_F_CAPPED`, only the request's
+ * header is echoed.
+ */
 function echoBytes(message: NetlinkMessage): number {
   if (message.payload.byteLength < 4 + HEADER_BYTES) throw malformed('error without its request')
   if ((message.flags & NLM_F_CAPPED) !== 0) return HEADER_BYTES

@@ -1,7 +1,7 @@
 /**
  * Delivers the events of multicast groups in order. If events arrive faster than they are read, the
- * kernel drops some and reports it. `onLost` is then called, and the caller must rebuild its state
- * from a dump.
+ * kernel drops some and reports the loss. `onLost` is then called, and the caller must rebuild its
+ * state from a dump.
  */
 import { readMessages } from './message.ts'
 import type { NetlinkMessage } from './message.ts'

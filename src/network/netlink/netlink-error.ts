@@ -27,7 +27,7 @@ export function errnoName(errno: number): string {
   return ERRNO_NAMES.get(errno) ?? `E${errno}`
 }
 
-const CODES: Readonly<Record<string, ErrorCode>> = {
+const ERROR_CODE_BY_ERRNO: Readonly<Record<string, ErrorCode>> = {
   EPERM: 'PERMISSION_DENIED',
   EACCES: 'PERMISSION_DENIED',
   ENOENT: 'NOT_FOUND',
@@ -68,7 +68,11 @@ export class NetlinkError extends SwarmError {
 
   constructor(errno: string, operation: string, detail?: string, cause?: unknown) {
     const text = detail === undefined ? errno : `${errno} (${detail})`
-    super(CODES[errno] ?? 'INTERNAL', `${operation}: ${text}`, cause === undefined ? {} : { cause })
+    super(
+      ERROR_CODE_BY_ERRNO[errno] ?? 'INTERNAL',
+      `${operation}: ${text}`,
+      cause === undefined ? {} : { cause },
+    )
     this.errno = errno
     this.operation = operation
     this.detail = detail
