@@ -37,7 +37,7 @@ interface PacketLoss {
   readonly affects: (to: ServerId) => boolean
   /** Probability that a frame is lost. */
   readonly loss: number
-  /** Frames with entries never arrive, as on a path that loses all large packets. */
+  /** Whether frames that carry entries never arrive, as on a path that loses all large packets. */
   readonly blackHole: boolean
 }
 

@@ -34,7 +34,10 @@ export interface NodeEnvironment {
   /** Time to apply one command. */
   readonly applyMs: () => number
   readonly drift: number
-  /** Returns the link estimate that `from` has for its link to `to`. */
+  /**
+   * Returns `from`'s estimate of its link to `to`: how late messages may be, and the minimum
+   * heartbeat interval.
+   */
   readonly linkEstimate: (from: ServerId, to: ServerId) => Line | undefined
   /** Called with the name of an instance that has crashed. */
   readonly onCrash: (instance: string) => void
@@ -60,12 +63,12 @@ export class SimNode {
   readonly #rng: Rng
   #instance: Instance | undefined
   #instanceCount = 0
-  #rate = 1
-  /** The disk is lost, so the node never comes back. */
+  #clockRate = 1
+  /** Whether the disk has been lost, in which case the node never comes back. */
   lost = false
-  /** The node was removed from the cluster and decommissioned. */
+  /** Whether the node has been removed from the cluster and decommissioned. */
   retired = false
-  /** The process is shutting down gracefully. */
+  /** Whether the process is shutting down gracefully. */
   leaving = false
 
   constructor(id: string, disk: SimDisk, environment: NodeEnvironment) {
@@ -74,7 +77,7 @@ export class SimNode {
     this.disk = disk
     this.#environment = environment
     this.#rng = new Rng(environment.seed, `node ${id}`)
-    this.#rate = 1 + this.#rng.between(-environment.drift, environment.drift)
+    this.#clockRate = 1 + this.#rng.between(-environment.drift, environment.drift)
   }
 
   get isUp(): boolean {
@@ -121,7 +124,10 @@ export class SimNode {
     )
   }
 
-  /** Forces a configuration onto the disk, as an operator would. `kill` interrupts the recovery. */
+  /**
+   * Runs a forced recovery, which writes a new configuration to the disk, as an operator would. The
+   * returned `kill` function interrupts the recovery.
+   */
   recover(servers: readonly Server[]): { readonly done: Promise<void>; readonly kill: () => void } {
     assert(!this.isUp && !this.isGone, `${this.id} cannot be recovered`)
     const host = { alive: true, busyUntilMs: this.#environment.loop.nowMs }
@@ -149,7 +155,7 @@ export class SimNode {
     const { id } = this
     const { loop, seed, options } = this.#environment
     const host = { alive: true, busyUntilMs: loop.nowMs }
-    const start = { rate: this.#rate, atMs: this.#rng.integer(0, 1_000_000) }
+    const start = { rate: this.#clockRate, atMs: this.#rng.integer(0, 1_000_000) }
     const clock = new NodeClock(loop, host, start)
     const machine = this.#newMachine(host)
     const name = `${this.id}#${this.#instanceCount}`
@@ -211,7 +217,7 @@ export class SimNode {
 
   /** Sets the rate of the node's clocks and jumps them forward by `jumpMs`. */
   setClock(rate: number, jumpMs: number): void {
-    this.#rate = rate
+    this.#clockRate = rate
     this.#instance?.clock.setRate(rate)
     if (jumpMs > 0) this.#instance?.clock.jump(jumpMs)
   }
@@ -221,7 +227,10 @@ export class SimNode {
     this.#instance?.clock.jumpWall(jumpMs)
   }
 
-  /** Runs `run` in the process as soon as it is not busy, unless it crashes first. */
+  /**
+   * Calls `run` as an event of this node's process as soon as the process is not busy, unless it
+   * crashes first.
+   */
   runWhenFree(run: () => void): void {
     const { host } = this
     const { loop } = this.#environment
@@ -230,7 +239,10 @@ export class SimNode {
     else loop.after(0, 'network', { host, run })
   }
 
-  /** Resolves in the process after `durationMs`, or never if it crashes first. */
+  /**
+   * Resolves after `durationMs`, as an event of this node's process, or never if the process
+   * crashes first.
+   */
   sleep(durationMs: number): Promise<void> {
     const { host } = this
     return new Promise((resolve) => {
@@ -286,7 +298,7 @@ export class SimNode {
         if (host.alive) network.send(this.id, to, messages)
       },
       sendSnapshot: (to, transfer, { signal }) => {
-        const endpoint = { id: this.id, host, handler: instance.driver ?? notStarted() }
+        const endpoint = { id: this.id, host, handler: instance.driver ?? throwNotStarted() }
         return network.sendSnapshot(endpoint, to, { transfer, signal })
       },
       line: (peer) => this.#environment.linkEstimate(this.id, peer),
@@ -294,13 +306,16 @@ export class SimNode {
     }
   }
 
-  /** A node stops when its disk fails, and its supervisor restarts it. */
+  /**
+   * Restarts a node that stopped with a fatal error, as its supervisor would. Any cause other than
+   * a failed disk also fails the run.
+   */
   #onFatal(instance: Instance, error: unknown): void {
     const { loop, verdict } = this.#environment
     if (!this.disk.hasFailed(instance.host)) {
       verdict.fail('crash', `${instance.name} failed: ${errorText(error)}`)
     }
-    loop.after(RESTART_MS, 'script', {
+    loop.after(RESTART_DELAY_MS, 'script', {
       run: () => {
         if (this.#instance !== instance) return
         this.crash()
@@ -311,8 +326,8 @@ export class SimNode {
 }
 
 /** Delay before the supervisor restarts a failed process. */
-const RESTART_MS = 200
+const RESTART_DELAY_MS = 200
 
-function notStarted(): never {
+function throwNotStarted(): never {
   throw new AssertionError('the transport was not started')
 }

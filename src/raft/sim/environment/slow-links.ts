@@ -1,7 +1,7 @@
 /**
- * Runs with slow links: satellite latency between all members, and metered links where every
+ * Simulates slow links: satellite latency between all members, and metered links where every
  * heartbeat costs money. Each member derives its timeouts from its own link estimates, which differ
- * between members. Leases and votes must be safe regardless.
+ * between members. Leases and votes must be safe despite these differences.
  */
 import type { Line, ServerId } from '../../runtime/ports.ts'
 import { Rng } from '../rng.ts'
@@ -12,10 +12,13 @@ import type { NetworkProfile } from './sim-network.ts'
 const SLOW_LINKS_PROBABILITY = 0.15
 /** How many round trips late a message may be, as in the mesh (`mesh/links/rtt-estimator.ts`). */
 const LATE_ROUND_TRIPS = 10
-/** Range of the random factor that is applied to each member's estimate of that delay. */
+/**
+ * Range of the random factor that is applied to each member's estimate of how late a message may
+ * be.
+ */
 const ESTIMATE_FACTOR_RANGE = [0.2, 1.5] as const
 
-/** Returns `plan`, with slow links for some seeds. */
+/** Returns `plan`, with slow links added for some seeds. */
 export function withSlowLinks(plan: Plan, rng: Rng): Plan {
   if (plan.scenario !== undefined || !rng.chance(SLOW_LINKS_PROBABILITY)) return plan
   const electionTimeoutMs = electionMs(plan)

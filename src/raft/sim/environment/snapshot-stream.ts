@@ -1,6 +1,6 @@
 /**
  * A snapshot in transit. The stream is reliable: it either arrives chunk by chunk or breaks, and
- * each end detects the break independently. Each end runs in the events of its own process.
+ * each end detects the break independently. Each end runs as events of its own simulated process.
  */
 import { RaftError } from '../../base/errors.ts'
 import { decodeMessages, encodeMessages } from '../../runtime/wire/codec.ts'
@@ -30,7 +30,7 @@ interface Content {
   readonly signal: AbortSignal
 }
 
-/** Resolves at the sender once the receiver has stored the snapshot. */
+/** Streams a snapshot. Resolves in the sender's process once the receiver has stored it. */
 export async function streamSnapshot(
   loop: EventLoop,
   { transfer, signal }: Content,

@@ -53,20 +53,20 @@ export function findMatches(code: string, source: string): readonly CodeMatch[] 
   const actual = tokenize(source)
   const matches: CodeMatch[] = []
   for (let from = 0; from + expected.length <= actual.length; from += 1) {
-    const names = namesAt(expected, actual, from)
+    const names = matchIdentifiersAt(expected, actual, from)
     const [first, last] = [actual[from], actual[from + expected.length - 1]]
     if (names === undefined || first === undefined || last === undefined) continue
     matches.push({ start: first.start, end: last.start + last.text.length, names })
   }
-  return matches.toSorted((a, b) => differences(a) - differences(b))
+  return matches.toSorted((a, b) => countRenamedIdentifiers(a) - countRenamedIdentifiers(b))
 }
 
 /** Counts the identifiers whose name in the source differs from that in the fragment. */
-export function differences({ names }: CodeMatch): number {
+export function countRenamedIdentifiers({ names }: CodeMatch): number {
   return [...names].filter(([expected, actual]) => expected !== actual).length
 }
 
-function namesAt(
+function matchIdentifiersAt(
   expected: readonly Token[],
   actual: readonly Token[],
   from: number,

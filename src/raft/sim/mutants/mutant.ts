@@ -1,8 +1,8 @@
 /**
  * A mutant is a deliberate bug, expressed as patches to the production source, that the simulator
  * must detect. Mutants survive renames: `find` is matched by structure (`code-location.ts`), and
- * the same renames are applied to `replace`. Anything else that a patch needs goes in `code`, where
- * the compiler checks the names.
+ * the same renames are applied to `replace`. Any logic that needs other identifiers goes in `code`,
+ * where the compiler checks the names.
  */
 import type { BugFamily } from './bug-families.ts'
 
@@ -11,7 +11,10 @@ export interface Patch {
   readonly file: string
   /** The code to replace. It must occur exactly once. */
   readonly find: string
-  /** The replacement. It may use only the names in `find`, and `CODE` to refer to `code`. */
+  /**
+   * The replacement. It may use only the identifiers in `find`, plus `CODE`, which stands for the
+   * function in `code`.
+   */
   readonly replace: string
   /** A function that is inlined into the patched file, so it may use only its parameters. */
   readonly code?: (...args: never[]) => unknown

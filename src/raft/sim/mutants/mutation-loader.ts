@@ -5,7 +5,7 @@
  */
 import { registerHooks } from 'node:module'
 import { AssertionError } from '../../base/assert.ts'
-import { differences, findMatches, renameIdentifiers } from './code-location.ts'
+import { countRenamedIdentifiers, findMatches, renameIdentifiers } from './code-location.ts'
 import type { Mutant, Patch } from './mutant.ts'
 
 const ROOT = new URL('../../', import.meta.url)
@@ -36,8 +36,12 @@ export function installMutant({ patches }: Mutant): void {
  */
 export function applyPatch(source: string, { file, find, replace, code }: Patch): string {
   const [match, runnerUp] = findMatches(find, source)
-  const isClose = match !== undefined && differences(match) <= Math.max(1, match.names.size / 2)
-  if (!isClose || (runnerUp !== undefined && differences(runnerUp) <= differences(match))) {
+  const isClose =
+    match !== undefined && countRenamedIdentifiers(match) <= Math.max(1, match.names.size / 2)
+  if (
+    !isClose ||
+    (runnerUp !== undefined && countRenamedIdentifiers(runnerUp) <= countRenamedIdentifiers(match))
+  ) {
     throw new AssertionError(`${file} does not have exactly one match for: ${find}`)
   }
   const replacement = renameIdentifiers(replace, (name) =>
