@@ -3,8 +3,8 @@
  * - A snapshot captures the applied index at the time of the request, and is written while later
  *   entries are applied. Only one is taken at a time.
  * - The log is only compacted up to a durable snapshot, and never past what a running transfer
- *   needs. Otherwise the receiver would immediately need another snapshot (NuRaft 118,
- *   `snapshot-race`).
+ *   needs. Otherwise the receiver would immediately need another snapshot (NuRaft 118; the
+ *   `snapshot-race` bug family).
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError, errorText } from '../../base/errors.ts'
@@ -81,9 +81,9 @@ export class SnapshotManager {
   }
 
   /**
-   * Returns the latest snapshot if any member can accept it. One that predates the last
-   * configuration change may not include its receiver, which would reject it. In that case this
-   * starts a new snapshot and returns `undefined`.
+   * Returns the latest snapshot if every member can accept it. A snapshot that predates the last
+   * configuration change may not list the receiver as a member, and the receiver would then reject
+   * it. In that case this starts a new snapshot and returns `undefined`.
    */
   sendable(): SnapshotMetadata | undefined {
     const newest = this.#newest?.metadata

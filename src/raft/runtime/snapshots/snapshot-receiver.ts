@@ -1,8 +1,8 @@
 /**
- * Receives snapshots, one at a time. The latest offer wins, because an earlier sender has either
- * given up or lost leadership. A partial snapshot stays in the store when its transfer breaks, and
- * the next transfer of the same snapshot (same position, members, size and SHA-256) resumes from
- * there, even from a different sender.
+ * Receives snapshots, one at a time. A new transfer cancels the one in progress, because the
+ * earlier sender has either given up or lost leadership. A partial snapshot stays in the store when
+ * its transfer breaks, and the next transfer of the same snapshot (same position, members, size and
+ * SHA-256) resumes from there, even from a different sender.
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError } from '../../base/errors.ts'

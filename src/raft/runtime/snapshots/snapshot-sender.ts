@@ -1,9 +1,9 @@
 /**
  * Sends one snapshot to one member, retrying from the offset that the receiver reports. The
  * snapshot is pinned until the last attempt ends, so that a busy leader's newer snapshots do not
- * restart the transfer (NuRaft 118, `snapshot-race`). The transfer ends when it completes, is no
- * longer needed, or has made no progress for `RESUME_WINDOW_MS`. A single attempt ends after
- * `STALL_TIMEOUT_MS` without progress.
+ * restart the transfer (NuRaft 118; the `snapshot-race` bug family). The transfer ends when it
+ * completes, is no longer needed, or has made no progress for `RESUME_WINDOW_MS`. A single attempt
+ * ends after `STALL_TIMEOUT_MS` without progress.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError, errorText } from '../../base/errors.ts'

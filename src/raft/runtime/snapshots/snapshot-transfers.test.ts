@@ -119,7 +119,7 @@ function intercept(
   }
 }
 
-/** Creates two TCP transports with file stores, of which `b` is the receiver. */
+/** Creates a sending TCP transport (`a`) and a receiving one (`b`), each with a file store. */
 async function tcpPair(t: ExecutionContext) {
   const components = { clock: systemClock, random: systemRandom, log: silentLogger }
   const listen = '127.0.0.1:0'
@@ -186,9 +186,9 @@ test('a transfer that breaks at random offsets resumes instead of restarting', a
   const lostBytes = sentBytes - CONTENT_BYTES
   t.true(lostBytes <= breaks * SNAPSHOT_CHUNK_BYTES_MAX, `${lostBytes} bytes were sent again`)
   t.true(phases.filter((phase) => phase === 'resumed').length >= breaks)
-  const arrived = at(await receiverStore.list(), 0)
-  t.true((await readSnapshot(receiverStore, arrived.id)).equals(content))
-  t.is(arrived.digest, snapshot.digest)
+  const receivedSnapshot = at(await receiverStore.list(), 0)
+  t.true((await readSnapshot(receiverStore, receivedSnapshot.id)).equals(content))
+  t.is(receivedSnapshot.digest, snapshot.digest)
 })
 
 test('chunks damaged in transit are rejected and fetched again', async (t) => {
@@ -374,7 +374,7 @@ test('a new offer supersedes one whose sender is gone', async (t) => {
 })
 
 const small = { snapshotThreshold: 30, trailingEntries: 5 }
-const numbered = (first: number, count: number): string[] =>
+const numberedCommands = (first: number, count: number): string[] =>
   Array.from({ length: count }, (_, position) => `c${first + position}`)
 
 test('a busy leader completes its original snapshot despite breaks and corruption', async (t) => {
@@ -385,7 +385,8 @@ test('a busy leader completes its original snapshot despite breaks and corruptio
     0,
   )
   await cluster.down(behind)
-  for (let turn = 0; turn < 10; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
+  for (let turn = 0; turn < 10; turn += 1)
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
   const before = leader.stats().snapshotIndex
   const { network } = cluster
   const random = seededRandom(3)
@@ -395,13 +396,13 @@ test('a busy leader completes its original snapshot despite breaks and corruptio
   const stream = leader.observe(['snapshotTransfer'])
   await cluster.up(behind)
   for (let turn = 10; turn < 40; turn += 1) {
-    await cluster.apply(leader, numbered(turn * 20, 20))
+    await cluster.apply(leader, numberedCommands(turn * 20, 20))
     await cluster.clock.advance(50)
   }
   t.true(leader.stats().snapshotIndex > before + 300, 'newer snapshots should have been taken')
   await cluster.converged()
   t.is(cluster.node(behind).machine.restores, 1)
-  t.deepEqual(cluster.commands(behind), numbered(0, 800))
+  t.deepEqual(cluster.commands(behind), numberedCommands(0, 800))
   stream.close()
   const observations = []
   for await (const observation of stream)
@@ -411,6 +412,6 @@ test('a busy leader completes its original snapshot despite breaks and corruptio
   t.like(last, { phase: 'finished', index: before, peer: behind })
   t.true(last.attempts >= 5 && last.offset === last.sizeBytes)
   t.true(last.sentBytes < 1.2 * last.sizeBytes, `${last.sentBytes} of ${last.sizeBytes}`)
-  await cluster.apply(leader, numbered(800, 100))
+  await cluster.apply(leader, numberedCommands(800, 100))
   t.true(leader.stats().firstIndex > 700, 'the log is no longer held')
 })

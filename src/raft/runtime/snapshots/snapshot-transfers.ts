@@ -107,7 +107,10 @@ export class SnapshotTransfers {
     }
   }
 
-  /** Reports whether this member still leads in the message's term and awaits this snapshot. */
+  /**
+   * Reports whether this member is still the leader in the message's term, and is still waiting for
+   * the receiver to accept this snapshot.
+   */
   #isNeeded({ to, term, snapshot }: SnapshotRequest): boolean {
     const { hard, progress } = this.#hooks.status()
     const pendingIndex = progress.get(to)?.pendingSnapshot

@@ -5,7 +5,7 @@ import type { Observation, TransferPhase } from '../observability/observations.t
 import type { ServerId } from '../ports.ts'
 import type { TransferProgress } from './snapshot-sender.ts'
 
-/** Minimum interval between `moved` observations. */
+/** Minimum interval between progress (`moved`) observations. */
 const REPORT_INTERVAL_MS = 1_000
 
 export class TransferReporter {

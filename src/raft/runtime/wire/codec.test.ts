@@ -108,17 +108,23 @@ test('every batch of wire messages round-trips', (t) => {
 })
 
 test('a snapshot transfer header round-trips', (t) => {
-  const conf3 = {
+  const sampleConf = {
     voters: [1, 2 ** 52 + 3],
     votersOutgoing: [],
     learners: [9],
     learnersNext: [],
     autoLeave: true,
   }
-  const metadata3 = { index: 7, term: 3, conf: conf3 }
+  const sampleMetadata = { index: 7, term: 3, conf: sampleConf }
   const header = {
-    message: { type: 'snap' as const, from: 1, to: 2, term: 3, snapshot: { metadata: metadata3 } },
-    metadata: metadata3,
+    message: {
+      type: 'snap' as const,
+      from: 1,
+      to: 2,
+      term: 3,
+      snapshot: { metadata: sampleMetadata },
+    },
+    metadata: sampleMetadata,
     membership: Uint8Array.of(1, 2, 3),
     sizeBytes: 2 ** 40,
     digest: '0123456789abcdef'.repeat(4),
