@@ -112,8 +112,8 @@ export function getConnectionOwner({ own, other }: ConnectionQuery): NetlinkRequ
 }
 
 /**
- * Decodes the reply. Returns undefined if no process has the connection open any more, in which
- * case the kernel reports root as the owner, or a listener on the same port.
+ * Decodes the reply. Returns undefined if no process has the connection open any more. In that
+ * case, the kernel either reports root as the owner or returns a listener on the same port.
  * @throws NetlinkError EBADMSG
  */
 export function decodeConnection(message: NetlinkMessage): ConnectionOwner | undefined {

@@ -17,7 +17,7 @@ import { RTNLGRP } from './rtnetlink/route-layout.ts'
 import { NetlinkSocket } from './socket.ts'
 import { kernelTest, requireLink, openSocketIn } from './testing/sandbox.ts'
 
-const openDescriptors = (): number => readdirSync('/proc/self/fd').length
+const countOpenDescriptors = (): number => readdirSync('/proc/self/fd').length
 
 kernelTest(
   'link events arrive in order and stop when the subscription is closed',
@@ -192,11 +192,14 @@ kernelTest('10,000 sockets and exchanges leak no descriptors or memory', async (
     }
   }
   await round(1000)
-  const [descriptors, rssBytes] = [openDescriptors(), process.memoryUsage.rss()]
+  const [descriptors, rssBytes] = [countOpenDescriptors(), process.memoryUsage.rss()]
   await round(9000)
   await using socket = await openSocketIn(sandbox)
   for (let index = 0; index < 10_000; index += 1) await socket.request(getLink('lo'))
-  t.true(openDescriptors() <= descriptors + 4, `${openDescriptors()} after ${descriptors}`)
+  t.true(
+    countOpenDescriptors() <= descriptors + 4,
+    `${countOpenDescriptors()} after ${descriptors}`,
+  )
   const grownBytes = process.memoryUsage.rss() - rssBytes
   t.log(`grew by ${(grownBytes / 1024).toFixed(0)} KiB`)
   t.true(grownBytes < 32 << 20, `grew by ${grownBytes} bytes`)
@@ -218,14 +221,14 @@ kernelTest('terminating a busy worker closes its sockets and subscriptions', asy
         if (index === 5) parentPort.postMessage('busy')
       }
     })()`
-  const descriptors = openDescriptors()
+  const descriptors = countOpenDescriptors()
   const addon = join(import.meta.dirname, '../../..', ADDON_PATH)
   for (let index = 0; index < 5; index += 1) {
     const worker = new Worker(code, { eval: true, workerData: { addon, netns: sandbox.netns } })
     await new Promise((resolve, reject) => worker.once('message', resolve).once('error', reject))
     t.is(await worker.terminate(), 1)
   }
-  await until(() => openDescriptors() <= descriptors + 4, 'the descriptors are closed')
+  await until(() => countOpenDescriptors() <= descriptors + 4, 'the descriptors are closed')
 })
 
 kernelTest(

@@ -1,6 +1,7 @@
 /**
- * A netlink socket. Requests are sent in order and off the main thread. Only one exchange runs at a
- * time, because overlapping exchanges would consume each other's replies.
+ * A netlink socket. Requests are sent in order and off the main thread. An exchange sends one or
+ * more messages and reads the replies. Only one exchange runs at a time, because overlapping
+ * exchanges would consume each other's replies.
  *
  * - `request` sends one message and returns the kernel's replies.
  * - `dump` reads a table, and starts again if it changed during the read (`NLM_F_DUMP_INTR`).
@@ -53,16 +54,15 @@ export type Protocol = keyof typeof PROTOCOLS
 /** Replies are normally immediate. This limit only matters on a stalled machine. */
 const EXCHANGE_TIMEOUT_MS = 10_000
 /**
- * Receive buffer size. A dump of 100,000 entries is read while it is produced, and batches have few
- * replies.
+ * Receive buffer size. This is enough because even a dump of 100,000 entries is read while the
+ * kernel produces it, and batches have few replies.
  */
 export const RECEIVE_BYTES = 8 << 20
-/**
- * Send buffer size, which limits the request size. The kernel rejects larger ones with EMSGSIZE.
- */
+/** Send buffer size, which limits the request size. Larger requests fail with EMSGSIZE. */
 const SEND_BYTES = 8 << 20
 /**
- * Messages per chunk. A chunk takes at most 2 ms to encode, and larger ones gain less than 10 %.
+ * Messages per chunk. A chunk takes at most 2 ms to encode, and larger chunks are less than 10 %
+ * faster.
  */
 const CHUNK_MESSAGES = 256
 /** Maximum number of attempts to dump a table that keeps changing. */
@@ -106,7 +106,10 @@ interface Exchange {
   readonly operation: string
   readonly first: number
   readonly last: number
-  /** An error for the message with this sequence number also ends the exchange; 0 for none. */
+  /**
+   * Sequence number of a transaction's BEGIN message, or 0 outside a transaction. An error for that
+   * message also ends the exchange.
+   */
   readonly head: number
 }
 
@@ -255,8 +258,9 @@ export class NetlinkSocket implements AsyncDisposable {
   }
 
   /**
-   * Encodes one message of many. Returns a promise only when it is time to yield to the event loop,
-   * because a promise per message would account for an eighth of all allocations.
+   * Encodes one message of a batch or transaction. Returns a promise only when it is time to yield
+   * to the event loop, because a promise per message would account for an eighth of all
+   * allocations.
    */
   #write(request: NetlinkRequest, sequence: number, flags: number): Promise<void> | undefined {
     const before = this.#writer.length

@@ -159,8 +159,8 @@ function decodeTunnel(destination: Attributes): DestinationTunnel | undefined {
 }
 
 /**
- * Attributes are numbered as in `IPVS_STATS_ATTR_*`. Byte counts have 64 bits even in the 32-bit
- * statistics.
+ * Decodes the counters. Attributes are numbered as in `IPVS_STATS_ATTR_*`. Byte counts have 64 bits
+ * even in the 32-bit statistics.
  */
 function decodeStats(
   owner: Attributes,
