@@ -1,7 +1,7 @@
 /**
- * Injects a deliberate bug by patching the production source as it is loaded. It affects only this
- * thread, and must be set up before the patched modules are imported. Production code needs no
- * hooks for it.
+ * Injects a deliberate bug by patching the production source as it is loaded. The loader affects
+ * only this thread, and must be installed before the patched modules are imported. Production code
+ * needs no hooks.
  */
 import { registerHooks } from 'node:module'
 import { AssertionError } from '../../base/assert.ts'

@@ -1,13 +1,13 @@
 /** The actions that make up a schedule: client calls, faults and operator actions. */
 import { type WriteKind } from '../environment/sim-disk.ts'
 
-/** The event that precedes a leader's isolation. */
+/** Events that can precede the isolation of the leader in a `leaseRace` operation. */
 export const PRELUDES = ['nothing', 'transfer', 'stall', 'reset', 'restart'] as const
 
 /** `restartFollowers` restarts the members that are still in contact with the leader. */
 export type Prelude = (typeof PRELUDES)[number] | 'restartFollowers'
 
-/** Outcomes of reading the source of a restore. Repeated values are more likely. */
+/** How the source stream of a restore behaves. Repeated values are chosen more often. */
 export const SOURCE_BEHAVIOURS = [
   'complete',
   'complete',
@@ -58,7 +58,10 @@ export type Operation = { readonly atMs: number } & (
       readonly target: Target
       readonly key: number
       readonly boundMs: number
-      /** How long the read waits for proof of freshness. 0 means that it does not wait. */
+      /**
+       * How long the read waits for the node to confirm that its state is recent enough. 0 means
+       * that it does not wait.
+       */
       readonly waitMs: number
     }
 )
@@ -78,8 +81,9 @@ export const SHAPES = [
 ] as const
 
 /**
- * `oldVersusNew` separates the old nodes from the new ones and the target node. With `pair`, the
- * target node and one other node can reach only each other.
+ * A partition shape. `oldVersusNew` puts the old nodes on one side, and the new nodes and the
+ * target node on the other. With `pair`, the target node and one other node can reach only each
+ * other.
  */
 export type Shape = (typeof SHAPES)[number] | 'oldVersusNew' | 'pair'
 
@@ -89,10 +93,10 @@ export const CHANGES = ['learner', 'voter', 'promote', 'demote', 'remove', 'swap
 export type Change = (typeof CHANGES)[number]
 
 /** One external input to a run. */
-export type Action = Operation | Fault
+export type Action = Operation | CallOrFault
 
 /** A client call or a fault. Times are virtual milliseconds. */
-type Fault = { readonly atMs: number } & (
+type CallOrFault = { readonly atMs: number } & (
   | {
       readonly type: 'write'
       readonly target: Target
@@ -127,7 +131,9 @@ type Fault = { readonly atMs: number } & (
       /** Bit n is set if frames sent to the n-th node are affected. */
       readonly nodeMask: number
       readonly loss: number
-      /** Drops all frames with entries, like a path that loses all large packets. */
+      /**
+       * Whether to drop all frames that carry entries, like a path that loses all large packets.
+       */
       readonly blackHole: boolean
       readonly durationMs: number
     }

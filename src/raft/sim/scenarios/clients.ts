@@ -53,7 +53,7 @@ export class Clients {
         this.#history.onRead(call, stateIndex(machine, raft.appliedIndex), machine.get(key)),
       )
     }
-    node.runWhenFree(() => this.#settle(call, read()))
+    node.runWhenFree(() => this.#recordIfFailed(call, read()))
   }
 
   /**
@@ -63,7 +63,7 @@ export class Clients {
   leaseRead(node: SimNode, key: number): void {
     if (node.raft === undefined) return
     const call = this.#begin(node, { kind: 'read', key, id: 0, expected: undefined })
-    node.runWhenFree(() => this.#settle(call, this.#leaseRead(node, call)))
+    node.runWhenFree(() => this.#recordIfFailed(call, this.#leaseRead(node, call)))
   }
 
   async #leaseRead({ raft, machine }: SimNode, call: PendingCall): Promise<void> {
@@ -91,10 +91,10 @@ export class Clients {
     }
     const wait = waitMs > 0 ? { timeoutMs: waitMs } : {}
     const options = { consistency: 'bounded', maxStalenessMs: boundMs, ...wait } as const
-    node.runWhenFree(() => this.#settle(call, raft.read(readState, options)))
+    node.runWhenFree(() => this.#recordIfFailed(call, raft.read(readState, options)))
   }
 
-  /** Replaces the entire state through `node`. */
+  /** Restores an external state through `node`, replacing the entire replicated state. */
   restore(node: SimNode, { sourceBehaviour, chunkDelayMs }: RestoreAction, keys: number): void {
     const { raft } = node
     if (raft === undefined) return
@@ -117,7 +117,7 @@ export class Clients {
       this.#finish(call, () => this.#history.onRestored(call, index))
     }
     this.#history.onRestoreStarted({ id, values })
-    this.#settle(call, restore())
+    this.#recordIfFailed(call, restore())
   }
 
   /** Marks the open calls of a crashed instance as having an unknown outcome. */
@@ -142,7 +142,7 @@ export class Clients {
       const { index, response } = await raft.apply(encodeCommand({ id, key, expected, padding }))
       this.#finish(call, () => this.#history.onWritten(call, index, response))
     }
-    this.#settle(call, write())
+    this.#recordIfFailed(call, write())
   }
 
   #begin(node: SimNode, call: Omit<PendingCall, 'invokedAt' | 'floor'>): PendingCall {
@@ -151,7 +151,7 @@ export class Clients {
     return pending
   }
 
-  #settle(call: PendingCall, outcome: Promise<void>): void {
+  #recordIfFailed(call: PendingCall, outcome: Promise<void>): void {
     outcome.catch((error: unknown) => {
       if (!isRaftError(error)) {
         this.#verdict.fail('crash', `a ${call.kind} threw ${String(error)}`)
@@ -167,7 +167,8 @@ export class Clients {
 }
 
 /**
- * Returns the index of the state. At the end of a restore, it is briefly ahead of `appliedIndex`.
+ * Returns the log index that the machine's state corresponds to. At the end of a restore, this is
+ * briefly ahead of `appliedIndex`.
  */
 function stateIndex(machine: RegisterMachine, appliedIndex: Index): Index {
   return Math.max(machine.index, appliedIndex)

@@ -3,11 +3,11 @@
  * lost. The operators force the survivor to continue alone (`Raft.recover`), possibly more than
  * once, because the machine may die during recovery. Then a new machine joins.
  *
- * The survivor is the member with the most up-to-date log (by term, then by index), as operators
- * are instructed to choose. Every other member would have voted for it, so it holds everything that
- * was ever committed (leader completeness) and the usual invariants apply: no acknowledged write is
- * lost, no rejected write appears and no read is stale. Entries that only its log held count as
- * committed from then on.
+ * The survivor is the member with the most up-to-date log (by term, then by index), which is the
+ * one that operators are told to choose. Every other member would have voted for it, so it holds
+ * everything that was ever committed (leader completeness) and the usual invariants apply: no
+ * acknowledged write is lost, no rejected write appears and no read is stale. Entries that only its
+ * log held count as committed from then on.
  */
 import { errorText } from '../../base/errors.ts'
 import type { Server } from '../../runtime/ports.ts'
