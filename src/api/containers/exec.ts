@@ -4,7 +4,7 @@
  */
 import { z } from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { NOT_RUNNABLE } from '../../runtime/operations/process-session.ts'
+import { EXIT_CODE_NOT_RUNNABLE } from '../../runtime/operations/process-session.ts'
 import type {
   ExecProcess,
   ExecProcessRequest,
@@ -190,7 +190,7 @@ class ExecSessions {
 
   async #run(session: ExecSession, request: ExecProcessRequest): Promise<ExecProcess> {
     const exec = await this.#operations.run(session.container, request).catch((error: unknown) => {
-      session.exitCode = NOT_RUNNABLE
+      session.exitCode = EXIT_CODE_NOT_RUNNABLE
       throw error
     })
     session.exec = exec

@@ -7,7 +7,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { NOT_RUNNABLE } from '../operations/process-session.ts'
+import { EXIT_CODE_NOT_RUNNABLE } from '../operations/process-session.ts'
 import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
@@ -69,7 +69,7 @@ export async function runInContainer(
       // Runtimes use their own exit codes for a command that they could not run.
       const hasRun = execProcess.pid() !== undefined
       await cleanUp()
-      return hasRun || code === NOT_FOUND ? code : NOT_RUNNABLE
+      return hasRun || code === NOT_FOUND ? code : EXIT_CODE_NOT_RUNNABLE
     })
     return { ...execProcess, exitCode }
   } catch (error) {

@@ -3,8 +3,8 @@
  *
  * The output passes through a helper (conmon, or `crun exec` with a terminal) that blocks while we
  * do not read, and a blocked helper does not reap the program. `kill`, `stop` and `rm -f` would
- * then wait for the client. So back-pressure ends with the program: what is still in the kernel's
- * buffers at that point is read into memory.
+ * then wait for the client. To avoid that, back-pressure is released when the program exits, and
+ * the output that is still in the kernel's buffers is read into memory.
  */
 import { PassThrough } from 'node:stream'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -27,10 +27,10 @@ export interface OutputSource {
   close(): void
 }
 
-/** The output streams of one session. They fail with an error if they are incomplete. */
+/** The output streams of one session. They fail with an error if any output was lost. */
 export class ProcessOutput {
   readonly output: PassThrough
-  /** Undefined with a terminal. */
+  /** The stderr stream. Undefined if the process has a terminal. */
   readonly errors: PassThrough | undefined
   readonly #clock: Clock
   readonly #source: OutputSource
@@ -73,7 +73,8 @@ export class ProcessOutput {
     stream.on('drain', () => {
       if (!this.output.writableNeedDrain && this.errors?.writableNeedDrain !== true) this.#resume()
     })
-    // A reader that starts later finds the error in `errored`.
+    // The empty error handler loses nothing: a reader that starts later finds the error in
+    // `stream.errored`.
     return stream.on('error', () => {})
   }
 

@@ -7,13 +7,13 @@ export interface TerminalSize {
   readonly columns: number
 }
 
-/** A client's connection to a process. The holder must read both output streams to the end. */
+/** A client's connection to a process. The caller must read both output streams to the end. */
 export interface ProcessSession {
-  /** The process's stdin. Ending this stream closes it. */
+  /** The process's stdin. Ending this stream closes stdin. */
   readonly input: Writable
   /** The process's stdout, or all of its output if it has a terminal. */
   readonly output: Readable
-  /** Undefined with a terminal. */
+  /** The process's stderr. Undefined if it has a terminal. */
   readonly errors: Readable | undefined
   /**
    * Disconnects the client. A process with its own terminal receives SIGHUP. Other processes keep
@@ -24,7 +24,7 @@ export interface ProcessSession {
 
 /** An additional process that was started in a running container. */
 export interface ExecProcess extends ProcessSession {
-  /** Does nothing without a terminal. */
+  /** Resizes the process's terminal. Does nothing if it has none. */
   resize(size: TerminalSize): void
   /** The host PID, or undefined if it is not known or the process never ran. */
   pid(): number | undefined
@@ -43,9 +43,9 @@ export interface ExecProcessRequest {
   readonly user?: string | undefined
   /** Run with all the capabilities that the daemon can grant. */
   readonly isPrivileged: boolean
-  /** Without a terminal, the process gets pipes. */
+  /** The size of the terminal to allocate. If undefined, the process gets pipes instead. */
   readonly terminal?: TerminalSize | undefined
-  /** With `none`, the process runs detached and outlives the daemon. */
+  /** Which streams to connect. With `none`, the process runs detached and outlives the daemon. */
   readonly streams: 'all' | 'output' | 'none'
 }
 
@@ -81,4 +81,4 @@ export interface TrafficCount {
 }
 
 /** The exit code that shells use for a command that cannot be executed. */
-export const NOT_RUNNABLE = 126
+export const EXIT_CODE_NOT_RUNNABLE = 126

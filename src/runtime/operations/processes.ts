@@ -15,19 +15,19 @@ export async function containerProcesses(initPid: number, id: string): Promise<r
     return (list?.split('\n') ?? []).filter((pid) => pid !== '').map(Number)
   }
   // The container has no cgroup, so list the processes in its PID namespace.
-  return processesSharing(initPid, readPidNamespace)
+  return processesWithSameAttribute(initPid, readPidNamespace)
 }
 
 /** Lists the processes in the session that `leader` leads. */
 export function sessionProcesses(leader: number): Promise<readonly number[]> {
-  return processesSharing(leader, async (pid) => {
+  return processesWithSameAttribute(leader, async (pid) => {
     const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
     return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[SESSION_INDEX]
   })
 }
 
 /** Lists the processes for which `readAttribute` returns the same value as for `initPid`. */
-async function processesSharing(
+async function processesWithSameAttribute(
   initPid: number,
   readAttribute: (pid: number) => Promise<string | undefined>,
 ): Promise<readonly number[]> {

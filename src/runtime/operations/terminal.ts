@@ -13,7 +13,7 @@ const END_OF_INPUT = Uint8Array.of(4)
 
 const READ_BYTES = 4096
 
-interface Terminals {
+interface TerminalAddon {
   /** Returns the descriptors of our side and of the process's side. */
   openTerminal(): readonly [number, number]
   /** Returns 0, or the `errno` on failure. */
@@ -25,16 +25,17 @@ export class Terminal {
   /** The process's side. Pass it to the child, then close it with {@link closeChildSide}. */
   readonly descriptor: number
   /**
-   * The process's output. Fails with EIO once it has exited. Destroying it hangs up the terminal.
+   * The process's output. It fails with EIO once the process has exited. Destroying this stream
+   * hangs up the terminal.
    */
   readonly output: ReadStream
   readonly input: Writable
-  readonly #terminals: Terminals
+  readonly #addon: TerminalAddon
   readonly #master: number
 
-  private constructor(terminals: Terminals, size: TerminalSize) {
-    this.#terminals = terminals
-    const [master, descriptor] = terminals.openTerminal()
+  private constructor(addon: TerminalAddon, size: TerminalSize) {
+    this.#addon = addon
+    const [master, descriptor] = addon.openTerminal()
     this.#master = master
     this.descriptor = descriptor
     this.output = new ReadStream(master)
@@ -50,7 +51,7 @@ export class Terminal {
   /** @throws UNAVAILABLE with the reason if terminals are not available */
   static open(size: TerminalSize): Terminal {
     try {
-      return new Terminal(loadAddon(ADDON_PATH) as Terminals, size)
+      return new Terminal(loadAddon(ADDON_PATH) as TerminalAddon, size)
     } catch (cause) {
       const [reason] = errorText(cause).split('\n')
       const message = `this node cannot allocate a terminal: ${reason}; run the command without one`
@@ -64,12 +65,13 @@ export class Terminal {
   }
 
   resize({ rows, columns }: TerminalSize): void {
-    if (!this.output.destroyed) this.#terminals.resizeTerminal(this.#master, rows, columns)
+    if (!this.output.destroyed) this.#addon.resizeTerminal(this.#master, rows, columns)
   }
 
   /**
    * Reads the remaining output after {@link output} emits `end`. libuv treats a short read after a
-   * hang-up as the end, but a terminal returns at most 4 KiB at a time.
+   * hang-up as the end of the stream, but a terminal returns at most 4 KiB at a time, so more
+   * output may be waiting.
    * @yields the rest of the program's output
    */
   *readRemaining(): Generator<Uint8Array> {
@@ -109,7 +111,7 @@ export function resizeProcessTerminal(pid: number, { rows, columns }: TerminalSi
     // The process has exited, or its stdin cannot be opened this way and so is not a terminal.
     return
   }
-  const terminals = loadAddon(ADDON_PATH) as Terminals
-  terminals.resizeTerminal(descriptor, rows, columns)
+  const addon = loadAddon(ADDON_PATH) as TerminalAddon
+  addon.resizeTerminal(descriptor, rows, columns)
   closeSync(descriptor)
 }

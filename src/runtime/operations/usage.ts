@@ -142,7 +142,10 @@ async function readProcessIo(pid: number): Promise<string> {
   }
 }
 
-/** Reads per-interface traffic. The result is empty unless the process has its own network. */
+/**
+ * Reads per-interface traffic. The result is empty unless the process has its own network
+ * namespace.
+ */
 async function readNetworkUsage(pid: number): Promise<Readonly<Record<string, NetworkUsage>>> {
   const [theirs, ours] = await Promise.all([
     readNetworkNamespace(String(pid)),

@@ -6,11 +6,15 @@ import { openIfExists, readChunk, statIfExists } from './log-file.ts'
 import type { LogChunk, LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 
-/** Maximum number of deleted files that one reader holds open. Beyond that, it skips the oldest. */
+/**
+ * Maximum number of deleted files that one reader holds open. Beyond that, the reader skips the
+ * oldest files.
+ */
 const DELETED_FILES_MAX = 256
 
 /**
- * The newest files may not be numbered yet. They stay open so that they can be recognised later.
+ * This many of the newest files may not be numbered yet. They stay open so that they can be
+ * recognised later.
  */
 const UNNUMBERED_FILES_MAX = 2
 
@@ -25,12 +29,15 @@ interface OpenFile {
 /** Reads from the oldest file onwards. */
 export class ConmonReader implements LogReader {
   readonly #files: TaskFiles
-  /** Oldest first. */
-  readonly #open = new Set<OpenFile>()
-  #reading: OpenFile | undefined
+  /** The open files, oldest first. */
+  readonly #openFiles = new Set<OpenFile>()
+  #currentFile: OpenFile | undefined
   #lastNumber: number | undefined
-  /** The files of the first read. They are never skipped, since the log's own limit bounds them. */
-  #initial: ReadonlySet<OpenFile> | undefined
+  /**
+   * The files that existed at the first read. They are never skipped, because the log's size limit
+   * already bounds their total size.
+   */
+  #initialFiles: ReadonlySet<OpenFile> | undefined
 
   constructor(files: TaskFiles) {
     this.#files = files
@@ -45,7 +52,8 @@ export class ConmonReader implements LogReader {
       if (number > expected) file.followsGap = true
       this.#lastNumber = number
     }
-    // Open this before checking the next file, because conmon can switch files at any moment.
+    // Open the current file before checking the next one, because conmon can switch files at any
+    // moment.
     const current = openIfExists(this.#files.log)
     const nextPath = nextFilePath(this.#files)
     if ((statIfExists(nextPath)?.size ?? 0) > 0) this.#add(openIfExists(nextPath))
@@ -55,25 +63,28 @@ export class ConmonReader implements LogReader {
 
   read(): AsyncIterable<LogChunk> {
     this.openNewFiles()
-    this.#initial ??= new Set(this.#open)
-    const ends = [...this.#open].map((file) => [file, fstatSync(file.descriptor).size] as const)
+    this.#initialFiles ??= new Set(this.#openFiles)
+    const ends = [...this.#openFiles].map(
+      (file) => [file, fstatSync(file.descriptor).size] as const,
+    )
     return this.#readTo(new Map(ends))
   }
 
   [Symbol.dispose](): void {
-    for (const file of this.#open) this.#close(file)
+    for (const file of this.#openFiles) this.#close(file)
   }
 
   async *#readTo(ends: ReadonlyMap<OpenFile, number>): AsyncGenerator<LogChunk> {
     let remaining = ends.size
     for (const [file, end] of ends) {
       remaining -= 1
-      if (!this.#open.has(file)) {
-        // The file was skipped. Report the gap here unless a later file in this read will.
+      if (!this.#openFiles.has(file)) {
+        // The file was skipped. Report the gap here, unless a later file in this read will report
+        // it.
         if (remaining === 0) yield { type: 'gap' }
         continue
       }
-      this.#reading = file
+      this.#currentFile = file
       yield* readFile(file, end)
       if (remaining >= UNNUMBERED_FILES_MAX) this.#close(file)
     }
@@ -82,10 +93,10 @@ export class ConmonReader implements LogReader {
   #add(descriptor: number | undefined): OpenFile | undefined {
     if (descriptor === undefined) return undefined
     const { ino: inode } = fstatSync(descriptor)
-    const existing = [...this.#open].findLast((file) => file.inode === inode)
+    const existing = [...this.#openFiles].findLast((file) => file.inode === inode)
     if (existing !== undefined) closeSync(descriptor)
     const file = existing ?? { descriptor, inode, position: 0, followsGap: false }
-    this.#open.add(file)
+    this.#openFiles.add(file)
     return file
   }
 
@@ -94,10 +105,10 @@ export class ConmonReader implements LogReader {
     let deletedFiles = 0
     let deletedBytes = 0
     let successor: OpenFile | undefined
-    for (const file of [...this.#open].toReversed()) {
-      if (this.#initial?.has(file) === true) return
+    for (const file of [...this.#openFiles].toReversed()) {
+      if (this.#initialFiles?.has(file) === true) return
       const { nlink, size } = fstatSync(file.descriptor)
-      const isHeld = nlink === 0 && file.position < size && file !== this.#reading
+      const isHeld = nlink === 0 && file.position < size && file !== this.#currentFile
       if (isHeld) {
         deletedFiles += 1
         deletedBytes += size
@@ -112,7 +123,7 @@ export class ConmonReader implements LogReader {
 
   #close(file: OpenFile): void {
     closeSync(file.descriptor)
-    this.#open.delete(file)
+    this.#openFiles.delete(file)
   }
 }
 

@@ -1,7 +1,7 @@
 /**
- * Rotates conmon's log, which conmon cannot do itself. When it is asked to reopen its log, or
+ * Rotates conmon's log, which conmon cannot do itself. When conmon is asked to reopen its log, or
  * reaches its own size limit, it opens `log.tmp` and renames that over `log`. The old file survives
- * because we have given it a second name:
+ * because we have created a hard link to it:
  *
  * ```
  *   log        the file that conmon writes
@@ -23,17 +23,18 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { hasErrno } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import { lineStart, statIfExists } from './log-file.ts'
+import { findLineStart, statIfExists } from './log-file.ts'
 import type { LogLimits } from './log-limits.ts'
 
 /** The message on conmon's `ctl` pipe that makes it reopen its log. */
 const REOPEN = '2 0 0\n'
 
-/** conmon takes at least this long to fill and replace a file. */
+/** Minimum time that conmon needs to fill and replace a log file. */
 const FILL_MS_MIN = 10
 
 /**
- * Files are never exactly full, so rotated files may miss their limit by this fraction of a file.
+ * Files are never rotated at exactly their size limit, so the total size of the rotated files may
+ * be above or below its limit by this fraction of one file.
  */
 const TOLERANCE = 0.25
 
@@ -68,8 +69,8 @@ export class ConmonRotation {
   /** The inode of the current file when it was last numbered. */
   #inode: number | undefined
   #isReopenPending = false
-  /** The oldest file, when only a part of it exceeds the limit. */
-  #oversized: { readonly path: string; readonly excessBytes: number } | undefined
+  /** The oldest file, if only part of it must be deleted to bring the log within its limit. */
+  #fileToTrim: { readonly path: string; readonly excessBytes: number } | undefined
 
   constructor(files: TaskFiles, limits: LogLimits, beforeDelete: () => void) {
     this.#files = files
@@ -86,7 +87,7 @@ export class ConmonRotation {
       this.#isReopenPending = false
       this.#numberNewFiles()
       this.#prepareNextFile()
-      // conmon may have replaced its file just before the next one was ready.
+      // Check again, because conmon may have replaced its file just before the next one was ready.
       this.#numberNewFiles()
       this.#inode = current.ino
     }
@@ -99,20 +100,20 @@ export class ConmonRotation {
    * Deletes the oldest lines of an oversized file. May overlap with `step`, but not with itself.
    */
   async trim(): Promise<void> {
-    if (this.#oversized === undefined) return
-    const { path, excessBytes } = this.#oversized
-    this.#oversized = undefined
+    if (this.#fileToTrim === undefined) return
+    const { path, excessBytes } = this.#fileToTrim
+    this.#fileToTrim = undefined
     const copy = join(this.#files.logDirectory, 'copy')
     try {
-      const start = await lineStart(path, excessBytes)
+      const start = await findLineStart(path, excessBytes)
       if (start === 0) return
       await pipeline(createReadStream(path, { start }), createWriteStream(copy, { mode: 0o600 }))
       if (!existsSync(path)) return
       renameSync(copy, path)
-      // A step may have measured the file before it was trimmed.
+      // A concurrent `step` may have measured the file before it was trimmed.
       this.#deleteOldest()
     } catch (error) {
-      // A step has deleted the whole file.
+      // A concurrent `step` has deleted the whole file.
       if (!hasErrno(error, 'ENOENT')) throw error
     } finally {
       await rm(copy, { force: true })
@@ -158,7 +159,10 @@ export class ConmonRotation {
     this.#numberOrDelete(currentPath, { wasPrepared: false })
   }
 
-  /** Numbers a link, or deletes it if its file already has a number or is finished and empty. */
+  /**
+   * Renames a link to the next number. Deletes the link instead if its file already has a number,
+   * or is empty and no longer in use.
+   */
   #numberOrDelete(path: string, { wasPrepared }: { readonly wasPrepared: boolean }): void {
     const file = statSync(path)
     const newest = numberedFiles(this.#files)
@@ -202,9 +206,12 @@ export class ConmonRotation {
     }
   }
 
-  /** Counts bytes and not files, because a fast writer overshoots the size of a file. */
+  /**
+   * Deletes the oldest rotated files until the log is within its limit. The limit is applied to
+   * bytes rather than to the number of files, because a fast writer overshoots the file size limit.
+   */
   #deleteOldest(): void {
-    this.#oversized = undefined
+    this.#fileToTrim = undefined
     this.#beforeDelete()
     const { fileBytes, rotatedBytes } = this.#limits
     const toleranceBytes = fileBytes * TOLERANCE
@@ -215,13 +222,16 @@ export class ConmonRotation {
     for (const { path, size } of rotated) {
       if (excessBytes <= toleranceBytes) return
       if (size <= excessBytes + toleranceBytes) rmSync(path)
-      else this.#oversized = { path, excessBytes }
+      else this.#fileToTrim = { path, excessBytes }
       excessBytes -= size
     }
   }
 }
 
-/** Checked again once a file is known to be replaced: conmon may have filled it meanwhile. */
+/**
+ * Checks the size again once the file is known to have been replaced, because conmon may have
+ * written to it since the first check.
+ */
 function isEmpty(path: string): boolean {
   return statSync(path).size === 0
 }

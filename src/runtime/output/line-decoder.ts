@@ -1,7 +1,7 @@
 /**
  * Turns the bytes of a log into lines. conmon writes `<RFC 3339 with nanoseconds> <stream> <F|P>
- * <text>`, where P marks a part of a longer line. Raw logs have no times: their lines get the time
- * at which the file was last written, which is accurate only for the newest line.
+ * <text>`, where P marks a part of a longer line. Raw logs have no timestamps: their lines get the
+ * time at which the file was last written, which is accurate only for the newest line.
  */
 import { StringDecoder } from 'node:string_decoder'
 import { NEWLINE } from './log-file.ts'
@@ -25,7 +25,7 @@ type Stream = 'stdout' | 'stderr'
 /** One line of a task's output. */
 export interface LogLine {
   readonly stream: Stream
-  /** RFC 3339 with up to nine digits of a second. */
+  /** An RFC 3339 timestamp with up to nine fractional digits. */
   readonly time: string
   readonly line: string
   /** No newline follows, because this is a piece of a long line or an unterminated last line. */
@@ -42,7 +42,7 @@ export class LineDecoder {
   #partialRecord: Buffer = Buffer.alloc(0)
   /** Lines that are not terminated yet, oldest first. */
   readonly #unfinished = new Map<Stream, string>()
-  readonly #text = { stdout: new StringDecoder(), stderr: new StringDecoder() }
+  readonly #decoders = { stdout: new StringDecoder(), stderr: new StringDecoder() }
   #time = new Date(0).toISOString()
   /** A gap notice is held until the next line arrives, and uses that line's timestamp. */
   #hasGap = false
@@ -95,7 +95,7 @@ export class LineDecoder {
 
   #append(stream: Stream, bytes: Buffer, endsLine: boolean): void {
     this.#reportGap()
-    const decoder = this.#text[stream]
+    const decoder = this.#decoders[stream]
     const text = endsLine ? decoder.end(bytes) : decoder.write(bytes)
     const line = (this.#unfinished.get(stream) ?? '') + text
     this.#unfinished.delete(stream)
@@ -106,7 +106,7 @@ export class LineDecoder {
 
   #flush(): void {
     for (const [stream, start] of this.#unfinished) {
-      const line = start + this.#text[stream].end()
+      const line = start + this.#decoders[stream].end()
       this.#lines.push({ stream, time: this.#time, line, isPartial: true })
     }
     this.#unfinished.clear()

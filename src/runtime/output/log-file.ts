@@ -23,7 +23,7 @@ export interface LogReader extends Disposable {
   read(): AsyncIterable<LogChunk>
 }
 
-/** Undefined if the file does not exist. */
+/** Returns a file's stats, or undefined if it does not exist. */
 export function statIfExists(path: string): Stats | undefined {
   return statSync(path, { throwIfNoEntry: false })
 }
@@ -48,8 +48,11 @@ export async function readChunk(
   return buffer.subarray(0, bytesRead)
 }
 
-/** Finds the start of the line that contains `offset`. In a very long line, returns `offset`. */
-export async function lineStart(path: string, offset: number): Promise<number> {
+/**
+ * Finds the start of the line that contains `offset`. Returns `offset` itself if the start is more
+ * than `READ_BYTES` before it.
+ */
+export async function findLineStart(path: string, offset: number): Promise<number> {
   await using file = await open(path)
   const start = Math.max(0, offset - READ_BYTES)
   const index = (await readChunk(file.fd, { start, end: offset })).lastIndexOf(NEWLINE)

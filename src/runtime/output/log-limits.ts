@@ -11,14 +11,15 @@ const FILES_DEFAULT = 5
 const FILES_MIN = 2
 
 /**
- * conmon replaces its file on its own only at this size or more. That bounds the log while the
- * daemon is down, and gives a running daemon time to save each file of even the fastest writer.
+ * conmon never replaces its file on its own below this size. Its limit bounds the log while the
+ * daemon is down, and this minimum gives a running daemon time to preserve each file, even with the
+ * fastest writer.
  */
 const CONMON_FILE_BYTES_MIN = 16 * 1024 * 1024
 
 /**
  * How much rotated output is kept on disk for a reader that has not read it yet. A reader that
- * falls further behind skips some and gets an error.
+ * falls further behind misses some output and gets an error.
  */
 export const READER_LAG_BYTES_MAX = 64 * 1024 * 1024
 
@@ -32,7 +33,10 @@ export interface LogLimits {
   readonly conmonFileBytes: number
 }
 
-/** Invalid options are ignored. The API has already warned about them. */
+/**
+ * Computes the limits from the log options. Invalid options are ignored, because the API has
+ * already warned about them.
+ */
 export function logLimits(driver: TaskSpec['LogDriver']): LogLimits {
   const requestedBytes = maxLogBytes(driver)
   const totalBytes = requestedBytes || TOTAL_BYTES_DEFAULT

@@ -76,7 +76,7 @@ export class LogRotation {
   /** Runs `step` after each change. If it returns true, the next run is not delayed. */
   async #repeat(step: () => boolean | Promise<boolean>, signal: AbortSignal): Promise<void> {
     const pause = (ms: number): Promise<void> =>
-      // It rejects only when the signal aborts, which ends the loop.
+      // The delay rejects only when the signal aborts, which ends the loop.
       delay(this.#components.clock, ms, signal).catch(() => {})
     while (!signal.aborted) {
       try {

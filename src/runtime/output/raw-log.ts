@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { runTool } from '../../host/run-command.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import { lineStart, openIfExists, readChunk, statIfExists } from './log-file.ts'
+import { findLineStart, openIfExists, readChunk, statIfExists } from './log-file.ts'
 import type { LogChunk, LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 import type { LogLimits } from './log-limits.ts'
@@ -152,7 +152,7 @@ export class RawRotation {
     const { fileBytes, rotatedBytes } = this.#limits
     let start = oldStart
     if (size - start > fileBytes + rotatedBytes) {
-      start = await lineStart(this.#log.path, size - rotatedBytes)
+      start = await findLineStart(this.#log.path, size - rotatedBytes)
       // Flush before punching: after a power cut, a stale start offset would point into the hole.
       await this.#log.setStart(start, { flush: start - this.#freedBytes >= PUNCH_BYTES_MIN })
       this.#start = start
