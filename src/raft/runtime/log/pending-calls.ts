@@ -36,8 +36,8 @@ export class PendingCalls {
   #closeError: Error | undefined
 
   /**
-   * `onStart` is called for each new call, because deadlines are only checked while the ticker is
-   * running.
+   * `onStart` is called for each new call, so that idle ticks stop being skipped: deadlines are
+   * only checked on a tick.
    */
   constructor(clock: Clock, defaultTimeoutMs: number, onStart = (): void => {}) {
     this.#onStart = onStart

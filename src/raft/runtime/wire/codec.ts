@@ -1,6 +1,7 @@
 /**
  * Encodes message batches for transports: a version byte, then a msgpack array of rows
- * (`message-rows.ts`). One frame holds all of a turn's messages for one peer.
+ * (`message-rows.ts`). One frame holds all the messages that one turn of the driver produces for
+ * one peer.
  */
 import { Packr } from 'msgpackr'
 import { RaftError } from '../../base/errors.ts'
@@ -15,8 +16,8 @@ export const CODEC_VERSION = 1
 
 /** First byte of a snapshot transfer header. */
 const TRANSFER_VERSION = 2
-/** A SHA-256 digest. It is validated because it becomes part of a file name. */
-const DIGEST = /^[0-9a-f]{64}$/
+/** Matches a SHA-256 digest. The digest is validated because it becomes part of a file name. */
+const DIGEST_PATTERN = /^[0-9a-f]{64}$/
 
 const packr = new Packr({ useRecords: false })
 
@@ -49,7 +50,8 @@ export function decodeTransferHeader(bytes: Uint8Array): SnapshotOffer {
   const [index, term] = [row.uint(), row.uint()]
   const metadata: SnapshotMetadata = { index, term, conf: decodeConf(row.nested()) }
   const [membership, sizeBytes, digest] = [row.bytes(), row.uint(), row.string()]
-  if (!DIGEST.test(digest)) throw new RaftError('INVALID_ARGUMENT', 'raft frame: invalid digest')
+  if (!DIGEST_PATTERN.test(digest))
+    throw new RaftError('INVALID_ARGUMENT', 'raft frame: invalid digest')
   return { message, metadata, membership, sizeBytes, digest }
 }
 

@@ -53,13 +53,16 @@ export class LinkTimings {
     return watched === undefined ? lateMs + MISSED_HEARTBEATS_MAX * beatMs : lateMs
   }
 
-  /** Returns the monotonic time of the last traffic from `peer`; `undefined` if not monitored. */
+  /**
+   * Returns the monotonic time of the last traffic from `peer`, or `undefined` if the transport
+   * does not monitor the link.
+   */
   lastTrafficMs(peer: ServerId): number | undefined {
     const { watched } = this.#link(peer)
     return watched && this.#components.clock.monotonicMs() - watched.silentMs
   }
 
-  /** The largest delay allowance of any peer. */
+  /** The largest extra delay (`Line.lateMs`) of any peer's link. */
   get lateMs(): number {
     return Math.max(0, ...this.#components.members.others.map((peer) => this.#link(peer).lateMs))
   }

@@ -1,7 +1,7 @@
 /**
- * Converts messages to and from arrays of plain values, which is version 1 of the wire format. A
- * row starts with its type's index in `TYPES`. Append new types to that list, and never reuse an
- * index.
+ * Converts messages to and from rows (arrays of plain values), as defined by version 1 of the wire
+ * format. A row starts with its type's index in `TYPES`. Append new types to that list, and never
+ * reuse an index.
  */
 import { assert } from '../../base/assert.ts'
 import type { ConfState, Entry, EntryId, EntryType, Snapshot } from '../../core/log/entry.ts'
@@ -152,7 +152,8 @@ function decodeAppend(row: RowReader, envelope: Envelope): WireMessage {
     const [term, type, data] = [item.uint(), item.oneOf(ENTRY_TYPES), item.bytes()]
     entries.push({ index: position.index + 1 + entries.length, term, type, data })
   })
-  // No spread here or below: it would cost more than the rest of building the message.
+  // Avoid object spread here and in `decodeAppendResponse`: it would cost more than the rest of
+  // building the message.
   const { from, to, term } = envelope
   const { logTerm, index, commit } = position
   return { type: 'app', from, to, term, logTerm, index, commit, entries }
@@ -172,7 +173,7 @@ function decodeAppendResponse(row: RowReader, envelope: Envelope): WireMessage {
   }
 }
 
-/** The index is omitted, because the entries in a message are contiguous. */
+/** Encodes an entry without its index, because the entries in a message are contiguous. */
 function encodeEntry({ term, type, data }: Entry): unknown[] {
   return [term, ENTRY_TYPES.indexOf(type), data]
 }
