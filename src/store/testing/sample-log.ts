@@ -1,7 +1,7 @@
 /**
  * A sample log for each released format. It covers the format's actions and tables, rejected
- * entries, repeated requests and corrupt entries. Tests compare its effects with those that the
- * release recorded.
+ * entries, repeated requests and corrupt entries. Tests apply the log and compare the results with
+ * those recorded from the corresponding release.
  */
 import type { encodeTransaction as Encode } from '../codec.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
@@ -84,7 +84,7 @@ const TRANSACTIONS: readonly (readonly Action[])[] = [
   // The last manager cannot be demoted or removed.
   [put.node(nodeDraft('n1', { spec: WORKER }), 1)],
   [{ type: 'remove', table: 'nodes', id: 'n1' }],
-  // The spec version follows the spec.
+  // The spec version only changes when the spec does.
   [put.service({ ...serviceDraft('s1', serviceSpec('web')), endpoint }, 2)],
   [
     put.service(
@@ -120,12 +120,54 @@ const TRANSACTIONS: readonly (readonly Action[])[] = [
   [{ type: 'observeTask', id: 't1', nodeId: 'n1', status: status('failed') }],
   [{ type: 'observeTask', id: 't1', nodeId: 'n2', status: status('orphaned') }],
   [{ type: 'observeTask', id: 't9', nodeId: 'n2', status: status('running') }],
-  [{ type: 'restartTask', predecessor: 't1', nodeId: 'n2', ...ended('failed', 'accepted') }],
-  [{ type: 'restartTask', predecessor: 't1', nodeId: 'n2', ...ended('failed', 'accepted') }],
-  [{ type: 'restartTask', predecessor: 't2', nodeId: 'n2', ...ended('running', 'accepted') }],
-  [{ type: 'restartTask', predecessor: 't2', nodeId: 'n2', ...ended('complete', 'starting') }],
-  [{ type: 'restartTask', predecessor: 't3', nodeId: 'node', ...ended('failed', 'accepted') }],
-  [{ type: 'restartTask', predecessor: 't9', nodeId: 'n2', ...ended('failed', 'accepted') }],
+  [
+    {
+      type: 'restartTask',
+      predecessor: 't1',
+      nodeId: 'n2',
+      ...restartStatuses('failed', 'accepted'),
+    },
+  ],
+  [
+    {
+      type: 'restartTask',
+      predecessor: 't1',
+      nodeId: 'n2',
+      ...restartStatuses('failed', 'accepted'),
+    },
+  ],
+  [
+    {
+      type: 'restartTask',
+      predecessor: 't2',
+      nodeId: 'n2',
+      ...restartStatuses('running', 'accepted'),
+    },
+  ],
+  [
+    {
+      type: 'restartTask',
+      predecessor: 't2',
+      nodeId: 'n2',
+      ...restartStatuses('complete', 'starting'),
+    },
+  ],
+  [
+    {
+      type: 'restartTask',
+      predecessor: 't3',
+      nodeId: 'node',
+      ...restartStatuses('failed', 'accepted'),
+    },
+  ],
+  [
+    {
+      type: 'restartTask',
+      predecessor: 't9',
+      nodeId: 'n2',
+      ...restartStatuses('failed', 'accepted'),
+    },
+  ],
   [
     { type: 'desireTask', id: 't2', desiredState: 'remove' },
     { type: 'desireTask', id: 't2', desiredState: 'running' },
@@ -148,7 +190,7 @@ const TRANSACTIONS: readonly (readonly Action[])[] = [
   [],
 ]
 
-function ended(
+function restartStatuses(
   state: TaskStatus['state'],
   next: TaskStatus['state'],
 ): { readonly status: TaskStatus; readonly successorStatus: TaskStatus } {
@@ -204,7 +246,7 @@ function attachTo(networkId: string): Action {
   return { type: 'attachContainer', nodeId: 'n2', ...container, networks }
 }
 
-function transactionsOf(format: number): readonly (readonly Action[])[] {
+function transactionsForFormat(format: number): readonly (readonly Action[])[] {
   if (format === 1) return TRANSACTIONS
   const [initial = [], ...rest] = TRANSACTIONS
   const raise: Action = { type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }
@@ -214,9 +256,11 @@ function transactionsOf(format: number): readonly (readonly Action[])[] {
 /** Returns the sample log of `format`, encoded with a release's own `encodeTransaction`. */
 export function sampleLog(encodeTransaction: typeof Encode, format: number): Uint8Array[] {
   // Release 0.1.0 ignores the second argument.
-  const encode = (at: number, actions: readonly Action[]): Uint8Array =>
-    encodeTransaction(transactionOf(`request-${at}`, actions), { format })
-  const entries = transactionsOf(format).map((actions, at) => encode(at, actions))
+  const encode = (position: number, actions: readonly Action[]): Uint8Array =>
+    encodeTransaction(transactionOf(`request-${position}`, actions), { format })
+  const entries = transactionsForFormat(format).map((actions, position) =>
+    encode(position, actions),
+  )
   const first = encode(0, [])
   const rejected = encode(2, [])
   const truncated = first.subarray(0, 9)

@@ -171,7 +171,9 @@ function assertAssignedTo(task: Task, nodeId: string): void {
   throw new SwarmError('PERMISSION_DENIED', `task ${task.id}: node ${nodeId} does not hold it`)
 }
 
-/** A node may only report states from ACCEPTED on, and never that its own tasks are orphaned. */
+/**
+ * A node may only report ACCEPTED or a later state, and may never report its own tasks as orphaned.
+ */
 function assertReportableState(status: TaskStatus): void {
   if (compareTaskStates(status.state, 'assigned') > 0 && status.state !== 'orphaned') return
   throw new SwarmError('INVALID_ARGUMENT', `task status: a node does not report ${status.state}`)

@@ -1,7 +1,7 @@
 /**
- * The rules for attachments (`tables/attachments.ts`). Workers write them too, so every replica
- * checks that the networks are attachable, that the address is free and in the node's own subnet,
- * and that the size is within the limit.
+ * The rules for attachments (`tables/attachments.ts`). Because workers also write attachments,
+ * every replica checks that the networks are attachable, that the address is free and in the node's
+ * own subnet, and that the size is within the limit.
  *
  * The leader assigns task addresses from the same subnet. The later of two conflicting writes is
  * rejected with OUT_OF_SEQUENCE, and its writer picks another address. The error messages are
@@ -23,7 +23,7 @@ const NODE_ATTACHMENTS_MAX = 256
 /** Maximum length of one attachment as JSON. It is enough for a hundred typical aliases. */
 const ATTACHMENT_LENGTH_MAX = 4_096
 
-/** Writes an attachment, or removes one that has no networks. @throws SwarmError */
+/** Writes an attachment, or removes it if `endpoint` has no networks. @throws SwarmError */
 export function attachContainer(staging: Staging, endpoint: ContainerEndpoint): void {
   const { nodeId, containerId, name, address, nameservers } = endpoint
   const id = attachmentId(endpoint)

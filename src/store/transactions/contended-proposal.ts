@@ -14,8 +14,8 @@ export const CONTENDED_ATTEMPTS_MAX = 128
 
 /**
  * Proposes the actions that `derive` builds from the current store, and retries while the error
- * satisfies `isContention`. A rejected entry is applied locally before it is reported, so each
- * attempt sees the write that won the last one.
+ * satisfies `isContention`. A rejected entry is applied locally before the rejection is reported,
+ * so each attempt sees the write that made the previous attempt fail.
  * @throws the errors of `derive` and `propose`; RESOURCE_EXHAUSTED after `CONTENDED_ATTEMPTS_MAX`
  * attempts
  */
@@ -39,7 +39,7 @@ export async function proposeContended(
   throw new SwarmError('RESOURCE_EXHAUSTED', message, { cause: lastError })
 }
 
-/** Whether the object changed since it was read. */
+/** Whether `error` means that the object changed after it was read. */
 export function isOutOfSequence(error: unknown): boolean {
   return isSwarmError(error, 'OUT_OF_SEQUENCE')
 }

@@ -8,13 +8,16 @@ import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
 import type { SealAction } from './transaction.ts'
 
-/** A part in clear text, and its ciphertext. */
+/** The clear-text value of a sensitive part of a spec, and its ciphertext. */
 interface SealedValue {
   readonly plain: Plaintext
   readonly box: string
 }
 
-/** @throws NOT_FOUND, OUT_OF_SEQUENCE */
+/**
+ * Replaces a clear-text part of a service's specs and of its tasks with the action's ciphertexts.
+ * @throws NOT_FOUND, OUT_OF_SEQUENCE
+ */
 export function sealClearText(staging: Staging, action: SealAction): void {
   const part = FORMERLY_CLEAR_PARTS.find(({ sealed }) => sealed === action.part)
   if (part === undefined) return
@@ -27,13 +30,13 @@ export function sealClearText(staging: Staging, action: SealAction): void {
   })
   const { spec, previousSpec } = service
   const sealed = <S extends { readonly TaskTemplate: TaskSpec }>(item: S): S => {
-    return { ...item, TaskTemplate: sealedTemplate(part, item.TaskTemplate, sealedValues) }
+    return { ...item, TaskTemplate: sealTemplate(part, item.TaskTemplate, sealedValues) }
   }
   const previous = previousSpec === undefined ? {} : { previousSpec: sealed(previousSpec) }
   staging.rewrite('services', { ...service, spec: sealed(spec), ...previous })
   for (const task of tasks) {
     const key = action.taskKeys[task.id]
-    const template = sealedTemplate(part, task.spec, sealedValues)
+    const template = sealTemplate(part, task.spec, sealedValues)
     if (template === task.spec && key === undefined) continue
     const keyField = key === undefined ? {} : { [part.taskKey]: key }
     staging.rewrite('tasks', { ...task, spec: template, ...keyField })
@@ -50,8 +53,11 @@ function templateAt(
   return tasks.find((task) => task.id === location)?.spec
 }
 
-/** Returns the template unchanged if there is no ciphertext for its value. */
-function sealedTemplate(
+/**
+ * Replaces the template's clear-text `part` with its ciphertext. Returns the template unchanged if
+ * `sealedValues` has no ciphertext for that value.
+ */
+function sealTemplate(
   part: SealedPart,
   template: TaskSpec,
   sealedValues: readonly SealedValue[],

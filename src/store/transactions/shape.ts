@@ -1,8 +1,9 @@
 /**
- * Rules for the minimum shape that stored objects and actions need for every replica to handle them
- * safely. They do not validate user input, which is the API's job. They only reject data that no
- * working node sends, in the same way everywhere. Unknown fields pass, because a newer node may use
- * them. The messages can be stored in snapshots, so they are part of the format.
+ * Rules for the minimum shape that stored objects and actions must have so that every replica can
+ * handle them safely. The rules do not validate user input, which is the API's job. They only
+ * reject data that a working node would never send, and every replica rejects it in the same way.
+ * Unknown fields are accepted, because a newer node may use them. The error messages can be stored
+ * in snapshots, so they are part of the format.
  */
 import { isRecord } from '../plain-value.ts'
 

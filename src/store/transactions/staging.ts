@@ -1,7 +1,7 @@
 /**
- * A transaction in progress. Its reads see its own writes, but nothing else does until `Store`
- * commits them all. It throws a SwarmError at the first rule that an action breaks, and the store
- * is then unchanged.
+ * A transaction in progress. The transaction reads its own writes, but they are invisible to other
+ * readers until `Store` commits them all. As soon as an action breaks a rule, a SwarmError is
+ * thrown and the store is left unchanged.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -69,7 +69,10 @@ export class Staging {
     this.#put(table, draft, { ...meta, version: index, updatedAt: at })
   }
 
-  /** Writes an equivalent form of `object`, without updating the fields that its table derives. */
+  /**
+   * Stores a different representation of the same object, such as its sealed form, without updating
+   * the fields that its table derives.
+   */
   rewrite<T extends TableName>(table: T, object: Tables[T]): void {
     const meta = Object.freeze({ ...object.meta, version: this.stamp.index })
     const written = Object.freeze({ ...object, meta }) as unknown as Tables[T]
@@ -109,7 +112,7 @@ export class Staging {
 
   #put<T extends TableName>(table: T, draft: Draft<Tables[T]>, meta: Meta): void {
     const before = this.get(table, draft.id)
-    // The one place where a draft becomes an object of its table.
+    // This is the only place where a draft is converted to a stored object.
     const object = { ...draft, meta: Object.freeze(meta) } as unknown as Tables[T]
     const { complete } = definitionOf(this.#source.tables, table)
     const completed = complete?.(object, before, this.stamp.format) ?? object
@@ -121,8 +124,8 @@ export class Staging {
     for (const [id, after] of this.#staged.of(table)) {
       const before = this.#source.get(table, id)
       if (before === undefined && after === undefined) continue
-      const sides = withoutUndefined({ before, after })
-      changes.push(Object.freeze({ table, id, ...sides }) as Change)
+      const beforeAndAfter = withoutUndefined({ before, after })
+      changes.push(Object.freeze({ table, id, ...beforeAndAfter }) as Change)
     }
     return changes
   }

@@ -105,7 +105,7 @@ test('the last manager cannot be demoted, even when two are demoted together', (
   )
 })
 
-test('the spec version follows the spec, and the previous spec is kept', (t) => {
+test('the spec version only changes with the spec, and the previous spec is kept', (t) => {
   const replica = new Replica()
   replica.apply([create.service('s1', 'web')])
   const first = serviceSpec('web')
