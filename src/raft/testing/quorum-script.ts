@@ -5,7 +5,7 @@
  */
 import { assert, at } from '../base/assert.ts'
 import type { Index, PeerId } from '../core/log/entry.ts'
-import { ascending, JointConfig, MajorityConfig } from '../core/membership/quorum.ts'
+import { sortedIds, JointConfig, MajorityConfig } from '../core/membership/quorum.ts'
 import { argument, type ScriptCase } from './script.ts'
 
 const RESULT_NAMES = { won: 'VoteWon', lost: 'VoteLost', pending: 'VotePending' } as const
@@ -63,7 +63,7 @@ function runCommittedCase(quorum: QuorumCase, values: readonly string[]): string
   }
   const { incoming, outgoing, joint } = quorum
   const index = new JointConfig(incoming, outgoing).committedIndex(acked)
-  let output = plot(ascending(quorum.order), acked)
+  let output = plot(sortedIds(quorum.order), acked)
   const alternatives: Record<string, Index> = {
     symmetric: new JointConfig(outgoing, incoming).committedIndex(acked),
     definition: Math.min(

@@ -49,7 +49,9 @@ export class ConfChanger {
     return this.enterJoint(change.transition !== 'explicit', change.changes)
   }
 
-  /** Enters a joint configuration of the current voters and the changed ones. */
+  /**
+   * Enters a joint configuration that combines the current voters with the voters after `changes`.
+   */
   enterJoint(autoLeave: boolean, changes: readonly ConfChangeSingle[]): ChangeResult {
     const draft = this.#draft()
     if (draft.outgoing.size > 0) return reject('config is already joint')
@@ -103,7 +105,7 @@ export class ConfChanger {
     }
   }
 
-  /** Returns false when no voter is left. */
+  /** Applies the changes to `draft`. Returns false if no voter is left. */
   #apply(draft: Draft, changes: readonly ConfChangeSingle[]): boolean {
     for (const { type: kind, peer } of changes) {
       if (peer === NO_PEER) continue
@@ -153,7 +155,10 @@ export class ConfChanger {
     }
   }
 
-  /** A new member starts as active, so that a quorum check cannot fail before it can respond. */
+  /**
+   * Creates the progress of a new member. It starts as active, so that a quorum check cannot fail
+   * before the member has had a chance to respond.
+   */
   #newProgress(isLearner: boolean): Progress {
     const progress = this.#tracker.newProgress(Math.max(this.#lastIndex, 1), isLearner)
     progress.recentActive = true
@@ -185,7 +190,7 @@ function changeFor(type: ConfChangeSingle['type']): (peer: PeerId) => ConfChange
   return (peer) => ({ type, peer })
 }
 
-/** Builds a tracker for `conf` by applying valid changes to an empty one. */
+/** Builds a tracker for `conf` by applying valid changes to an empty tracker. */
 export function restoreTracker(empty: Tracker, conf: ConfState, lastIndex: Index): Tracker {
   const incoming = [
     ...conf.votersOutgoing.map(changeFor('remove')),

@@ -137,7 +137,7 @@ test('a removed leader drops proposals, and steps down if configured to', (t) =>
     group.settle()
     t.is(leader.role, stepDownOnRemoval ? 'follower' : 'leader')
     t.is(leader.core.propose([normal()]), 'dropped')
-    // The only voter is another member, so this one cannot confirm a read alone.
+    // The only voter is another member, so the removed leader cannot confirm a read alone.
     group.isolate(1)
     leader.core.readIndex(1)
     group.settle()

@@ -18,8 +18,8 @@ const NO_CHANGE: ConfChange = { transition: 'auto', changes: [] }
 
 /**
  * Returns the proposals to append. A rejected configuration change becomes an empty entry, so that
- * the others keep their indexes. Only one change may be pending: the next is rejected until the
- * previous one is applied.
+ * the other proposals keep their indexes. Only one change may be pending: the next is rejected
+ * until the previous one is applied.
  */
 export function validateConfChanges(
   raft: Raft,
@@ -52,7 +52,10 @@ export function validateConfChanges(
   return { admitted: accepted, refused: hasRejectedChange }
 }
 
-/** Returns `undefined` for malformed data, which a peer may send and must not enter the log. */
+/**
+ * Decodes a change, or returns `undefined` if the data is malformed. A peer may send malformed
+ * data, which must not enter the log.
+ */
 function tryDecode(data: Uint8Array): ConfChange | undefined {
   try {
     return decodeConfChange(data)
@@ -98,7 +101,10 @@ export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   return conf
 }
 
-/** A smaller quorum may commit more entries and confirm reads. Also probes new members. */
+/**
+ * Commits entries and confirms reads again, because the new quorum may be smaller. Also probes new
+ * members.
+ */
 function onNewConfiguration(raft: Raft, leader: LeaderState): void {
   if (maybeCommit(raft)) {
     serveEarlyReads(raft, leader)

@@ -29,7 +29,7 @@ export class Inflights {
     return this.#queue.length - this.#head
   }
 
-  /** Whether nothing more may be sent. Bytes may overshoot by one message. */
+  /** Whether nothing more may be sent. The byte limit may be exceeded by one message. */
   get full(): boolean {
     return this.count >= this.#maxMessages || this.#bytes >= this.#maxBytes
   }

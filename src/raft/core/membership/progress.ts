@@ -38,7 +38,10 @@ export class Progress {
   flowPaused = false
   isLearner: boolean
   readonly inflights: Inflights
-  /** Highest commit index sent to the member. Lowered when the message was probably lost. */
+  /**
+   * Highest commit index sent to the member. It is lowered when the message that carried it was
+   * probably lost.
+   */
   #sentCommit: Index = 0
 
   constructor(next: Index, inflights: Inflights, isLearner: boolean) {
@@ -57,7 +60,7 @@ export class Progress {
     const installed = this.mode === 'snapshot' ? this.pendingSnapshot : 0
     this.#enter('probe')
     this.next = Math.max(this.match, installed) + 1
-    this.#forgetCommit()
+    this.#lowerSentCommit()
   }
 
   becomeReplicate(): void {
@@ -111,8 +114,9 @@ export class Progress {
   }
 
   /**
-   * Backs off after the member rejected the append that follows `rejected` and suggested `hint`.
-   * Returns false if the rejection is stale: the index already matches or is not the one being
+   * Backs off after the member rejected an append. `rejected` is the index that preceded the
+   * append's entries, and `hint` is the index at which the member suggests retrying. Returns false
+   * if the rejection is stale: `rejected` is already known to match, or is not the index being
    * probed.
    */
   maybeDecrease(rejected: Index, hint: Index): boolean {
@@ -124,7 +128,7 @@ export class Progress {
       this.next = Math.max(Math.min(rejected, hint + 1), this.match + 1)
       this.flowPaused = false
     }
-    this.#forgetCommit()
+    this.#lowerSentCommit()
     return true
   }
 
@@ -162,7 +166,7 @@ export class Progress {
     this.inflights.reset()
   }
 
-  #forgetCommit(): void {
+  #lowerSentCommit(): void {
     this.#sentCommit = Math.min(this.#sentCommit, this.next - 1)
   }
 }

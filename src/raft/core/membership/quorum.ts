@@ -14,7 +14,7 @@ type VoteResult = 'pending' | 'lost' | 'won'
 type AckedIndex = (peer: PeerId) => Index | undefined
 
 /** Returns the IDs as a new sorted array. */
-export function ascending(peers: Iterable<PeerId>): PeerId[] {
+export function sortedIds(peers: Iterable<PeerId>): PeerId[] {
   return [...peers].toSorted((a, b) => a - b)
 }
 
@@ -26,7 +26,7 @@ export class MajorityConfig {
 
   constructor(ids: Iterable<PeerId> = []) {
     this.#members = new Set(ids)
-    this.ids = ascending(this.#members)
+    this.ids = sortedIds(this.#members)
   }
 
   get size(): number {
@@ -102,5 +102,5 @@ export class JointConfig {
 }
 
 function union(a: readonly PeerId[], b: readonly PeerId[]): PeerId[] {
-  return ascending(new Set([...a, ...b]))
+  return sortedIds(new Set([...a, ...b]))
 }

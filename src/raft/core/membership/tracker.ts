@@ -5,7 +5,7 @@
 import type { ConfState, Index, PeerId } from '../log/entry.ts'
 import { Inflights } from './inflights.ts'
 import { Progress } from './progress.ts'
-import { ascending, JointConfig } from './quorum.ts'
+import { sortedIds, JointConfig } from './quorum.ts'
 
 /** The voters and learners. Immutable. */
 interface Membership {
@@ -91,8 +91,8 @@ export class Tracker {
     return {
       voters: voters.incoming.ids,
       votersOutgoing: voters.outgoing.ids,
-      learners: ascending(learners),
-      learnersNext: ascending(learnersNext),
+      learners: sortedIds(learners),
+      learnersNext: sortedIds(learnersNext),
       autoLeave,
     }
   }

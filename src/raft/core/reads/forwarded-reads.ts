@@ -1,7 +1,7 @@
 /**
  * Tracks the reads that a follower forwards to its leader, and assigns each an ID. IDs start at a
- * random offset, so that a response to a read from before a restart cannot match a new one, and are
- * never reused (`reused-read-id`).
+ * random offset, so that a response to a read from before a restart cannot match a new read. They
+ * are never reused (see the bug family `reused-read-id`).
  */
 import type { Random } from '../../base/random.ts'
 

@@ -33,7 +33,10 @@ export function respondToConfirmedReads(raft: Raft, leader: LeaderState): void {
     respond(raft, read, read.index)
 }
 
-/** Returns the round for a regular heartbeat: a new one with leases, otherwise the pending one. */
+/**
+ * Returns the round number to put in a regular heartbeat. With lease reads, this opens a new round.
+ * Otherwise it returns the latest round that a read is waiting for.
+ */
 export function heartbeatRound(raft: Raft, leader: LeaderState): number {
   if (raft.options.readOnly === 'lease') return leader.reads.openRound(raft.now)
   return leader.reads.pendingRound

@@ -85,7 +85,7 @@ test('a follower forwards reads and ignores responses from before a restart', (t
   if (request !== undefined) group.member(1).core.step(request)
   const delivered = group.settle()
   t.deepEqual(follower.reads, [{ index: 1, context: 42 }])
-  // After a restart, its read IDs start at a different offset.
+  // After a restart, the follower's read IDs start at a different offset.
   const [old] = ofType(delivered, 'readIndexResp')
   const restarted = new TestMember(2, { voters: [1, 2, 3] }, { random: seededRandom(99) })
   restarted.receive(append({ from: 1, to: 2, term: 1 }))

@@ -3,14 +3,15 @@
  * leader, and then responds (Ongaro §6.4).
  *
  * Leadership is confirmed by a round of heartbeats. Round numbers increase and are never reused, so
- * a late response to an earlier round cannot confirm a later one (etcd-io/etcd#20418,
- * `reused-read-id`). A response to one round also confirms all earlier rounds, because the
- * member heard from this leader, in this term, after those reads arrived.
+ * a late response to an earlier round cannot confirm a later one (see etcd-io/etcd#20418 and the
+ * bug family `reused-read-id`). A response to one round also confirms all earlier rounds, because
+ * the member heard from this leader, in this term, after the reads of those rounds arrived.
  *
  * With leases, a confirmed round also lets the leader serve reads locally for a while, measured
  * from when the round was sent, because voters reject other candidates for an election timeout
- * after hearing from the leader. A transfer overrides that rule, so the first TimeoutNow disables
- * leases for the rest of the term (`long-lease`). Source: etcd-io/raft `read_only.go`.
+ * after hearing from the leader. A leadership transfer overrides that rule, so the first TimeoutNow
+ * disables leases for the rest of the term (see the bug family `long-lease`). Source: etcd-io/raft
+ * `read_only.go`.
  */
 import type { Index, PeerId } from '../log/entry.ts'
 import type { JointConfig } from '../membership/quorum.ts'
@@ -39,7 +40,10 @@ export interface LeaseRounds {
 /** Maximum unconfirmed reads. On overflow the oldest is dropped, and its requester retries. */
 export const MAX_WAITING_READS = 16_384
 
-/** Maximum rounds tracked for the lease. Dropping the oldest only delays the lease. */
+/**
+ * Maximum number of rounds tracked for the lease. Dropping the oldest only delays the renewal of
+ * the lease.
+ */
 const MAX_OPEN_ROUNDS = 1024
 
 interface WaitingRead extends ConfirmedRead {
@@ -116,7 +120,10 @@ export class LeaderReads implements LeaseRounds {
     return !this.#leaseForfeited && tick - this.#leaseStart < leaseTicks
   }
 
-  /** Disables leases, because another member was told to campaign despite them. */
+  /**
+   * Disables leases, because another member was told to campaign and its campaign overrides the
+   * lease.
+   */
   forfeitLease(): void {
     this.#leaseForfeited = true
   }

@@ -52,7 +52,8 @@ function onAppend(raft: Raft, message: AppendRequest): void {
     at: { index, term: logTerm },
     ownTerm: raft.log.termOrZero(index),
   })
-  // The hint lets the leader back off one term per rejection, not one entry (`slow-back-off`).
+  // The hint lets the leader back off one term per rejection, not one entry (see the bug family
+  // `slow-back-off`).
   const hint = raft.log.findConflictByTerm(Math.min(index, raft.log.lastIndex), logTerm)
   raft.send({
     type: 'appResp',
@@ -78,9 +79,9 @@ function onSnapshot(raft: Raft, message: SnapshotRequest): void {
 
 /**
  * Replaces the log and configuration with the snapshot. Returns false if the snapshot is not
- * needed: it is behind the commit index, or the log already contains its last entry, in which case
- * only the commit index advances. A log with a different term at that index is discarded entirely
- * (`conflicting-log`).
+ * needed: either it is behind the commit index, or the log already contains the snapshot's last
+ * entry, in which case only the commit index advances. A log with a different term at that index is
+ * discarded entirely (see the bug family `conflicting-log`).
  */
 function restore(raft: Raft, snapshot: Snapshot): boolean {
   const { index, term, conf } = snapshot.metadata
