@@ -18,7 +18,7 @@ import type { Native } from '../../src/host/addon.ts'
 import { NetworkReconciler } from '../../src/network/network.ts'
 import { NftablesBalancer } from '../../src/network/nftables/balancer.ts'
 import { Plane } from '../../src/network/plane/plane.ts'
-import { PlaneReconciler } from '../../src/network/plane/plane-reconciler.ts'
+import { DataPlaneReconciler } from '../../src/network/plane/plane-reconciler.ts'
 import type { LoadBalancer } from '../../src/network/ports.ts'
 import { UserspaceBalancer } from '../../src/network/userspace/balancer.ts'
 import { Store } from '../../src/store/store.ts'
@@ -66,7 +66,7 @@ export class PropagationFixture {
   readonly #services: number
   readonly #components: Components
   readonly #network: NetworkReconciler
-  readonly #planeReconciler: PlaneReconciler | undefined
+  readonly #planeReconciler: DataPlaneReconciler | undefined
   readonly #timer: ApplyTimer
   #revision = 0
   #isToggled = false
@@ -87,7 +87,7 @@ export class PropagationFixture {
     )
     if (plane !== undefined) {
       const tracked = timer.plane(plane)
-      this.#planeReconciler = new PlaneReconciler(
+      this.#planeReconciler = new DataPlaneReconciler(
         { ...shared, ownTasks, plane: tracked },
         { nodeId: LOCAL_NODE },
       )

@@ -9,13 +9,13 @@ import * as fc from 'fast-check'
 import { Names } from './dns/names.ts'
 import { DesiredPlacements } from './ipvs/desired-placements.ts'
 import { DesiredFrontends } from './nftables/desired-frontends.ts'
-import { PlaneDerivation } from './plane/plane-derivation.ts'
+import { DataPlaneDerivation } from './plane/plane-derivation.ts'
 import { formatElement } from './nft/set-element.ts'
 import {
   encryptedElements,
   memberElements,
   accessKey,
-  touchedElements,
+  largeSetUpdates,
 } from './plane/plane-elements.ts'
 import { buildDesiredDataPlane } from './plane/desired-plane.ts'
 import type { DesiredDataPlane } from './plane/desired-plane.ts'
@@ -176,7 +176,7 @@ class MemberTable {
     const reachability = accessKey(desired, 'ipv4')
     if (reachability !== this.#reachability) this.texts = memberTexts(desired)
     this.#reachability = reachability
-    for (const { set, element, isDesired } of touchedElements(desired, 'ipv4', changed)) {
+    for (const { set, element, isDesired } of largeSetUpdates(desired, 'ipv4', changed)) {
       const text = `${set} ${formatElement(element)}`
       if (isDesired) this.texts.add(text)
       else this.texts.delete(text)
@@ -198,7 +198,7 @@ test('the data plane stays correct under concurrent changes', async (t) => {
     const { store } = cluster
     const relayTo = (id: string): string | undefined => cluster.relayTo(id)
     const sources = { store, nodeId: LOCAL_NODE, relayTo }
-    const derivation = new PlaneDerivation({ ...sources, slices, ownTasks: () => cluster.own })
+    const derivation = new DataPlaneDerivation({ ...sources, slices, ownTasks: () => cluster.own })
     cluster.follow({
       onStoreCommit: (commit) => derivation.onStoreCommit(commit),
       onOwnTasksChanged: () => derivation.onOwnTasksChanged(),

@@ -53,7 +53,7 @@ import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
 import { buildSetRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
-import { PLANE_SETS } from './plane-elements.ts'
+import { DATA_PLANE_SETS } from './plane-elements.ts'
 import type { IpFamily, SetName } from './plane-elements.ts'
 
 /**
@@ -66,7 +66,10 @@ const PEER_MAC_SUFFIX = '@ll,80,16'
 export function buildBaseRuleset(names: KernelNames, family: IpFamily): SetRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
   const chains = buildChains(names, FAMILY_SYNTAX[family])
-  return buildSetRules({ family, name: names.table }, { sets: PLANE_SETS, chains, addressType })
+  return buildSetRules(
+    { family, name: names.table },
+    { sets: DATA_PLANE_SETS, chains, addressType },
+  )
 }
 
 /**

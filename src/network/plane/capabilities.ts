@@ -19,7 +19,7 @@ import type { Scheduler } from '../ports.ts'
 import { findLink } from './devices.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { formatElement } from '../nft/set-element.ts'
-import { PLANE_SETS } from './plane-elements.ts'
+import { DATA_PLANE_SETS } from './plane-elements.ts'
 import { buildGuardRuleset } from './firewall/port-guard.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
 
@@ -202,7 +202,7 @@ async function probeNft(netns: string): Promise<void> {
   } as const
   const ruleset = buildBaseRuleset(kernelNames(PROBE_ID), 'ipv4')
   const script = ruleset.script((set) => {
-    const type = PLANE_SETS[set]
+    const type = DATA_PLANE_SETS[set]
     const key = type.key.map((field) => examples[field])
     return formatElement('data' in type ? { key, data: examples[type.data] } : { key })
   })

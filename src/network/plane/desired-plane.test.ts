@@ -24,8 +24,8 @@ import { findConflicts, withoutRanges } from './conflicts.ts'
 import { toIpv6Address, deriveIpv6Prefix, toIpv6Range } from '../../store/ipv6.ts'
 import { ipv4Number, ipv4Range, isInRange } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
-import { PLANE_SETS, memberElements, planeElements } from './plane-elements.ts'
-import { PLANE_VERIFY_MS, PlaneReconciler } from './plane-reconciler.ts'
+import { DATA_PLANE_SETS, memberElements, smallSetElements } from './plane-elements.ts'
+import { DATA_PLANE_VERIFY_MS, DataPlaneReconciler } from './plane-reconciler.ts'
 import type { PlaneReport } from './plane.ts'
 import { formatElement, encodeElement } from '../nft/set-element.ts'
 import { FAILURE_RETRY_MS } from '../store-follower.ts'
@@ -239,7 +239,7 @@ test('tasks with the same networks share a profile, and ranges are merged', (t) 
   fixture.task('a', ['front', 'back'])
   fixture.task('b', ['back', 'front'], { address: '10.32.1.3' })
   fixture.task('c', [], { address: '10.32.1.4' })
-  const ipv4Elements = planeElements(fixture.desired(), 'ipv4')
+  const ipv4Elements = smallSetElements(fixture.desired(), 'ipv4')
   t.deepEqual(ipv4Elements.virtual, [{ key: ['10.96.0.0-10.96.1.255'] }])
   t.deepEqual(ipv4Elements.inside.map(formatElement), [
     '10.32.1.0-10.32.2.255',
@@ -251,7 +251,7 @@ test('tasks with the same networks share a profile, and ranges are merged', (t) 
   t.deepEqual(ipv4Elements.insiders, [])
   t.is(ipv4Elements.sources.length, 3)
   t.deepEqual(ipv4Elements.peers[0]?.data, String(0x0a20_0200))
-  const ipv6Elements = planeElements(fixture.desired(), 'ipv6')
+  const ipv6Elements = smallSetElements(fixture.desired(), 'ipv6')
   t.regex(
     ipv6Elements.virtual.map(formatElement).join(),
     /^fd\w\w:\w+:\w+::a60:0-fd\w\w:\w+:\w+::a60:1ff$/,
@@ -271,7 +271,7 @@ test('merging ranges is independent of their order and nesting', (t) => {
     fc.property(fc.array(range, { maxLength: 12 }), fc.nat(2 ** 32 - 1), (ranges, probe) => {
       const fixture = new Fixture()
       const desired = { ...fixture.desired(), insideRanges: ranges }
-      const merged = planeElements(desired, 'ipv4').inside.map((element) => {
+      const merged = smallSetElements(desired, 'ipv4').inside.map((element) => {
         const [first, last] = formatElement(element)
           .split('-')
           .map((text) => ipv4Number(text))
@@ -293,7 +293,7 @@ test('merging ranges is independent of their order and nesting', (t) => {
 
 test('a range encodes as two elements, or one if it ends at the last address', (t) => {
   const encode = (text: string): string[] =>
-    encodeElement(PLANE_SETS.inside, { key: [text] }).map(({ key, isIntervalEnd }) => {
+    encodeElement(DATA_PLANE_SETS.inside, { key: [text] }).map(({ key, isIntervalEnd }) => {
       return `${addressText(2, key[0] ?? new Uint8Array())}${isIntervalEnd === true ? ' end' : ''}`
     })
   t.deepEqual(encode('10.0.0.0-10.0.255.255'), ['10.0.0.0', '10.1.0.0 end'])
@@ -351,7 +351,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   const { store } = fixture
   const clock = new ManualClock()
   const plane = new RecordingDataPlane()
-  const reconciler = new PlaneReconciler(
+  const reconciler = new DataPlaneReconciler(
     { store, plane, clock, log: silentLogger },
     { nodeId: 'here' },
   )
@@ -378,7 +378,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   })
   await clock.advance(1_000)
   t.is(plane.applied.length, settled)
-  await clock.advance(PLANE_VERIFY_MS)
+  await clock.advance(DATA_PLANE_VERIFY_MS)
   t.is(plane.forgotten, 1)
   t.is(plane.applied.length, settled + 1)
 
@@ -391,7 +391,7 @@ test('the reconciler follows the store but ignores task status updates', async (
   await reconciler.stop()
   const stopped = plane.applied.length
   fixture.node('late', 3)
-  await clock.advance(PLANE_VERIFY_MS)
+  await clock.advance(DATA_PLANE_VERIFY_MS)
   t.is(plane.applied.length, stopped)
 })
 
@@ -400,7 +400,7 @@ test('progress advances after an apply, even a failed one, and immediately for i
   const { store } = fixture
   const clock = new ManualClock()
   const plane = new RecordingDataPlane()
-  const reconciler = new PlaneReconciler(
+  const reconciler = new DataPlaneReconciler(
     { store, plane, clock, log: silentLogger },
     { nodeId: 'here' },
   )

@@ -43,9 +43,7 @@ export interface DataPlaneInputs {
   /** Returns the relay node for `nodeId`, or undefined for a direct path, which is the default. */
   readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
   readonly reachabilityOf?: ReachabilityLookup
-  /**
-   * Whether to send and accept packets over the mesh even when no peer needs it. Defaults to false.
-   */
+  /** Whether to run the mesh packet carrier even when no peer needs it. Defaults to false. */
   readonly carries?: () => boolean
 }
 
@@ -67,8 +65,7 @@ export interface DataPlanePeer {
   readonly macAddress: string
   /**
    * The mark for connections that arrived through this peer, and the number of the routing table
-   * that leads back to the peer. The mark is even; setting the lowest bit selects the encrypted
-   * path.
+   * that leads back to the peer. The mark is even; its lowest bit selects the encrypted path.
    */
   readonly mark: number
 }
@@ -102,10 +99,7 @@ export interface DataPlaneNetwork {
   readonly hasIpv6: boolean
 }
 
-/**
- * Maps each node ID to the node's public key, if any, and whether its traffic uses WireGuard
- * (`isOpen`).
- */
+/** Each node's public key, if any, and whether its traffic uses WireGuard (`isOpen`), by ID. */
 export type WireguardPeers = ReadonlyMap<
   string,
   { readonly key: string | undefined; readonly isOpen: boolean }
@@ -174,10 +168,7 @@ export function buildDesiredDataPlane(inputs: DataPlaneInputs): DesiredDataPlane
   }
 }
 
-/**
- * Derives the part of the desired data plane that depends only on nodes and networks. Returns
- * undefined until the node has a subnet.
- */
+/** Derives the {@link DataPlaneBase}. Returns undefined until the node has a subnet. */
 export function buildDataPlaneBase(inputs: DataPlaneInputs): DataPlaneBase | undefined {
   const { store, nodeId } = inputs
   const cluster = store.cluster()
@@ -218,10 +209,7 @@ export function networksById(store: StoreView): Networks {
   return new Map(store.list('networks').map((network) => [network.id, network]))
 }
 
-/**
- * The fields that the data plane uses of a placed task, that is, a task that holds an overlay
- * address.
- */
+/** The fields that the data plane needs from a task that holds an overlay address. */
 export type PlacedTask = Pick<Task, 'id' | 'nodeId' | 'address' | 'networks'>
 
 /** Converts an attached container to a task. Returns undefined if its networks are gone. */

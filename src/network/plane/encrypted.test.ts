@@ -93,10 +93,10 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
   await overlay.serve(s2.netns, s2.id)
   t.is(await overlay.requestAsync(s1.netns, s2.address), `s2 ${s1.address}`)
   const { vxlan, table } = kernelNames(n1.id)
-  const count = (netns: string, rule: string): string =>
+  const addCounter = (netns: string, rule: string): string =>
     overlay.run(netns, `nft 'table ip seen { chain c { ${rule} counter; }; }'`)
-  count(n1.netns, 'type filter hook output priority 0; udp dport 4789')
-  const sent = (): string =>
+  addCounter(n1.netns, 'type filter hook output priority 0; udp dport 4789')
+  const sentPackets = (): string =>
     /packets (\d+)/.exec(overlay.run(n1.netns, 'nft list table ip seen'))?.[1] ?? ''
 
   // Simulate a node that has not learned the route to the other task yet.
@@ -106,11 +106,11 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
      ip route add ${s2.address} via 10.32.2.0 dev ${vxlan} onlink`,
   )
   t.is(await overlay.requestAsync(s1.netns, s2.address), 'lost')
-  t.is(sent(), '0')
+  t.is(sentPackets(), '0')
   // Simulate a node that does not support encrypted networks.
   overlay.run(n1.netns, `nft flush chain ip ${table} tunnel`)
   t.is(await overlay.requestAsync(s1.netns, s2.address), 'lost')
-  t.not(sent(), '0')
+  t.not(sentPackets(), '0')
 
   n1.plane.forget()
   overlay.run(n1.netns, `ip route del ${s2.address}`)

@@ -1,14 +1,14 @@
-/** Converts the plane's addresses to IPv4 or IPv6. This module is pure. */
+/** Converts the data plane's IPv4 addresses to a given address family. This module is pure. */
 import { toIpv6Address, toIpv6Range } from '../../store/ipv6.ts'
 import type { IpFamily } from './plane-elements.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** Returns the address families that the plane uses. */
+/** Returns the address families that the data plane uses. */
 export function enabledFamilies(desired: DesiredDataPlane): readonly IpFamily[] {
   return desired.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
 }
 
-/** Converts a plane address to the given family. */
+/** Converts one of the data plane's IPv4 addresses to the given family. */
 export function addressInFamily(
   desired: DesiredDataPlane,
   family: IpFamily,
@@ -30,7 +30,7 @@ export function encryptedHop(desired: DesiredDataPlane, family: IpFamily, addres
     : addressInFamily(desired, family, address)
 }
 
-/** Converts a plane range to the given family. */
+/** Converts one of the data plane's IPv4 ranges to the given family. */
 export function rangeInFamily(desired: DesiredDataPlane, family: IpFamily, range: string): string {
   const { ipv6Prefix } = desired
   return family === 'ipv4' || ipv6Prefix === undefined ? range : toIpv6Range(ipv6Prefix, range)

@@ -1,4 +1,6 @@
-/** Tests that the plane coexists with a host's own rules, and that neither breaks the other. */
+/**
+ * Tests that the data plane coexists with a host's own rules, and that neither breaks the other.
+ */
 import { at } from '../../base/assert.ts'
 import { taskMac } from '../../host/kernel-names.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
@@ -49,7 +51,7 @@ kernelTest(
 )
 
 kernelTest(
-  'other programs never see our marks, keep their own and cannot divert replies',
+  'other programs never see our packet marks, keep their own marks and cannot divert replies',
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 2)
     const [ingress, backend] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
@@ -98,7 +100,7 @@ kernelTest(
 )
 
 kernelTest(
-  'a host only routes between its own networks if it did so before',
+  'a host forwards between its own networks only if it did so before the data plane was set up',
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 3)
     const settings = ['', 'ip_forward', 'conf/eth0/forwarding']

@@ -1,5 +1,5 @@
 /**
- * Tests IPv6 services across several nodes against this machine's kernel, using the plane, the
+ * Tests IPv6 services across several nodes against this machine's kernel, using the data plane, the
  * nftables balancer and the desired state from the store. Each server replies with the source
  * address that it sees. The client's own address must arrive unchanged, and the reply must return
  * through the ingress node. Requires root, the addon, nft and busybox, and reports any that are
@@ -56,8 +56,8 @@ async function applyBalancers(
 ): Promise<void> {
   for (const { id: nodeId, netns } of overlay.nodes) {
     const table = kernelNames(nodeId).balancerTable
-    const parts = { native, clock: systemClock, log: silentLogger }
-    const balancer = await NftablesBalancer.open(parts, { table, netns })
+    const components = { native, clock: systemClock, log: silentLogger }
+    const balancer = await NftablesBalancer.open(components, { table, netns })
     t.teardown(() => balancer.close())
     const inputs = { store: overlay.store, routed: true, hasVirtualAddresses: true }
     const options = { nodeId, listenAddress: '0.0.0.0', hasIpv6: true }

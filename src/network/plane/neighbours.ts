@@ -1,4 +1,7 @@
-/** Neighbour and forwarding entries for the plane's devices, which do not learn any themselves. */
+/**
+ * Neighbour and forwarding entries for the data plane's devices, which do not learn entries from
+ * traffic.
+ */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import {
   decodeForwardingEntry,

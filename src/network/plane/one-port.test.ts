@@ -6,7 +6,7 @@ import { at } from '../../base/assert.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 
-const PUBLISHED = 8080
+const PUBLISHED_PORT = 8080
 const CLIENT_PORT = 4999
 
 /** Replies to each word with the sender's address and port, and keeps the connection open. */
@@ -24,7 +24,7 @@ const CLIENT = `
   const { connect } = require('net')
   const { once } = require('events')
   const dial = async (host) => {
-    const socket = connect({ host, port: ${PUBLISHED}, localPort: ${CLIENT_PORT} })
+    const socket = connect({ host, port: ${PUBLISHED_PORT}, localPort: ${CLIENT_PORT} })
     await once(socket, 'connect')
     return socket
   }
@@ -56,12 +56,12 @@ kernelTest('one client port reaches the same replica through every node', async 
     overlay.run(
       netns,
       `nft 'table ip balancer { chain pre { type nat hook prerouting priority dstnat;
-        ip daddr ${address} tcp dport ${PUBLISHED} dnat to ${replica.address}:80; }; }'`,
+        ip daddr ${address} tcp dport ${PUBLISHED_PORT} dnat to ${replica.address}:80; }; }'`,
     )
   }
   const hosts = overlay.nodes.map(({ address }) => address)
-  // The first node to be contacted gets the original port, and the tunnels must stay consistent in
-  // either order.
+  // The connection through the first node keeps the original port, so test the nodes in both
+  // orders.
   for (const order of [hosts, hosts.toReversed()]) {
     const command = `'${process.execPath}' -e "$(cat <<'N'\n${CLIENT}\nN\n)" ${order.join(' ')} || true`
     const replies = overlay.run(overlay.client, command).split('\n')

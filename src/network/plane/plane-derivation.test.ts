@@ -1,19 +1,19 @@
-/** Tests the cost of deriving the plane incrementally. */
+/** Tests the cost of deriving the desired data plane incrementally. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, taskDraft, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { PlaneDerivation } from './plane-derivation.ts'
+import { DataPlaneDerivation } from './plane-derivation.ts'
 
 const HERE = 'n0'
 
 /** Creates a cluster with the overlay network `a`, and a derivation that follows its store. */
-function createFixture(): { store: Store; derivation: PlaneDerivation } {
+function createFixture(): { store: Store; derivation: DataPlaneDerivation } {
   const store = new Store()
   const slices = new TimeSlices({ monotonicMs: () => 0 })
-  const derivation = new PlaneDerivation({ store, nodeId: HERE, slices })
+  const derivation = new DataPlaneDerivation({ store, nodeId: HERE, slices })
   store.onCommit((commit) => derivation.onStoreCommit(commit))
   const network = { id: 'a', spec: { Name: 'a' }, subnet: '10.90.0.0/16' }
   writeTo(
@@ -34,7 +34,7 @@ function createTask(id: string, nodeId: string, address: string): Action {
   return { type: 'create', table: 'tasks', object: taskDraft(id, { nodeId, address, networks }) }
 }
 
-test('unchanged lists keep their identity, and unchanged members are not touched', async (t) => {
+test('unchanged lists are reused, and unchanged members are not reported as changed', async (t) => {
   const { store, derivation } = createFixture()
   writeTo(
     store,

@@ -1,10 +1,11 @@
 /**
- * Derives the desired plane incrementally. The result equals `buildDesiredDataPlane` for the whole
- * store, but the cost does not grow with the store's size. Unchanged lists keep their identity.
+ * Derives the desired data plane incrementally. The result equals that of `buildDesiredDataPlane`
+ * for the whole store, but the cost does not grow with the store's size. A list that has not
+ * changed is returned as the same object.
  *
  * Network members are reference-counted, once for each task or service that holds the address, and
- * an address is removed with its last holder. The sets in a derived plane belong to this object and
- * change on the next `derive`, which also reports the addresses that changed.
+ * an address is removed with its last holder. The sets in a result belong to this object and change
+ * on the next `derive`, which also reports the addresses that changed.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -38,28 +39,28 @@ import type {
 /** The addresses that joined or left each network, keyed by network ID. */
 export type ChangedAddresses = ReadonlyMap<string, ReadonlySet<string>>
 
-interface DerivedPlane {
+interface DerivedDataPlane {
   readonly desired: DesiredDataPlane
   /** The members that may have changed since the previous derivation. */
   readonly touched: ChangedAddresses
 }
 
-interface PlaneSources extends Omit<DataPlaneInputs, 'own'> {
+interface DerivationSources extends Omit<DataPlaneInputs, 'own'> {
   readonly slices: Pick<TimeSlices, 'maybeYield'>
   /** Defaults to this node's tasks in the store. */
   readonly ownTasks?: (() => readonly Task[]) | undefined
 }
 
-/** Derives planes incrementally. */
-export class PlaneDerivation {
-  readonly #sources: PlaneSources
+/** Derives the desired data plane incrementally. */
+export class DataPlaneDerivation {
+  readonly #sources: DerivationSources
   /** The part derived from nodes and networks; undefined when it is out of date. */
   #base: DataPlaneBase | undefined
   #networks: Networks = new Map()
   readonly #members = new Map<string, CountedMembers>()
   /** The memberships of each task and service, keyed by table and ID. */
   readonly #memberships = new Map<string, readonly Membership[]>()
-  readonly #touched = new Map<string, Set<string>>()
+  readonly #changedAddresses = new Map<string, Set<string>>()
   readonly #ownTasks: TaskSnapshot
   #tasks: readonly DataPlaneTask[] = []
   #isAllDirty = true
@@ -67,7 +68,7 @@ export class PlaneDerivation {
   readonly #dirtyTasks = new Set<string>()
   readonly #dirtyServices = new Set<string>()
 
-  constructor(sources: PlaneSources) {
+  constructor(sources: DerivationSources) {
     this.#sources = sources
     const { store, nodeId, ownTasks } = sources
     this.#ownTasks = new TaskSnapshot(ownTasks ?? (() => store.find('tasks', 'nodeId', nodeId)))
@@ -76,12 +77,12 @@ export class PlaneDerivation {
   /** Total number of entries held. None are kept for deleted objects. */
   get size(): number {
     const dirty = this.#dirtyTasks.size + this.#dirtyServices.size
-    return this.#members.size + this.#memberships.size + this.#touched.size + dirty
+    return this.#members.size + this.#memberships.size + this.#changedAddresses.size + dirty
   }
 
   /**
-   * Records a commit and returns whether it affects the plane. Most commits only update task
-   * status.
+   * Records a commit and returns whether it affects the data plane. Most commits do not, because
+   * they only update task status.
    */
   onStoreCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
@@ -102,8 +103,8 @@ export class PlaneDerivation {
     this.#base = undefined
   }
 
-  /** Returns the current desired plane, or undefined until the node has a subnet. */
-  async derive(): Promise<DerivedPlane | undefined> {
+  /** Returns the current desired data plane, or undefined until the node has a subnet. */
+  async derive(): Promise<DerivedDataPlane | undefined> {
     this.#base ??= buildDataPlaneBase(this.#sources)
     const base = this.#base
     if (base === undefined) {
@@ -111,7 +112,7 @@ export class PlaneDerivation {
       return undefined
     }
     if (this.#isAllDirty) this.#markAllDirty()
-    this.#refreshOwn(base)
+    this.#refreshOwnTasks(base)
     for (const id of this.#dirtyTasks) {
       this.#dirtyTasks.delete(id)
       this.#setMemberships(`tasks ${id}`, this.#membershipsOf(this.#placedTask(id)))
@@ -126,12 +127,12 @@ export class PlaneDerivation {
       )
       await this.#sources.slices.maybeYield()
     }
-    const touched = new Map(this.#touched)
-    this.#touched.clear()
+    const touched = new Map(this.#changedAddresses)
+    this.#changedAddresses.clear()
     const desired = {
       ...base,
       tasks: this.#tasks,
-      networks: this.#planeNetworks(),
+      networks: this.#buildNetworks(),
       encrypted: this.#membersOf(ENCRYPTED_NETWORK_ID),
     }
     return { desired, touched }
@@ -158,7 +159,7 @@ export class PlaneDerivation {
   }
 
   #onChange(change: Change): boolean {
-    if (!affectsPlane(change)) return false
+    if (!affectsDataPlane(change)) return false
     switch (change.table) {
       case 'tasks':
         this.#dirtyTasks.add(change.id)
@@ -181,7 +182,7 @@ export class PlaneDerivation {
     return true
   }
 
-  #refreshOwn(base: DataPlaneBase): void {
+  #refreshOwnTasks(base: DataPlaneBase): void {
     const changed = this.#ownTasks.refresh()
     if (changed === undefined) return
     for (const { id } of changed) this.#dirtyTasks.add(id)
@@ -195,7 +196,7 @@ export class PlaneDerivation {
   }
 
   /** Looks up a task. For its own tasks, a node trusts its local state over the store. */
-  #task(id: string): Task | undefined {
+  #findTask(id: string): Task | undefined {
     const { store, nodeId, ownTasks } = this.#sources
     const own = this.#ownTasks.get(id)
     if (own !== undefined) return own
@@ -204,7 +205,7 @@ export class PlaneDerivation {
   }
 
   #placedTask(id: string): PlacedTask | undefined {
-    const task = this.#task(id)
+    const task = this.#findTask(id)
     if (task !== undefined) return isPlaced(task) ? task : undefined
     const attachment = this.#sources.store.get('attachments', id)
     return attachment && toPlacedTask(attachment, this.#networks)
@@ -222,13 +223,13 @@ export class PlaneDerivation {
       const members = this.#membersOf(networkId)
       members.add(address)
       this.#members.set(networkId, members)
-      this.#touch(networkId, address)
+      this.#recordChange(networkId, address)
     }
     for (const [networkId, address] of before) {
       const members = this.#membersOf(networkId)
       members.remove(address)
       if (members.size === 0) this.#members.delete(networkId)
-      this.#touch(networkId, address)
+      this.#recordChange(networkId, address)
     }
     if (after.length === 0) this.#memberships.delete(key)
     else this.#memberships.set(key, after)
@@ -239,13 +240,13 @@ export class PlaneDerivation {
     return this.#members.get(networkId) ?? new CountedMembers()
   }
 
-  #touch(networkId: string, address: string): void {
-    const addresses = this.#touched.get(networkId)
-    if (addresses === undefined) this.#touched.set(networkId, new Set([address]))
+  #recordChange(networkId: string, address: string): void {
+    const addresses = this.#changedAddresses.get(networkId)
+    if (addresses === undefined) this.#changedAddresses.set(networkId, new Set([address]))
     else addresses.add(address)
   }
 
-  #planeNetworks(): DataPlaneNetwork[] {
+  #buildNetworks(): DataPlaneNetwork[] {
     const ids = new Set(this.#tasks.flatMap((task) => task.networkIds))
     return [...ids].toSorted().map((id) => ({
       id,
@@ -282,8 +283,8 @@ class CountedMembers implements Members {
   }
 }
 
-/** Whether a change can affect the plane. */
-function affectsPlane(change: Change): boolean {
+/** Whether a change can affect the data plane. */
+function affectsDataPlane(change: Change): boolean {
   const { table, before, after } = change
   if (before === undefined || after === undefined) return true
   switch (table) {

@@ -1,5 +1,5 @@
 /**
- * Derives the elements of the plane's nftables sets and maps from the desired plane, for both
+ * Derives the elements of the data plane's nftables sets and maps from the desired state, for both
  * address families. This module is pure.
  */
 import { createHash } from 'node:crypto'
@@ -14,7 +14,7 @@ import type { DataPlaneNetwork, DataPlaneTask, DesiredDataPlane } from './desire
 export type IpFamily = 'ipv4' | 'ipv6'
 
 /** All sets and maps, under the names that the rules use. */
-export const PLANE_SETS = {
+export const DATA_PLANE_SETS = {
   /** Ranges of virtual addresses. */
   virtual: { key: ['address'], isInterval: true },
   /** All of the cluster's ranges. */
@@ -25,7 +25,7 @@ export const PLANE_SETS = {
   gateways: { key: ['address'] },
   /** The IP and MAC address pairs that may send on the bridge. */
   sources: { key: ['address', 'ether_addr'] },
-  /** Maps a task's address to its profile. */
+  /** Maps a task's address to its profile, the number that represents its set of networks. */
   profiles: { key: ['address'], data: 'mark' },
   /** Pairs of a profile and an address that it can reach. */
   members: { key: ['mark', 'address'] },
@@ -39,13 +39,13 @@ export const PLANE_SETS = {
   peers: { key: ['ether_addr'], data: 'mark' },
   /** Marks that route back to a peer, over the plain or the encrypted path. */
   returns: { key: ['mark'] },
-  /** Addresses of peer nodes. Their requests through this node are masqueraded. */
+  /** Addresses of peer nodes. Requests that peers send through this node are masqueraded. */
   nodes: { key: ['address'] },
   /** The UDP port of the tunnel. */
   tunnel_port: { key: ['inet_service'] },
 } as const satisfies Readonly<Record<string, SetType>>
 
-export type SetName = keyof typeof PLANE_SETS
+export type SetName = keyof typeof DATA_PLANE_SETS
 
 /** Sets that grow with the number of tasks in the cluster. */
 type LargeSet = 'members' | 'encrypted'
@@ -54,10 +54,10 @@ type LargeSet = 'members' | 'encrypted'
 type SmallSet = Exclude<SetName, LargeSet>
 
 /** The desired elements of the small sets in one family. */
-type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
+type SmallSetElements = Readonly<Record<SmallSet, readonly SetElement[]>>
 
 /** Returns the desired elements of all sets except the large ones. */
-export function planeElements(desired: DesiredDataPlane, family: IpFamily): PlaneElements {
+export function smallSetElements(desired: DesiredDataPlane, family: IpFamily): SmallSetElements {
   const { tasks } = desired
   const address = addressConverter(desired, family)
   const ranges = (prefixes: readonly string[]): SetElement[] =>
@@ -187,20 +187,20 @@ export function* encryptedElements(
   for (const member of desired.encrypted) yield { key: [address(member)] }
 }
 
-/** Returns the elements of the large sets to add or remove for the `touched` addresses. */
-export function touchedElements(
+/** Returns the elements of the large sets to add or remove for the `changed` addresses. */
+export function largeSetUpdates(
   desired: DesiredDataPlane,
   family: IpFamily,
-  touched: ReadonlyMap<string, ReadonlySet<string>>,
+  changed: ReadonlyMap<string, ReadonlySet<string>>,
 ): ElementUpdate<LargeSet>[] {
   const address = addressConverter(desired, family)
-  const encrypted = [...(touched.get(ENCRYPTED_NETWORK_ID) ?? [])].map((member) => ({
+  const encrypted = [...(changed.get(ENCRYPTED_NETWORK_ID) ?? [])].map((member) => ({
     set: 'encrypted' as const,
     element: { key: [address(member)] },
     isDesired: desired.encrypted.has(member),
   }))
   const members = listProfileAccess(desired, family).flatMap(({ profile, networks }) => {
-    const addresses = new Set(networks.flatMap(({ id }) => [...(touched.get(id) ?? [])]))
+    const addresses = new Set(networks.flatMap(({ id }) => [...(changed.get(id) ?? [])]))
     return [...addresses].map((member) => ({
       set: 'members' as const,
       element: { key: [profile, address(member)] },
@@ -210,7 +210,7 @@ export function touchedElements(
   return [...encrypted, ...members]
 }
 
-/** Returns a function that converts a plane address to the given family. */
+/** Returns a function that converts the data plane's IPv4 addresses to the given family. */
 function addressConverter(
   { ipv6Prefix }: DesiredDataPlane,
   family: IpFamily,

@@ -1,6 +1,6 @@
 /**
- * Keeps the plane in line with the store (`plane-derivation.ts`). Once a minute the whole state is
- * compared with the kernel, which restores anything that another program has deleted.
+ * Keeps the data plane in sync with the store (`plane-derivation.ts`). Once a minute the whole
+ * state is compared with the kernel, which restores anything that another program has deleted.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
@@ -11,23 +11,23 @@ import type { OwnTasks } from '../own-tasks.ts'
 import type { TunnelReachability } from '../paths/tunnel-prober.ts'
 import { StoreFollower } from '../store-follower.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { PlaneDerivation } from './plane-derivation.ts'
+import { DataPlaneDerivation } from './plane-derivation.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
 import type { PlaneReport } from './plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Interval between full comparisons with the kernel. */
-export const PLANE_VERIFY_MS = 60_000
+export const DATA_PLANE_VERIFY_MS = 60_000
 
-/** The part of `Plane` that the reconciler uses. */
-export interface AppliedPlane {
+/** The part of the data plane that the reconciler uses. */
+export interface ReconciledDataPlane {
   apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport>
   forget(): void
 }
 
-interface PlaneComponents {
+interface DataPlaneComponents {
   readonly store: StoreView
-  readonly plane: AppliedPlane
+  readonly plane: ReconciledDataPlane
   readonly clock: Clock
   readonly log: Logger
   /** Defaults to this node's tasks in the store. */
@@ -40,7 +40,7 @@ interface PlaneComponents {
 export interface PeerRelays {
   /** Returns the node that relays packets to `nodeId`, or undefined for a direct path. */
   relayTo(nodeId: string): string | undefined
-  /** Returns which packets the tunnel to a node lets through. Defaults to all. */
+  /** Returns which packet sizes the tunnel to a node delivers. Defaults to all. */
   reachabilityOf?(nodeId: string): TunnelReachability
   /**
    * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
@@ -50,19 +50,19 @@ export interface PeerRelays {
   onChange(listener: () => void): () => void
 }
 
-/** Keeps a plane in line with the store. */
-export class PlaneReconciler {
-  readonly #components: PlaneComponents
-  readonly #derivation: PlaneDerivation
+/** Keeps a data plane in sync with the store. */
+export class DataPlaneReconciler {
+  readonly #components: DataPlaneComponents
+  readonly #derivation: DataPlaneDerivation
   readonly #follower: StoreFollower
   #verifyTimer: Timer | undefined
   #problems: readonly string[] = []
   #desired: DesiredDataPlane | undefined
 
-  constructor(components: PlaneComponents, { nodeId }: { readonly nodeId: string }) {
+  constructor(components: DataPlaneComponents, { nodeId }: { readonly nodeId: string }) {
     this.#components = components
     const { store, clock, ownTasks, relays: links } = components
-    const derivation = new PlaneDerivation({
+    const derivation = new DataPlaneDerivation({
       store,
       nodeId,
       slices: new TimeSlices(clock),
@@ -76,12 +76,15 @@ export class PlaneReconciler {
     this.#follower = new StoreFollower({ store, clock, ownTasks, links, derivation, pass })
   }
 
-  /** Human-readable descriptions of the current problems, including nodes that are not peers. */
+  /**
+   * Human-readable descriptions of the current problems, including why some nodes are not reached
+   * through the tunnel.
+   */
   get problems(): readonly string[] {
     return [...this.#problems, ...(this.#desired?.notes ?? [])]
   }
 
-  /** The store index that the plane has caught up with. */
+  /** The store index that the data plane has caught up with. */
   get progress(): AppliedProgress {
     return this.#follower.progress
   }
@@ -97,7 +100,7 @@ export class PlaneReconciler {
     this.#scheduleVerify()
   }
 
-  /** Signals that one of the plane's inputs outside the store has changed. */
+  /** Signals that one of the data plane's inputs outside the store has changed. */
   markDirty(): void {
     this.#follower.markDirty()
   }
@@ -110,7 +113,9 @@ export class PlaneReconciler {
     return this.#follower.ensure()
   }
 
-  /** Stops following the store. The plane stays in place, because tasks and other nodes use it. */
+  /**
+   * Stops following the store. The data plane stays in place, because tasks and other nodes use it.
+   */
   stop(): Promise<void> {
     this.#verifyTimer?.cancel()
     return this.#follower.stop()
@@ -143,7 +148,7 @@ export class PlaneReconciler {
   }
 
   #scheduleVerify(): void {
-    this.#verifyTimer = this.#components.clock.after(PLANE_VERIFY_MS, () => {
+    this.#verifyTimer = this.#components.clock.after(DATA_PLANE_VERIFY_MS, () => {
       this.#components.plane.forget()
       this.#follower.markDirty()
       this.#scheduleVerify()

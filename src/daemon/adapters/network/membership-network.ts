@@ -23,8 +23,8 @@ import { NetworkReconciler } from '../../../network/network.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { gatewayOf } from '../../../base/ipv4.ts'
 import type { Plane } from '../../../network/plane/plane.ts'
-import { PlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
-import type { AppliedPlane } from '../../../network/plane/plane-reconciler.ts'
+import { DataPlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
+import type { ReconciledDataPlane } from '../../../network/plane/plane-reconciler.ts'
 import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../../network/ports.ts'
 import { overlayPath, withWireguard } from '../../../network/underlay.ts'
 import type { OverlayPath } from '../../../network/underlay.ts'
@@ -67,7 +67,7 @@ interface KernelNetworking {
   readonly plane: Plane
   readonly carrier: PacketCarrier | undefined
   readonly balancer: KernelBalancer
-  readonly reconciler: PlaneReconciler
+  readonly reconciler: DataPlaneReconciler
   readonly paths: OverlayPaths
   readonly wireguard: WireguardPaths
 }
@@ -266,7 +266,7 @@ async function openKernel(
     const paths = new OverlayPaths({ clock, log, links, openEcho })
     const changed = (): void => reconciler.markDirty()
     const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
-    const reconciler = new PlaneReconciler(
+    const reconciler = new DataPlaneReconciler(
       {
         store,
         plane: withPathUpdates({ paths, wireguard }, plane),
@@ -291,7 +291,7 @@ async function openKernel(
 function withPathUpdates(
   { paths, wireguard }: Pick<KernelNetworking, 'paths' | 'wireguard'>,
   plane: Plane,
-): AppliedPlane {
+): ReconciledDataPlane {
   return {
     apply: async (desired, touched) => {
       const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
@@ -304,7 +304,7 @@ function withPathUpdates(
 }
 
 /** Adapts the data plane to the interface used for connecting tasks. */
-function toTaskDataPlane(plane: Plane, reconciler: PlaneReconciler): TaskDataPlane {
+function toTaskDataPlane(plane: Plane, reconciler: DataPlaneReconciler): TaskDataPlane {
   return {
     ensure: () => reconciler.ensure(),
     guards: (taskId) => plane.guards(taskId),

@@ -10,9 +10,9 @@ import type { ChangedAddresses } from '../plane-derivation.ts'
 import {
   encryptedElements,
   memberElements,
-  planeElements,
+  smallSetElements,
   accessKey,
-  touchedElements,
+  largeSetUpdates,
 } from '../plane-elements.ts'
 import type { IpFamily, SetName } from '../plane-elements.ts'
 import { buildBaseRuleset } from '../base-ruleset.ts'
@@ -48,14 +48,14 @@ export class Firewall {
     this.#last = undefined
     const access = accessKey(desired, family)
     const small =
-      last && isSameExceptMembers(last.desired, desired) ? {} : planeElements(desired, family)
+      last && isSameExceptMembers(last.desired, desired) ? {} : smallSetElements(desired, family)
     const large = {
       members: memberElements(desired, family),
       encrypted: encryptedElements(desired, family),
     }
     const changes = await this.#table.change(
       touched !== undefined && last?.reach === access
-        ? { fullSets: small, updates: touchedElements(desired, family, touched) }
+        ? { fullSets: small, updates: largeSetUpdates(desired, family, touched) }
         : { fullSets: { ...small, ...large } },
     )
     this.#last = { desired, reach: access }
