@@ -42,8 +42,7 @@ const ROLE_NAMES = {
   leader: 'leader',
 } as const
 
-const formatLogPosition = ({ term, index }: EntryId): string =>
-  `[logterm: ${term}, index: ${index}]`
+const formatEntryId = ({ term, index }: EntryId): string => `[logterm: ${term}, index: ${index}]`
 const formatSnapshotId = ({ term, index }: EntryId): string => `[index: ${index}, term: ${term}]`
 
 const electionFormatters = {
@@ -52,7 +51,7 @@ const electionFormatters = {
   campaignRefused: (id, { reason, term }) => formatBlockedCampaign(id, reason, term),
   voteRequested: (id, { kind, to, last, term }) => [
     'info',
-    `${id} ${formatLogPosition(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
+    `${id} ${formatEntryId(last)} sent ${messageName(kind)} request to ${hex(to)} at term ${term}`,
   ],
   voteAnswered: (id, event) => formatVoteDecision(id, event),
   voteReceived: (id, { kind, from, granted, term }) => [
@@ -111,7 +110,7 @@ const proposalFormatters = {
 const replicationFormatters = {
   appendRefused: (id, { from, at, ownTerm }) => [
     'debug',
-    `${id} ${formatLogPosition({ term: ownTerm, index: at.index })} rejected MsgApp ${formatLogPosition(at)} from ${hex(from)}`,
+    `${id} ${formatEntryId({ term: ownTerm, index: at.index })} rejected MsgApp ${formatEntryId(at)} from ${hex(from)}`,
   ],
   appendRefusal: (id, { from, index, hint }) => [
     'debug',
@@ -264,7 +263,7 @@ function formatVoteDecision(id: string, event: EventOf<'voteAnswered'>): LogLine
   const verb = { granted: 'cast', refused: 'rejected', ignored: 'ignored' }[decision]
   const localState = `[logterm: ${last.term}, index: ${last.index}, vote: ${hex(vote)}]`
   const direction = decision === 'granted' ? 'for' : 'from'
-  const target = `${direction} ${hex(candidate)} ${formatLogPosition(candidateLast)}`
+  const target = `${direction} ${hex(candidate)} ${formatEntryId(candidateLast)}`
   const text = `${id} ${localState} ${verb} ${messageName(kind)} ${target} at term ${term}`
   const lease = `: lease is not expired (remaining ticks: ${leaseTicks})`
   return ['info', decision === 'ignored' ? text + lease : text]

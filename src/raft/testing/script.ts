@@ -26,7 +26,7 @@ export interface ScriptCase {
    */
   readonly args: readonly ScriptArgument[]
   readonly input: string
-  /** Ends in a newline. */
+  /** The expected output. Every line ends in a newline. */
   readonly expected: string
 }
 
@@ -39,7 +39,7 @@ const SEPARATOR = '----'
 
 /** Parses a script into its cases, in order. */
 export function parseScript(text: string): ScriptCase[] {
-  const lines = new Lines(text)
+  const lines = new LineReader(text)
   const cases: ScriptCase[] = []
   for (;;) {
     const directive = nextDirective(lines)
@@ -69,7 +69,7 @@ export function argumentValue(test: ScriptCase, key: string): string | undefined
   return values === undefined ? undefined : at(values, 0)
 }
 
-class Lines {
+class LineReader {
   readonly #lines: readonly string[]
   #position = 0
 
@@ -95,7 +95,7 @@ class Lines {
   }
 }
 
-function nextDirective(lines: Lines): { line: number; source: string } | undefined {
+function nextDirective(lines: LineReader): { line: number; source: string } | undefined {
   for (;;) {
     let text = lines.next()?.trim()
     if (text === undefined) return undefined
@@ -108,7 +108,7 @@ function nextDirective(lines: Lines): { line: number; source: string } | undefin
   }
 }
 
-function readInput(lines: Lines, directive: number): string {
+function readInput(lines: LineReader, directive: number): string {
   const input: string[] = []
   for (;;) {
     const line = lines.next()
@@ -118,10 +118,10 @@ function readInput(lines: Lines, directive: number): string {
   }
 }
 
-function readExpected(lines: Lines): string {
+function readExpected(lines: LineReader): string {
   if (lines.peek() === SEPARATOR) {
     lines.next()
-    return readDoubleExpected(lines)
+    return readFencedExpected(lines)
   }
   const output: string[] = []
   for (;;) {
@@ -132,7 +132,7 @@ function readExpected(lines: Lines): string {
   return output.map((line) => `${line}\n`).join('')
 }
 
-function readDoubleExpected(lines: Lines): string {
+function readFencedExpected(lines: LineReader): string {
   let output = ''
   for (;;) {
     const line = lines.next()

@@ -24,7 +24,8 @@ interface InitialState {
 
 export const TEST_TICKS = { electionTicks: 10, heartbeatTicks: 1 } as const
 /**
- * Options that stop a returning member from disrupting the group and a stale leader from lingering.
+ * Options that stop a member that rejoins from disrupting the group, and make a leader step down
+ * once it loses quorum.
  */
 export const SAFE = { preVote: true, checkQuorum: true } as const
 /** `SAFE` plus lease reads. */
@@ -187,7 +188,7 @@ export class TestGroup {
     this.shouldDrop = () => false
   }
 
-  /** Ticks every member in order and lets the group settle, `count` times. */
+  /** Repeats `count` times: ticks every member in order, then lets the group settle. */
   tick(count = 1): void {
     for (let i = 0; i < count; i += 1) {
       for (const member of this.members.values()) member.tick()

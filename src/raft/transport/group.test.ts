@@ -82,11 +82,11 @@ testUnless(hasOpenssl ? undefined : { need: 'openssl', reason: 'it is not instal
     await a.submit(machine.encode(1))
     const other = { id: 'b', listen: members.b, stateMachine: newCounter(), join: true }
     const untrustedPeers = [{}, { tls: await identity('c') }]
-    for (const [number, untrusted] of untrustedPeers.entries()) {
+    for (const [position, untrusted] of untrustedPeers.entries()) {
       await using b = await Raft.start({
         ...other,
         ...untrusted,
-        directory: join(directory, `s${number}`),
+        directory: join(directory, `s${position}`),
       })
       const added = a.addVoter('b', members.b, { staging: true, timeoutMs: 700 })
       t.true(isRaftError(await t.throwsAsync(added)))

@@ -1,7 +1,7 @@
 /**
  * Forwards commands to the leader over a dedicated connection. Requests are numbered and may be
- * answered in any order. The leader first confirms that it accepts commands. A member running the
- * first release closes the connection instead, before any command has been sent.
+ * answered in any order. The leader first confirms that it accepts commands. A member running
+ * release 0.1.0 closes the connection instead, before any command has been sent.
  */
 import { Packr } from 'msgpackr'
 import { RAFT_ERROR_CODES, RaftError, errorText, isRaftError } from '../base/errors.ts'
@@ -32,10 +32,10 @@ export class OutgoingCommands {
     this.#open = open
   }
 
-  /** @throws as `Transport.forward` */
+  /** @throws the same errors as `Transport.forward` */
   async forward(command: Uint8Array, signal: AbortSignal): Promise<EntryId> {
     const aborted = Promise.withResolvers<never>()
-    aborted.promise.catch(() => {}) // There may be no waiter left.
+    aborted.promise.catch(() => {}) // Nothing may be awaiting it when it rejects.
     const onAbort = (): void => aborted.reject(signal.reason as Error)
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
@@ -65,7 +65,10 @@ export class OutgoingCommands {
     this.#connection?.close('closed', 'no longer needed')
   }
 
-  /** Waits for the connection. Nothing has been sent yet, so a failure here has no effect. */
+  /**
+   * Waits for the connection. The command has not been sent yet, so after a failure here it is
+   * known not to have taken effect.
+   */
   async #awaitConnection(aborted: Promise<never>): Promise<Connection> {
     try {
       this.#ready ??= this.#connect()
@@ -110,7 +113,7 @@ export class OutgoingCommands {
     const [number, first, second] = packr.unpack(new Uint8Array(body)) as ResponseRow
     const call = this.#pending.get(number)
     if (typeof first === 'number') call?.resolve({ index: first, term: Number(second) })
-    else call?.reject(new RaftError(isCode(first) ? first : 'INTERNAL', String(second)))
+    else call?.reject(new RaftError(isRaftErrorCode(first) ? first : 'INTERNAL', String(second)))
   }
 
   #onClose(): void {
@@ -148,6 +151,6 @@ export function serveCommands(
   }
 }
 
-function isCode(code: string): code is RaftErrorCode {
+function isRaftErrorCode(code: string): code is RaftErrorCode {
   return Object.hasOwn(RAFT_ERROR_CODES, code)
 }

@@ -1,13 +1,13 @@
 /**
  * Sends and receives frames on one socket. Everything sent in one turn of the event loop goes out
  * in a single system call. Each side sends at least one frame per tick. A peer that stays silent
- * for `SILENT_TICKS_MAX` local ticks is considered dead; a stall of this process counts as only one
- * tick.
+ * for `SILENT_TICKS_MAX` local ticks is considered dead. A stall of this process counts as only one
+ * tick, however long it lasts.
  */
 import type { Socket } from 'node:net'
 import { RaftError, errorText } from '../base/errors.ts'
 import { COMMAND_BYTES_MAX, INFLIGHT_BYTES_MAX, MESSAGE_BYTES_MAX } from '../runtime/options.ts'
-import { FRAME, FrameReader, frameHeader, type FrameKind } from './tcp-frames.ts'
+import { FRAME, FrameReader, encodeFrameHeader, type FrameKind } from './tcp-frames.ts'
 
 /** Interval between ticks. */
 export const TICK_MS = 500
@@ -74,7 +74,7 @@ export class Connection {
         this.#socket.uncork()
       })
     }
-    this.#socket.write(frameHeader(kind, body.length))
+    this.#socket.write(encodeFrameHeader(kind, body.length))
     if (body.length > 0) this.#socket.write(body)
     this.#framesSent += 1
     return true
@@ -147,7 +147,10 @@ export class Connection {
   }
 }
 
-/** Errors that mean the kernel gave up, which count as timeouts. Any other counts as a close. */
+/**
+ * Error codes that mean the kernel gave up trying to reach the peer. These count as a timeout; any
+ * other error counts as a closed connection.
+ */
 const TIMEOUT_CODES: ReadonlySet<unknown> = new Set(['ETIMEDOUT', 'EHOSTUNREACH', 'ENETUNREACH'])
 
 function closeReason(error: Error): CloseReason {

@@ -30,7 +30,7 @@ const LENGTH_BYTES = 4
 const HEADER_BYTES = LENGTH_BYTES + 1
 
 /** Encodes the frame header for a body of `length` bytes. */
-export function frameHeader(kind: FrameKind, length: number): Uint8Array {
+export function encodeFrameHeader(kind: FrameKind, length: number): Uint8Array {
   const header = Buffer.allocUnsafe(HEADER_BYTES)
   header.writeUInt32BE(length)
   header[LENGTH_BYTES] = kind

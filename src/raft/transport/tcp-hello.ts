@@ -16,8 +16,8 @@ const FORMATS = [CODEC_VERSION, CODEC_VERSION] as const
 const packr = new Packr({ useRecords: false })
 
 /**
- * The traffic on a connection: entries and their responses, urgent messages, one snapshot, or
- * commands for the leader.
+ * The kind of traffic that a connection carries: entries and their responses, urgent messages, one
+ * snapshot, or commands for the leader.
  */
 export type Lane = (typeof LANES)[number]
 
@@ -26,7 +26,7 @@ export interface Hello {
   readonly from: ServerId
   readonly to: ServerId
   readonly lane: Lane
-  /** The sender's listen address (`host:port`). The first release does not send it. */
+  /** The sender's listen address (`host:port`). Release 0.1.0 does not send it. */
   readonly address: string | undefined
 }
 
@@ -49,7 +49,10 @@ export function decodeHello(bytes: Uint8Array): Hello {
   return { from, to, lane, address: typeof address === 'string' ? address : undefined }
 }
 
-/** The first release sends no formats and reads only format 1. */
+/**
+ * Throws unless the peer can read a format that this release can. Release 0.1.0 sends no formats
+ * and reads only format 1.
+ */
 function assertCommonFormat(from: ServerId, formats: unknown): void {
   const [oldest, newest] = Array.isArray(formats) ? (formats as unknown[]) : [1, 1]
   if (Number(oldest) <= FORMATS[1] && Number(newest) >= FORMATS[0]) return

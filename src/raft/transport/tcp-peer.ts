@@ -1,8 +1,8 @@
 /**
  * The outgoing connections to one peer. `bulk` carries entries and their responses, and `urgent`
- * carries heartbeats and votes, so that these never queue behind entries. The two are opened and
- * closed together. After a failure they reconnect with backoff, or immediately if the peer connects
- * to us.
+ * carries heartbeats and votes, so that these never queue behind entries. The two connections are
+ * opened and closed together. After a failure they reconnect with backoff, or immediately if the
+ * peer connects to us.
  */
 import type { Clock, Timer } from '../base/clock.ts'
 import { RaftError } from '../base/errors.ts'
@@ -19,7 +19,10 @@ import { FRAME } from './tcp-frames.ts'
 /** Delay before reconnecting. It doubles after each failure, and jitter is added. */
 const BACKOFF_MIN_MS = 20
 const BACKOFF_MAX_MS = 1_000
-/** Maximum bytes of queued heartbeats and votes. Newer ones are dropped; they will be repeated. */
+/**
+ * Maximum bytes of queued heartbeats and votes. Messages beyond this limit are dropped, and Raft
+ * sends them again later.
+ */
 const URGENT_QUEUE_BYTES_MAX = 64 * 1024
 /** Several messages are batched into one frame, up to roughly this size. */
 const BATCH_BYTES_MAX = 256 * 1024
@@ -75,7 +78,10 @@ export class TcpPeer {
     return this.#settings.address
   }
 
-  /** Sends one turn's messages. Any that do not fit in the queue are dropped. */
+  /**
+   * Sends the messages from one turn of the Raft driver. Any that do not fit in the queue are
+   * dropped.
+   */
   send(messages: readonly Message[]): void {
     const lanes = this.#lanes
     if (lanes === undefined) return
@@ -98,7 +104,7 @@ export class TcpPeer {
     if (batch.length > 0) lanes.bulk.send(FRAME.messages, encodeMessages(batch))
   }
 
-  /** Forwards a command to this peer, the leader. @throws as `Transport.forward` */
+  /** Forwards a command to this peer, the leader. @throws the same errors as `Transport.forward` */
   forward(command: Uint8Array, signal: AbortSignal): Promise<EntryId> {
     return this.#commands.forward(command, signal)
   }

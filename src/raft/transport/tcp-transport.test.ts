@@ -11,7 +11,7 @@ import { until } from '../../base/testing/until.ts'
 import { MemoryLogStore, MemorySnapshotStore, Raft } from '../index.ts'
 import type { CommittedEntry, SnapshotTransfer, StateMachine } from '../runtime/ports.ts'
 import { parseAddress } from './tcp-dial.ts'
-import { FRAME, FrameReader, frameHeader } from './tcp-frames.ts'
+import { FRAME, FrameReader, encodeFrameHeader } from './tcp-frames.ts'
 import { TcpTransport } from './tcp-transport.ts'
 import { readTransfer, sampleTransfer } from '../testing/sample-transfer.ts'
 
@@ -83,7 +83,7 @@ function heartbeat(commit: number): HeartbeatRequest {
 
 test('frames of any size are reassembled however the stream is split', (t) => {
   const bodies = [0, 1, 5, 300, 70_000].map((size) => systemRandom.bytes(size))
-  const stream = Buffer.concat(bodies.flatMap((body) => [frameHeader(2, body.length), body]))
+  const stream = Buffer.concat(bodies.flatMap((body) => [encodeFrameHeader(2, body.length), body]))
   for (const step of [1, 3, 64, 4096, stream.length]) {
     const received: Uint8Array[] = []
     const reader = new FrameReader(70_000, (kind, body) => {
@@ -103,7 +103,7 @@ test('frames of any size are reassembled however the stream is split', (t) => {
   const small = new FrameReader(10, () => t.fail())
   t.true(
     isRaftError(
-      t.throws(() => small.push(Buffer.from(frameHeader(2, 11)))),
+      t.throws(() => small.push(Buffer.from(encodeFrameHeader(2, 11)))),
       'RESOURCE_EXHAUSTED',
     ),
   )
@@ -318,9 +318,9 @@ test('clients that send malformed frames are disconnected', async (t) => {
   const { host, port } = parseAddress(b.transport.address)
   const hello = Buffer.from([0x93, 1, 0xa1, 0x61, 0xa1])
   for (const bytes of [
-    frameHeader(FRAME.hello, 0xffff_ffff),
-    frameHeader(FRAME.messages, 0),
-    Buffer.concat([frameHeader(FRAME.hello, 5), hello]),
+    encodeFrameHeader(FRAME.hello, 0xffff_ffff),
+    encodeFrameHeader(FRAME.messages, 0),
+    Buffer.concat([encodeFrameHeader(FRAME.hello, 5), hello]),
   ]) {
     const socket = connect({ host, port })
     socket.on('error', () => {})
