@@ -9,12 +9,12 @@
  *   messages are independent: failures are reported by index, and the rest are executed.
  * - `transaction` sends nfnetlink messages between BEGIN and END, which makes them atomic.
  *
- * Pure modules in this folder encode the requests and decode the replies: `generic.ts` (families),
- * `ipvs.ts` and `ipvs-reply.ts`, `link.ts` and `link-reply.ts`, `route.ts` (addresses and routes),
- * `rule.ts`, `neighbour.ts` (also forwarding entries), `nftables.ts`, `nft-element.ts` and
- * `nft-field.ts`, `conntrack.ts` and `sock-diag.ts` (listening sockets). `monitor.ts` handles
- * events and `sysctl.ts` handles settings. The addon is loaded once, by `loadNative()` in
- * `host/addon.ts`, and passed in.
+ * Pure modules in this folder and its subfolders encode the requests and decode the replies:
+ * `generic.ts` (families), `ipvs.ts` and `ipvs-reply.ts`, `link.ts` and `link-reply.ts`, `route.ts`
+ * (addresses and routes), `rule.ts`, `neighbour.ts` (also forwarding entries), `nftables.ts`,
+ * `nft-element.ts` and `nft-field.ts`, `conntrack.ts` and `sock-diag.ts` (listening sockets).
+ * `monitor.ts` handles events and `sysctl.ts` handles settings. The addon is loaded once, by
+ * `loadNative()` in `host/addon.ts`, and passed in.
  *
  *     await using socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
  *     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))

@@ -77,7 +77,7 @@ export interface ServiceOptions {
 /** Identifies a destination within its service. */
 export interface DestinationKey {
   readonly address: string
-  /** 0 keeps the packet's port, as mark services do. */
+  /** 0 keeps the packet's original port, as firewall-mark services do. */
   readonly port: number
 }
 
@@ -95,8 +95,8 @@ export interface DestinationOptions {
   /** 0 stops new connections. */
   readonly weight: number
   /**
-   * At this many connections, new ones stop until the count falls below `lowerThreshold`. 0 means
-   * no limit.
+   * Once the destination has this many connections, it gets no new ones until the count falls below
+   * `lowerThreshold`. 0 means no limit.
    */
   readonly upperThreshold: number
   readonly lowerThreshold: number

@@ -52,12 +52,14 @@ export function dumpWireguard(device: WireguardRef): NetlinkRequest {
 
 /** Assembles a device from all messages of a dump. @throws NetlinkError EBADMSG */
 export function decodeWireguard(messages: readonly NetlinkMessage[]): WireguardDevice {
-  const parts = messages.map(genericAttributes)
-  const key = parts[0]?.bytes(DEVICE.publicKey)
-  const peers = parts.flatMap((part) => part.list(DEVICE.peers)).map(decodePeer)
+  const messageAttributes = messages.map(genericAttributes)
+  const key = messageAttributes[0]?.bytes(DEVICE.publicKey)
+  const peers = messageAttributes
+    .flatMap((attributes) => attributes.list(DEVICE.peers))
+    .map(decodePeer)
   return {
     key: key && Buffer.from(key).toString('base64'),
-    port: parts[0]?.u16(DEVICE.port) ?? 0,
+    port: messageAttributes[0]?.u16(DEVICE.port) ?? 0,
     // A peer may continue in the next message, and its address comes last.
     peers: [...new Map(peers.map((peer) => [peer.key, peer])).values()],
   }

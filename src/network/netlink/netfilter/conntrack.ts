@@ -1,6 +1,6 @@
 /**
- * Reads the connection tracking table and deletes stale entries, above all UDP flows to a replica
- * that is gone. The requests are for a `NetlinkSocket` of protocol `netfilter`. This module is pure
+ * Reads the connection tracking table and deletes stale entries, mainly UDP flows to a replica that
+ * is gone. The requests are for a `NetlinkSocket` of protocol `netfilter`. This module is pure
  * except for {@link deleteConnections}. Numbers in attributes are big-endian. Source:
  * `include/uapi/linux/netfilter/nfnetlink_conntrack.h`, `nf_conntrack_netlink.c`.
  */
@@ -96,8 +96,8 @@ export function dumpConnections(filter: ConnectionFilter): NetlinkRequest {
     flags: NLM_F_DUMP,
     body: (writer) => {
       nfnetlinkHeader(writer, filter.family === 'ipv4' ? AF_INET : AF_INET6)
-      // For IPv6, Linux inverts the comparison and returns all other connections (observed on
-      // 6.18).
+      // Filter by reply source only for IPv4. For IPv6, Linux inverts the comparison and returns
+      // all other connections (observed on 6.18).
       const { replySource } = filter
       if (replySource !== undefined && filter.family === 'ipv4') {
         writeReplySource(writer, replySource)
@@ -121,9 +121,10 @@ function writeReplySource(writer: MessageWriter, address: string): void {
 /**
  * Deletes one connection without affecting a later one. Fails with ENOENT if it has already ended.
  *
- * The connection is identified by its reply tuple, which contains its real destination. A client
- * that reuses a port creates a connection with the same original tuple. If the kernel stores it at
- * the same memory address as the earlier one, it even has the same ID.
+ * The connection is identified by its reply tuple, which contains its real destination. The
+ * original tuple is not enough, because a client that reuses a port creates a new connection with
+ * the same original tuple. If the kernel stores the new connection at the same memory address as
+ * the earlier one, the two even have the same ID.
  */
 export function deleteConnection(connection: Connection): NetlinkRequest {
   const { source, destination } = connection.original
@@ -146,7 +147,8 @@ export function isAnswered({ status }: Pick<Connection, 'status'>): boolean {
 }
 
 /**
- * Deletes the connections that match `isUnwanted` and returns their number. @throws NetlinkError
+ * Deletes the connections that match `isUnwanted` and returns how many were deleted.
+ * @throws NetlinkError
  */
 export async function deleteConnections(
   socket: NetlinkSocket,

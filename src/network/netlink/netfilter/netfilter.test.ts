@@ -48,7 +48,8 @@ const slot = (service: number, index: number, backend = index): NftElement => ({
 })
 
 /** Returns a command that sends one datagram and ignores any reply. */
-const udpTo = (host: string, port: number): string => `bash -c 'echo x >/dev/udp/${host}/${port}'`
+const udpSendCommand = (host: string, port: number): string =>
+  `bash -c 'echo x >/dev/udp/${host}/${port}'`
 
 async function failureErrno(t: ExecutionContext, promise: Promise<void>): Promise<string> {
   const error = await t.throwsAsync(promise)
@@ -173,7 +174,7 @@ kernelTest('connections are read with their real destination and deleted', async
     chain out { type nat hook output priority -100; ip daddr 10.9.9.9 dnat to 127.0.0.1; };
     chain marks { type filter hook output priority 0; udp dport 5300 ct mark set 7; }; }'`)
   sandbox.run('ip route add local 10.9.9.0/24 dev lo')
-  const send = (host: string, port: number): string => sandbox.run(udpTo(host, port))
+  const send = (host: string, port: number): string => sandbox.run(udpSendCommand(host, port))
   send('10.9.9.9', 5300)
   send('10.9.9.9', 5301)
   send('127.0.0.1', 5302)
@@ -226,7 +227,7 @@ kernelTest(
     sandbox.run('ip route add local 10.9.9.0/24 dev lo')
     await using socket = await openSocketIn(sandbox, 'netfilter')
     const filter = { family: 'ipv4' } as const
-    const sentTo = async (target: string): Promise<Connection | undefined> => {
+    const sendWithDnatTo = async (target: string): Promise<Connection | undefined> => {
       sandbox.run(
         `nft 'add table ip t; delete table ip t; table ip t {
         chain out { type nat hook output priority -100; ip daddr 10.9.9.9 dnat to ${target}; }; }'`,
@@ -235,10 +236,10 @@ kernelTest(
       const seen = (await socket.dump(dumpConnections(filter))).map(decodeConnection)
       return seen.find(({ original }) => original.destinationPort === 5303)
     }
-    const first = await sentTo('127.0.0.1')
+    const first = await sendWithDnatTo('127.0.0.1')
     if (first === undefined) throw new Error('nothing was sent')
     t.is(await deleteConnections(socket, filter, () => true), 1)
-    const second = await sentTo('127.0.0.2')
+    const second = await sendWithDnatTo('127.0.0.2')
     t.deepEqual(second?.original, first.original)
     t.is(second?.reply.source, '127.0.0.2')
     t.like(await t.throwsAsync(() => socket.request(deleteConnection(first))), { errno: 'ENOENT' })
@@ -252,7 +253,7 @@ kernelTest('IPv6 connections are read and deleted', async (t, sandbox) => {
   sandbox.run(
     `nft 'table ip6 t { chain c { type filter hook output priority 0; ct state new accept; }; }'`,
   )
-  sandbox.run(udpTo('::1', 5300))
+  sandbox.run(udpSendCommand('::1', 5300))
   await using socket = await openSocketIn(sandbox, 'netfilter')
   const filter = { family: 'ipv6' } as const
   const seen = (await socket.dump(dumpConnections(filter))).map(decodeConnection)
