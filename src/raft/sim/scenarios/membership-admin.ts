@@ -27,7 +27,7 @@ interface PendingChange {
   readonly server?: string
 }
 
-/** Probability that an eligible node is discarded in a round. */
+/** Probability that a node that is no longer a member is decommissioned in a maintenance round. */
 const RETIRE_PROBABILITY = 0.3
 
 /** Manages membership the way operators would. */
@@ -49,14 +49,17 @@ export class MembershipAdmin {
     this.#rng = rng
   }
 
-  /** Removes lost members and discards unneeded nodes. Called periodically. */
+  /**
+   * Runs one maintenance round, which removes lost members and decommissions unneeded nodes. Called
+   * periodically.
+   */
   round(): void {
     const leader = this.#cluster.leader?.raft
     if (leader === undefined) return
     const { configuration } = leader
     const lost = this.#lostMembers(configuration)[0]
     if (lost !== undefined) this.#propose(leader, [{ type: 'removeServer', id: lost.id }])
-    this.#retire(configuration)
+    this.#retireNonMembers(configuration)
   }
 
   /** Proposes a membership change of the given kind, if one is possible. */
@@ -117,7 +120,7 @@ export class MembershipAdmin {
     return this.#pending.size === 0 && nowMs >= this.#quiescentFromMs
   }
 
-  #retire(configuration: Configuration): void {
+  #retireNonMembers(configuration: Configuration): void {
     if (!this.isQuiescent() || configuration.joint || !this.#isSettled(configuration)) return
     const members = new Set(configuration.servers.map(({ id }) => id))
     for (const node of this.#cluster.activeNodes) {
@@ -174,7 +177,7 @@ export class MembershipAdmin {
 
   /** Picks or creates a node that is neither a member nor being staged. */
   #findSpare(selector: number, servers: readonly Server[]): SimNode | undefined {
-    const usedIds = new Set([...servers.map(({ id }) => id), ...this.#staged])
+    const usedIds = new Set([...servers.map(({ id }) => id), ...this.#stagedIds])
     const spares = this.#cluster.activeNodes.filter(({ id }) => !usedIds.has(id))
     if (spares.length > 0) return at(spares, selector % spares.length)
     if (this.#cluster.isFull) return undefined
@@ -184,13 +187,13 @@ export class MembershipAdmin {
   }
 
   #learners({ servers }: Pick<Configuration, 'servers'>): readonly Server[] {
-    const staged = this.#staged
+    const staged = this.#stagedIds
     return servers.filter(({ id, suffrage }) => {
       return suffrage === 'learner' && !this.#isGone(id) && !staged.has(id)
     })
   }
 
-  get #staged(): ReadonlySet<string> {
+  get #stagedIds(): ReadonlySet<string> {
     return new Set([...this.#pending].flatMap(({ server }) => server ?? []))
   }
 
@@ -225,7 +228,10 @@ function addVoter({ id, address }: Server): MembershipChange {
   return { type: 'addVoter', id, address }
 }
 
-/** Whether any log holds a membership change after `index`, or has entries not yet on disk. */
+/**
+ * Whether any node's log holds a membership change after `index`, or has entries that are not yet
+ * on disk.
+ */
 export function hasChangesAfter(cluster: Cluster, index: number): boolean {
   return cluster.activeNodes.some(({ disk, raft }) => {
     if ((raft?.lastIndex ?? 0) > disk.lastIndex) return true

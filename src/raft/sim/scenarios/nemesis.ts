@@ -5,7 +5,7 @@ import type { Cluster } from '../cluster.ts'
 import type { MembershipAdmin } from './membership-admin.ts'
 import { isOperation } from './operations.ts'
 import type { Operators } from './operators.ts'
-import { partition } from './partitions.ts'
+import { buildBlockRule } from './partitions.ts'
 import type { SimNode } from '../environment/sim-node.ts'
 import type { Verdict } from '../checks/verdict.ts'
 import { expectRaftError } from '../checks/expected-errors.ts'
@@ -23,7 +23,10 @@ export class Nemesis {
   readonly #components: NemesisComponents
   #partitionSerial = 0
   #packetLossSerial = 0
-  /** Set once all faults have ended. Pending undo timers must then leave the cluster alone. */
+  /**
+   * Set once all faults have ended. Pending timers that would undo a fault must then leave the
+   * cluster alone.
+   */
   #hasEnded = false
 
   constructor(components: NemesisComponents) {
@@ -149,7 +152,7 @@ export class Nemesis {
     if (nodes.length === 0) return
     const centerNode = cluster.find(action.target) ?? at(nodes, 0)
     const center = nodes.indexOf(centerNode)
-    const isBlocked = partition({ ...action, center, nodes: nodes.length })
+    const isBlocked = buildBlockRule({ ...action, center, nodes: nodes.length })
     const positions = new Map(nodes.map(({ id }, position) => [id, position]))
     cluster.network.block((from, to) => {
       const [a, b] = [positions.get(from), positions.get(to)]

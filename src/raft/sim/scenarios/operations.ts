@@ -1,8 +1,8 @@
 /**
  * Generates the operations that run alongside the faults: lease reads, isolating a leader whose
- * lease may still be valid, staging, restores, option reloads and graceful shutdowns. They use
- * their own random number generator and apply to only some seeds, so the runs of other seeds are
- * unaffected.
+ * lease may still be valid, staging, restores, option reloads and graceful shutdowns. Operations
+ * use their own random number generator and are added for only some seeds, so the runs of other
+ * seeds are unaffected.
  *
  * With leases enabled, clock drift stays within the bound that `runtime/reads/lease.ts` allows and
  * only the wall clock jumps. Under those conditions, reads must be linearizable.
@@ -37,11 +37,11 @@ const OPERATIONS_PROBABILITY = 0.6
 const LEASES_PROBABILITY = 0.75
 /** Probability that a kind of operation is disabled for a run. */
 const DISABLED_PROBABILITY = 0.4
-/** Maximum clock drift with leases. Any two clocks then differ by less than a tenth. */
+/** Maximum clock drift with leases. The rates of any two clocks then differ by at most a tenth. */
 export const LEASE_DRIFT = 0.05
 const NODE_INDEX_RANGE = 840
 
-/** Returns `plan`, with operations for some seeds. */
+/** Returns `plan`, with operations added for some seeds. */
 export function withOperations(plan: Plan, rng: Rng): Plan {
   if (plan.operations !== undefined || !rng.chance(OPERATIONS_PROBABILITY)) return plan
   const leases = rng.chance(LEASES_PROBABILITY)

@@ -1,7 +1,7 @@
 /**
  * Executes the operations of a schedule (`operations.ts`) on behalf of operators and adversarial
- * clients. Such a client writes to the current leader and reads from any other node that still
- * believes it is the leader, which exposes a lease that lasts too long.
+ * clients. An adversarial client writes to the current leader and reads from any other node that
+ * still believes it is the leader, which exposes a lease that lasts too long.
  */
 import { isRaftError } from '../../base/errors.ts'
 import type { Clients } from './clients.ts'
@@ -18,8 +18,11 @@ const STAGING_TIMEOUTS = 12
 /** Number of times per election timeout that a client probes for stale reads. */
 const POLLS_PER_TIMEOUT = 20
 /** Time within which a graceful shutdown must finish, in election timeouts. */
-const LEAVE_TIMEOUTS = 40
-/** Downtime of the other nodes in the two restart preludes, in election timeouts. */
+const SHUTDOWN_TIMEOUTS = 40
+/**
+ * Downtime of the other nodes when they are restarted before the leader is isolated, in election
+ * timeouts. The shorter one is for `restartFollowers`.
+ */
 const RESTART_TIMEOUTS = 0.2
 const SHORT_RESTART_TIMEOUTS = 0.02
 
@@ -100,7 +103,7 @@ export class Operators {
     const { leader } = cluster
     if (leader === undefined) return
     leader.jumpWallClock(-operation.wallClockRewindMs)
-    this.#prelude(leader, operation)
+    this.#runPrelude(leader, operation)
     const instance = leader.instanceName
     cluster.schedule(operation.delayMs, () => {
       if (this.#hasEnded || !leader.isUp || leader.instanceName !== instance) return
@@ -114,7 +117,7 @@ export class Operators {
     })
   }
 
-  #prelude(
+  #runPrelude(
     leader: SimNode,
     { prelude, target, key, durationMs }: OperationOfType<'leaseRace'>,
   ): void {
@@ -130,7 +133,8 @@ export class Operators {
       }
       case 'stall':
         leader.pause(durationMs)
-        // Requests waiting in its sockets may be handled before its timers.
+        // When the leader resumes, it may handle requests that are waiting in its sockets before it
+        // runs its timers.
         cluster.schedule(durationMs, () => this.#components.clients.leaseRead(leader, key))
         break
       case 'reset':
@@ -225,7 +229,10 @@ export class Operators {
     }
   }
 
-  /** Reloads options at run time. Either all of them change, or none do and the call fails. */
+  /**
+   * Reloads options at run time, and checks that either all of them change, or none do and the call
+   * fails.
+   */
   #reload({
     target,
     electionTicks,
@@ -278,7 +285,7 @@ export class Operators {
 
   #expectShutdown(isUp: () => boolean, detail: string): void {
     const { cluster, verdict } = this.#components
-    cluster.schedule(LEAVE_TIMEOUTS * this.#timeoutMs, () => {
+    cluster.schedule(SHUTDOWN_TIMEOUTS * this.#timeoutMs, () => {
       if (isUp()) verdict.fail('lost-call', detail)
     })
   }

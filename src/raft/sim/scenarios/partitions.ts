@@ -14,7 +14,7 @@ interface PartitionOptions {
 }
 
 /** Builds the blocking rule for a partition. */
-export function partition({ shape, sideMask, center, nodes }: PartitionOptions): BlockRule {
+export function buildBlockRule({ shape, sideMask, center, nodes }: PartitionOptions): BlockRule {
   const side = (node: number): number => (sideMask >> (node % 12)) & 1
   const other = sideMask % Math.max(1, nodes)
   const isNew = (node: number): boolean => node === center || node > other
@@ -30,7 +30,7 @@ export function partition({ shape, sideMask, center, nodes }: PartitionOptions):
     case 'dropInbound':
       return (from, to) => to === center && from !== center
     case 'bridge':
-      // Both sides can reach the centre but not each other (`partial-partition`).
+      // Both sides can reach the centre but not each other (see `partial-partition`).
       return (from, to) => from !== center && to !== center && side(from) !== side(to)
     case 'oldVersusNew':
       // The new nodes are at a different site from the old ones.

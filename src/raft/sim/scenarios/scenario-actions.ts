@@ -189,8 +189,8 @@ const GENERATORS: { readonly [scenario in Scenario]: ScenarioGenerator } = {
     builder.change(0, rng.pick(['promote', 'promote', 'learner']))
     builder.change(1, rng.pick(['promote', 'learner']))
     builder.change(2, rng.pick(['demote', 'demote', 'remove']))
-    // The proposal is in flight. The leader's later messages are dropped, but it still receives
-    // responses.
+    // The membership change is in flight. The leader's later messages are dropped, but it still
+    // receives responses.
     const nodeMask = NODE_MASK_RANGE - 1 - (1 << rng.integer(0, builder.voters))
     const durationMs = rng.between(0.3, 2) * builder.electionTimeoutMs
     builder.add({

@@ -1,9 +1,10 @@
 /**
  * Biases some runs towards a specific scenario. Independent random faults rarely combine in the way
  * that exposes a bug, so some runs concentrate on one realistic scenario in which several things
- * coincide. The plan is adjusted to suit the scenario, and `scenario-actions.ts` repeats it
- * throughout the run. The nodes involved, the timing and the other faults remain random. Source:
- * FoundationDB's workloads and knobs (Zhou et al., SIGMOD 2021, §4), swarm testing (see `plan.ts`).
+ * coincide. The plan is adjusted to suit the scenario, and `scenario-actions.ts` repeats the
+ * scenario throughout the run. The nodes involved, the timing and the other faults remain random.
+ * Source: FoundationDB's workloads and knobs (Zhou et al., SIGMOD 2021, §4), swarm testing (see
+ * `plan.ts`).
  */
 import type { Rng } from '../rng.ts'
 import { electionMs, type Plan, type FaultWeights } from '../plan.ts'
@@ -139,7 +140,8 @@ const BIASES: { readonly [scenario in Scenario]: Bias } = {
     voters: randomVoterCount(rng),
     learners: 0,
     drift: 0,
-    // Voters that lose the leader must not fall behind, or they could not win an election.
+    // Few client calls, because voters that lose contact with the leader could not win an election
+    // if they fell behind.
     meanCallInterval: rng.between(1, 6),
     operations: emptyOperationsPlan(true),
   }),
