@@ -9,7 +9,7 @@ import { newDataKey, unseal, readDataKey, seal, writeDataKey } from '../identity
 
 const PURPOSE = 'skein volume'
 
-/** Encrypts and decrypts with the key in `dataDirectory`, which is created on first use. */
+/** Creates a cipher that uses the key in `dataDirectory`. The key is generated on first use. */
 export function createOptionsCipher(
   components: { readonly random: Random },
   dataDirectory: string,

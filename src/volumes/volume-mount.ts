@@ -97,13 +97,13 @@ export class VolumeMounter {
     if (address !== '') {
       return {
         device,
-        o: o.replace(`addr=${address}`, `addr=${await this.#lookUp(name, address)}`),
+        o: o.replace(`addr=${address}`, `addr=${await this.#resolveHost(name, address)}`),
       }
     }
     if (type.startsWith('nfs')) {
       const host = /^\[?([^/]*?)\]?:\//.exec(device)?.[1] ?? ''
       if (host === '') return { device, o }
-      const found = `addr=${await this.#lookUp(name, host)}`
+      const found = `addr=${await this.#resolveHost(name, host)}`
       return { device, o: o === '' ? found : `${o},${found}` }
     }
     if (withoutPasswords(device) !== device) {
@@ -112,11 +112,17 @@ export class VolumeMounter {
       throw new SwarmError('RUNTIME_FAILED', message)
     }
     const host = /^(?:\w+:)?\/\/([^/]+)/.exec(device)?.[1] ?? ''
-    return { device: device.replace(host, host === '' ? '' : await this.#lookUp(name, host)), o }
+    return {
+      device: device.replace(host, host === '' ? '' : await this.#resolveHost(name, host)),
+      o,
+    }
   }
 
-  /** Uses a child process, because the system resolver can block one of Node's few threads. */
-  async #lookUp(name: string, host: string): Promise<string> {
+  /**
+   * Resolves `host` to an address. The lookup runs in a child process, because the system resolver
+   * can block one of Node's few threads.
+   */
+  async #resolveHost(name: string, host: string): Promise<string> {
     if (isIP(host) !== 0) return host
     const subject = `volume "${name}": address of ${host}`
     const { stdout } = await this.#run(subject, ['getent', 'ahosts', host])

@@ -18,7 +18,7 @@ import { testPlan } from '../runtime/testing/test-plans.ts'
 import { mountsIn } from './volume-mount.ts'
 import { VolumeStore } from './volume-store.ts'
 
-const withMounts = testRequiring('root', 'mounts')
+const testWithMounts = testRequiring('root', 'mounts')
 
 async function createFixture(t: ExecutionContext) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein volumes-'))
@@ -31,19 +31,19 @@ async function createFixture(t: ExecutionContext) {
     await (await open()).unmountUnused()
     await rm(dataDirectory, { recursive: true })
   })
-  const at = (...names: string[]): string => join(dataDirectory, 'volumes', ...names)
+  const pathTo = (...names: string[]): string => join(dataDirectory, 'volumes', ...names)
   /** Creates a plan, and its task directory, for a task with one volume. */
   const createPlan = (mount: Partial<MountSpec>) => {
     const Mounts = [{ Type: 'volume' as const, Target: '/x', ...mount }]
     return testPlan({ dataDirectory, rootfs: '/none' }, { container: { Mounts } })
   }
-  return { dataDirectory, volumes, open, at, createPlan }
+  return { dataDirectory, volumes, open, at: pathTo, createPlan }
 }
 
 test('volumes from 0.1.0 are listed, and new ones keep labels and options', async (t) => {
-  const { volumes, open, at, createPlan } = await createFixture(t)
-  await mkdir(at('old'))
-  await writeFile(at('old/file'), 'kept')
+  const { volumes, open, at: pathTo, createPlan } = await createFixture(t)
+  await mkdir(pathTo('old'))
+  await writeFile(pathTo('old/file'), 'kept')
   const options = { type: 'tmpfs', device: 'tmpfs' }
   const created = await volumes.create({ name: 'new', labels: { a: 'b' }, options })
   const reopened = await open()
@@ -55,7 +55,7 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
     ],
   )
   t.deepEqual(await reopened.find('new'), created)
-  t.notRegex(readFileSync(at('.records/new'), 'utf8'), /tmpfs/, 'options may hold passwords')
+  t.notRegex(readFileSync(pathTo('.records/new'), 'utf8'), /tmpfs/, 'options may hold passwords')
   t.deepEqual(await reopened.create({ name: 'new' }), created)
   await t.throwsAsync(reopened.create({ name: 'new', options: { ...options, o: 'size=1m' } }), {
     code: 'ALREADY_EXISTS',
@@ -67,7 +67,7 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
     message: /plugin "nfs" not fo/,
   })
   t.regex((await reopened.create({ name: '' })).name, /^[0-9a-f]{64}$/)
-  // Services from that release keep their existing directories, whatever driver they name.
+  // Services from release 0.1.0 keep their existing directories, whatever driver they name.
   const VolumeOptions = { DriverConfig: { Name: 'nfs', Options: { share: 'x' } } }
   await reopened.prepare(await createPlan({ Source: 'old', VolumeOptions }))
   const otherPlan = await createPlan({ Source: 'other', VolumeOptions })
@@ -75,7 +75,7 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
 })
 
 test('a volume is in use for as long as a task that refers to it exists', async (t) => {
-  const { dataDirectory, volumes, at, createPlan } = await createFixture(t)
+  const { dataDirectory, volumes, at: pathTo, createPlan } = await createFixture(t)
   const seen: VolumeEvent['action'][] = []
   volumes.onEvent(({ action }) => seen.push(action))
   const plan = await createPlan({ Source: 'db', VolumeOptions: { Labels: { stack: 's' } } })
@@ -94,15 +94,15 @@ test('a volume is in use for as long as a task that refers to it exists', async 
   t.deepEqual(users('cache-2'), [waiting.task.id])
   t.deepEqual(users('other'), [])
   await rm(join(dataDirectory, 'tasks'), { recursive: true })
-  await writeFile(at('db/file'), 'x')
-  t.true((await volumes.sizeOf({ name: 'db', createdAt: '', mountpoint: at('db') })) > 0)
+  await writeFile(pathTo('db/file'), 'x')
+  t.true((await volumes.sizeOf({ name: 'db', createdAt: '', mountpoint: pathTo('db') })) > 0)
   await volumes.remove('db')
   await t.throwsAsync(volumes.remove('db'), {
     code: 'NOT_FOUND',
     message: 'get db: no such volume',
   })
-  t.false(existsSync(at('db')))
-  t.deepEqual(await readdir(at('.removed')), [])
+  t.false(existsSync(pathTo('db')))
+  t.deepEqual(await readdir(pathTo('.removed')), [])
   t.deepEqual(seen, ['create', 'mount', 'unmount', 'destroy'])
 })
 
@@ -119,16 +119,16 @@ test('a volume whose options cannot be decrypted can only be removed', async (t)
 })
 
 test('removing a volume that is a symlink does not delete its target', async (t) => {
-  const { dataDirectory, volumes, at } = await createFixture(t)
+  const { dataDirectory, volumes, at: pathTo } = await createFixture(t)
   await mkdir(join(dataDirectory, 'disk'))
   await writeFile(join(dataDirectory, 'disk/file'), 'kept')
-  await symlink(join(dataDirectory, 'disk'), at('linked'))
+  await symlink(join(dataDirectory, 'disk'), pathTo('linked'))
   await volumes.remove('linked')
   t.is(readFileSync(join(dataDirectory, 'disk/file'), 'utf8'), 'kept')
 })
 
-withMounts('a volume with options stays mounted until its last container exits', async (t) => {
-  const { dataDirectory, volumes, open, at, createPlan } = await createFixture(t)
+testWithMounts('a volume with options stays mounted until its last container exits', async (t) => {
+  const { dataDirectory, volumes, open, at: pathTo, createPlan } = await createFixture(t)
   const device = join(dataDirectory, 'a disk')
   await mkdir(device)
   await writeFile(join(device, 'file'), 'kept')
@@ -136,25 +136,25 @@ withMounts('a volume with options stays mounted until its last container exits',
   const mount = { Source: 'disk', VolumeOptions: { DriverConfig: { Options } } }
   const [first, second] = [await createPlan(mount), await createPlan({ Source: 'disk' })]
   for (const plan of [first, second]) await volumes.prepare(plan)
-  t.is(readFileSync(at('disk/file'), 'utf8'), 'kept')
+  t.is(readFileSync(pathTo('disk/file'), 'utf8'), 'kept')
   await volumes.release(first.task.id)
   // After a daemon restart, the volume stays mounted because a container still needs it.
   const next = await open()
-  t.deepEqual(await mountsIn(at('disk')), [at('disk')])
+  t.deepEqual(await mountsIn(pathTo('disk')), [pathTo('disk')])
   await next.release(second.task.id)
-  t.deepEqual(await mountsIn(at('disk')), [])
+  t.deepEqual(await mountsIn(pathTo('disk')), [])
   // Simulate a daemon that was killed before it could unmount the volume.
   await next.prepare(first)
   await rm(first.directory, { recursive: true })
   await open()
-  t.deepEqual(await mountsIn(at('disk')), [])
+  t.deepEqual(await mountsIn(pathTo('disk')), [])
   await rm(second.directory, { recursive: true })
   await next.remove('disk')
   t.is(readFileSync(join(device, 'file'), 'utf8'), 'kept')
 })
 
-withMounts('a failed mount reports the reason without the password', async (t) => {
-  const { volumes, at, createPlan } = await createFixture(t)
+testWithMounts('a failed mount reports the reason without the password', async (t) => {
+  const { volumes, at: pathTo, createPlan } = await createFixture(t)
   const attempt = async (Source: string, Options: Record<string, string>): Promise<Error> => {
     const plan = await createPlan({ Source, VolumeOptions: { DriverConfig: { Options } } })
     return await t.throwsAsync(volumes.prepare(plan), { code: 'RUNTIME_FAILED' })
@@ -168,13 +168,13 @@ withMounts('a failed mount reports the reason without the password', async (t) =
   const o = 'username=ann,password=secret,nofail'
   const unknownType = await attempt('odd', { type: 'nosuchfs', o, device: '//127.0.0.1/x' })
   t.false(unknownType.message.includes('secret'))
-  t.deepEqual((await readdir(at('.records'))).toSorted(), ['gone', 'odd'])
+  t.deepEqual((await readdir(pathTo('.records'))).toSorted(), ['gone', 'odd'])
   // Files that someone mounted inside a volume by hand must not be deleted.
   await volumes.create({ name: 'own' })
-  await mkdir(at('own/deep'))
-  execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', at('own/deep')])
+  await mkdir(pathTo('own/deep'))
+  execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', pathTo('own/deep')])
   await t.throwsAsync(volumes.remove('own'), { message: /something is mounted at .*own\/deep/ })
-  execFileSync('umount', [at('own/deep')])
+  execFileSync('umount', [pathTo('own/deep')])
 })
 
 test('options are validated with dockerd’s messages', (t) => {
@@ -195,21 +195,21 @@ test('options are validated with dockerd’s messages', (t) => {
 })
 
 test('replacing a volume’s files is atomic and fails while it is in use', async (t) => {
-  const { volumes, open, at, createPlan } = await createFixture(t)
+  const { volumes, open, at: pathTo, createPlan } = await createFixture(t)
   await volumes.create({ name: 'data' })
-  await writeFile(at('data/old'), '1')
+  await writeFile(pathTo('data/old'), '1')
   const writeEntry = (name: string) => (directory: string) => writeFile(join(directory, name), '2')
-  const broken = async (directory: string): Promise<void> => {
+  const failingFill = async (directory: string): Promise<void> => {
     await writeEntry('half')(directory)
     throw new Error('interrupted')
   }
-  await t.throwsAsync(volumes.replace('data', broken), { message: 'interrupted' })
-  await t.throwsAsync(volumes.replace('other', broken), { message: 'interrupted' })
-  t.deepEqual(await readdir(at('data')), ['old'])
+  await t.throwsAsync(volumes.replace('data', failingFill), { message: 'interrupted' })
+  await t.throwsAsync(volumes.replace('other', failingFill), { message: 'interrupted' })
+  t.deepEqual(await readdir(pathTo('data')), ['old'])
   t.is(await volumes.find('other'), undefined)
   await volumes.replace('data', writeEntry('new'))
   await volumes.replace('other', writeEntry('new'))
-  t.deepEqual([await readdir(at('data')), await readdir(at('other'))], [['new'], ['new']])
+  t.deepEqual([await readdir(pathTo('data')), await readdir(pathTo('other'))], [['new'], ['new']])
 
   const plan = await createPlan({ Source: 'data' })
   await volumes.prepare(plan)
@@ -220,36 +220,36 @@ test('replacing a volume’s files is atomic and fails while it is in use', asyn
   await t.throwsAsync(volumes.replace('external', writeEntry('x')), {
     message: /files are on mounted storage/,
   })
-  await mkdir(at('.restored/data'), { recursive: true })
+  await mkdir(pathTo('.restored/data'), { recursive: true })
   await open()
-  t.false(existsSync(at('.restored')))
+  t.false(existsSync(pathTo('.restored')))
 })
 
 test('a restore that was interrupted between its renames leaves the old files', async (t) => {
-  const { volumes, open, at } = await createFixture(t)
+  const { volumes, open, at: pathTo } = await createFixture(t)
   await volumes.create({ name: 'data', labels: { a: 'b' } })
-  await writeFile(at('data/old'), '1')
-  await mkdir(at('.restored/data'), { recursive: true })
-  await mkdir(at('.removed/deleted'), { recursive: true })
-  await rename(at('data'), at('.removed/data'))
+  await writeFile(pathTo('data/old'), '1')
+  await mkdir(pathTo('.restored/data'), { recursive: true })
+  await mkdir(pathTo('.removed/deleted'), { recursive: true })
+  await rename(pathTo('data'), pathTo('.removed/data'))
   t.like(await (await open()).list(), [{ name: 'data', labels: { a: 'b' } }])
-  t.deepEqual(await readdir(at('data')), ['old'])
-  t.false(existsSync(at('deleted')), 'a volume that was being removed stays removed')
+  t.deepEqual(await readdir(pathTo('data')), ['old'])
+  t.false(existsSync(pathTo('deleted')), 'a volume that was being removed stays removed')
 })
 
 test('a restore whose second rename fails leaves the old files', async (t) => {
-  const { volumes, at } = await createFixture(t)
+  const { volumes, at: pathTo } = await createFixture(t)
   await volumes.create({ name: 'data' })
-  await writeFile(at('data/old'), '1')
+  await writeFile(pathTo('data/old'), '1')
   await t.throwsAsync(volumes.replace('data', (directory) => rm(directory, { recursive: true })))
-  t.deepEqual(await readdir(at('data')), ['old'])
+  t.deepEqual(await readdir(pathTo('data')), ['old'])
 })
 
 test('a restore cancels an unfinished copy from the image, which would overwrite it', async (t) => {
-  const { volumes, at } = await createFixture(t)
+  const { volumes, at: pathTo } = await createFixture(t)
   await volumes.create({ name: 'data' })
-  await mkdir(at('.unfinished'))
-  await writeFile(at('.unfinished/data'), '')
+  await mkdir(pathTo('.unfinished'))
+  await writeFile(pathTo('.unfinished/data'), '')
   await volumes.replace('data', (directory) => writeFile(join(directory, 'new'), '2'))
-  t.deepEqual(await readdir(at('.unfinished')), [])
+  t.deepEqual(await readdir(pathTo('.unfinished')), [])
 })

@@ -10,7 +10,7 @@
  * ```
  *
  * A restore moves the old files to `.removed` and then moves the new ones into place. If it is
- * interrupted in between, the next daemon moves the old files back.
+ * interrupted in between, the daemon moves the old files back when it next starts.
  *
  * A volume exists if its directory does. A volume with options is mounted before the first
  * container that needs it starts and unmounted after the last one exits, even if the daemon dies in
@@ -107,7 +107,7 @@ export class VolumeStore implements NodeVolumes {
   }
 
   /**
-   * Opens a data directory's volumes and cleans up operations that an earlier daemon left
+   * Opens a data directory's volumes and cleans up operations that the previous daemon process left
    * unfinished.
    */
   static async open(components: Components, dataDirectory: string): Promise<VolumeStore> {
@@ -142,8 +142,8 @@ export class VolumeStore implements NodeVolumes {
     const name = isAnonymous ? randomBytes(GENERATED_NAME_BYTES).toString('hex') : requestedName
     assertDriver(name, driver)
     return this.#queues.run(name, () => {
-      const all = isAnonymous ? { ...labels, [ANONYMOUS_LABEL]: '' } : labels
-      return this.#findOrCreate(name, { labels: all, options })
+      const allLabels = isAnonymous ? { ...labels, [ANONYMOUS_LABEL]: '' } : labels
+      return this.#findOrCreate(name, { labels: allLabels, options })
     })
   }
 
@@ -250,8 +250,8 @@ export class VolumeStore implements NodeVolumes {
     const { Labels: labels, DriverConfig: { Name: driver = '', Options: options } = {} } =
       volumeOptions
     const existing = await this.find(name)
-    // Release 0.1.0 used a plain directory whatever the options were. Services keep using that
-    // data.
+    // Release 0.1.0 ignored the options and used a plain directory. Services keep using the data in
+    // that directory.
     if (existing !== undefined && !existsSync(this.#recordPath(name))) return existing
     assertDriver(name, driver)
     return this.#findOrCreate(name, { labels, options })
@@ -354,8 +354,8 @@ export class VolumeStore implements NodeVolumes {
     return this.#discardFiles(volume, () => rm(this.#recordPath(volume.name), { force: true }))
   }
 
-  /** Moves a volume's files aside, runs `next`, and then deletes them. */
-  async #discardFiles({ name, mountpoint }: Volume, next: () => Promise<void>): Promise<void> {
+  /** Moves a volume's files aside, runs `afterMove`, and then deletes the files. */
+  async #discardFiles({ name, mountpoint }: Volume, afterMove: () => Promise<void>): Promise<void> {
     const [mounted] = await mountsIn(mountpoint)
     if (mounted !== undefined) {
       const message = `remove ${name}: something is mounted at ${mounted}; unmount it first`
@@ -364,9 +364,9 @@ export class VolumeStore implements NodeVolumes {
     const removed = this.#removedPath(name)
     await makeDirectoryDurably(dirname(removed), 0o700)
     await renameDurably(mountpoint, removed)
-    await next()
-    // If this marker remained, `runtime/shared/volumes.ts` would copy an image's files over the
-    // volume's next contents.
+    await afterMove()
+    // Remove the marker of an unfinished copy from the image. Otherwise `runtime/shared/volumes.ts`
+    // would copy the image's files over the volume's next contents.
     await removeDurably(join(this.#root, '.unfinished', name))
     await rm(removed, { recursive: true, force: true })
   }
@@ -384,7 +384,7 @@ export class VolumeStore implements NodeVolumes {
   /** Returns undefined if the volume no longer exists. */
   async #read(name: string): Promise<Volume | undefined> {
     const mountpoint = this.#path(name)
-    // Only this module writes the file.
+    // The cast is safe because only this module writes the file.
     const record = (await readJsonFile(this.#recordPath(name))) as VolumeRecord | undefined
     if (record !== undefined) {
       const { sealedOptions: sealed, ...fields } = record

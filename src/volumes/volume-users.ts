@@ -36,8 +36,8 @@ export class VolumeUsers {
   }
 
   /**
-   * Records a container as a user. An existing record is kept, so that a new daemon can safely
-   * repeat claims that were lost in a power failure.
+   * Records a container as a user of the volumes. An existing record is kept, so that a restarted
+   * daemon can safely repeat its claims in case some were lost in a power failure.
    */
   async claim(containerId: string, names: readonly string[]): Promise<void> {
     if ((await this.#read(containerId)) !== undefined) return
@@ -79,7 +79,10 @@ export class VolumeUsers {
     return (name) => [...matchers].filter(([, uses]) => uses(name)).map(([id]) => id)
   }
 
-  /** Lists the users whose directory still exists, and deletes the records of all others. */
+  /**
+   * Lists the IDs of the tasks and standalone containers whose directory still exists, and deletes
+   * the usage records of all others.
+   */
   async #taskIds(): Promise<readonly string[]> {
     if (!existsSync(this.#directory)) return []
     const present: string[] = []
@@ -94,7 +97,7 @@ export class VolumeUsers {
   }
 
   async #read(taskId: string): Promise<UsageRecord | undefined> {
-    // Only this module writes the file.
+    // The cast is safe because only this module writes the file.
     return (await readJsonFile(join(this.#directory, taskId))) as UsageRecord | undefined
   }
 
@@ -103,7 +106,10 @@ export class VolumeUsers {
   }
 }
 
-/** Until a task is prepared, its volume names may still be templates, like `db-{{.Task.Slot}}`. */
+/**
+ * Whether the mount source `source` could refer to the volume `name`. Until a task is prepared, its
+ * volume names may still be templates, like `db-{{.Task.Slot}}`.
+ */
 function mayMatch(source: string, name: string): boolean {
   const [prefix = '', ...rest] = source.split('{{')
   return rest.length === 0 ? name === source : name.startsWith(prefix)

@@ -1,8 +1,8 @@
 /**
  * Transactions are the only way to change the store. Each Raft entry holds one transaction, which
  * is atomic and has the same effect on every replica. A transaction that breaks a rule (a stale
- * version, a duplicate name, a missing object) is still committed, but has no effect and an error
- * as its result.
+ * version, a duplicate name, a missing object) is still committed, but it has no effect and its
+ * result is an error.
  *
  * A request ID makes it safe to retry after an unknown outcome: the state machine keeps the results
  * of the last `REQUEST_HISTORY_MAX` IDs and returns the original result again. Sources: swarmkit
@@ -51,7 +51,8 @@ interface RemoveAction {
 
 /**
  * A node's report on one of its tasks. It only changes `status`. A report is silently dropped if
- * the task is unknown, or if it has neither a later state nor new details for the stored state.
+ * the task is unknown, or if the report contains neither a later state nor new details for the
+ * stored state.
  */
 export interface ObserveTaskAction {
   readonly type: 'observeTask'
@@ -139,14 +140,17 @@ export interface RaiseFormatAction {
   readonly cluster: string
   /** The new format. It must equal the format of this entry. */
   readonly format: number
-  /** The oldest release that reads the format. Every release can find this field. */
+  /**
+   * The oldest release that can read the format. Every release can decode this field, even if it
+   * does not know the format.
+   */
   readonly release: string
 }
 
 /**
- * Replaces a part that older releases stored in clear text with its ciphertext, in a service's
- * specs and in its tasks. The spec versions do not change, so no task is replaced. Fails with
- * OUT_OF_SEQUENCE if `version` is not the service's.
+ * Replaces a part of the spec that older releases stored in clear text with its ciphertext, in a
+ * service's specs and in its tasks. The spec versions do not change, so no task is replaced. Fails
+ * with OUT_OF_SEQUENCE if `version` is not the service's current version.
  */
 export interface SealAction {
   readonly type: 'seal'
@@ -154,9 +158,11 @@ export interface SealAction {
   readonly version: number
   /** The part to seal (`sealed-parts.ts`). */
   readonly part: SealedPart['sealed']
-  /** The location and ciphertext of each distinct value. All its occurrences are replaced. */
+  /**
+   * The location and ciphertext of each distinct value. Every occurrence of the value is replaced.
+   */
   readonly boxes: readonly {
-    /** `spec`, `previousSpec` or a task ID. */
+    /** Where to find the clear-text value: `spec`, `previousSpec` or a task ID. */
     readonly place: string
     readonly box: string
   }[]
@@ -195,7 +201,7 @@ export interface Transaction {
   /** RFC 3339 time from the proposer's wall clock. It becomes `createdAt` and `updatedAt`. */
   readonly at: string
   readonly actions: readonly Action[]
-  /** The user who requested the transaction, if any. Needs `auditEvents`. */
+  /** The user who requested the transaction, if any. Requires the `auditEvents` feature. */
   readonly origin?: Origin | undefined
 }
 
@@ -222,16 +228,20 @@ export interface ProposeOptions {
   /** Set by a caller that may retry. By default a new ID is generated. */
   readonly requestId?: string
   readonly signal?: AbortSignal
-  /** The requester, for the audit log. It is omitted while the swarm lacks `auditEvents`. */
+  /** The requester, for the audit log. Omitted until the swarm supports `auditEvents`. */
   readonly origin?: Origin | undefined
-  /** Rejects the proposal in older formats, whose releases would store it but ignore it. */
+  /**
+   * The proposal is rejected if the swarm's format is older than this, because older releases would
+   * store the change but ignore it.
+   */
   readonly minimumFormat?: number | undefined
 }
 
 /**
  * Proposes transactions from any node. The leader applies them directly, and other nodes forward
- * them to it. A proposal is retried with the same request ID while its outcome is unknown. It
- * resolves once *this* node's store has applied it, so a caller can read its own write.
+ * them to the leader. A proposal is retried with the same request ID while its outcome is unknown.
+ * The promise resolves once *this* node's store has applied the transaction, so a caller can read
+ * its own write.
  */
 export interface Proposer {
   /**
