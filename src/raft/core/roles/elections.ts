@@ -8,7 +8,10 @@ import type { VoteRequest, VoteResponse } from '../message.ts'
 import type { Raft } from '../raft.ts'
 import { appendEntries, broadcastAppend, broadcastHeartbeat } from './replication.ts'
 
-/** The kind of campaign. The leader requests a `transfer`, so stickiness does not apply to it. */
+/**
+ * The kind of campaign. A `transfer` campaign is requested by the leader, so leader stickiness does
+ * not apply to it.
+ */
 type CampaignKind = 'preVote' | 'vote' | 'transfer'
 
 /** Returns the kind of campaign that this member starts on its own. */
@@ -17,9 +20,9 @@ export function defaultCampaignKind(raft: Raft): CampaignKind {
 }
 
 /**
- * Starts a campaign, unless this member is the leader, is not promotable, or has yet to apply a
- * committed configuration change, in which case it would count votes in an outdated configuration
- * (`unapplied-change`).
+ * Starts a campaign (`hup` is etcd's name for this). No campaign starts if this member is the
+ * leader, is not promotable, or has yet to apply a committed configuration change. In the last case
+ * it would count votes in an outdated configuration (see the bug family `unapplied-change`).
  */
 export function hup(raft: Raft, kind: CampaignKind): void {
   const reason = campaignBlocker(raft)
@@ -50,7 +53,7 @@ function campaign(raft: Raft, kind: CampaignKind): void {
   for (const to of raft.tracker.membership.voters.ids) {
     const envelope = { from: raft.id, to, term }
     if (to === raft.id) {
-      // The member's own vote is counted when this is delivered, once the vote is on disk.
+      // The member's own vote is counted when this response is delivered, once the vote is on disk.
       raft.send({ type: isPreVote ? 'preVoteResp' : 'voteResp', ...envelope, reject: false })
       continue
     }
@@ -62,10 +65,14 @@ function campaign(raft: Raft, kind: CampaignKind): void {
   }
 }
 
-/** Reports whether to ignore a request and its term because a leader was heard from recently. */
+/**
+ * Reports whether to ignore a vote request and its term because a leader was heard from recently.
+ */
 export function ignoresVote(raft: Raft, request: VoteRequest): boolean {
   const { from } = request
-  // Heartbeats on a monitored link are rare, so act on leader changes without waiting for one.
+  // Heartbeats on a monitored link are rare, so do not wait for the next one. A follower forgets
+  // its leader if that leader is campaigning, and a leader sends the candidate a heartbeat
+  // immediately.
   const isMonitored = raft.peerTimings.get(from)?.watched !== undefined
   if (isMonitored && raft.lead === from && raft.options.readOnly !== 'lease') raft.lead = NO_PEER
   if (request.transfer || !raft.inLease) return false
@@ -83,8 +90,8 @@ export function rejectStalePreVote(raft: Raft, request: VoteRequest): void {
 
 /**
  * Handles a vote request. Learners vote too, because the candidate may know of a configuration in
- * which they are voters (`unaware-voter`). A repeated request gets a response again
- * (`repeated-request`).
+ * which they are voters (see the bug family `unaware-voter`). A repeated request is answered again
+ * (see the bug family `repeated-request`).
  */
 export function onVoteRequest(raft: Raft, request: VoteRequest): void {
   const { type, from, term, index, logTerm } = request
@@ -127,12 +134,13 @@ export function onVoteResponse(raft: Raft, { type, from, reject }: VoteResponse)
 }
 
 /**
- * Adopts the commit index from a vote request or response if that commits a configuration change. A
- * configuration only takes effect when applied, so a leader can demote or remove itself and stop
- * before the others know that the change is committed. They would then need its vote, which their
- * shorter logs cannot win (`unapplied-change`; etcd-io/etcd#12359; raft-rs `maybe_commit_by_vote`).
- * A commit is permanent, so the message's term does not matter. Any campaign in the old
- * configuration is abandoned.
+ * Adopts the commit index from a vote request or response if doing so commits a configuration
+ * change. A configuration only takes effect when applied, so a leader can demote or remove itself
+ * and stop before the others know that the change is committed. They would then need the old
+ * leader's vote, which they cannot win with their shorter logs (see the bug family
+ * `unapplied-change`, etcd-io/etcd#12359 and raft-rs `maybe_commit_by_vote`). A commit is
+ * permanent, so the message's term does not matter. Any campaign in the old configuration is
+ * abandoned.
  */
 export function learnCommit(raft: Raft, committed: EntryId | undefined): void {
   const { log, options } = raft
@@ -164,9 +172,9 @@ function lastCommitted({ log }: Raft): EntryId {
 }
 
 /**
- * A candidate must wait for its own vote to reach the disk, even if the others form a quorum.
- * Otherwise it could crash and be elected again in the same term with a different log (found by the
- * simulator, seed 2080).
+ * Whether a candidate that has won may become leader. It must wait for its own vote to reach the
+ * disk, even if the others form a quorum. Otherwise it could crash and be elected again in the same
+ * term with a different log (found by the simulator, seed 2080).
  */
 function mayLead(raft: Raft): boolean {
   return raft.options.leadsBeforeOwnVote || raft.votes.has(raft.id)

@@ -69,7 +69,10 @@ function forwardProposal(raft: Raft, message: Proposal): StepResult {
   return 'ok'
 }
 
-/** Forwards only this member's own reads. A follower that sent one here by mistake will retry. */
+/**
+ * Forwards a read to the leader, but only if it is this member's own. Another follower that sent
+ * its read here by mistake will retry.
+ */
 function forwardRead(raft: Raft, message: ReadIndexRequest): void {
   if (!hasLeader(raft, 'readIndex') || message.from !== raft.id) return
   const context = raft.forwardedReads.register(message.context)
@@ -81,7 +84,10 @@ function onReadIndexResponse(raft: Raft, message: ReadIndexResponse): void {
   if (context !== undefined) raft.readStates.push({ index: message.index, context })
 }
 
-/** Lets this follower vote immediately. Ignored with leases, which rely on it not voting. */
+/**
+ * Forgets the leader so that this follower can vote immediately. Ignored with lease reads, because
+ * a lease relies on followers not voting.
+ */
 function forgetLeader(raft: Raft): void {
   if (raft.options.readOnly === 'lease') {
     raft.emit({ type: 'forgetLeaderRefused' })

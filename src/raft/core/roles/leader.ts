@@ -173,7 +173,10 @@ export function propose(
   return refused ? 'refused' : 'ok'
 }
 
-/** Steps down if the active members no longer form a quorum (`partial-partition`). */
+/**
+ * Steps down if the active members no longer form a quorum (see the bug family
+ * `partial-partition`).
+ */
 function checkQuorum(raft: Raft): void {
   for (const [id, progress] of raft.tracker.entries()) {
     if (isSilent(raft, id)) progress.recentActive = false
@@ -189,7 +192,10 @@ function checkQuorum(raft: Raft): void {
   }
 }
 
-/** The follower lacks the entry preceding the append. Backs off, by whole terms if possible. */
+/**
+ * Handles a rejected append, which means that the follower lacks the preceding entry. Backs off, by
+ * whole terms if possible.
+ */
 function onRejection(raft: Raft, message: AppendResponse, progress: Progress): void {
   const { from, index, rejectHint, logTerm } = message
   raft.emit({ type: 'appendRefusal', from, index, hint: { index: rejectHint, term: logTerm } })
@@ -229,7 +235,8 @@ function advanceMode(raft: Raft, { from, index }: AppendResponse, progress: Prog
       progress.becomeReplicate()
       break
     case 'snapshot':
-      // Whichever snapshot it installed, the log still has all the entries after it.
+      // Whichever snapshot the member installed, resume replication if the log still has all the
+      // entries after it.
       if (progress.match + 1 >= raft.log.firstIndex) {
         emitProgress(raft, 'snapshotAcknowledged', from)
         progress.becomeProbe()
