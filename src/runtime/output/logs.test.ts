@@ -67,7 +67,7 @@ function collect(lines: AsyncIterable<LogLine>): Promise<LogLine[]> {
   return Readable.from(lines).toArray()
 }
 
-function numbers(from: number, count: number): string[] {
+function numberedLines(from: number, count: number): string[] {
   return Array.from({ length: count }, (_, index) => String(from + index))
 }
 
@@ -129,7 +129,7 @@ test('a stalled follower can still read files that rotation has deleted', async 
   const follower = log.read({ follow: true })
   await follower.next()
   for (let from = 1000; from < 1200; from += 20) {
-    log.write(...numbers(from, 20))
+    log.write(...numberedLines(from, 20))
     rotation.step()
     log.reopen()
   }
@@ -137,10 +137,10 @@ test('a stalled follower can still read files that rotation has deleted', async 
   await log.finish()
   t.deepEqual(
     (await collect(follower)).map(({ line }) => line),
-    numbers(1000, 200),
+    numberedLines(1000, 200),
   )
-  t.is(await log.text(), `${numbers(1160, 40).join('\n')}\n`)
-  t.is(await log.text({ tail: 21 }), `${numbers(1179, 21).join('\n')}\n`)
+  t.is(await log.text(), `${numberedLines(1160, 40).join('\n')}\n`)
+  t.is(await log.text({ tail: 21 }), `${numberedLines(1179, 21).join('\n')}\n`)
   t.deepEqual(log.components.readers.forTask(log.files), [])
 })
 
@@ -157,14 +157,14 @@ test('a follower that falls too far behind gets a gap notice, the remaining line
   for (const from of [1000, 1020, 1040]) {
     rotation.step()
     log.reopen()
-    log.write(...numbers(from, 20))
+    log.write(...numberedLines(from, 20))
   }
   rotation.step()
   log.isFinished = true
-  t.deepEqual(await readIncomplete(t, follower), ['gap', ...numbers(1000, 60)])
+  t.deepEqual(await readIncomplete(t, follower), ['gap', ...numberedLines(1000, 60)])
 })
 
-test('a tail is complete however much the task writes while it is read', async (t) => {
+test('a tail is complete no matter how much the task writes while it is being read', async (t) => {
   const log = new TestLog(t)
   const rotation = log.rotation()
   log.isFinished = false
@@ -181,7 +181,7 @@ test('a tail is complete however much the task writes while it is read', async (
   for (const from of [1000, 1020, 1040, 1060, 1080]) {
     rotation.step()
     log.reopen()
-    log.write(...numbers(from, 20))
+    log.write(...numberedLines(from, 20))
   }
   t.like(await first, { value: { line: 'b' } })
   t.deepEqual(
@@ -239,24 +239,24 @@ test('files that conmon replaced while the daemon was down are reported as a gap
   t.is(await log.text({ tail: 1 }), 'c\n')
 })
 
-test('the log of an older release is left alone until it exceeds its limit', async (t) => {
+test('a log written by an older release is left alone until it exceeds its limit', async (t) => {
   const log = new TestLog(t)
   log.write('a')
   await log.finish()
   t.is(await log.text(), 'a\n')
   t.false(existsSync(log.files.logDirectory))
-  log.write(...numbers(1000, 1000))
+  log.write(...numberedLines(1000, 1000))
   await log.finish()
-  t.is(await log.text(), `${numbers(1959, 41).join('\n')}\n`)
+  t.is(await log.text(), `${numberedLines(1959, 41).join('\n')}\n`)
   t.deepEqual(readdirSync(log.files.logDirectory).toSorted(), ['1', '2'])
 })
 
 test('a raw log keeps its newest lines, and starts again when the task truncates it', async (t) => {
   const log = new TestLog(t)
   const path = log.files.rawLog('stdout')
-  writeFileSync(path, `${numbers(1000, 1000).join('\n')}\n`)
+  writeFileSync(path, `${numberedLines(1000, 1000).join('\n')}\n`)
   await log.finish()
-  t.is(await log.text(), `${numbers(1590, 410).join('\n')}\n`)
+  t.is(await log.text(), `${numberedLines(1590, 410).join('\n')}\n`)
   writeFileSync(path, 'fresh\n')
   t.is(await log.text(), 'fresh\n')
 })

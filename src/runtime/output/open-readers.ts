@@ -12,7 +12,7 @@ export class OpenReaders {
   /** The task directory of each reader. */
   readonly #directories = new Map<LogReader, string>()
 
-  /** Registers `reader` until `scope` is disposed, and then disposes it. */
+  /** Registers `reader`. When `scope` is disposed, the reader is disposed and unregistered. */
   add<Reader extends LogReader>(
     files: TaskDirectory,
     reader: Reader,

@@ -1,8 +1,9 @@
 /**
- * The sh monitor's logs: one file of raw bytes per stream. The task holds the file open, so it
- * cannot be replaced, and copying and truncating it would lose what is written in between. Instead
- * the log's start moves forward (`logs/<stream>.start` holds the offset), and the blocks before it
- * are freed by punching a hole. Offsets never change, so readers miss nothing.
+ * The sh monitor's logs: one file of raw bytes per stream. The task holds the file open, so the
+ * file cannot be replaced, and copying and then truncating it would lose whatever is written
+ * between those two steps. Instead, the log's start offset moves forward (it is stored in
+ * `logs/<stream>.start`), and the blocks before it are freed by punching a hole. Offsets never
+ * change, so readers miss nothing.
  */
 import { closeSync, fstatSync, readFileSync } from 'node:fs'
 import { mkdir, rename, rm, truncate, writeFile } from 'node:fs/promises'
@@ -18,7 +19,7 @@ import type { LogLimits } from './log-limits.ts'
 /** Freeing less than this is not worth a sync and a run of fallocate(1). */
 const PUNCH_BYTES_MIN = 256 * 1024
 
-/** One stream's file. */
+/** The raw log file of one stream. */
 export class RawLog {
   readonly path: string
   readonly #directory: string
@@ -56,7 +57,7 @@ export class RawLog {
   }
 }
 
-/** Reads one stream's file. */
+/** Reads the raw log file of one stream. */
 export class RawReader implements LogReader {
   readonly path: string
   #descriptor: number | undefined
@@ -106,7 +107,7 @@ export class RawReader implements LogReader {
       }
       const start = this.#position
       const bytes = await readChunk(this.#descriptor, { start, end })
-      // These bytes may have been deleted during the read.
+      // If `skipTo` was called during the read, discard these bytes: they may have been deleted.
       if (this.#position !== start) continue
       if (bytes.length === 0) return
       this.#position += bytes.length
@@ -115,7 +116,7 @@ export class RawReader implements LogReader {
   }
 }
 
-/** Keeps one stream's file within its limits. Calls must not overlap. */
+/** Keeps the raw log file of one stream within its limits. Calls must not overlap. */
 export class RawRotation {
   readonly #log: RawLog
   readonly #limits: LogLimits
@@ -129,7 +130,10 @@ export class RawRotation {
     this.#readers = readers
   }
 
-  /** @throws if the old output could not be freed, after truncating the whole file instead */
+  /**
+   * Frees the oldest output if the log exceeds its limits.
+   * @throws if the old output could not be freed, after truncating the whole file instead
+   */
   async step(): Promise<void> {
     const log = this.#log
     const { size } = log

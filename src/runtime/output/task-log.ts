@@ -38,7 +38,7 @@ interface LogComponents {
   readonly readers?: OpenReaders
 }
 
-/** One of a task's logs: conmon's, or a raw one. */
+/** The reader and decoder for one of a task's logs: conmon's log, or the raw log of one stream. */
 interface Cursor {
   readonly reader: LogReader
   readonly decoder: LineDecoder
@@ -47,7 +47,7 @@ interface Cursor {
 /**
  * Reads a task's log to its end or, with `follow`, until the task has ended.
  * @yields lines in log order; for raw logs, all of one stream and then all of the other
- * @throws RESOURCE_EXHAUSTED after the last line, if lines in between may be missing
+ * @throws RESOURCE_EXHAUSTED after the last line, if some lines may be missing
  */
 export async function* readTaskLog(
   files: TaskFiles,
@@ -74,20 +74,24 @@ async function* readBatches(
   const { tail, signal } = query
   const since = query.since === undefined ? undefined : timeKey(query.since)
   let isFinished = await components.isFinished()
-  // The rotation cannot delete anything before the next `await`.
+  // The readers below are opened and started without an `await` in between, so the rotation cannot
+  // delete anything in the meantime.
   const read = ({ reader, decoder }: Cursor): AsyncIterable<readonly LogLine[]> =>
     decode(reader.read(), decoder, { isFinished, since })
   using scope = new DisposableStack()
   using countingScope = new DisposableStack()
-  // An extra pass counts the lines first, so that a long tail needs no memory. The counting readers
-  // are opened first: the task may write in between, and every counted line must also be read.
-  const counted = tail === undefined ? [] : openCursors(files, components, countingScope).map(read)
+  // An extra pass counts the lines first, so that a long tail does not have to be held in memory.
+  // The counting readers are opened first: the task may write in between, and every counted line
+  // must also be read.
+  const batchesToCount =
+    tail === undefined ? [] : openCursors(files, components, countingScope).map(read)
   const cursors = openCursors(files, components, scope)
-  const existing = cursors.map(read)
+  const existingBatches = cursors.map(read)
   const counts = []
-  for (const batches of counted) counts.push(tail === 0 ? Infinity : await count(batches))
+  for (const batches of batchesToCount)
+    counts.push(tail === 0 ? Infinity : await countLines(batches))
   countingScope.dispose()
-  for (const [index, batches] of existing.entries()) {
+  for (const [index, batches] of existingBatches.entries()) {
     const lineCount = counts[index]
     const start = (lineCount ?? 0) - (tail ?? 0)
     const end = query.follow === true ? Infinity : (lineCount ?? Infinity)
@@ -129,7 +133,7 @@ async function* decode(
   yield decoder.end({ isFinished }).filter(isInRange)
 }
 
-async function count(batches: AsyncIterable<readonly LogLine[]>): Promise<number> {
+async function countLines(batches: AsyncIterable<readonly LogLine[]>): Promise<number> {
   let sum = 0
   for await (const lines of batches) sum += lines.length
   return sum
@@ -155,7 +159,7 @@ async function* slice(
   }
 }
 
-/** Returns false if the signal has aborted. */
+/** Waits for one poll interval. Returns false if the signal has aborted. */
 export async function waitForNextPoll(clock: Clock, signal?: AbortSignal): Promise<boolean> {
   try {
     await delay(clock, FOLLOW_POLL_MS, signal)

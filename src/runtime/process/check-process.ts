@@ -1,5 +1,5 @@
 /**
- * Runs health checks and exec processes for a supervised process, with its root directory, user,
+ * Runs health checks and exec processes for a supervised process, using its root directory, user,
  * environment and working directory. Like the task itself, they have no cgroup of their own.
  */
 import { join } from 'node:path'
@@ -17,16 +17,22 @@ import type { ProcessEntry, EntryTools, ProcessMode } from './launch-script.ts'
 
 const CHECK_FILE = 'check.json'
 
-/** The settings stored in the task directory. Only this module writes the file. */
+/**
+ * The settings for running health checks and exec processes, stored in the task directory. Only
+ * this module writes the file.
+ */
 export interface ProcessCheck extends Omit<ProcessEntry, 'root'> {
   /** The health check command, or empty if the task has none. */
   readonly argv: readonly string[]
   readonly env: readonly string[]
-  /** The mode that the task was started in, since a later daemon may use a different one. */
+  /**
+   * The mode that the task was started in. It is recorded because the daemon may use a different
+   * mode after a restart.
+   */
   readonly mode?: ProcessMode
 }
 
-/** Writes the settings that {@link checkProcess} uses. */
+/** Writes the settings that {@link runProcessHealthCheck} uses. */
 export async function writeProcessCheck(directory: string, check: ProcessCheck): Promise<void> {
   const { argv, env, cwd, user, shown, mode } = check
   const document = JSON.stringify({ argv, env, cwd, user, shown, mode })
@@ -34,7 +40,7 @@ export async function writeProcessCheck(directory: string, check: ProcessCheck):
 }
 
 /** Runs a running task's health check. */
-export async function checkProcess(
+export async function runProcessHealthCheck(
   { clock, tools }: { readonly clock: Clock; readonly tools: EntryTools },
   files: TaskFiles,
   options: { readonly timeoutMs: number; readonly signal: AbortSignal },
@@ -48,7 +54,10 @@ export async function checkProcess(
   return runCheck(clock, { ...commandInTask(check, tools, task), ...options })
 }
 
-/** Returns undefined for a task that an older release started without a health check. */
+/**
+ * Reads the stored settings. Returns undefined for a task that an older release started without a
+ * health check.
+ */
 export async function readProcessCheck(files: TaskFiles): Promise<ProcessCheck | undefined> {
   return (await readJsonFile(join(files.directory, CHECK_FILE))) as ProcessCheck | undefined
 }
@@ -69,7 +78,10 @@ export function commandInTask(
   return { argv: [tool, ...namespaces, ...args, ...argv], env }
 }
 
-/** Older releases did not record a mode, and did not have the copy modes. */
+/**
+ * Returns the mode that the task was started in. Older releases did not record it, but they only
+ * had the `chroot` and `user-chroot` modes.
+ */
 export function effectiveMode({ mode }: ProcessCheck): ProcessMode {
   return mode ?? (process.getuid?.() === 0 ? 'chroot' : 'user-chroot')
 }

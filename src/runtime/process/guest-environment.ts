@@ -1,15 +1,15 @@
 /**
  * Keeps an image's environment from influencing the host's programs. nsenter, setsid and proot must
- * carry the task's environment into its root, but they run on the host's file system with the
+ * pass the task's environment into its root, but they run on the host's file system with the
  * daemon's privileges. Variables that make a program load or write files are therefore withheld
- * from them, and are set by the image's own `env` inside the root. No host shell sees the
- * environment. Source: ld.so(8), "Secure-execution mode".
+ * from these tools, and are set by the image's own `env` program inside the root. No host shell
+ * sees the environment. Source: ld.so(8), "Secure-execution mode".
  */
 import { SwarmError } from '../../base/errors.ts'
 import { findInRoot, ignoreUnresolved } from '../../host/files/rooted-files.ts'
 import { CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 
-const WITHHELD = [
+const WITHHELD_VARIABLES = [
   /^(LD|PROOT)_/,
   /^(GLIBC_TUNABLES|GCONV_PATH|GETCONF_DIR|MALLOC_TRACE|NIS_PATH|HOSTALIASES|RESOLV_HOST_CONF)=/,
   /^(LOCPATH|MUSL_LOCPATH|NLSPATH|TZDIR)=/,
@@ -26,11 +26,12 @@ interface GuestCommand {
 /** Rewrites a command so that its environment is safe to pass through the host's programs. */
 export function withSafeEnvironment({ argv, env }: GuestCommand): GuestCommand {
   if (!env.some(isWithheld)) return { argv, env }
-  // The task's own PATH may not contain `env`, so it is also set inside the root.
-  const inside = env.filter((entry) => isWithheld(entry) || entry.startsWith('PATH='))
+  // `env` may not be on the task's own PATH, so it is looked up on the default PATH, and the task's
+  // PATH is set inside the root along with the withheld variables.
+  const setInsideRoot = env.filter((entry) => isWithheld(entry) || entry.startsWith('PATH='))
   const safe = env.filter((entry) => !isWithheld(entry))
   return {
-    argv: ['env', ...inside, ...argv],
+    argv: ['env', ...setInsideRoot, ...argv],
     env: mergeEnvironment(safe, [`PATH=${CONTAINER_PATH_DEFAULT}`]),
   }
 }
@@ -54,7 +55,7 @@ export async function assertEnvironmentSupported(
 }
 
 function isWithheld(entry: string): boolean {
-  return WITHHELD.some((pattern) => pattern.test(entry))
+  return WITHHELD_VARIABLES.some((pattern) => pattern.test(entry))
 }
 
 async function exists(root: string, path: string): Promise<boolean> {

@@ -1,11 +1,11 @@
 /**
  * The init process inside proot(1): a static busybox and a script, both placed in the copied root.
  *
- * proot exits with the last process that it traces and loses the exit status of a killed one. So
- * this script waits for the task's program, kills any leftover processes and exits with the
- * program's exit code. It reports the program's PID on descriptor 3, because signals must be sent
- * to the program itself: proot ignores them. A check needs no session of its own, because it is
- * killed together with its proot.
+ * proot exits with the last process that it traces, and loses the exit status of a process that was
+ * killed. This script therefore waits for the task's program, kills any leftover processes and
+ * exits with the program's exit code. It reports the program's PID on descriptor 3, because proot
+ * ignores signals, so they must be sent to the program itself. A health check needs no session of
+ * its own, because it is killed together with its proot process.
  */
 import { constants } from 'node:fs'
 import { copyFile, mkdir, rm, writeFile } from 'node:fs/promises'
@@ -18,8 +18,8 @@ const DIRECTORY = '/.skein'
 export const GUEST_INIT: readonly string[] = [`${DIRECTORY}/busybox`, 'sh', `${DIRECTORY}/init`]
 
 /**
- * busybox runs its own applets instead of programs of the same name unless they are called by path,
- * so the script looks up the path.
+ * busybox runs its own applets instead of programs of the same name unless the program is called by
+ * path, so the script looks up the program's path first.
  */
 const SCRIPT = `purpose=$1 program=$2
 shift 2

@@ -9,7 +9,7 @@
 import { withSafeEnvironment } from './guest-environment.ts'
 import { GUEST_INIT } from './guest-init.ts'
 
-/** How a task without a container gets its image's files as root directory. */
+/** How the image's files become the root directory of a task that runs without a container. */
 export type ProcessMode =
   /** An overlay in a mount namespace. Requires root. */
   | 'chroot'
@@ -42,7 +42,7 @@ export interface ProcessEntry {
   readonly cwd: string
   /** Defaults to the daemon's user. */
   readonly user?: { readonly uid: number; readonly gid: number } | undefined
-  /** Host files that proot binds into the root, as `SOURCE:PATH`. */
+  /** Host files that proot bind-mounts into the root, as `SOURCE:PATH`. */
   readonly shown?: readonly string[] | undefined
 }
 
@@ -101,8 +101,8 @@ export function launchScript(request: LaunchRequest): string {
 
 /**
  * Creates the devices that programs expect, for a root in which nothing can be mounted.
- * `/dev/stdout` and `/dev/stderr` are FIFOs that feed the task's streams, which have no other path
- * without /proc.
+ * `/dev/stdout` and `/dev/stderr` are FIFOs that forward to the task's output streams, because
+ * without /proc those streams cannot be opened by path.
  */
 const DEVICE_SETUP_LINES = [
   'at=rootfs/dev',
@@ -112,7 +112,8 @@ const DEVICE_SETUP_LINES = [
   'done',
   'rm -rf "$at/stdout" "$at/stderr"',
   'mkfifo -m 666 "$at/stdout" "$at/stderr"',
-  // Use subshells, so that these are not the task's children: some programs wait for every child.
+  // Use subshells, so that the `cat` processes are not the task's children: some programs wait for
+  // every child.
   '(cat <>"$at/stdout" &)',
   '(cat <>"$at/stderr" >&2 &)',
   'mkdir -p -m 1777 "$at/shm"',

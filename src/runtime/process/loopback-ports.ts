@@ -6,7 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
  * Returns a TCP port that is currently free on loopback. If another process takes it first, the
  * task fails to listen and is restarted with a different port.
  */
-export function freeLoopbackPort(): Promise<number> {
+export function findFreeLoopbackPort(): Promise<number> {
   return new Promise((resolve, reject) => {
     const server = createServer()
     server.once('error', (cause) => {

@@ -3,9 +3,9 @@
  *
  * A small holder process creates the namespace and mounts the overlay. The daemon accesses the
  * namespace through `/proc/PID`, resolves every mount point and subpath there, and mounts onto the
- * open descriptors. Neither a symlink in the image nor a container that shares a volume can
- * therefore redirect a mount to the host. The task then joins the namespace. The holder exits when
- * its stdin closes, so a daemon that dies leaves nothing behind.
+ * open descriptors. As a result, neither a symlink in the image nor a container that shares a
+ * volume can redirect a mount to the host. The task then joins the namespace. The holder exits when
+ * its stdin closes, so nothing is left behind if the daemon dies.
  */
 import { spawn } from 'node:child_process'
 import type { Stats } from 'node:fs'
@@ -26,7 +26,7 @@ const UNSHARE_ARGS: Readonly<Record<MountingMode, readonly string[]>> = {
   chroot: ['--mount', '--propagation', 'private'],
   'user-chroot': ['--map-root-user', '--mount'],
 }
-const RESTRICTIONS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noexec'])
+const RESTRICTIVE_OPTIONS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noexec'])
 
 /** The descriptors that mount(8) inherits. */
 const TARGET = '/proc/self/fd/3'
@@ -42,7 +42,10 @@ interface OverlayRequest {
   readonly lower: readonly string[]
 }
 
-/** A mount namespace that contains a task's root. Dispose of it once the task has joined. */
+/**
+ * A mount namespace that contains a task's root. Dispose of it once the task has entered the
+ * namespace.
+ */
 export class MountedRoot implements Disposable {
   /** The prefix that runs a command in the namespace. */
   readonly enter: readonly string[]
@@ -89,12 +92,18 @@ export class MountedRoot implements Disposable {
     if (resolver !== undefined) await this.mount(hostBindMount(RESOLVER_FILE))
   }
 
-  /** Creates the mount point if it is missing. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
+  /**
+   * Mounts `mount` inside the root, creating the mount point if it is missing.
+   * @throws INVALID_ARGUMENT, RUNTIME_FAILED
+   */
   async mount(mount: TaskMount): Promise<void> {
     const { destination, source, subpath, options } = mount
     if (mount.type === 'tmpfs') {
       await using directory = await makeDirectoryInRoot(this.path, destination)
-      await this.#run(['-t', 'tmpfs', '-o', options.join(','), 'tmpfs'], [directory.descriptor])
+      await this.#runMount(
+        ['-t', 'tmpfs', '-o', options.join(','), 'tmpfs'],
+        [directory.descriptor],
+      )
       return
     }
     // A descriptor can only be mounted in the namespace that it was opened in.
@@ -103,10 +112,10 @@ export class MountedRoot implements Disposable {
         ? undefined
         : await openSubpath(`${this.#holderProcPath}/root${await realpath(source)}`, subpath)
     const stats = await stat(subdirectory?.at('.') ?? source)
-    await using location = await this.#mountPoint(destination, stats.isDirectory())
+    await using location = await this.#ensureMountPoint(destination, stats.isDirectory())
     await using target = await pinMountPoint(location, destination)
-    if (subdirectory === undefined) await this.#run(['--rbind', source], [target.fd])
-    else await this.#run(['--rbind', SOURCE], [target.fd, subdirectory.descriptor])
+    if (subdirectory === undefined) await this.#runMount(['--rbind', source], [target.fd])
+    else await this.#runMount(['--rbind', SOURCE], [target.fd, subdirectory.descriptor])
     if (options.includes('ro')) await this.#remountReadOnly(mount, location, stats)
   }
 
@@ -114,7 +123,7 @@ export class MountedRoot implements Disposable {
     this.#release()
   }
 
-  async #mountPoint(path: string, isDirectory: boolean): Promise<OpenLocation> {
+  async #ensureMountPoint(path: string, isDirectory: boolean): Promise<OpenLocation> {
     const location = await findInRoot(this.path, path, {
       followsLast: true,
       onCreate: makeReadable,
@@ -131,14 +140,17 @@ export class MountedRoot implements Disposable {
     }
   }
 
-  /** Makes a new bind mount read-only. The earlier descriptor refers to the file beneath it. */
+  /**
+   * Makes a new bind mount read-only. The mount point is opened again, because the descriptor from
+   * before the mount still refers to the file underneath.
+   */
   async #remountReadOnly(mount: TaskMount, location: OpenLocation, source: Stats): Promise<void> {
     await using mounted = await pinMountPoint(location, mount.destination)
     const { dev, ino } = await mounted.stat()
     if (dev !== source.dev || ino !== source.ino) throw mountPointChangedError(mount.destination)
     const options = [...(await this.#readMountOptions(mounted)), ...mount.options]
-    const flags = options.filter((option) => RESTRICTIONS.has(option))
-    await this.#run(['-o', ['remount', 'bind', ...flags].join(','), 'none'], [mounted.fd])
+    const flags = options.filter((option) => RESTRICTIVE_OPTIONS.has(option))
+    await this.#runMount(['-o', ['remount', 'bind', ...flags].join(','), 'none'], [mounted.fd])
   }
 
   /** Reads a mount's options, because a remount drops any that it does not repeat. See proc(5). */
@@ -150,7 +162,7 @@ export class MountedRoot implements Disposable {
   }
 
   /** Runs mount(8) in the namespace, with the first descriptor as its target. */
-  async #run(args: readonly string[], descriptors: readonly number[]): Promise<void> {
+  async #runMount(args: readonly string[], descriptors: readonly number[]): Promise<void> {
     await runTool([...this.enter, 'mount', '--no-canonicalize', ...args, TARGET], { descriptors })
   }
 }

@@ -42,12 +42,12 @@ import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
 import { buildTaskScope } from '../shared/task-scope.ts'
-import { checkProcess, writeProcessCheck } from './check-process.ts'
+import { runProcessHealthCheck, writeProcessCheck } from './check-process.ts'
 import { assertEnvironmentSupported } from './guest-environment.ts'
 import { writeGuestInit } from './guest-init.ts'
 import { canMount, launchScript } from './launch-script.ts'
 import type { EntryTools, MountingMode, ProcessMode } from './launch-script.ts'
-import { freeLoopbackPort } from './loopback-ports.ts'
+import { findFreeLoopbackPort } from './loopback-ports.ts'
 import { MountedRoot } from './mounted-root.ts'
 import { ProcessOperations } from './process-operations.ts'
 import { prepareCopiedRoot, makeWorkingDirectory, writeInRoot } from './root-files.ts'
@@ -182,7 +182,11 @@ export class ProcessExecutor implements Executor {
     options: { readonly timeoutMs: number; readonly signal: AbortSignal },
   ): Promise<CheckResult> {
     const { clock } = this.#components
-    return checkProcess({ clock, tools: this.#options.tools }, new TaskFiles(directory), options)
+    return runProcessHealthCheck(
+      { clock, tools: this.#options.tools },
+      new TaskFiles(directory),
+      options,
+    )
   }
 
   async inspect(directory: string): Promise<TaskPresence> {
@@ -353,7 +357,8 @@ async function allocatePorts(plan: TaskPlan): Promise<TaskPorts> {
     .map((port) => port.targetPort)
   const targets = [...new Set([...published, ...exposed])].filter((port) => port > 0)
   const ports: { targetPort: number; hostPort: number }[] = []
-  for (const targetPort of targets) ports.push({ targetPort, hostPort: await freeLoopbackPort() })
+  for (const targetPort of targets)
+    ports.push({ targetPort, hostPort: await findFreeLoopbackPort() })
   return ports
 }
 
