@@ -2,7 +2,7 @@
 import { systemClock } from '../../src/base/clock.ts'
 import type { Clock } from '../../src/base/clock.ts'
 import { COALESCE_MS } from '../../src/network/store-follower.ts'
-import type { Plane } from '../../src/network/plane/plane.ts'
+import type { DataPlane } from '../../src/network/plane/plane.ts'
 import type { LoadBalancer } from '../../src/network/ports.ts'
 
 /** A real clock, except that the reconcilers' batching delay is skipped. */
@@ -38,7 +38,7 @@ export class ApplyTimer {
     })
   }
 
-  plane(inner: Plane): Pick<Plane, 'apply' | 'forget'> {
+  plane(inner: DataPlane): Pick<DataPlane, 'apply' | 'forget'> {
     return {
       apply: (...args) => this.#track(() => inner.apply(...args)),
       forget: () => inner.forget(),

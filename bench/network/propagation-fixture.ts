@@ -17,7 +17,7 @@ import { loadNative } from '../../src/host/addon.ts'
 import type { Native } from '../../src/host/addon.ts'
 import { NetworkReconciler } from '../../src/network/network.ts'
 import { NftablesBalancer } from '../../src/network/nftables/balancer.ts'
-import { Plane } from '../../src/network/plane/plane.ts'
+import { DataPlane } from '../../src/network/plane/plane.ts'
 import { DataPlaneReconciler } from '../../src/network/plane/plane-reconciler.ts'
 import type { LoadBalancer } from '../../src/network/ports.ts'
 import { UserspaceBalancer } from '../../src/network/userspace/balancer.ts'
@@ -55,7 +55,7 @@ interface Components {
   readonly balancer: LoadBalancer
   readonly kernel: NftablesBalancer | IpvsBalancer
   /** Undefined in User Mode Linux, which has no nftables for IP. */
-  readonly plane?: Plane
+  readonly plane?: DataPlane
   readonly timer: ApplyTimer
   readonly remove: () => Promise<void>
 }
@@ -120,7 +120,7 @@ export class PropagationFixture {
     }
     const parts = { balancer, kernel, timer, remove }
     if (tier === 'uml') return new PropagationFixture(services, parts)
-    const plane = await Plane.open(native, { nodeId: LOCAL_NODE, netns })
+    const plane = await DataPlane.open(native, { nodeId: LOCAL_NODE, netns })
     return new PropagationFixture(services, { ...parts, plane })
   }
 

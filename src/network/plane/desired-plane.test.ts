@@ -26,7 +26,7 @@ import { ipv4Number, ipv4Range, isInRange } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { DATA_PLANE_SETS, memberElements, smallSetElements } from './plane-elements.ts'
 import { DATA_PLANE_VERIFY_MS, DataPlaneReconciler } from './plane-reconciler.ts'
-import type { PlaneReport } from './plane.ts'
+import type { DataPlaneReport } from './plane.ts'
 import { formatElement, encodeElement } from '../nft/set-element.ts'
 import { FAILURE_RETRY_MS } from '../store-follower.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
@@ -334,9 +334,9 @@ test('ranges that conflict with the host are skipped and reported', (t) => {
 class RecordingDataPlane {
   readonly applied: DesiredDataPlane[] = []
   forgotten = 0
-  report: PlaneReport = { changes: 0, problems: [] }
+  report: DataPlaneReport = { changes: 0, problems: [] }
 
-  apply(desired: DesiredDataPlane): Promise<PlaneReport> {
+  apply(desired: DesiredDataPlane): Promise<DataPlaneReport> {
     this.applied.push(desired)
     return Promise.resolve(this.report)
   }
@@ -409,7 +409,7 @@ test('progress advances after an apply, even a failed one, and immediately for i
   await reconciler.ensure()
   t.is(reconciler.progress.index, store.index)
   const before = store.index
-  const pendingApply = Promise.withResolvers<PlaneReport>()
+  const pendingApply = Promise.withResolvers<DataPlaneReport>()
   const apply = plane.apply.bind(plane)
   plane.apply = (desired) => {
     void apply(desired)

@@ -13,7 +13,7 @@ import { StoreFollower } from '../store-follower.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { DataPlaneDerivation } from './plane-derivation.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
-import type { PlaneReport } from './plane.ts'
+import type { DataPlaneReport } from './plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Interval between full comparisons with the kernel. */
@@ -21,7 +21,7 @@ export const DATA_PLANE_VERIFY_MS = 60_000
 
 /** The part of the data plane that the reconciler uses. */
 export interface ReconciledDataPlane {
-  apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport>
+  apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<DataPlaneReport>
   forget(): void
 }
 

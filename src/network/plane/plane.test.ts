@@ -17,7 +17,7 @@ import { netnsHost } from '../testing/netns-sockets.ts'
 import { chooseDriver, probeCapabilities } from './capabilities.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames, taskMac } from '../../host/kernel-names.ts'
-import { Plane } from './plane.ts'
+import { DataPlane } from './plane.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 import type { OverlayNode } from './testing/overlay.ts'
 
@@ -143,7 +143,7 @@ N`,
   },
 )
 
-/** Dumps all the state that the plane could change, except counters and expiry times. */
+/** Dumps all the state that the data plane could change, except counters and expiry times. */
 function snapshot(overlay: Overlay, { netns }: OverlayNode): string {
   return overlay.run(
     netns,
@@ -171,8 +171,8 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   overlay.network('back', '10.97.0.0/24')
   overlay.service('web', { front: '10.96.0.2' })
   for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
-  // Otherwise the kernel announces each port again after 15 s, which would look like a change in a
-  // slow run.
+  // Disable the forwarding delay. Otherwise the kernel announces each port again after 15 s, which
+  // would look like a change in a slow run.
   overlay.run(n1.netns, 'ip link set dev sknode0001 type bridge forward_delay 0')
   const a1 = await overlay.task('a1', n1, ['front'])
   await overlay.task('a2', n2, ['front'])
@@ -206,7 +206,7 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   n1.plane.forget()
   t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, problems: [] })
   await n1.plane[Symbol.asyncDispose]()
-  n1.plane = await Plane.open(sandbox.native, { nodeId: n1.id, netns: n1.netns })
+  n1.plane = await DataPlane.open(sandbox.native, { nodeId: n1.id, netns: n1.netns })
   t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, problems: [] })
   t.is(ruleset(), rules)
   t.deepEqual(messages, [], 'the kernel reports no changes')

@@ -8,7 +8,7 @@
  * because services still work through the userspace balancer.
  *
  * Calls to `apply` run one at a time. State that has been applied and is unchanged is not checked
- * again until {@link Plane.forget} is called. After a failure, everything is checked again.
+ * again until {@link DataPlane.forget} is called. After a failure, everything is checked again.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SerialQueue } from '../../base/serial-queue.ts'
@@ -48,7 +48,7 @@ import { ensureTunnelEnd } from './tunnel-end.ts'
 import type { DataPlaneTask, DesiredDataPlane } from './desired-plane.ts'
 import { StepRunner } from './step-runner.ts'
 
-interface PlaneOptions {
+interface DataPlaneOptions {
   readonly nodeId: string
   /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
@@ -59,19 +59,22 @@ interface PlaneOptions {
   readonly settings?: HostSettings
   /** Whether the kernel can filter the frames that tasks send on their ports. Defaults to true. */
   readonly guardsPorts?: boolean
-  /** Carries the packets of encrypted networks. Without it this node cannot join such a network. */
+  /**
+   * Carries the packets of encrypted networks. Without a carrier, this node cannot join an
+   * encrypted network.
+   */
   readonly carrier?: Pick<PacketCarrier, 'open' | 'follow' | 'close'> | undefined
 }
 
 /** The result of one `apply`. */
-export interface PlaneReport {
+export interface DataPlaneReport {
   /** Number of requests, settings and scripts that were needed; 0 if everything was up to date. */
   readonly changes: number
   /** Human-readable descriptions of what could not be applied. */
   readonly problems: readonly string[]
 }
 
-/** Existing host configuration that interferes with the plane. */
+/** Existing host configuration that interferes with the data plane. */
 interface HostFindings {
   /** Cluster ranges that this host already uses. */
   readonly takenRanges: readonly string[]
@@ -81,17 +84,19 @@ interface HostFindings {
   readonly problems: readonly string[]
 }
 
-/** Applies the desired plane to the kernel. Dispose of it explicitly or with `await using`. */
-export class Plane implements AsyncDisposable {
+/** Applies the desired state to the kernel. Dispose of it explicitly or with `await using`. */
+export class DataPlane implements AsyncDisposable {
   readonly #settings: HostSettings
-  readonly #options: PlaneOptions
+  readonly #options: DataPlaneOptions
   readonly #route: NetlinkSocket
   readonly #netfilter: NetlinkSocket
   readonly #firewalls: Readonly<Record<IpFamily, Firewall>>
   readonly #guard: PortGuard
   readonly #encryptedTasks: EncryptedTasks
   readonly #tunnels: KernelTunnels
-  /** WireGuard failures do not hold up the rest of the plane, because the mesh is the fallback. */
+  /**
+   * WireGuard failures do not block the rest of the data plane, because the mesh is the fallback.
+   */
   #wireguard: { readonly tunnels?: Tunnels | undefined; readonly problems: readonly string[] } = {
     problems: [],
   }
@@ -111,7 +116,7 @@ export class Plane implements AsyncDisposable {
 
   private constructor(
     native: Native,
-    options: PlaneOptions,
+    options: DataPlaneOptions,
     sockets: { readonly route: NetlinkSocket; readonly netfilter: NetlinkSocket },
   ) {
     this.#settings = options.settings ?? new HostSettings(nativeSettings(native, options.netns))
@@ -129,19 +134,19 @@ export class Plane implements AsyncDisposable {
   }
 
   /** Opens the sockets without changing anything. @throws NetlinkError */
-  static async open(native: Native, options: PlaneOptions): Promise<Plane> {
+  static async open(native: Native, options: DataPlaneOptions): Promise<DataPlane> {
     const { netns } = options
     const route = await NetlinkSocket.open(native, { protocol: 'route', netns })
     try {
       const netfilter = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-      return new Plane(native, options, { route, netfilter })
+      return new DataPlane(native, options, { route, netfilter })
     } catch (error) {
       route.close()
       throw error
     }
   }
 
-  /** MTU for the tasks' devices; undefined until the plane's devices have been created. */
+  /** MTU for the tasks' devices; undefined until the data plane's devices have been created. */
   get mtu(): number | undefined {
     return this.#mtu
   }
@@ -163,10 +168,10 @@ export class Plane implements AsyncDisposable {
 
   /**
    * Applies `desired`. Kernel errors are returned in the report and never cause a rejection. If
-   * given, `touched` must list every network member that was added or removed since the last call.
+   * given, `changed` must list every network member that was added or removed since the last call.
    */
-  apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport> {
-    return this.#queue.run(() => this.#apply(desired, touched))
+  apply(desired: DesiredDataPlane, changed?: ChangedAddresses): Promise<DataPlaneReport> {
+    return this.#queue.run(() => this.#apply(desired, changed))
   }
 
   /** Makes the next `apply` check everything again. */
@@ -191,7 +196,7 @@ export class Plane implements AsyncDisposable {
     await Promise.all([this.#route, this.#netfilter].map((socket) => socket[Symbol.asyncDispose]()))
   }
 
-  async #apply(requested: DesiredDataPlane, touched?: ChangedAddresses): Promise<PlaneReport> {
+  async #apply(requested: DesiredDataPlane, changed?: ChangedAddresses): Promise<DataPlaneReport> {
     const steps = new StepRunner()
     const applied = this.#applied
     const cached =
@@ -202,7 +207,7 @@ export class Plane implements AsyncDisposable {
     const devices = desired && (cached?.devices ?? (await this.#ensureBase(desired, steps)))
     if (desired !== undefined && devices !== undefined) {
       await this.#ensureMembers(
-        { desired, touched, devices, isBaseNew: cached === undefined },
+        { desired, touched: changed, devices, isBaseNew: cached === undefined },
         steps,
       )
     }
@@ -214,7 +219,10 @@ export class Plane implements AsyncDisposable {
     }
   }
 
-  /** Applies the state that builds on the base and changes with tasks and services. */
+  /**
+   * Applies the state that changes with tasks and services. It builds on the base, which consists
+   * of the devices, settings and routes.
+   */
   async #ensureMembers(
     update: {
       readonly desired: DesiredDataPlane
@@ -224,8 +232,8 @@ export class Plane implements AsyncDisposable {
     },
     steps: StepRunner,
   ): Promise<void> {
-    const { desired, touched, devices, isBaseNew } = update
-    const isGuarded = await this.#ensureFirewalls(desired, touched, steps)
+    const { desired, touched: changed, devices, isBaseNew } = update
+    const isGuarded = await this.#ensureFirewalls(desired, changed, steps)
     await this.#ensureTasks(desired, devices, steps)
     if (isBaseNew) {
       await this.#ensurePorts(devices, steps)
@@ -233,7 +241,7 @@ export class Plane implements AsyncDisposable {
     }
     if (devices.encrypted !== undefined) {
       await steps.run('encrypted networks', async () => {
-        steps.add(await this.#encryptedTasks.apply(desired, devices, touched))
+        steps.add(await this.#encryptedTasks.apply(desired, devices, changed))
       })
     }
     if (!isBaseNew || !isGuarded) return
@@ -242,7 +250,7 @@ export class Plane implements AsyncDisposable {
     })
   }
 
-  /** Looks for host configuration that interferes with the plane. */
+  /** Looks for host configuration that interferes with the data plane. */
   async #inspectHost(desired: DesiredDataPlane, steps: StepRunner): Promise<HostFindings> {
     let conflicts: readonly Conflict[] = []
     let blocked: readonly string[] = []
@@ -374,7 +382,7 @@ export class Plane implements AsyncDisposable {
   /** Applies the firewalls and returns whether the cluster's addresses are protected. */
   async #ensureFirewalls(
     desired: DesiredDataPlane,
-    touched: ChangedAddresses | undefined,
+    changed: ChangedAddresses | undefined,
     steps: StepRunner,
   ): Promise<boolean> {
     if (this.#options.guardsPorts !== false) {
@@ -387,7 +395,7 @@ export class Plane implements AsyncDisposable {
     if (desired.ipv6Prefix === undefined) this.#firewalls.ipv6.forget()
     for (const family of families) {
       const succeeded = await steps.run(`firewall (${family})`, async () => {
-        steps.changes += await this.#firewalls[family].apply(desired, touched)
+        steps.changes += await this.#firewalls[family].apply(desired, changed)
       })
       if (!succeeded) return false
     }
@@ -439,7 +447,7 @@ function isSameBase(a: DesiredDataPlane, b: DesiredDataPlane): boolean {
   )
 }
 
-/** Checks identity first, because large lists keep their identity while they are unchanged. */
+/** Deep comparison that checks identity first, because unchanged large lists are reused. */
 function isSame(a: object, b: object): boolean {
   return a === b || isDeepStrictEqual(a, b)
 }

@@ -1,21 +1,21 @@
 /**
- * The plane's routes, neighbours, forwarding entries and routing rules. Each peer gets a route to
- * its subnet, a neighbour and a forwarding entry. It also gets a rule and a table with a default
- * route, for replies to clients that came through it. Each virtual address range gets a local
- * route, with the gateway as the source address for packets that this host sends.
+ * The data plane's routes, neighbours, forwarding entries and routing rules. Each peer gets a route
+ * to its subnet, a neighbour and a forwarding entry. It also gets a rule and a table with a default
+ * route, for replies to clients that connected through that peer. Each virtual address range gets a
+ * local route, with the gateway as the source address for packets that this host sends.
  *
- * With encrypted networks there is a second path to each peer, over a different device. It is used
- * for replies to clients that arrived on it and, through a separate table, by tasks on encrypted
- * networks (`encrypted-tasks.ts`). The device is WireGuard's if WireGuard reaches the peer, and the
- * mesh's otherwise.
+ * With encrypted networks there is a second path to each peer, over a different device. Replies use
+ * this path if the client's request arrived on it. Tasks on encrypted networks also use it, through
+ * a separate table (`encrypted-tasks.ts`). The path uses the WireGuard device if WireGuard reaches
+ * the peer, and the mesh's device otherwise.
  *
  * If the tunnel to a peer is blocked, all traffic for its tasks takes the second path. The peer's
  * tunnel address keeps a route through the tunnel, so that the tunnel can still be probed.
  *
- * The plane owns the routes on its devices, and the local routes and rules that have its protocol
- * number and its gateway or bridge. It never touches any others. A rule matches on the bridge
- * because the tunnel's outer packet inherits the mark and would otherwise be routed back into the
- * tunnel.
+ * The data plane owns the routes on its devices. It also owns the local routes and rules that have
+ * its protocol number and refer to its gateway or bridge. It never touches any others. Rules match
+ * on the input device as well as the mark, because the tunnel's outer packet inherits the mark and
+ * would otherwise be routed back into the tunnel.
  */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
@@ -39,8 +39,9 @@ import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
 /** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83
 /**
- * Comes before the rules of VPNs and network plugins, which would send a reply along a different
- * path from its request. Our rules only match packets from our devices or to our subnets.
+ * The priority of our rules. They come before the rules of VPNs and network plugins, which would
+ * send a reply along a different path from its request. Our rules only match packets from our
+ * devices or to our subnets.
  */
 export const RULE_PRIORITY = 5
 const LOOPBACK_LINK = 1
@@ -217,16 +218,17 @@ function desiredRoutes(desired: DesiredDataPlane, { family, devices }: FamilyDev
   }
   for (const peer of desired.peers) {
     const destination = rangeInFamily(desired, family, peer.subnet)
-    // The mesh does its own routing, whereas a tunnel route points at the relay node.
-    const carried = {
+    // The mesh does its own routing, so this route points at the peer itself. A tunnel route points
+    // at the relay node, if there is one.
+    const encryptedPath = {
       device: encryptedDevice(devices, peer),
       gateway: encryptedHop(desired, family, peer.tunnelAddress),
     }
     const tunnel = { device: vxlan, gateway: addressInFamily(desired, family, peer.nextHop) }
     const isCarried = peer.isCarried === true && encrypted !== undefined
     for (const [{ device, gateway }, table, returnTable] of [
-      [isCarried ? carried : tunnel, TABLE_MAIN, peer.mark],
-      [carried, encryptedTable(desired), encryptedMark(peer)],
+      [isCarried ? encryptedPath : tunnel, TABLE_MAIN, peer.mark],
+      [encryptedPath, encryptedTable(desired), encryptedMark(peer)],
     ] as const) {
       if (device === undefined) continue
       const path = { ...shared, link: device.index, gateway, onlink: true }
@@ -276,7 +278,7 @@ async function ruleRequests(
   return [...surplus.map(deleteRule), ...missing.map(newRule)]
 }
 
-/** Returns the plane's rules that match on these input devices. */
+/** Returns the data plane's rules that match on these input devices. */
 export async function listDataPlaneRules(
   socket: NetlinkSocket,
   family: IpFamily,
@@ -287,8 +289,8 @@ export async function listDataPlaneRules(
 }
 
 /**
- * Returns the rules created by any daemon on this host, or none if the kernel does not support
- * rules for the family.
+ * Returns the rules created by any Skein daemon on this host, or none if the kernel does not
+ * support rules for the family.
  */
 export async function listRules(socket: NetlinkSocket, family: IpFamily): Promise<Rule[]> {
   try {

@@ -1,11 +1,12 @@
 /**
- * The kernel settings under `/proc/sys` that the plane needs. Each is written only if it differs.
+ * The kernel settings under `/proc/sys` that the data plane needs. Each is written only if its
+ * current value differs.
  *
  * - Forwarding is the only host-wide setting, and is restored when the node leaves
- *   (`../host-settings.ts`). Per-device settings disappear with the plane's devices.
- * - Reverse path filtering: replies from clients arrive on devices that have no route to them. The
- *   kernel combines a device's setting with that of `all`, so if the host filters, our devices use
- *   loose mode.
+ *   (`../host-settings.ts`). Per-device settings disappear with the data plane's devices.
+ * - Reverse path filtering: replies from clients arrive on devices that have no route to those
+ *   clients. The kernel combines a device's setting with that of `all`, so if the host filters, our
+ *   devices use loose mode.
  * - `accept_local` is needed because a balancer's replies carry this host's addresses but arrive
  *   from outside. Redirects are disabled because they would point tasks at unreachable neighbours.
  */
@@ -35,7 +36,8 @@ export async function ensureSettings(
       await settings.setOwn(settingPath('send_redirects'), '0'),
     )
   }
-  // The bridge already knows its tasks, so an answer for any other address would be spoofed.
+  // Disable ARP requests on the bridge. It has a permanent entry for each task, so an answer for
+  // any other address would be spoofed.
   const solicitPath = (family: string): string =>
     `net/${family}/neigh/${options.bridge}/mcast_solicit`
   written.push(await settings.setOwn(solicitPath('ipv4'), '0'))
@@ -45,7 +47,10 @@ export async function ensureSettings(
   return written.filter(Boolean).length
 }
 
-/** With forwarding enabled, a host ignores router advertisements unless `accept_ra` is 2. */
+/**
+ * Applies the IPv6 settings. Before enabling forwarding, it raises `accept_ra` to 2, because
+ * otherwise a host that forwards ignores router advertisements.
+ */
 async function ensureIpv6(settings: HostSettings, options: SettingsOptions): Promise<boolean[]> {
   const written: boolean[] = []
   for (const device of [options.bridge, ...options.tunnels]) {

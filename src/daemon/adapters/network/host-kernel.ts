@@ -24,7 +24,7 @@ import { NftablesBalancer } from '../../../network/nftables/balancer.ts'
 import { chooseDriver, probeCapabilities } from '../../../network/plane/capabilities.ts'
 import type { DriverChoice } from '../../../network/plane/capabilities.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
-import { Plane } from '../../../network/plane/plane.ts'
+import { DataPlane } from '../../../network/plane/plane.ts'
 import type { LoadBalancer, Scheduler } from '../../../network/ports.ts'
 import {
   IPVS_TIMEOUTS_NAME,
@@ -161,10 +161,10 @@ export class HostKernel {
   }
 
   /** Opens a node's data plane; undefined in userspace mode. @throws NetlinkError */
-  async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<Plane | undefined> {
+  async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<DataPlane | undefined> {
     const { kernel, settings, guardsPorts } = this.#host
     if (kernel === undefined) return undefined
-    return await Plane.open(kernel.native, { nodeId, settings, guardsPorts, carrier })
+    return await DataPlane.open(kernel.native, { nodeId, settings, guardsPorts, carrier })
   }
 
   /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */
@@ -210,7 +210,7 @@ export class HostKernel {
     }
     if (kernel !== undefined && nodeId !== undefined) {
       await attempt(() => this.#removeBalancers(kernel.native, nodeId))
-      await using plane = await Plane.open(kernel.native, { nodeId, settings })
+      await using plane = await DataPlane.open(kernel.native, { nodeId, settings })
       errors.push(...(await plane.remove()))
     }
     await attempt(() => settings.restore())

@@ -22,7 +22,7 @@ import { LayeredBalancer } from '../../../network/layered-balancer.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { gatewayOf } from '../../../base/ipv4.ts'
-import type { Plane } from '../../../network/plane/plane.ts'
+import type { DataPlane } from '../../../network/plane/plane.ts'
 import { DataPlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
 import type { ReconciledDataPlane } from '../../../network/plane/plane-reconciler.ts'
 import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../../network/ports.ts'
@@ -64,7 +64,7 @@ interface MembershipNetworkOptions {
 }
 
 interface KernelNetworking {
-  readonly plane: Plane
+  readonly plane: DataPlane
   readonly carrier: PacketCarrier | undefined
   readonly balancer: KernelBalancer
   readonly reconciler: DataPlaneReconciler
@@ -256,7 +256,7 @@ async function openKernel(
   { nodeId }: MembershipNetworkOptions,
 ): Promise<KernelNetworking | undefined> {
   const { kernel, store, clock, log, ownTasks, links, exchangeKeys } = components
-  let plane: Plane | undefined
+  let plane: DataPlane | undefined
   try {
     const carrier = kernel.openCarrier(components.openPackets)
     plane = await kernel.openPlane(nodeId, carrier)
@@ -290,7 +290,7 @@ async function openKernel(
 /** Wraps the data plane so that path selection is notified of each state once it is applied. */
 function withPathUpdates(
   { paths, wireguard }: Pick<KernelNetworking, 'paths' | 'wireguard'>,
-  plane: Plane,
+  plane: DataPlane,
 ): ReconciledDataPlane {
   return {
     apply: async (desired, touched) => {
@@ -304,7 +304,7 @@ function withPathUpdates(
 }
 
 /** Adapts the data plane to the interface used for connecting tasks. */
-function toTaskDataPlane(plane: Plane, reconciler: DataPlaneReconciler): TaskDataPlane {
+function toTaskDataPlane(plane: DataPlane, reconciler: DataPlaneReconciler): TaskDataPlane {
   return {
     ensure: () => reconciler.ensure(),
     guards: (taskId) => plane.guards(taskId),

@@ -32,8 +32,8 @@ import { toIpv6Address } from '../../../store/ipv6.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
 import { PacketCarrier } from '../../carrier/packet-carrier.ts'
 import type { RemoteConnection } from '../../ports.ts'
-import { Plane } from '../plane.ts'
-import type { PlaneReport } from '../plane.ts'
+import { DataPlane } from '../plane.ts'
+import type { DataPlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
 import { buildDesiredDataPlane } from '../desired-plane.ts'
 import type { DesiredDataPlane } from '../desired-plane.ts'
@@ -49,7 +49,7 @@ export interface OverlayNode {
   readonly netns: string
   readonly address: string
   readonly subnet: string
-  plane: Plane
+  plane: DataPlane
   readonly links: TaskLinks
 }
 
@@ -168,8 +168,8 @@ export class Overlay implements AsyncDisposable {
   }
 
   /** Configures every node's data plane from the current contents of the store. */
-  async apply(): Promise<PlaneReport[]> {
-    const reports: PlaneReport[] = []
+  async apply(): Promise<DataPlaneReport[]> {
+    const reports: DataPlaneReport[] = []
     for (const node of this.nodes) reports.push(await node.plane.apply(this.desired(node)))
     return reports
   }
@@ -259,7 +259,7 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'create', table: 'nodes', object })
     const { native } = this.#sandbox
     const carrier = this.#createCarrier(id, netns)
-    const plane = await Plane.open(native, { nodeId: id, netns, carrier })
+    const plane = await DataPlane.open(native, { nodeId: id, netns, carrier })
     const links = await TaskLinks.open(native, { netns, directory: join(this.#directory, 'netns') })
     this.nodes.push({ id, netns, address, subnet, plane, links })
   }
