@@ -35,7 +35,7 @@ import {
   restartsLocally,
   successorRecord,
 } from './local-restarts.ts'
-import { cannotEncrypt } from '../runtime/encryption-error.ts'
+import { cannotEncryptError } from '../runtime/encryption-error.ts'
 import { hostNameservers } from './nameservers.ts'
 import type { Executor, TaskPlan } from '../runtime/executor.ts'
 import type { Balancers } from './quiesce.ts'
@@ -430,7 +430,7 @@ export class Agent {
         networkOf: (id) => store.get('networks', id),
         ingress: store.list('networks').find(({ spec }) => spec.Ingress === true),
       }) ?? record.networking
-    if (attachment?.isEncrypted === true && !executor.hasNetwork) throw cannotEncrypt(task.id)
+    if (attachment?.isEncrypted === true && !executor.hasNetwork) throw cannotEncryptError(task.id)
     const networking = executor.hasNetwork ? attachment : undefined
     const directory = this.#directories.path(task.id)
     const context = this.#taskContext(task)

@@ -23,7 +23,7 @@ import {
 import type { Logger } from '../base/log.ts'
 import { runCommand, runTool } from '../host/run-command.ts'
 import { runNft } from '../host/run-nft.ts'
-import { cannotEncrypt } from './encryption-error.ts'
+import { cannotEncryptError } from './encryption-error.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
 
 export function bridgeName(nodeId: string): string {
@@ -36,7 +36,10 @@ export function networkNamespacePath(taskId: string): string {
 }
 
 interface BridgeTaskNetworksOptions {
-  /** A function, because the node has a different ID in each swarm and none outside a swarm. */
+  /**
+   * Returns the node's ID. This is a function because the node has a different ID in each swarm and
+   * none outside a swarm.
+   */
   readonly nodeId: () => string
   /** The cluster's address pools. Traffic to them is not masqueraded. */
   readonly addressPools: () => readonly string[]
@@ -48,7 +51,10 @@ interface BridgeTaskNetworksOptions {
 export class BridgeTaskNetworks implements TaskNetworks {
   readonly #log: Logger
   readonly #options: BridgeTaskNetworksOptions
-  /** The bridge and its `address/prefix`. Tasks that start concurrently share the promise. */
+  /**
+   * The current bridge and its `address/prefix`. Tasks that start concurrently wait for the same
+   * `ready` promise.
+   */
   #bridge:
     | { readonly name: string; readonly gatewayCidr: string; readonly ready: Promise<void> }
     | undefined
@@ -63,7 +69,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
    * @throws RUNTIME_FAILED
    */
   async attach(taskId: string, networking: TaskNetworking): Promise<string> {
-    if (networking.isEncrypted === true) throw cannotEncrypt(taskId)
+    if (networking.isEncrypted === true) throw cannotEncryptError(taskId)
     const prefix = networking.cidr.split('/')[1] ?? '32'
     await this.#ensureBridge(networking.bridge, `${networking.gateway}/${prefix}`)
     const namespace = namespaceName(taskId)
@@ -88,7 +94,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
   /** Disconnects a task. Does nothing if it is not connected. */
   async detach(taskId: string): Promise<void> {
     if (!(await hasTaskNetwork(taskId))) return
-    await runDeletions(detachLines(taskId), `network of task ${taskId}`)
+    await runDeletions(detachCommands(taskId), `network of task ${taskId}`)
   }
 
   /**
@@ -100,7 +106,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     const bridge = probeBridgeName(id)
     const peer = `peer name eth0 netns ${namespaceName(id)}`
     const cleanUp = (): Promise<void> =>
-      runDeletions([`link delete ${bridge}`, ...detachLines(id)], `network probe ${id}`)
+      runDeletions([`link delete ${bridge}`, ...detachCommands(id)], `network probe ${id}`)
     await cleanUp()
     try {
       await ip([
@@ -154,8 +160,8 @@ export class BridgeTaskNetworks implements TaskNetworks {
   }
 
   /**
-   * Without the table, containers still work but cannot reach outside addresses. A failure is
-   * therefore logged and does not fail the task.
+   * Creates the nftables table that masquerades outbound traffic. Without it, containers still work
+   * but cannot reach outside addresses, so a failure is logged and does not fail the task.
    */
   async #createTable(bridge: string, gatewayCidr: string): Promise<void> {
     const { table } = kernelNames(bridge)
@@ -200,8 +206,11 @@ async function hasTaskNetwork(taskId: string): Promise<boolean> {
   return (await readFile('/proc/net/dev', 'utf8')).includes(`${vethName(taskId)}:`)
 }
 
-/** Deletes the veth first, because that takes effect immediately. */
-function detachLines(taskId: string): string[] {
+/**
+ * Returns the `ip` commands that disconnect a task. The veth is deleted first, because that takes
+ * effect immediately.
+ */
+function detachCommands(taskId: string): string[] {
   return [`link delete ${vethName(taskId)}`, `netns delete ${namespaceName(taskId)}`]
 }
 

@@ -1,11 +1,11 @@
 /**
- * Chooses the best executor that passes a real test on this node, and records why better ones were
- * rejected. In order of preference: containers (crun, runc), processes with their own root
+ * Chooses the best executor that can run a probe task on this node, and records why better ones
+ * were rejected. In order of preference: containers (crun, runc), processes with their own root
  * directory, processes in a copied root directory, none.
  *
- * Plain processes keep most privileges of their user, usually root, so the operator must opt in
- * with `--isolation`. Release 0.1.0 did not require that, so tasks that it ran as processes keep
- * running and are restarted.
+ * Processes without a container keep most privileges of their user, usually root, so the operator
+ * must opt in with `--isolation`. Release 0.1.0 did not require this opt-in, so tasks that it ran
+ * as processes keep running and can still be restarted.
  */
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
@@ -31,7 +31,7 @@ interface ExecutorComponents {
   readonly random: Random
   readonly log: Logger
   readonly copyLayers: LayerCopier
-  /** Connects containers to the network. Defaults to `bridge-task-networks.ts`. */
+  /** Connects containers to the network. Defaults to a `BridgeTaskNetworks`. */
   readonly networks?: TaskNetworks
 }
 
@@ -48,14 +48,18 @@ export interface ChooseOptions {
   readonly apiSocket?: MountContext['apiSocket']
   /** Defaults to `container`, unless this node has previously run tasks without a container. */
   readonly isolation?: IsolationLevel | undefined
-  /** See `oci-executor.ts`. Processes without a container keep their user's privileges. */
+  /**
+   * Applies only to containers (see `oci-executor.ts`). Processes without a container keep their
+   * user's privileges.
+   */
   readonly noNewPrivileges?: boolean | undefined
   /** `auto` picks the best executor that works; `process` skips containers even if they work. */
   readonly kind?: 'auto' | 'process'
 }
 
 /**
- * Swarm settings that are read when a task starts. The executor is chosen before a swarm exists.
+ * Swarm settings. They are read when a task starts, because the executor is chosen before a swarm
+ * exists.
  */
 export interface SwarmSettings {
   nodeId(): string
@@ -107,7 +111,10 @@ async function chooseProcessExecutor(
     ? ['chroot']
     : ACCEPTED_LEVELS[isolation ?? 'container']
   const tools = findTools()
-  const createExecutor = (mode: ProcessOptions['mode'], needs?: WeakIsolation): ProcessExecutor => {
+  const createExecutor = (
+    mode: ProcessOptions['mode'],
+    requiredIsolation?: WeakIsolation,
+  ): ProcessExecutor => {
     const volumesDirectory = join(dataDirectory, 'volumes')
     return new ProcessExecutor(components, {
       mode,
@@ -115,12 +122,12 @@ async function chooseProcessExecutor(
       volumesDirectory,
       apiSocket: options.apiSocket,
       hasScopes,
-      needs,
+      needs: requiredIsolation,
       reason: rejections.join('; '),
     })
   }
   for (const [mode, level] of availableModes()) {
-    const missing = missingTool(mode, tools)
+    const missing = findMissingTool(mode, tools)
     if (missing !== undefined) {
       rejections.push(`${mode}: ${missing} is not installed`)
       continue
@@ -168,7 +175,7 @@ function findTools(): ProcessTools {
   return { nsenter, proot, busybox }
 }
 
-function missingTool(mode: ProcessMode, tools: ProcessTools): string | undefined {
+function findMissingTool(mode: ProcessMode, tools: ProcessTools): string | undefined {
   if (mode !== 'proot') return tools.nsenter === '' ? 'nsenter (package util-linux)' : undefined
   if (tools.proot === '') return 'proot'
   return tools.busybox === '' ? 'busybox (package busybox-static)' : undefined

@@ -10,7 +10,7 @@ import type { SnapshotOffer, SnapshotTransfer } from '../runtime/ports.ts'
 import type { Connection } from './tcp-connection.ts'
 import { FRAME, type FrameKind } from './tcp-frames.ts'
 
-/** Maximum content per frame, which fits one of the runtime's chunks. */
+/** Maximum content bytes per frame. Large enough to hold one of the runtime's chunks. */
 const CHUNK_BYTES_MAX = 512 * 1024
 const OFFSET_BYTES = 8
 /** Maximum received bytes waiting for the disk before back-pressure is applied. */

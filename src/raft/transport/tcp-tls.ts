@@ -16,7 +16,9 @@ export interface TlsSettings {
   readonly ca: string | Buffer
 }
 
-/** One operator runs all members, so older versions need not be supported. */
+/**
+ * The minimum TLS version. One operator runs all members, so older versions need not be supported.
+ */
 const MIN_VERSION = 'TLSv1.3'
 
 /** Builds the TLS options that client and server share. */

@@ -46,7 +46,7 @@ async function startEndpoint(
 }
 
 /** Creates two endpoints that know each other and waits until `a` can reach `b`. */
-async function pair(t: ExecutionContext): Promise<[Endpoint, Endpoint]> {
+async function startConnectedPair(t: ExecutionContext): Promise<[Endpoint, Endpoint]> {
   const [a, b] = [await startEndpoint(t, 'a'), await startEndpoint(t, 'b')]
   connectAll([a, b], ['a', 'b'])
   await waitUntilReachable(a, b)
@@ -110,7 +110,7 @@ test('frames of any size are reassembled however the stream is split', (t) => {
 })
 
 test('messages arrive in order and unchanged, large ones too', async (t) => {
-  const [a, b] = await pair(t)
+  const [a, b] = await startConnectedPair(t)
   const sizes = Array.from({ length: 200 }, (_, n) => (n % 50 === 0 ? 400_000 : 3_000))
   for (let n = 0; n < sizes.length; n += 10) {
     a.transport.send(
@@ -146,7 +146,7 @@ test('messages to an absent peer are dropped, and it is reached once it starts',
 })
 
 test('a peer that exits is reported as closed once, and is reconnected later', async (t) => {
-  const [a, b] = await pair(t)
+  const [a, b] = await startConnectedPair(t)
   const { address } = b.transport
   await b.transport.close()
   await until(() => a.lost.length > 0)
@@ -217,7 +217,7 @@ test('the queue to a stalled peer is bounded, and heartbeats bypass it', async (
     ({ message }) => message.type === 'app' && message.index < 200,
   )
   t.true(delivered.length >= 10 && delivered.length <= 60, `${delivered.length} of 200 passed`)
-  const [c, d] = await pair(t)
+  const [c, d] = await startConnectedPair(t)
   for (let n = 0; n < 16; n += 1) c.transport.send('b', [append(n, 500_000)])
   c.transport.send('b', [heartbeat(9)])
   await until(() => d.messages.length === 17)
@@ -225,7 +225,7 @@ test('the queue to a stalled peer is bounded, and heartbeats bypass it', async (
 })
 
 test('a slowly read snapshot arrives intact, and sending resolves once it is stored', async (t) => {
-  const [a, b] = await pair(t)
+  const [a, b] = await startConnectedPair(t)
   const content = Buffer.from(systemRandom.bytes(6_000_000))
   const sent = sampleTransfer([content.subarray(0, 1), content.subarray(1)], content.length)
   let stored = false
@@ -245,7 +245,7 @@ test('a slowly read snapshot arrives intact, and sending resolves once it is sto
 })
 
 test('the receiver chooses the start offset, or declines the content', async (t) => {
-  const [a, b] = await pair(t)
+  const [a, b] = await startConnectedPair(t)
   const content = Buffer.from(systemRandom.bytes(700_000))
   const sent = sampleTransfer([content])
   const requestedOffsets: number[] = []
@@ -268,7 +268,7 @@ test('the receiver chooses the start offset, or declines the content', async (t)
 })
 
 test('sending a snapshot fails on truncation, rejection, abort or an unknown peer', async (t) => {
-  const [a, b] = await pair(t)
+  const [a, b] = await startConnectedPair(t)
   const drain = async (_from: string, transfer: SnapshotTransfer): Promise<void> => {
     for await (const _chunk of readTransfer(transfer));
   }
@@ -301,13 +301,13 @@ test('sending a snapshot fails on truncation, rejection, abort or an unknown pee
     throw new RaftError('UNAVAILABLE', 'transfer interrupted')
   }
   const broken = sampleTransfer([], 10)
-  const breaking = async function* breaking() {
+  const readThenDisconnect = async function* readThenDisconnect() {
     yield new Uint8Array(5)
     await started.promise
     await b.transport.close()
     yield new Uint8Array(5)
   }
-  await send({ ...broken, read: breaking })
+  await send({ ...broken, read: readThenDisconnect })
   await until(() => receiveError !== undefined)
   const toUnknownPeer = a.transport.sendSnapshot('x', broken, { signal: controller.signal })
   t.true(isRaftError(await t.throwsAsync(toUnknownPeer), 'UNAVAILABLE'))
@@ -364,15 +364,19 @@ test('a TCP group replicates, sends a new member a snapshot and replaces a lost 
       const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
       if (n < 3) await Raft.bootstrap(stores, servers)
       const stateMachine = new LengthRecorder()
-      const parts = { ...stores, ...components, transport, stateMachine }
-      const raft = await Raft.open(parts, { id: ids[n] ?? '', address: '', trailingEntries: 10 })
+      const dependencies = { ...stores, ...components, transport, stateMachine }
+      const raft = await Raft.open(dependencies, {
+        id: ids[n] ?? '',
+        address: '',
+        trailingEntries: 10,
+      })
       t.teardown(() => raft.shutdown())
       return { raft, stateMachine }
     }),
   )
-  const leading = () => members.find(({ raft }) => raft.role === 'leader')
-  await until(() => leading() !== undefined)
-  const leader = leading()
+  const findLeader = () => members.find(({ raft }) => raft.role === 'leader')
+  await until(() => findLeader() !== undefined)
+  const leader = findLeader()
   for (let n = 1; n <= 100; n += 1) await leader?.raft.apply(new Uint8Array(n * 100))
   await leader?.raft.snapshot()
   await leader?.raft.addLearner('4', '')
@@ -380,10 +384,10 @@ test('a TCP group replicates, sends a new member a snapshot and replaces a lost 
   const startMs = systemClock.monotonicMs()
   await leader?.raft.shutdown()
   const survivors = members.filter((member) => member !== leader)
-  const next = () => survivors.find(({ raft }) => raft.role === 'leader')
-  await until(() => next() !== undefined)
+  const findNewLeader = () => survivors.find(({ raft }) => raft.role === 'leader')
+  await until(() => findNewLeader() !== undefined)
   t.log(`a new leader after ${Math.round(systemClock.monotonicMs() - startMs)} ms`)
-  await next()?.raft.apply(new Uint8Array(1))
+  await findNewLeader()?.raft.apply(new Uint8Array(1))
   await until(() => survivors.every(({ stateMachine }) => stateMachine.lengths.length === 101))
   t.pass()
 })

@@ -3,7 +3,7 @@
  * use that mode only on trusted networks. Every member connects to every other, so each direction
  * has its own connections:
  *
- *   bulk     entries and their responses; one frame holds one turn's messages
+ *   bulk     entries and their responses, batched into frames
  *   urgent   heartbeats and votes, which never queue behind entries
  *   snapshot one connection per snapshot, with back-pressure
  *   commands commands forwarded to the leader, opened on demand (`Raft.submit`)
@@ -98,8 +98,9 @@ export class TcpTransport implements Transport {
   }
 
   /**
-   * Sets the peers to connect to, replacing any previous list. This is only needed when the
-   * addresses in the configuration, which are used by default, are not the ones to dial.
+   * Sets the peers to connect to, replacing any previous list. By default the transport dials the
+   * addresses in the configuration, so this is only needed when peers must be reached at other
+   * addresses.
    */
   setPeers(addresses: ReadonlyMap<ServerId, string>): void {
     this.#peers?.setExplicit(addresses)
@@ -115,7 +116,7 @@ export class TcpTransport implements Transport {
     assert(this.#status === 'new', 'a raft transport can be started only once')
     this.#status = 'started'
     this.#handler = handler
-    this.#arm()
+    this.#scheduleTick()
   }
 
   send(to: ServerId, messages: readonly Message[]): void {
@@ -194,11 +195,11 @@ export class TcpTransport implements Transport {
     })
   }
 
-  #arm(): void {
+  #scheduleTick(): void {
     this.#timer = this.#components.clock.after(TICK_MS, () => {
       this.#peers?.tick()
       for (const connection of this.#connections) connection.tick()
-      this.#arm()
+      this.#scheduleTick()
     })
   }
 

@@ -4,7 +4,7 @@
  * and removing work the same way for either.
  */
 import type { TaskNetworking, TaskNetworks } from '../../../runtime/executor.ts'
-import { cannotEncrypt } from '../../../runtime/encryption-error.ts'
+import { cannotEncryptError } from '../../../runtime/encryption-error.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Native } from '../../../host/addon.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
@@ -86,7 +86,7 @@ async function prepareLink(
   plane: TaskDataPlane,
 ): Promise<TaskLink> {
   await plane.ensure()
-  if (networking.isEncrypted === true && !plane.encrypts) throw cannotEncrypt(id)
+  if (networking.isEncrypted === true && !plane.encrypts) throw cannotEncryptError(id)
   return { ...buildLink(networking, plane), isGuarded: plane.guards(id) }
 }
 
