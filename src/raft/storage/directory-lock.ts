@@ -1,14 +1,15 @@
 /**
  * Gives one store in one process exclusive use of a directory. The lock must be released when the
- * process exits, however it exits, and two holders must never overlap. Node has no file locks. An
- * abstract socket is Linux-only and does not reach across network namespaces, and a PID file is
+ * process exits, however it exits, and two holders must never overlap. Node.js has no file locks.
+ * An abstract socket is Linux-only and does not reach across network namespaces, and a PID file is
  * racy and outlives a crash. We therefore use LevelDB's lock: an empty database whose `LOCK` file
- * is held with fcntl(2) (LockFileEx on Windows). It works wherever `LevelLogStore` does, and writes
- * nothing once it is acquired.
+ * is held with fcntl(2) (LockFileEx on Windows). This lock works wherever `LevelLogStore` does, and
+ * writes nothing once it is acquired.
  *
- * Within a process, `claimDirectory` rejects a second user first. LevelDB would reject it too, but
- * in doing so it closes the lock file it has just opened. Closing any descriptor of a file drops
- * all of the process's fcntl(2) locks on it, which would let another process in.
+ * Within a process, `claimDirectory` rejects a second store before it reaches LevelDB. LevelDB
+ * would reject the store too, but in doing so it closes the lock file it has just opened. Closing
+ * any descriptor of a file drops all of the process's fcntl(2) locks on that file, which would let
+ * another process take the lock.
  *
  * Limits: acquiring the lock writes a few hundred bytes, so it fails with STORAGE_FULL on a
  * completely full disk. On a network file system it is only as reliable as that file system's
@@ -24,7 +25,7 @@ import { asStorageError } from '../base/storage-error.ts'
 const WRITE_BUFFER_BYTES = 64 * 1024
 
 /** Directories in use by this process's stores. Module-level because the lock is per process. */
-const claimed = new Set<string>()
+const claimedPaths = new Set<string>()
 
 /**
  * Claims the existing directory `location` for one store in this process. Returns a function that
@@ -33,11 +34,11 @@ const claimed = new Set<string>()
  */
 export function claimDirectory(location: string, subject: string): () => void {
   const path = realpathSync(location)
-  if (claimed.has(path)) {
+  if (claimedPaths.has(path)) {
     throw new RaftError('FAILED_PRECONDITION', `${subject} is in use by another store`)
   }
-  claimed.add(path)
-  return () => claimed.delete(path)
+  claimedPaths.add(path)
+  return () => claimedPaths.delete(path)
 }
 
 /** An exclusive lock on a directory. */

@@ -10,8 +10,9 @@
  *   others: term, vote, commit, last index, base index, base term (8 each) · configuration
  *   (msgpack)
  *
- * 8-byte numbers are floating point, which is exact below 2^53, as all Raft numbers here are. The
- * CRC is seeded with the segment's random salt, so user data cannot be mistaken for a record.
+ * 8-byte numbers are stored as floating point. That is exact below 2^53, and all Raft numbers here
+ * are below that limit. The CRC is seeded with the segment's random salt, so user data cannot be
+ * mistaken for a record.
  */
 import { crc32 } from 'node:zlib'
 import { Packr } from 'msgpackr'
@@ -77,7 +78,10 @@ export function encodeSegmentHeader({ salt, number }: SegmentHeader): Buffer {
   return bytes
 }
 
-/** @throws STORAGE_CORRUPT if the header is invalid */
+/**
+ * Decodes the header at the start of a segment.
+ * @throws STORAGE_CORRUPT if the header is invalid
+ */
 export function decodeSegmentHeader(bytes: Buffer): SegmentHeader {
   const isIntact =
     bytes.length >= SEGMENT_HEADER_BYTES &&
@@ -104,7 +108,10 @@ export interface RecordTarget {
   readonly sequence: number
 }
 
-/** Writes an append record and returns its size. The buffer must fit `appendRecordBytes`. */
+/**
+ * Writes an append record and returns its size. The buffer must have space for the number of bytes
+ * that `appendRecordBytes` returns.
+ */
 export function writeAppendRecord(target: RecordTarget, batch: Required<AppendBatch>): number {
   const { buffer, offset } = target
   writeHardState(buffer, offset + CONTENT_OFFSET, batch.hardState)
@@ -196,7 +203,10 @@ function readPosition(content: Buffer): Pick<LogState, 'base' | 'lastIndex'> {
   return { lastIndex: content.readDoubleBE(24), base }
 }
 
-/** Entry data is copied so that it does not keep the segment's buffer alive. */
+/**
+ * Decodes the entries of an append record. Their data is copied so that it does not keep the
+ * segment's buffer alive.
+ */
 function readEntries(content: Buffer): readonly Entry[] {
   const first = content.readDoubleBE(ENTRIES_OFFSET - CONTENT_OFFSET)
   const count = content.readUInt32BE(ENTRIES_OFFSET - CONTENT_OFFSET + 8)

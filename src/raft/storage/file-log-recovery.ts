@@ -44,7 +44,10 @@ interface RecoveredFileLog extends records.LogState {
   readonly tail: { readonly salt: number; readonly end: number } | undefined
 }
 
-/** A span with the terms of its entries, which are only kept while the log is being read. */
+/**
+ * A span together with the terms of its entries. The terms are only kept while the log is being
+ * read.
+ */
 interface ScannedSpan extends FileSpan {
   readonly terms: readonly Term[]
 }
@@ -55,7 +58,10 @@ interface Replay {
   spans: ScannedSpan[]
 }
 
-/** @throws STORAGE_CORRUPT */
+/**
+ * Replays all segments and returns the state of the log.
+ * @throws STORAGE_CORRUPT
+ */
 export async function readFileLog(
   directory: Pick<SegmentDirectory, 'numbers' | 'contents'>,
 ): Promise<RecoveredFileLog> {
@@ -72,7 +78,7 @@ export async function readFileLog(
     const bytes = await directory.contents(number)
     const { salt, end } = replaySegment(replay, bytes, { number, isFirst: position === 0 })
     const isNewest = position === numbers.length - 1
-    torn = !isZero(bytes, end)
+    torn = !isAllZerosFrom(bytes, end)
     if (torn && !isNewest)
       throw corrupt(`segment ${number} has a damaged end and is not the newest`)
     if (torn) checkNothingFollows(bytes, { salt, end })
@@ -116,7 +122,7 @@ function replaySegment(
       throw corrupt(`write ${replay.sequence + 1} is missing`)
     }
     replay.sequence = record.sequence
-    apply(replay, record, { segment: number, salt, offset: end })
+    applyRecord(replay, record, { segment: number, salt, offset: end })
     end += record.sizeBytes
     record = records.readRecord(bytes, end, salt)
   }
@@ -125,7 +131,7 @@ function replaySegment(
 
 type RecordLocation = Pick<FileSpan, 'segment' | 'salt' | 'offset'>
 
-function apply(replay: Replay, record: records.LogRecord, location: RecordLocation): void {
+function applyRecord(replay: Replay, record: records.LogRecord, location: RecordLocation): void {
   if (record.type === 'append') {
     replay.state = { ...replay.state, hardState: record.hardState }
     if (record.entries.length > 0) addEntries(replay, record.entries, record.sizeBytes, location)
@@ -154,7 +160,10 @@ function addEntries(
   replay.state = { ...replay.state, lastIndex: last }
 }
 
-/** Returns `spans` without the entries from `first` on, or the same array if none are removed. */
+/**
+ * Returns `spans` without the entries at index `first` or later, or the same array if none are
+ * removed.
+ */
 export function spansBefore<T extends FileSpan>(spans: T[], first: Index): T[] {
   const newest = spans.at(-1)
   if (newest === undefined || newest.last < first) return spans
@@ -184,7 +193,10 @@ function checkComplete(replay: Replay): void {
   if (hardState.commit > lastIndex) throw corrupt('the commit index is beyond the end of the log')
 }
 
-/** Checks that the bytes after the end hold at most an unacknowledged write. */
+/**
+ * Checks that no intact record follows `end`, so that the bytes there can only be an unacknowledged
+ * write.
+ */
 function checkNothingFollows(
   bytes: Buffer,
   { salt, end }: { readonly salt: number; readonly end: number },
@@ -198,7 +210,7 @@ function checkNothingFollows(
   }
 }
 
-function isZero(bytes: Buffer, from: number): boolean {
+function isAllZerosFrom(bytes: Buffer, from: number): boolean {
   for (let start = from; start < bytes.length; start += ZEROS.length) {
     const part = bytes.subarray(start, start + ZEROS.length)
     if (!part.equals(ZEROS.subarray(0, part.length))) return false

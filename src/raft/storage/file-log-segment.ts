@@ -4,8 +4,9 @@
  * block list and costs a single flush. It is opened with `O_DSYNC`, so the write and the flush take
  * one trip through the thread pool.
  *
- * A segment is given its name only once its header and first record are durable. A named segment
- * without them is therefore damaged, while a zero-filled spare can be ignored.
+ * The spare is renamed to a segment name only once its header and first record are durable. A file
+ * that has a segment name but lacks these is therefore damaged, while a zero-filled spare can be
+ * ignored.
  */
 import { constants, write as writeFile } from 'node:fs'
 import { open, readdir, rename, rm } from 'node:fs/promises'
@@ -160,8 +161,8 @@ export class SegmentDirectory {
 }
 
 /**
- * Calls `pwrite` until everything is written. The callback API costs half as much as the promise
- * API of a file handle.
+ * Calls `pwrite` until everything is written. It uses the callback API, which costs half as much as
+ * the promise API of a file handle.
  */
 function writeFully(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
   return new Promise((resolve, reject) => {

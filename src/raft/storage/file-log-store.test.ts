@@ -67,7 +67,7 @@ async function writeLog(location: string, count: number): Promise<void> {
   await store.close()
 }
 
-const text = (entries: readonly Entry[]): string[] =>
+const entryTexts = (entries: readonly Entry[]): string[] =>
   entries.map(({ data }) => Buffer.from(data).toString())
 
 test('the log rotates segments, and compaction deletes the ones it covers', async (t) => {
@@ -158,17 +158,21 @@ async function parseSegment(segment: Buffer) {
   }
 }
 
-/** The test also opens a real store on the damaged files at this interval, in bytes. */
+/**
+ * The test also opens a real store on the damaged files, but only at byte positions that are
+ * multiples of this value.
+ */
 const STORE_STRIDE = 97
 
 /**
- * Applies `damage` at every byte and checks that the log is either rejected or read as a prefix.
- * With the write mark present, it must be rejected or read in full.
+ * Applies `damage` at each byte position in turn, and checks that the log is either rejected or
+ * read as a prefix of its entries. With the write mark (the file that records the newest
+ * acknowledged write), the log must be rejected or read in full.
  */
 async function damageEveryByte(
   t: ExecutionContext,
   damage: (bytes: Buffer, position: number) => Buffer,
-  isMarked: boolean,
+  hasWriteMark: boolean,
 ): Promise<Set<string>> {
   const location = await temporaryDirectory(t)
   await writeLog(location, 12)
@@ -178,24 +182,24 @@ async function damageEveryByte(
   t.deepEqual(others, [])
   const intact = await readFile(join(location, name))
   const newest = (await parseSegment(intact))?.sequence ?? 0
-  const expected = text([1, 4, 7, 10].flatMap((first) => entriesFrom(first, 3, 1)))
+  const expected = entryTexts([1, 4, 7, 10].flatMap((first) => entriesFrom(first, 3, 1)))
   const end = intact.findLastIndex((byte) => byte !== 0) + 20
   const outcomes = new Set<string>()
   for (let position = 0; position < end; position += 1) {
     const damaged = damage(intact, position)
     const parsed = await parseSegment(damaged)
-    const isRejected = parsed === undefined || (isMarked && parsed.sequence < newest)
+    const isRejected = parsed === undefined || (hasWriteMark && parsed.sequence < newest)
     const outcome = isRejected ? 'STORAGE_CORRUPT' : `${parsed.entries.length} entries`
     outcomes.add(outcome)
     if (
       !isRejected &&
-      text(parsed.entries).join() !== expected.slice(0, parsed.entries.length).join()
+      entryTexts(parsed.entries).join() !== expected.slice(0, parsed.entries.length).join()
     ) {
       t.fail(`wrong entries at byte ${position}`)
     }
     if (position % STORE_STRIDE !== 0) continue
     await writeFile(join(location, name), damaged)
-    if (isMarked) await writeFile(markPath, mark)
+    if (hasWriteMark) await writeFile(markPath, mark)
     else await rm(markPath, { force: true })
     const found = await readLog(location)
     t.is(typeof found === 'string' ? found : `${found.length} entries`, outcome, `byte ${position}`)
@@ -203,34 +207,34 @@ async function damageEveryByte(
   return outcomes
 }
 
-const flipped = (bytes: Buffer, position: number): Buffer => {
+const flipBitAt = (bytes: Buffer, position: number): Buffer => {
   const copy = Buffer.from(bytes)
   copy[position] = (copy[position] ?? 0) ^ (1 << (position % 8))
   return copy
 }
-const truncated = (bytes: Buffer, position: number): Buffer => bytes.subarray(0, position)
-const zeroed = (bytes: Buffer, position: number): Buffer => Buffer.from(bytes).fill(0, position)
+const truncateAt = (bytes: Buffer, position: number): Buffer => bytes.subarray(0, position)
+const zeroFrom = (bytes: Buffer, position: number): Buffer => Buffer.from(bytes).fill(0, position)
 
 test('with the write mark, a log with any bit flipped is intact or rejected', async (t) => {
-  const outcomes = await damageEveryByte(t, flipped, true)
+  const outcomes = await damageEveryByte(t, flipBitAt, true)
   t.deepEqual([...outcomes].toSorted(), ['12 entries', 'STORAGE_CORRUPT'])
 })
 
 test('without the write mark, a log with any bit flipped is a prefix or rejected', async (t) => {
-  const outcomes = await damageEveryByte(t, flipped, false)
+  const outcomes = await damageEveryByte(t, flipBitAt, false)
   t.deepEqual([...outcomes].toSorted(), ['12 entries', '9 entries', 'STORAGE_CORRUPT'])
 })
 
 test('a truncated log is intact or rejected, or a prefix if the mark is lost too', async (t) => {
-  const marked = await damageEveryByte(t, truncated, true)
+  const marked = await damageEveryByte(t, truncateAt, true)
   t.deepEqual([...marked].toSorted(), ['12 entries', 'STORAGE_CORRUPT'])
-  const outcomes = await damageEveryByte(t, truncated, false)
+  const outcomes = await damageEveryByte(t, truncateAt, false)
   const prefixes = ['0 entries', '12 entries', '3 entries', '6 entries', '9 entries']
   t.deepEqual([...outcomes].toSorted(), [...prefixes, 'STORAGE_CORRUPT'])
 })
 
 test('a log zeroed from any offset, as by lost blocks, is a prefix or rejected', async (t) => {
-  const outcomes = await damageEveryByte(t, zeroed, false)
+  const outcomes = await damageEveryByte(t, zeroFrom, false)
   t.true(outcomes.has('9 entries'))
 })
 

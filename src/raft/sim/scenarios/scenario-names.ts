@@ -5,25 +5,37 @@ export const BASIC_SCENARIOS = [
   'isolatedLeader',
   /** A slow disk, links that drop large packets, and short-lived leaders. */
   'flapping',
-  /** Applying is slow, and nodes restart in the middle of it. */
+  /** Applying entries is slow, and nodes restart while they are applying. */
   'slowApply',
   /** Disk writes take longer than client timeouts. */
   'shortClientTimeouts',
   /** Members are replaced while the network is partitioned between old and new ones. */
   'reconfiguration',
-  /** Readers restart while responses to them are in flight, some of them duplicated. */
+  /**
+   * Nodes restart while responses to their reads are in flight. Some of the responses are
+   * duplicated.
+   */
   'delayedResponses',
   /** Leadership moves to a member with a slow disk, which then crashes. */
   'slowNewLeader',
-  /** Elections fail under packet loss, an old leader has a long tail, and a voter never returns. */
+  /**
+   * Elections fail under packet loss, an old leader has many uncommitted entries, and a voter never
+   * comes back.
+   */
   'failedElections',
 ] as const
 
 /** Scenarios that add operator actions or lease reads to the plan. */
 export const OPERATOR_SCENARIOS = [
-  /** A leader is isolated, and its clock and the others' drift as far apart as leases allow. */
+  /**
+   * A leader is isolated, and its clock drifts from those of the other nodes by as much as leases
+   * allow.
+   */
   'clockDrift',
-  /** Some voters lose contact with the leader and campaign, while those in contact restart. */
+  /**
+   * Some voters lose contact with the leader and campaign, while the voters that are still in
+   * contact restart.
+   */
   'partialLeaderContact',
   /** An external state is restored during membership or leadership changes. */
   'externalRestore',
