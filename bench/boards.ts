@@ -1,7 +1,7 @@
 /**
- * Runs three managers, each limited to the memory and CPU share of a small board. Measures the time
- * until they respond, until three replicas are running, and until a large image is loaded. The
- * daemons run in v1 cgroups, and the commands run outside them.
+ * Runs three managers, each limited to the memory and CPU share of a small single-board computer.
+ * Measures the time until they respond, until three replicas are running, and until a large image
+ * is loaded. The daemons run in v1 cgroups, and the commands run outside them.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { HELP, parseCommandLine, exitWithError } from '../scripts/usage.ts'
 import { SKEIN, api, skeinOk } from '../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../cluster-tests/harness/swarm.ts'
 
-const BOARDS = 3
+const BOARD_COUNT = 3
 const SUBNET = 61
 const PERIOD_US = 100_000
 const MEBIBYTE = 1024 ** 2
@@ -32,11 +32,11 @@ Time three managers on simulated small boards. Requires root and cgroup v1.
 
 /** A cgroup with the resource limits of a board. */
 class Board implements Disposable {
-  readonly #folders: readonly string[]
+  readonly #directories: readonly string[]
 
   constructor(name: string, { memoryMib, percent }: Record<'memoryMib' | 'percent', number>) {
-    this.#folders = ['memory', 'cpu'].map((controller) => join(CGROUPS, controller, name))
-    for (const folder of this.#folders) mkdirSync(folder, { recursive: true })
+    this.#directories = ['memory', 'cpu'].map((controller) => join(CGROUPS, controller, name))
+    for (const directory of this.#directories) mkdirSync(directory, { recursive: true })
     this.#write('memory.limit_in_bytes', memoryMib * MEBIBYTE)
     this.#write('cpu.cfs_period_us', PERIOD_US)
     this.#write('cpu.cfs_quota_us', (PERIOD_US * percent) / 100)
@@ -44,32 +44,36 @@ class Board implements Disposable {
 
   /** Command prefix that runs a program in this cgroup. */
   get wrapper(): readonly string[] {
-    const enter = this.#folders.map((folder) => `echo $$ >${folder}/cgroup.procs`).join('; ')
+    const enter = this.#directories
+      .map((directory) => `echo $$ >${directory}/cgroup.procs`)
+      .join('; ')
     return ['sh', '-c', `${enter}; exec "$@"`, 'sh']
   }
 
   /** Unreclaimable memory in use, and the number of OOM kills. */
   get memory(): { readonly usedMib: number; readonly killed: number } {
-    const value = (file: string, name: string): number =>
+    const readCounter = (file: string, name: string): number =>
       Number(new RegExp(`^${name} (\\d+)`, 'm').exec(this.#read(file))?.[1] ?? 0)
-    const used = value('memory.stat', 'total_rss')
+    const used = readCounter('memory.stat', 'total_rss')
     return {
       usedMib: Math.round(used / MEBIBYTE),
-      killed: value('memory.oom_control', 'oom_kill'),
+      killed: readCounter('memory.oom_control', 'oom_kill'),
     }
   }
 
   [Symbol.dispose](): void {
-    for (const folder of this.#folders) rmdirSync(folder)
+    for (const directory of this.#directories) rmdirSync(directory)
   }
 
   #path(file: string): string {
-    const found = this.#folders.map((folder) => join(folder, file)).find((path) => existsSync(path))
+    const found = this.#directories
+      .map((directory) => join(directory, file))
+      .find((path) => existsSync(path))
     return found ?? exitWithError(`cgroup: ${file} not found`)
   }
 
-  #write(file: string, value: number): void {
-    writeFileSync(this.#path(file), String(value))
+  #write(file: string, readCounter: number): void {
+    writeFileSync(this.#path(file), String(readCounter))
   }
 
   #read(file: string): string {
@@ -85,17 +89,17 @@ async function timed(label: string, work: () => Promise<unknown>): Promise<void>
 
 async function measure(swarm: TestSwarm, boards: readonly Board[], mib: number): Promise<void> {
   const first = swarm.node(0)
-  await timed(`start ${BOARDS} daemons`, () => swarm.start())
-  await timed(`form a swarm of ${BOARDS} managers`, () => swarm.form(BOARDS))
+  await timed(`start ${BOARD_COUNT} daemons`, () => swarm.start())
+  await timed(`form a swarm of ${BOARD_COUNT} managers`, () => swarm.form(BOARD_COUNT))
   await timed('load a small image', () => swarm.loadImage())
-  await timed(`start ${BOARDS} replicas`, async () => {
+  await timed(`start ${BOARD_COUNT} replicas`, async () => {
     const specification = {
       Name: 'web',
       TaskTemplate: { ContainerSpec: { Image: IMAGE }, Placement: { MaxReplicas: 1 } },
-      Mode: { Replicated: { Replicas: BOARDS } },
+      Mode: { Replicated: { Replicas: BOARD_COUNT } },
     }
     await api(first.socket, 'POST', '/services/create', specification)
-    await swarm.untilRunning(first, BOARDS, TIMEOUT_MS)
+    await swarm.untilRunning(first, BOARD_COUNT, TIMEOUT_MS)
   })
   const output = join(swarm.directory, 'large.tar')
   await makeDemoImage({ output, tag: 'large:1', content: randomBytes(mib * MEBIBYTE) })
@@ -116,14 +120,14 @@ async function main(): Promise<void> {
   if (!existsSync(join(CGROUPS, 'memory/memory.limit_in_bytes'))) {
     exitWithError(`${CGROUPS}/memory is not a cgroup v1 hierarchy`)
   }
-  const size = { memoryMib: Number(values.memory), percent: Number(values.percent) }
+  const limits = { memoryMib: Number(values.memory), percent: Number(values.percent) }
   using groups = new DisposableStack()
-  const boards = Array.from({ length: BOARDS }, (_, index) =>
-    groups.use(new Board(`skein-board-${process.pid}-${index}`, size)),
+  const boards = Array.from({ length: BOARD_COUNT }, (_, index) =>
+    groups.use(new Board(`skein-board-${process.pid}-${index}`, limits)),
   )
   const program = { command: [resolve(values.program)], flags: [] }
   await using swarm = new TestSwarm(
-    BOARDS,
+    BOARD_COUNT,
     SUBNET,
     boards.map(({ wrapper }) => ({ wrapper, program })),
   )

@@ -59,20 +59,21 @@ export class Results {
   }
 
   /**
-   * Renders medians and ranges, divided by `divisor`, and the ratio if both peers were measured.
+   * Renders a table of medians and ranges, with all values divided by `divisor`. If both peers were
+   * measured, it adds the ratio of Skein's median to Docker's.
    */
   table(peers: readonly PeerName[], { divisor = 1, unit = '' } = {}): string {
-    const both = peers.includes('skein') && peers.includes('docker')
+    const hasBothPeers = peers.includes('skein') && peers.includes('docker')
     const heading = [
       '',
       ...peers.map((peer) => `${peer}: median (min–max)`),
-      ...(both ? ['ratio'] : []),
+      ...(hasBothPeers ? ['ratio'] : []),
     ]
     const rows = [...this.#values].map(([label, byPeer]) => {
       const summaryOf = (peer: PeerName): ReturnType<typeof summarise> =>
         summarise(byPeer.get(peer) ?? [])
       const cells = peers.map((peer) => formatRange(summaryOf(peer), divisor, unit))
-      if (!both) return [label, ...cells]
+      if (!hasBothPeers) return [label, ...cells]
       const [ours, theirs] = [summaryOf('skein').median, summaryOf('docker').median]
       return [label, ...cells, theirs === 0 ? '–' : `${(ours / theirs).toFixed(2)}×`]
     })

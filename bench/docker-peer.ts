@@ -2,7 +2,7 @@
  * Runs dockerd (Debian's `docker.io`) as a peer. It gets its own network and mount namespaces,
  * data, sockets, cgroups and containerd, so it cannot interfere with any other Docker on the
  * machine. `DOCKER_SERVICE_PREFER_OFFLINE_IMAGE` stops it from querying an unreachable registry
- * before each task, which is its best case.
+ * before each task, so that Docker is measured at its best.
  */
 import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'

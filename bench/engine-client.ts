@@ -1,7 +1,7 @@
 /**
- * A Docker Engine API client over a Unix socket. Every peer is driven by this same client, so that
- * differences come from the peers. Each request opens a new connection, because a peer may close an
- * idle one just as it is reused.
+ * A Docker Engine API client over a Unix socket. Every peer is driven by the same client, so that
+ * any difference in the results is due to the peers. Each request opens a new connection, because a
+ * peer may close an idle connection just as the client reuses it.
  */
 import { Agent, request } from 'node:http'
 import type { IncomingMessage } from 'node:http'

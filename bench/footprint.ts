@@ -50,7 +50,7 @@ async function run(options: Options): Promise<void> {
 }
 
 async function measure(peer: Peer, options: Options, results: Results): Promise<void> {
-  add(results, peer, { 'First start (s)': peer.startupMs() / 1_000 })
+  addResults(results, peer, { 'First start (s)': peer.startupMs() / 1_000 })
   await measureMemory(peer, 0, results)
   for (const count of options.tasks) {
     const id = await peer.client.createService({
@@ -71,7 +71,7 @@ async function measure(peer: Peer, options: Options, results: Results): Promise<
   }
   for (let i = 0; i < options.starts; i += 1) {
     await peer.restart()
-    add(results, peer, { 'Restart as a manager (s)': peer.startupMs() / 1_000 })
+    addResults(results, peer, { 'Restart as a manager (s)': peer.startupMs() / 1_000 })
   }
 }
 
@@ -93,7 +93,7 @@ async function measureMemory(peer: Peer, tasks: number, results: Results): Promi
     pssMiB += memory.pssKiB / 1_024
   }
   record({ peer: peer.name, what: 'programs', tasks, programs })
-  add(results, peer, {
+  addResults(results, peer, {
     [`RSS, ${tasks} tasks (MiB)`]: rssMiB,
     [`PSS, ${tasks} tasks (MiB)`]: pssMiB,
     [`CPU, ${tasks} tasks (ms/s)`]: cpu,
@@ -109,7 +109,7 @@ function isContainerMonitor(entry: { readonly program: string }): boolean {
   return entry.program === 'conmon' || entry.program.startsWith('containerd-shim')
 }
 
-function add(results: Results, peer: Peer, values: Readonly<Record<string, number>>): void {
+function addResults(results: Results, peer: Peer, values: Readonly<Record<string, number>>): void {
   for (const [what, value] of Object.entries(values)) {
     record({ peer: peer.name, what, value })
     results.add(what, peer.name, value)

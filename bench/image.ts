@@ -78,11 +78,11 @@ function readOptional(path: string): Buffer | undefined {
 
 /** Returns whether a little-endian ELF64 program runs without a dynamic loader. */
 function isStatic(elf: Buffer): boolean {
-  const tableAt = Number(elf.readBigUInt64LE(32))
+  const tableOffset = Number(elf.readBigUInt64LE(32))
   const entryBytes = elf.readUInt16LE(54)
   const entries = elf.readUInt16LE(56)
   return Array.from({ length: entries }, (_, i) =>
-    elf.readUInt32LE(tableAt + i * entryBytes),
+    elf.readUInt32LE(tableOffset + i * entryBytes),
   ).every((type) => type !== PT_INTERP)
 }
 
@@ -105,20 +105,20 @@ function tar(entries: readonly TarEntry[]): Buffer {
 
 function header(entry: TarEntry, sizeBytes: number): Buffer {
   const block = Buffer.alloc(BLOCK_BYTES)
-  const octal = (value: number, offset: number, digits: number): void => {
+  const writeOctal = (value: number, offset: number, digits: number): void => {
     block.write(value.toString(8).padStart(digits, '0'), offset)
   }
   block.write(entry.name, 0)
-  octal(entry.mode, 100, 7)
-  octal(0, 108, 7)
-  octal(0, 116, 7)
-  octal(sizeBytes, 124, 11)
-  octal(0, 136, 11)
+  writeOctal(entry.mode, 100, 7)
+  writeOctal(0, 108, 7)
+  writeOctal(0, 116, 7)
+  writeOctal(sizeBytes, 124, 11)
+  writeOctal(0, 136, 11)
   block.fill(' ', 148, 156)
   block.write(entry.kind, 156)
   block.write(entry.target ?? '', 157)
   block.write('ustar\u000000', 257)
-  octal(
+  writeOctal(
     block.reduce((sum, byte) => sum + byte, 0),
     148,
     6,

@@ -35,7 +35,8 @@ export async function startManager(options: ManagerOptions): Promise<Peer> {
     },
     async stop() {
       try {
-        // Leaving removes containers, devices and namespaces, which would outlive the daemon.
+        // Leaving the swarm removes the containers, devices and namespaces, which would otherwise
+        // outlive the daemon.
         await daemon.client.leaveSwarm()
       } finally {
         await daemon.remove()

@@ -29,7 +29,7 @@ const first = swarm.node(0)
 const totalBytes = (index: number): number => hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx')
 
 /** Adds a label to every node from index `from` onwards. */
-async function label(from: number, text: string): Promise<void> {
+async function labelNodes(from: number, text: string): Promise<void> {
   for (const { options } of swarm.daemons.slice(from)) {
     await skeinOk(first, 'node', 'update', '--label-add', text, options.name)
   }
@@ -50,12 +50,12 @@ if (isSite) {
   await swarm.loadImage()
   // The first service also triggers image replication, so it is not measured.
   await deploy('first')
-  await label(1, 'skein.link=metered')
+  await labelNodes(1, 'skein.link=metered')
   process.stdout.write(`separate metered workers: ${await deploy('second')} bytes\n`)
-  await label(1, 'skein.site=buoy')
+  await labelNodes(1, 'skein.site=buoy')
   process.stdout.write(`workers labelled as one site: ${await deploy('third')} bytes\n`)
 } else {
-  await label(size - 1, 'skein.link=metered')
+  await labelNodes(size - 1, 'skein.link=metered')
   const [before, seconds] = [totalBytes(size - 1), Number(values.seconds)]
   await sleep(1_000 * seconds)
   const bits = (8 * (totalBytes(size - 1) - before)) / seconds

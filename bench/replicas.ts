@@ -61,7 +61,7 @@ async function run(options: Options): Promise<void> {
 
 async function measureReplicas(peer: Peer, replicas: number, results: Results): Promise<void> {
   await withService(peer, replicas, (createdMs, runningMs) => {
-    add(results, {
+    addResult(results, {
       peer: peer.name,
       what: `Start ${replicas} replica(s)`,
       ms: runningMs,
@@ -83,7 +83,7 @@ async function measureReplacements(peer: Peer, deaths: number, results: Results)
         const running = runningTasks(await peer.client.tasks(serviceId))
         return running.some((task) => task.ID !== victim.ID) || undefined
       })
-      add(results, {
+      addResult(results, {
         peer: peer.name,
         what: 'Replace a killed container',
         ms: performance.now() - startMs,
@@ -147,7 +147,7 @@ function settle(): Promise<void> {
   })
 }
 
-function add(
+function addResult(
   results: Results,
   measurement: {
     readonly peer: PeerName

@@ -9,7 +9,9 @@ import { BENCH_IMAGE } from './image.ts'
 import type { Peer } from './peer.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
-/** On a given peer, the network mode has the largest effect on the result. */
+/**
+ * The network modes to measure. For a given peer, the mode has the largest effect on the result.
+ */
 const NETWORKS = ['bridge', 'none'] as const
 
 async function runOnce(peer: Peer, network: string): Promise<number> {

@@ -33,7 +33,7 @@ export function markdownTable(rows: readonly (readonly string[])[]): string {
 
 /** Formats a summary as `median unit (min–max)`, with the values divided by `scale`. */
 export function formatRange(summary: Summary, scale: number, unit: string): string {
-  const text = (value: number): string => (value / scale).toFixed(2)
-  const median = [text(summary.median), unit].filter((word) => word !== '').join(' ')
-  return `${median} (${text(summary.min)}–${text(summary.max)})`
+  const format = (value: number): string => (value / scale).toFixed(2)
+  const median = [format(summary.median), unit].filter((word) => word !== '').join(' ')
+  return `${median} (${format(summary.min)}–${format(summary.max)})`
 }
