@@ -1,6 +1,6 @@
 /**
- * Limits of the userspace driver, each with its unit, reason and overflow behaviour. They are
- * overridden in tests and on small single-board computers.
+ * Limits of the userspace driver, each with its unit, reason and overflow behaviour. The driver's
+ * options can override them, as the tests do.
  */
 import { readFileSync } from 'node:fs'
 
