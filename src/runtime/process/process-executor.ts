@@ -2,8 +2,9 @@
  * Runs tasks as plain supervised processes, on nodes without a container runtime or without root. A
  * task gets its own session and its image's files as the root directory (see `launch-script.ts`).
  * It shares everything else with the host, including the network, so it must listen on the loopback
- * port assigned in `SKEIN_PORT_<target port>` (also `PORT` for the first one). The node reports
- * these as the task's ports. Limits are not enforced. `isolation` reports which mode is in use.
+ * ports assigned in `SKEIN_PORT_<target port>` (the first port is also in `PORT`). The node reports
+ * these as the task's ports. Resource limits are not enforced. `isolation` reports which mode is in
+ * use.
  *
  * If the host cannot give a task its own root directory, the executor only manages tasks that an
  * earlier daemon started. An image's command never runs on the host's file system.
@@ -93,7 +94,7 @@ type TaskPorts = NonNullable<TaskStatus['ports']>
 
 /** The mounts that `prepare` plans and `start` performs. */
 interface RootPlan {
-  /** See `mounted-root.ts`. */
+  /** The overlay's lower layers. See `mounted-root.ts`. */
   readonly lower: readonly string[]
   readonly mounts: readonly TaskMount[]
   readonly cwd: string
@@ -112,7 +113,7 @@ export class ProcessExecutor implements Executor {
   readonly canReload: boolean
   readonly #components: ProcessComponents
   readonly #options: ProcessOptions
-  readonly #volumes = new SerialQueues()
+  readonly #volumeQueues = new SerialQueues()
 
   constructor(components: ProcessComponents, options: ProcessOptions) {
     this.#components = components
@@ -143,21 +144,21 @@ export class ProcessExecutor implements Executor {
     await writeJsonFile(join(directory, 'ports.json'), ports)
     const injected = await this.#injectFiles(plan, mode)
     const shown = injected.map(({ source, destination }) => `${source}:${destination}`)
-    const identity = { ...(await this.#processSettings(plan, ports, mode)), shown }
-    await assertEnvironmentSupported(identity.env, plan.image.layerDirectories)
+    const settings = { ...(await this.#processSettings(plan, ports, mode)), shown }
+    await assertEnvironmentSupported(settings.env, plan.image.layerDirectories)
     const check = plan.readiness?.type === 'check' ? plan.readiness.check.argv : []
-    await writeProcessCheck(directory, { ...identity, mode, argv: check })
-    const mounts = sortMounts([...(await this.#mounts(plan, mode)), ...injected])
+    await writeProcessCheck(directory, { ...settings, mode, argv: check })
+    const mounts = sortMounts([...(await this.#resolveMounts(plan, mode)), ...injected])
     if (canMount(mode)) {
-      const root: RootPlan = { lower: await linkLayers(plan), mounts, cwd: identity.cwd }
+      const root: RootPlan = { lower: await linkLayers(plan), mounts, cwd: settings.cwd }
       await writeFile(join(directory, ROOT_PLAN_FILE), JSON.stringify(root))
-    } else await makeWorkingDirectory(join(directory, 'rootfs'), identity.cwd)
+    } else await makeWorkingDirectory(join(directory, 'rootfs'), settings.cwd)
     const script = launchScript({
       mode,
       tools,
       directory,
       argv: commandLine(plan.image.config, plan.task.spec.ContainerSpec),
-      ...identity,
+      ...settings,
     })
     await writeSensitiveFile(directory, 'launch', script)
   }
@@ -251,7 +252,7 @@ export class ProcessExecutor implements Executor {
 
   /** Mounts the image and all of the task's mounts in a new namespace. */
   async #openRoot({ directory, image }: TaskPlan, mode: MountingMode): Promise<MountedRoot> {
-    // Only `prepare` writes the file.
+    // The cast is safe because only `prepare` writes the file.
     const { lower, mounts, cwd } = (await readJsonFile(join(directory, ROOT_PLAN_FILE))) as RootPlan
     const { nsenter } = this.#options.tools
     const root = await MountedRoot.open({ mode, nsenter, directory, lower })
@@ -283,7 +284,7 @@ export class ProcessExecutor implements Executor {
     return []
   }
 
-  async #mounts(plan: TaskPlan, mode: ProcessMode): ReturnType<typeof specMounts> {
+  async #resolveMounts(plan: TaskPlan, mode: ProcessMode): ReturnType<typeof specMounts> {
     const mounts = plan.task.spec.ContainerSpec.Mounts ?? []
     if (!canMount(mode) && mounts.length > 0) {
       const names = mounts.map(({ Target: target }) => target).join(', ')
@@ -293,7 +294,7 @@ export class ProcessExecutor implements Executor {
     return specMounts(mounts, {
       volumesDirectory: this.#options.volumesDirectory,
       apiSocket: this.#options.apiSocket,
-      queues: this.#volumes,
+      queues: this.#volumeQueues,
       taskDirectory: plan.directory,
     })
   }
@@ -316,7 +317,8 @@ export class ProcessExecutor implements Executor {
     const directory = container.Dir ?? config.workingDirectory
     const cwd = isAbsolute(directory) ? directory : `/${directory}`
     const { uid, gid } = user
-    // A user namespace maps only one ID, and without root the user cannot be changed either.
+    // The other modes cannot switch users: a user namespace maps only one ID, and proot runs
+    // without root.
     const canSwitchUser = mode === 'chroot' || mode === 'copy'
     return canSwitchUser && uid !== 0 ? { env, cwd, user: { uid, gid } } : { env, cwd }
   }
@@ -324,7 +326,8 @@ export class ProcessExecutor implements Executor {
   async #awaitPid(files: TaskFiles): Promise<number> {
     const deadline = this.#components.clock.monotonicMs() + START_TIMEOUT_MS
     for (;;) {
-      // The order matters: a short-lived task may write both files between the two reads.
+      // Check for an exit first. A short-lived task may write both the PID file and the exit file
+      // between the two reads.
       const hasExited = (await files.readExit()) !== undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid
@@ -341,7 +344,8 @@ export class ProcessExecutor implements Executor {
 }
 
 /**
- * overlayfs leaves whiteouts in a directory of mode 0, which only root can delete without a chmod.
+ * Makes the overlay's work directory deletable. overlayfs leaves whiteouts in a directory of mode
+ * 0, which only root can delete without a chmod.
  */
 async function unlockWorkDirectory(directory: string): Promise<void> {
   const work = join(directory, 'work/work')
@@ -368,7 +372,7 @@ function portVariables(ports: TaskPorts): string[] {
   return first === undefined ? named : [`PORT=${first.hostPort}`, ...named]
 }
 
-/** Only this module writes the file. */
+/** Reads the task's assigned ports. The cast is safe because only this module writes the file. */
 async function readPorts(directory: string): Promise<TaskPorts> {
   const value = await readJsonFile(join(directory, 'ports.json'))
   return Array.isArray(value) ? (value as TaskPorts) : []

@@ -62,13 +62,16 @@ export class ProcessOperations implements TaskOperations {
     return this.#pendingAttachments.waitForStart(directory, signal)
   }
 
-  /** Must be called just before the process starts. */
+  /**
+   * Attaches the clients that are waiting for the task. Must be called just before the process
+   * starts.
+   */
   async onStart(directory: string): Promise<void> {
     const files = new TaskFiles(directory)
     await this.#pendingAttachments.attachAll(directory, () => Promise.resolve(this.#follow(files)))
   }
 
-  /** Supervised processes never have a terminal. */
+  /** Does nothing, because supervised processes never have a terminal. */
   resize(): Promise<void> {
     return Promise.resolve()
   }

@@ -80,7 +80,7 @@ test.after.always(() => rm(dataDirectory, { recursive: true, force: true }))
 
 for (const [mode, prerequisite] of missingByMode) {
   const modeTest = testUnless(prerequisite)
-  const modeFixture = (): ExecutorFixture => fixtures.get(mode) ?? missing()
+  const modeFixture = (): ExecutorFixture => fixtures.get(mode) ?? throwNoExecutor()
   executorConformance(modeTest, `process/${mode}`, modeFixture)
   operationsConformance(modeTest, `process/${mode}`, modeFixture)
   if (canMount(mode)) subpathConformance(modeTest, `process/${mode}`, modeFixture)
@@ -210,15 +210,17 @@ async function untilExited(t: ExecutionContext, pid: string): Promise<void> {
   t.pass()
 }
 
-const mounted = fixtures.get('chroot') ?? fixtures.get('user-chroot')
-const withMounts = testUnless(mounted === undefined ? [...missingByMode.values()][0] : undefined)
+const mountingFixture = fixtures.get('chroot') ?? fixtures.get('user-chroot')
+const testWithMounts = testUnless(
+  mountingFixture === undefined ? [...missingByMode.values()][0] : undefined,
+)
 
-withMounts('working directory, user and mounts are applied as specified', async (t) => {
+testWithMounts('working directory, user and mounts are applied as specified', async (t) => {
   const source = join(dataDirectory, 'shared')
   await mkdir(source, { recursive: true })
   await writeFile(join(source, 'word'), 'hello\n')
   const bind = { Type: 'bind' as const, Source: source, ReadOnly: true }
-  const { output } = await runTask(t, mounted ?? missing(), {
+  const { output } = await runTask(t, mountingFixture ?? throwNoExecutor(), {
     script: 'pwd; cat /shared/word; touch /shared/x 2>/dev/null; echo $?; cat /etc/within/word',
     container: {
       Dir: '/var',
@@ -232,7 +234,7 @@ withMounts('working directory, user and mounts are applied as specified', async 
   t.false(existsSync('/etc/within'), 'a symlink in the image does not redirect a mount to the host')
 })
 
-withMounts('files and tmpfs are mounted, and a missing subpath is reported', async (t) => {
+testWithMounts('files and tmpfs are mounted, and a missing subpath is reported', async (t) => {
   const Source = join(dataDirectory, 'word')
   await writeFile(Source, 'hello\n')
   const Mounts = [
@@ -240,7 +242,10 @@ withMounts('files and tmpfs are mounted, and a missing subpath is reported', asy
     { Type: 'tmpfs' as const, Target: '/new' },
   ]
   const script = 'cat /new/deep/word; stat -f -c %T /new; touch /new/deep/word 2>/dev/null; echo $?'
-  const { output } = await runTask(t, mounted ?? missing(), { script, container: { Mounts } })
+  const { output } = await runTask(t, mountingFixture ?? throwNoExecutor(), {
+    script,
+    container: { Mounts },
+  })
   t.deepEqual(output, ['stdout:hello', 'stdout:tmpfs', 'stdout:1'])
   const subpathMount = {
     Type: 'volume' as const,
@@ -248,42 +253,47 @@ withMounts('files and tmpfs are mounted, and a missing subpath is reported', asy
     Target: '/v',
     VolumeOptions: { Subpath: 'x' },
   }
-  const attempt = startTask(t, mounted ?? missing(), {
+  const attempt = startTask(t, mountingFixture ?? throwNoExecutor(), {
     script,
     container: { Mounts: [subpathMount] },
   })
   await t.throwsAsync(attempt, { message: 'volume "empty" has no directory "x"' })
 })
 
-withMounts.serial('a mount point in a shared volume is never created on the host', async (t) => {
-  const mode = isRoot ? 'chroot' : 'user-chroot'
-  await atEveryStep(async (tree, race) => {
-    const directory = tree.base
-    for (const name of ['rootfs', 'upper', 'work', 'empty', 'root/inner']) {
-      mkdirSync(join(directory, name))
-    }
-    using root = await MountedRoot.open({ mode, nsenter, directory, lower: ['empty'] })
-    const bind = { type: 'bind', options: [] }
-    await root.mount({ ...bind, source: tree.root, destination: '/volume' })
-    const before = tree.hostState()
-    await race(
-      () => root.mount({ ...bind, source: busybox, destination: '/volume/inner/new/file' }),
-      () => tree.swap('inner'),
-    )
-    t.deepEqual(tree.hostState(), before)
-  })
-})
+testWithMounts.serial(
+  'a mount point in a shared volume is never created on the host',
+  async (t) => {
+    const mode = isRoot ? 'chroot' : 'user-chroot'
+    await atEveryStep(async (tree, race) => {
+      const directory = tree.base
+      for (const name of ['rootfs', 'upper', 'work', 'empty', 'root/inner']) {
+        mkdirSync(join(directory, name))
+      }
+      using root = await MountedRoot.open({ mode, nsenter, directory, lower: ['empty'] })
+      const bind = { type: 'bind', options: [] }
+      await root.mount({ ...bind, source: tree.root, destination: '/volume' })
+      const before = tree.hostState()
+      await race(
+        () => root.mount({ ...bind, source: busybox, destination: '/volume/inner/new/file' }),
+        () => tree.swap('inner'),
+      )
+      t.deepEqual(tree.hostState(), before)
+    })
+  },
+)
 
-const copied = fixtures.get('copy') ?? fixtures.get('proot')
-const withCopy = testUnless(copied === undefined ? missingByMode.get('proot') : undefined)
+const copyingFixture = fixtures.get('copy') ?? fixtures.get('proot')
+const testWithCopiedRoot = testUnless(
+  copyingFixture === undefined ? missingByMode.get('proot') : undefined,
+)
 
-withCopy('a copied root rejects mounts and lists them in the error', async (t) => {
+testWithCopiedRoot('a copied root rejects mounts and lists them in the error', async (t) => {
   const container = { Mounts: [{ Type: 'tmpfs' as const, Target: '/x' }] }
-  const attempt = startTask(t, copied ?? missing(), { script: 'true', container })
+  const attempt = startTask(t, copyingFixture ?? throwNoExecutor(), { script: 'true', container })
   await t.throwsAsync(attempt, { code: 'INVALID_ARGUMENT', message: /cannot mount anything.*\/x/ })
 })
 
-function missing(): never {
+function throwNoExecutor(): never {
   throw new Error('this test requires a working executor')
 }
 
@@ -297,7 +307,7 @@ test('isolation is reported accurately and is never weaker than requested', asyn
     t.is(executor.isolation, mode === 'user-chroot' ? 'chroot' : mode)
   }
   const none = await choose({ isolation: 'container' })
-  const needs = mounted === undefined ? 'copy' : 'chroot'
+  const needs = mountingFixture === undefined ? 'copy' : 'chroot'
   t.like(none, { name: 'none', isolation: 'none', needs })
   t.like(await choose({}), { name: 'none', needs })
   const plan = await testPlan({ dataDirectory, rootfs }, { script: 'true' })
@@ -307,22 +317,25 @@ test('isolation is reported accurately and is never weaker than requested', asyn
   t.not(weakest.isolation, 'none')
   t.is(weakest.needs, undefined)
   const chroot = await choose({ isolation: 'chroot' })
-  t.is(chroot.isolation, mounted === undefined ? 'none' : 'chroot')
+  t.is(chroot.isolation, mountingFixture === undefined ? 'none' : 'chroot')
 })
 
-withMounts('a node that ran processes before --isolation existed keeps running them', async (t) => {
-  const older = await mkdtemp(join(tmpdir(), 'skein-agent-older-'))
-  t.teardown(() => rm(older, { recursive: true }))
-  const task = { id: 'a', status: {}, seenIndex: 1, version: 1, task: { id: 'a' } }
-  await mkdir(join(older, 'tasks/a'), { recursive: true })
-  await writeFile(join(older, 'tasks/a/task.json'), JSON.stringify(task))
-  t.is((await choose({ dataDirectory: older })).name, 'none', 'the task never started')
-  await writeFile(join(older, 'tasks/a/stdout.log'), '')
-  t.like(await choose({ dataDirectory: older }), { isolation: 'chroot', needs: 'chroot' })
-  t.is((await choose({ dataDirectory: older, isolation: 'container' })).name, 'none')
-  await writeFile(join(older, 'tasks/a/runtime.log'), '')
-  t.is((await choose({ dataDirectory: older })).name, 'none', 'the task was a container')
-})
+testWithMounts(
+  'a node that ran processes before --isolation existed keeps running them',
+  async (t) => {
+    const older = await mkdtemp(join(tmpdir(), 'skein-agent-older-'))
+    t.teardown(() => rm(older, { recursive: true }))
+    const task = { id: 'a', status: {}, seenIndex: 1, version: 1, task: { id: 'a' } }
+    await mkdir(join(older, 'tasks/a'), { recursive: true })
+    await writeFile(join(older, 'tasks/a/task.json'), JSON.stringify(task))
+    t.is((await choose({ dataDirectory: older })).name, 'none', 'the task never started')
+    await writeFile(join(older, 'tasks/a/stdout.log'), '')
+    t.like(await choose({ dataDirectory: older }), { isolation: 'chroot', needs: 'chroot' })
+    t.is((await choose({ dataDirectory: older, isolation: 'container' })).name, 'none')
+    await writeFile(join(older, 'tasks/a/runtime.log'), '')
+    t.is((await choose({ dataDirectory: older })).name, 'none', 'the task was a container')
+  },
+)
 
 test('every word of a launch script is quoted', (t) => {
   t.is(quote(`it's $HOME`), String.raw`'it'\''s $HOME'`)

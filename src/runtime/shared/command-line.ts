@@ -24,7 +24,10 @@ export function commandLine(image: ReadyImage['config'], spec: ContainerSpec): r
   return argv
 }
 
-/** Merges `name=value` lists. Later entries win, and a bare `name` unsets it, as in Docker. */
+/**
+ * Merges `name=value` lists. Later entries win, and a bare `name` unsets the variable, as in
+ * Docker.
+ */
 export function mergeEnvironment(...lists: readonly (readonly string[])[]): string[] {
   const merged = new Map<string, string>()
   for (const entry of lists.flat()) {

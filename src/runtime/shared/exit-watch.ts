@@ -64,10 +64,10 @@ export async function readExitIfDead(
 
 /**
  * Classifies an exit that happened while the daemon was down. If the process predates the node's
- * last restart, the exit is attributed to the node, whatever code the process returned when it was
- * stopped. The same applies to a task with neither an exit code nor a recorded process, which never
- * got far enough to fail. A job that exited with 0 is the exception: it has reported that its work
- * is done, and doing that work again could be harmful.
+ * last restart, the exit is attributed to the node's shutdown, whatever code the process returned
+ * when it was stopped. The same applies to a task with neither an exit code nor a recorded process,
+ * because it never got far enough to fail. A job that exited with 0 is the exception: it has
+ * reported that its work is done, and doing that work again could be harmful.
  */
 export async function classifyUnwatchedExit(
   files: TaskFiles,
@@ -92,7 +92,8 @@ class ExitFileWatcher implements Disposable {
       this.#watcher = watch(directory, { persistent: false }, () => this.#onChange())
       this.#watcher.on('error', () => this.#onChange())
     } catch (error) {
-      // inotify is exhausted or the directory does not exist yet. The rescan still finds the exit.
+      // The inotify limits have been reached, or the directory does not exist yet. The rescan still
+      // finds the exit.
       if (!hasErrno(error, 'ENOSPC', 'EMFILE', 'ENOENT')) throw error
     }
   }

@@ -3,7 +3,10 @@ import { lchown } from 'node:fs/promises'
 import { Directory, ignoreUnresolved } from '../../host/files/rooted-files.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 
-/** Must be called once the root file system has been fully assembled. */
+/**
+ * Applies the image's directory owners and modes. Must be called once the root file system has been
+ * fully assembled.
+ */
 export async function applyDirectoryAttributes(root: string, image: ReadyImage): Promise<void> {
   await using rootDirectory = await Directory.openRoot(root)
   for (const { path, uid, gid, mode } of image.directories ?? []) {

@@ -34,7 +34,10 @@ const MEMORY_TYPES: ReadonlySet<number> = new Set([0x01_02_19_94, 0x85_84_58_f6]
 /** Marker file that exists until the process has been notified that its files changed. */
 const NOTIFY_MARKER = 'untold'
 
-/** The file that records the path. A symlink would be followed by backup and search tools. */
+/**
+ * The file that records the path of the in-memory directory. It is not a symlink, because backup
+ * and search tools would follow it.
+ */
 const POINTER_FILE = 'memory'
 
 /**
@@ -46,8 +49,8 @@ export async function writeMemoryFiles(
   files: readonly InjectedFile[],
 ): Promise<readonly OciMount[]> {
   if (files.length === 0) return []
-  const location = await ensureLocation(directory)
-  if (location === undefined) {
+  const memoryDirectory = await ensureMemoryDirectory(directory)
+  if (memoryDirectory === undefined) {
     const advice = 'mount a tmpfs at /run or /dev/shm'
     throw new SwarmError(
       'UNAVAILABLE',
@@ -56,7 +59,7 @@ export async function writeMemoryFiles(
   }
   return Promise.all(
     files.map(async (file) => {
-      const source = join(location, storedName(file))
+      const source = join(memoryDirectory, storedName(file))
       await writeWithOwner(source, file)
       const options = ['rbind', 'ro', 'nosuid', 'nodev', 'noexec', 'rprivate']
       return { destination: file.path, type: 'bind', source, options }
@@ -74,8 +77,8 @@ export async function writeSensitiveFile(
   text: string,
 ): Promise<void> {
   const path = join(directory, name)
-  const location = await ensureLocation(directory)
-  const target = location === undefined ? path : join(location, name)
+  const memoryDirectory = await ensureMemoryDirectory(directory)
+  const target = memoryDirectory === undefined ? path : join(memoryDirectory, name)
   await writeFile(target, text, { mode: 0o600 })
   if (target !== path) await symlink(target, path)
 }
@@ -83,34 +86,36 @@ export async function writeSensitiveFile(
 /** Deletes the task's in-memory files. The task must not be running. Idempotent. */
 export async function removeMemoryFiles(directory: string): Promise<void> {
   const pointer = join(directory, POINTER_FILE)
-  const location = await readTextFile(pointer)
-  if (location === undefined) return
-  if (MEMORY_ROOTS.some((root) => location.startsWith(`${root}/`))) {
-    await rm(location, { recursive: true, force: true })
+  const memoryDirectory = await readTextFile(pointer)
+  if (memoryDirectory === undefined) return
+  if (MEMORY_ROOTS.some((root) => memoryDirectory.startsWith(`${root}/`))) {
+    await rm(memoryDirectory, { recursive: true, force: true })
   }
   await rm(pointer)
 }
 
 /**
- * Replaces the contents of a running task's files. Returns whether the process must be notified.
- * That stays true until {@link markNotified} is called, even across daemon restarts.
+ * Replaces the contents of a running task's files. Returns whether the process must be notified of
+ * a change. It keeps returning true until {@link markNotified} is called, even across daemon
+ * restarts.
  * @throws UNAVAILABLE
  */
 export async function replaceMemoryFiles(
   directory: string,
   { pid, files }: { readonly pid: number; readonly files: readonly InjectedFile[] },
 ): Promise<boolean> {
-  const location = await readTextFile(join(directory, POINTER_FILE))
-  if (location === undefined) return false
-  const marker = join(location, NOTIFY_MARKER)
+  const memoryDirectory = await readTextFile(join(directory, POINTER_FILE))
+  if (memoryDirectory === undefined) return false
+  const marker = join(memoryDirectory, NOTIFY_MARKER)
   for (const file of files) {
-    const path = join(location, storedName(file))
+    const path = join(memoryDirectory, storedName(file))
     if (Buffer.compare(await readFile(path), file.content) === 0) continue
     await writeFile(marker, '')
     await writeWithOwner(`${path}.new`, file)
     await copyLabel(path, `${path}.new`)
     await replaceMount(pid, `${path}.new`, file.path)
-    // Rename last. If the daemon crashes before this point, the mount is replaced again.
+    // Rename last, so that if the daemon crashes before this point, the next call replaces the
+    // mount again.
     await rename(`${path}.new`, path)
   }
   return existsSync(marker)
@@ -118,11 +123,14 @@ export async function replaceMemoryFiles(
 
 /** Records that the process has been notified of its new files. */
 export async function markNotified(directory: string): Promise<void> {
-  const location = await readTextFile(join(directory, POINTER_FILE))
-  if (location !== undefined) await rm(join(location, NOTIFY_MARKER), { force: true })
+  const memoryDirectory = await readTextFile(join(directory, POINTER_FILE))
+  if (memoryDirectory !== undefined) await rm(join(memoryDirectory, NOTIFY_MARKER), { force: true })
 }
 
-/** Derives the name from the target path, because an update may list the files in another order. */
+/**
+ * Returns a file's name in the in-memory directory. The name is derived from the target path,
+ * because an update may list the files in a different order.
+ */
 function storedName({ path }: InjectedFile): string {
   return createHash('sha256').update(path).digest('hex')
 }
@@ -131,22 +139,22 @@ function storedName({ path }: InjectedFile): string {
  * Returns the task's in-memory directory, creating it if necessary. Undefined if the host has no
  * in-memory file system.
  */
-async function ensureLocation(directory: string): Promise<string | undefined> {
+async function ensureMemoryDirectory(directory: string): Promise<string | undefined> {
   const pointer = join(directory, POINTER_FILE)
   const existing = await readTextFile(pointer)
   if (existing !== undefined) return existing
-  const location = await maybeCreateLocation()
-  if (location !== undefined) await writeFile(pointer, location, { mode: 0o600 })
-  return location
+  const memoryDirectory = await tryCreateMemoryDirectory()
+  if (memoryDirectory !== undefined) await writeFile(pointer, memoryDirectory, { mode: 0o600 })
+  return memoryDirectory
 }
 
-async function maybeCreateLocation(): Promise<string | undefined> {
-  for (const location of MEMORY_ROOTS) {
+async function tryCreateMemoryDirectory(): Promise<string | undefined> {
+  for (const memoryDirectory of MEMORY_ROOTS) {
     try {
       // Other users need access, because the API socket can be in the same directory.
-      await mkdir(location, { recursive: true, mode: 0o755 })
-      const { type } = await statfs(location)
-      if (MEMORY_TYPES.has(type)) return await mkdtemp(join(location, 'files-'))
+      await mkdir(memoryDirectory, { recursive: true, mode: 0o755 })
+      const { type } = await statfs(memoryDirectory)
+      if (MEMORY_TYPES.has(type)) return await mkdtemp(join(memoryDirectory, 'files-'))
     } catch (error) {
       if (!hasErrno(error, 'EACCES', 'EPERM', 'EROFS', 'ENOENT')) throw error
     }
@@ -154,7 +162,10 @@ async function maybeCreateLocation(): Promise<string | undefined> {
   return undefined
 }
 
-/** Only root can change a file's owner. Without root, the container has only one user anyway. */
+/**
+ * Writes a file with its owner and mode. The owner is only set when running as root; without root,
+ * the container has only one user anyway.
+ */
 export async function writeWithOwner(
   path: string | Buffer,
   { content, uid, gid, mode }: InjectedFile,
