@@ -1,4 +1,4 @@
-/** Simulates one round of user activity. Everything that a round creates is removed by its end. */
+/** Simulates one round of user activity. Each round removes everything that it creates. */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
@@ -58,7 +58,7 @@ export class User {
     await Promise.all([
       create('web', 'exec serve').then((id) => this.#useAndRemove(id)),
       create('crash', 'exit 3').then((id) => this.#crashAndRemove(id)),
-      this.#replaceNode(),
+      this.#rejoinLastNode(),
     ])
     for (const id of networks) await this.#call('DELETE', `/networks/${id}`)
     await this.#call('DELETE', `/images/${image}`)
@@ -109,9 +109,9 @@ export class User {
     const Replicas = 1 + this.#random.integer(4)
     await this.#update(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))
     await this.#untilRunning(id)
-    await this.#update(id, (spec) => withContainer(spec, { Env: ['VERSION=2'] }))
+    await this.#update(id, (spec) => withContainerSpec(spec, { Env: ['VERSION=2'] }))
     await this.#untilRunning(id, 'VERSION=2')
-    await this.#update(id, (spec) => withContainer(spec, { Command: ['false'] }))
+    await this.#update(id, (spec) => withContainerSpec(spec, { Command: ['false'] }))
     await until(
       'the rollback',
       async () => (await this.#service(id)).UpdateStatus?.State === 'rollback_completed',
@@ -133,7 +133,7 @@ export class User {
   }
 
   /** Makes the last node leave and rejoin with a new identity. */
-  async #replaceNode(): Promise<void> {
+  async #rejoinLastNode(): Promise<void> {
     const last = this.#swarm.node(this.#swarm.daemons.length - 1)
     const id = await nodeIdOf(last)
     await skeinOk(last, 'swarm', 'leave')
@@ -189,7 +189,7 @@ export class User {
   }
 }
 
-function withContainer(spec: Spec, part: Readonly<Record<string, unknown>>): Spec {
+function withContainerSpec(spec: Spec, part: Readonly<Record<string, unknown>>): Spec {
   const { TaskTemplate } = spec
   const ContainerSpec = { ...TaskTemplate.ContainerSpec, ...part }
   return { ...spec, TaskTemplate: { ...TaskTemplate, ContainerSpec } }

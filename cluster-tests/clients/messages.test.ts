@@ -1,4 +1,7 @@
-/** Checks the first commands that users try, and their output when something fails to run. */
+/**
+ * Checks the first commands that users try, and what those commands print when a service cannot
+ * start.
+ */
 import test from 'ava'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'

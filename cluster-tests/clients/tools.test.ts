@@ -13,8 +13,8 @@ import { api, run, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const NEEDS = ['docker', 'root', 'mounts', 'namespaces', 'nftables'] as const
-const toolTest = testRequiring(...NEEDS).serial
+const PREREQUISITES = ['docker', 'root', 'mounts', 'namespaces', 'nftables'] as const
+const toolTest = testRequiring(...PREREQUISITES).serial
 
 const STACK = `
 version: '3.8'
@@ -25,7 +25,7 @@ services:
     deploy: { labels: { traefik.enable: 'true' } }
 volumes: { data: {} }
 `
-const PROJECT = `
+const COMPOSE_PROJECT = `
 version: '3.8'
 services:
   web: { image: '${IMAGE}', networks: [back], volumes: ['data:/data'] }
@@ -83,7 +83,7 @@ async function fetchActions(container: string): Promise<readonly string[]> {
 }
 
 test.before(async () => {
-  if (firstMissing(...NEEDS) !== undefined) return
+  if (firstMissing(...PREREQUISITES) !== undefined) return
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
@@ -215,11 +215,11 @@ toolTest(
   },
 )
 
-testRequiring(...NEEDS, 'docker-compose').serial(
+testRequiring(...PREREQUISITES, 'docker-compose').serial(
   'docker-compose runs a project on a manager',
   async (t) => {
     mkdirSync(join(swarm.directory, 'ship'))
-    const file = writeFixture('ship/docker-compose.yml', PROJECT)
+    const file = writeFixture('ship/docker-compose.yml', COMPOSE_PROJECT)
     const compose = async (...args: readonly string[]): Promise<string> => {
       const env = { DOCKER_HOST: `unix://${node.socket}` }
       const { code, stdout, stderr } = await run('docker-compose', ['-f', file, ...args], { env })

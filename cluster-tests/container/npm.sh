@@ -1,6 +1,6 @@
 # Sourced by scripts that run npm offline. Inputs: `$cache` is the cache directory and `$npm` is
 # the npm version. Outputs: `$packages` is an npm cache with everything in the lock file, and
-# `$tools` holds Node 24 and that npm for /usr/local.
+# `$tools` is a directory with Node 24 and that version of npm, to be mounted at /usr/local.
 
 packages=$cache/packages-$(sha256sum package-lock.json | cut -c1-16)
 if [ ! -d "$packages" ]; then

@@ -41,7 +41,8 @@ if [ "$(id -u)" -ne 0 ]; then
 fi
 if ! command -v dockerd >/dev/null || ! command -v debootstrap >/dev/null; then
   apt-get update -qq
-  # The package would start a Docker daemon on this machine, which changes its packet filter.
+  # Installing the package would start a Docker daemon, which would change this machine's packet
+  # filter. A temporary policy-rc.d prevents that.
   policy=/usr/sbin/policy-rc.d
   [ -e $policy ] || { printf '#!/bin/sh\nexit 101\n' >$policy; chmod +x $policy; trap "rm $policy" EXIT; }
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends docker.io debootstrap >/dev/null
@@ -60,7 +61,7 @@ mkdir "$cache/work"
 
 . cluster-tests/container/npm.sh
 
-# To avoid a registry, Debian with Node 24 substitutes for the `node:24` image.
+# Build a Debian image to use with Node 24 in place of `node:24`, so that no registry is needed.
 if [ ! -f "$cache/debian.tar" ]; then
   echo 'building the image'
   root=$cache/work/root

@@ -19,7 +19,9 @@ export interface ApiResponse {
   readonly body: unknown
 }
 
-/** Sends a translated exchange's request. */
+/**
+ * Sends the request of a recorded exchange whose IDs have been translated to those of our swarm.
+ */
 export async function sendRequest(
   socketPath: string,
   { exchange, path }: { readonly exchange: Exchange; readonly path: string },

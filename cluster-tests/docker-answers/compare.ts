@@ -24,7 +24,7 @@ export interface Comparison {
 /** Maps recorded IDs to the corresponding IDs in our swarm. */
 export type KnownIds = ReadonlyMap<string, string>
 
-const SAME: Comparison = { differences: [], pairs: [] }
+const NO_DIFFERENCES: Comparison = { differences: [], pairs: [] }
 
 /** Compares two JSON values. */
 export function compare(
@@ -33,7 +33,8 @@ export function compare(
   knownIds: KnownIds = new Map(),
   at = '',
 ): Comparison {
-  if (isEmpty(recorded) && isEmpty(ours) && (recorded === null || ours !== null)) return SAME
+  if (isEmpty(recorded) && isEmpty(ours) && (recorded === null || ours !== null))
+    return NO_DIFFERENCES
   if (Array.isArray(recorded) && Array.isArray(ours)) {
     const areAllObjects = [...recorded, ...ours].every((item) => kindOf(item) === 'object')
     if (areAllObjects) return compareSets(recorded, ours, knownIds, at)
@@ -70,9 +71,9 @@ function compareValues(recorded: unknown, ours: unknown, at: string): Comparison
   if (at.endsWith('.Version.Index')) {
     return { differences: [], pairs: [[`version ${String(recorded)}`, String(ours)]] }
   }
-  if (isVolatile(at)) return SAME
+  if (isVolatile(at)) return NO_DIFFERENCES
   if (typeof recorded !== 'string' || typeof ours !== 'string') {
-    return recorded === ours ? SAME : mismatch(at, recorded, ours)
+    return recorded === ours ? NO_DIFFERENCES : mismatch(at, recorded, ours)
   }
   const [recordedIds, ourIds] = [findIds(recorded), findIds(ours)]
   if (masked(recorded) !== masked(ours)) {
@@ -139,7 +140,10 @@ function merge(all: readonly Comparison[]): Comparison {
   }
 }
 
-/** Go encodes an empty list or map as null. Clients that accept null also accept an empty value. */
+/**
+ * Returns whether a value is null or an empty list or map. Go encodes an empty list or map as null,
+ * and clients that accept null also accept an empty value.
+ */
 function isEmpty(value: unknown): boolean {
   return value === null || (typeof value === 'object' && Object.keys(value).length === 0)
 }
