@@ -70,11 +70,11 @@ class Topology implements AsyncDisposable {
     const [relay, target] = members
     if (relay === undefined || target === undefined)
       throw new Error('the two child members did not start')
-    const hidden = (member: Member): Member =>
+    const hideIfRelayed = (member: Member): Member =>
       relayed ? { ...member, addresses: [UNREACHABLE_ADDRESS] } : member
     children[0]?.send([mesh.self, target])
-    children[1]?.send([hidden(mesh.self), relay])
-    mesh.setMembers([relay, hidden(target)])
+    children[1]?.send([hideIfRelayed(mesh.self), relay])
+    mesh.setMembers([relay, hideIfRelayed(target)])
     const via = relayed ? relay.nodeId : undefined
     await until(() =>
       mesh

@@ -1,4 +1,7 @@
-/** Builds the benchmark's image archives, from the layers of `layers.sh` or from random bytes. */
+/**
+ * Builds the benchmark's image archives, from the layers that `layers.sh` creates or from random
+ * bytes.
+ */
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'

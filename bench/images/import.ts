@@ -34,8 +34,8 @@ function timeTools({ path }: Archive): number {
 }
 
 /**
- * Returns the ratio of Skein's time to the tools' time per round. The order alternates, and the
- * first round is an uncounted warm-up.
+ * Returns, for each round, the ratio of Skein's time to the tools' time. The order alternates
+ * between rounds. The first round is a warm-up and is excluded from the results.
  */
 export async function measureImport(archive: Archive, rounds: number): Promise<readonly number[]> {
   const ratios: number[] = []

@@ -90,7 +90,8 @@ quietly chroot root apt-get install -y --no-install-recommends nodejs
 umount root/proc
 clean root
 umount root
-# overlayfs records deletions as character devices. A layer with any would need whiteout files.
+# overlayfs records deletions as character devices. A layer that contained any would need whiteout
+# files.
 [ -z "$(find node -type c)" ] || { say 'the Node.js layer deletes files'; exit 1; }
 pack node node
 

@@ -15,7 +15,7 @@ const NETWORK = '10.66.0'
  * Runs a global service of `tag` on the nodes that match `constraint`, and waits until the swarm
  * has `tasks` running tasks in total.
  */
-async function runOn(
+async function runGlobalService(
   swarm: HostSwarm,
   tag: string,
   { constraint, tasks }: { readonly constraint: string; readonly tasks: number },
@@ -57,7 +57,7 @@ export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
     await load(swarm, image)
     const running = await swarm.running(swarm.node(0))
     const constraint = 'node.role==worker'
-    await runOn(swarm, image.tag, { constraint, tasks: running.length + 1 })
+    await runGlobalService(swarm, image.tag, { constraint, tasks: running.length + 1 })
     const bytes = hosts.bytes(1, 'rx') - before
     const gzipBytes = image.layerBytes.reduce((sum, size) => sum + size, 0)
     record({ what: 'link', image: image.tag, bytes, gzipBytes })
@@ -76,7 +76,8 @@ interface ConcurrentFetchOptions {
 }
 
 /**
- * Returns the time for all nodes to fetch at once, divided by the time to fetch one after another.
+ * Returns the time that the nodes take to fetch an image concurrently, divided by the time that
+ * they take to fetch one sequentially.
  */
 export async function measureConcurrentFetch(
   archives: Archives,
@@ -99,7 +100,7 @@ export async function measureConcurrentFetch(
   progress(`${nodes} nodes fetch ${megabytes} MB at once`)
   const before = hosts.bytes(0, 'tx')
   const startMs = performance.now()
-  await runOn(swarm, concurrent.tag, { constraint: 'node.role==worker', tasks: nodes })
+  await runGlobalService(swarm, concurrent.tag, { constraint: 'node.role==worker', tasks: nodes })
   const concurrentMs = performance.now() - startMs
   const copies = (hosts.bytes(0, 'tx') - before) / (megabytes * 1e6)
   record({ what: 'at once', ...options, ms: concurrentMs, copies })
@@ -109,7 +110,7 @@ export async function measureConcurrentFetch(
     progress(`node ${index} of ${nodes} fetches ${megabytes} MB alone`)
     const nodeStartMs = performance.now()
     const constraint = `node.hostname==${swarm.node(index).options.name}`
-    await runOn(swarm, sequential.tag, { constraint, tasks: nodes + index })
+    await runGlobalService(swarm, sequential.tag, { constraint, tasks: nodes + index })
     sequentialMs += performance.now() - nodeStartMs
   }
   record({ what: 'one after another', ...options, ms: sequentialMs })

@@ -30,15 +30,18 @@ const PARTS = ['updates', 'import', 'crowd'] as const
 /** A table row: the measurement, its highest acceptable value, its target, and the results. */
 type Row = readonly [label: string, limit: number, target: number, values: readonly number[]]
 
-function percent(value: number): string {
+function formatPercent(value: number): string {
   return `${(value * 100).toFixed(1)} %`
 }
 
-function factor(value: number): string {
+function formatFactor(value: number): string {
   return `${value.toFixed(2)}×`
 }
 
-function cells([label, limit, target, values]: Row, format: (value: number) => string): string[] {
+function formatRow(
+  [label, limit, target, values]: Row,
+  format: (value: number) => string,
+): string[] {
   const { median, min, max, runs } = summarise(values)
   const range = runs === 1 ? '' : ` (${format(min)}–${format(max)})`
   return [label, `≤ ${format(limit)}`, `≤ ${format(target)}`, `${format(median)}${range}`]
@@ -71,15 +74,23 @@ async function main(): Promise<void> {
     if (isSelected('updates')) {
       const { whole, app, packages } = await measureUpdates(archives)
       rows.push(
-        cells(['Bytes after updating six packages ÷ gzip layer', 0.11, 0.03, [packages]], percent),
-        cells(['Bytes after a small application change ÷ image', 0.02, 0.006, [app]], percent),
-        cells(['Bytes for a whole image ÷ gzip layers', 0.9, 0.85, [whole]], percent),
+        formatRow(
+          ['Bytes after updating six packages ÷ gzip layer', 0.11, 0.03, [packages]],
+          formatPercent,
+        ),
+        formatRow(
+          ['Bytes after a small application change ÷ image', 0.02, 0.006, [app]],
+          formatPercent,
+        ),
+        formatRow(['Bytes for a whole image ÷ gzip layers', 0.9, 0.85, [whole]], formatPercent),
       )
     }
     if (isSelected('import')) {
       const image = archives.fromLayers('app:1', ['minbase', 'node', 'app'])
       const ratios = await measureImport(image, Number(values.rounds))
-      rows.push(cells(['Time to load an archive ÷ skopeo and umoci', 1.5, 0.8, ratios], factor))
+      rows.push(
+        formatRow(['Time to load an archive ÷ skopeo and umoci', 1.5, 0.8, ratios], formatFactor),
+      )
     }
     if (isSelected('crowd')) {
       const [nodes, megabytes, megabits] = [
@@ -89,7 +100,7 @@ async function main(): Promise<void> {
       ]
       const ratio = await measureConcurrentFetch(archives, { nodes, megabytes, megabits })
       const label = `Time for ${nodes} nodes to fetch ${megabytes} MB at once ÷ one after another`
-      rows.push(cells([label, 0.3, 0.15, [ratio]], factor))
+      rows.push(formatRow([label, 0.3, 0.15, [ratio]], formatFactor))
     }
   } finally {
     rmSync(output, { recursive: true })

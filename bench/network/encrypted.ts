@@ -83,7 +83,8 @@ async function createPair(swarm: HostSwarm, name: Name): Promise<Pair> {
 }
 
 /**
- * Returns the seconds that curl takes to fetch `path`. A range such as `[1-200]` is many requests.
+ * Returns the seconds that curl takes to fetch `path`. If `path` contains a range such as
+ * `[1-200]`, curl sends one request for each number.
  */
 async function fetchAll({ client, url }: Pair, path: string): Promise<number> {
   const args = [

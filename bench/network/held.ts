@@ -1,7 +1,7 @@
 /**
  * Measures how long the IPVS driver's own work blocks the event loop. It runs on this machine
  * against a fake kernel (`fake-kernel.ts`), so time spent waiting for the kernel is excluded.
- * `programming.ts` includes that time, but runs in a guest, where memory is slow.
+ * `programming.ts` includes that time, but runs in a virtual machine, where memory access is slow.
  *
  * `node bench/network/held.ts`
  */
@@ -15,7 +15,7 @@ import { fakeKernel } from './fake-kernel.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 import { LoopMonitor } from './loop-monitor.ts'
 import type { LoopStats } from './loop-monitor.ts'
-import { BACKENDS, SERVICES, server, servers } from './large-table.ts'
+import { BACKENDS, SERVICES, buildServer, buildServers } from './large-table.ts'
 
 const CHILD_VARIABLE = 'SKEIN_BENCH_INSIDE'
 const ROUNDS = 10
@@ -34,32 +34,37 @@ async function runBenchmark(): Promise<void> {
     log: silentLogger,
     marks: NO_MARKS,
   }
-  const first: LoopStats[] = []
-  const all: LoopStats[] = []
+  const firstLoad: LoopStats[] = []
+  const laterLoads: LoopStats[] = []
   const changes: LoopStats[] = []
   for (let round = 0; round <= ROUNDS; round += 1) {
     const balancer = await IpvsBalancer.open(components)
-    const desired = servers()
+    const desired = buildServers()
     // The first round includes JIT compilation, as a daemon's startup does.
     const stats = await LoopMonitor.during(() => timed(() => balancer.apply(desired)))
-    ;(round === 0 ? first : all).push(stats)
+    ;(round === 0 ? firstLoad : laterLoads).push(stats)
     for (let change = 0; change < CHANGES; change += 1) {
-      const set = [server(change * 17, 1 + (change % 3))]
+      const set = [buildServer(change * 17, 1 + (change % 3))]
       const work = (): Promise<number> => timed(() => balancer.change({ set, removed: [] }))
       changes.push(await LoopMonitor.during(work))
     }
     await balancer.close()
   }
   const row = (label: string, stats: readonly LoopStats[]): string[] => {
-    const text = (select: (sample: LoopStats) => number): string =>
+    const formatCell = (select: (sample: LoopStats) => number): string =>
       formatRange(summarise(stats.map(select)), 1, '')
-    return [label, text(({ ms }) => ms), text(({ lagMs }) => lagMs), text(({ cpuMs }) => cpuMs)]
+    return [
+      label,
+      formatCell(({ ms }) => ms),
+      formatCell(({ lagMs }) => lagMs),
+      formatCell(({ cpuMs }) => cpuMs),
+    ]
   }
   const heading = `IPVS driver only, ${SERVICES} services × ${BACKENDS} backends`
   const table = [
     [heading, 'Time (ms)', 'Timer lag (ms)', 'Event loop blocked (ms)'],
-    row('Full load, first round', first),
-    row('Full load', all),
+    row('Full load, first round', firstLoad),
+    row('Full load', laterLoads),
     row('Changing one backend', changes),
   ]
   process.stdout.write(`${markdownTable(table)}\n`)

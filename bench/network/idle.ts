@@ -28,40 +28,43 @@ interface Row {
   readonly connections: number
 }
 
-/** The proxy needs two file descriptors per connection, plus a few of its own. */
+/**
+ * Measures the proxy's memory at each stage. The proxy needs two file descriptors per connection,
+ * plus a few of its own.
+ */
 async function measure(testbed: Testbed, connections: number): Promise<readonly Row[]> {
   const servers = [publishedPort(PORT)]
   const proxy = await Proxy.start(testbed.topology, { servers, connectionsMax: connections })
   const rows: Row[] = []
-  const read = async (what: string): Promise<void> => {
+  const recordMemory = async (what: string): Promise<void> => {
     await sleep(SETTLE_MS)
     rows.push({ what, ...(await proxy.state()) })
   }
-  await read('No connections')
+  await recordMemory('No connections')
   const program = join(import.meta.dirname, 'idle-clients.ts')
   const count = connections + EXCESS_CLIENTS
   const argv = [process.execPath, program, NODE_ADDRESS, String(PORT), String(count)]
   const clients = startIn(testbed.topology.clientNetns, argv)
   try {
     const [opened] = (await once(clients, 'message')) as [ClientReport]
-    check(opened, { answered: connections, reset: EXCESS_CLIENTS })
-    await read('Idle connections')
+    assertReport(opened, { answered: connections, reset: EXCESS_CLIENTS })
+    await recordMemory('Idle connections')
     const reply = once(clients, 'message')
     clients.send('again')
     const [secondReport] = (await reply) as [ClientReport]
-    check(secondReport, { answered: connections, reset: 0 })
-    await read('After another request on each')
+    assertReport(secondReport, { answered: connections, reset: 0 })
+    await recordMemory('After another request on each')
   } finally {
     await stop(clients)
   }
-  await read('After closing them all')
+  await recordMemory('After closing them all')
   await proxy.stop()
   return rows
 }
 
-function check(state: ClientReport, expected: ClientReport): void {
-  if (state.answered === expected.answered && state.reset === expected.reset) return
-  throw new Error(`clients: expected ${JSON.stringify(expected)}, got ${JSON.stringify(state)}`)
+function assertReport(actual: ClientReport, expected: ClientReport): void {
+  if (actual.answered === expected.answered && actual.reset === expected.reset) return
+  throw new Error(`clients: expected ${JSON.stringify(expected)}, got ${JSON.stringify(actual)}`)
 }
 
 function report(rows: readonly Row[]): void {

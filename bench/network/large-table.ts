@@ -5,12 +5,12 @@ export const SERVICES = 1_000
 /** Number of backends per service. */
 export const BACKENDS = 10
 
-export function servers(): VirtualServer[] {
-  return Array.from({ length: SERVICES }, (_unused, index) => server(index, 4))
+export function buildServers(): VirtualServer[] {
+  return Array.from({ length: SERVICES }, (_unused, index) => buildServer(index, 4))
 }
 
 /** Builds virtual server number `index`, whose first backend has the given weight. */
-export function server(index: number, weight: number): VirtualServer {
+export function buildServer(index: number, weight: number): VirtualServer {
   return {
     id: `service${index}/net`,
     protocol: 'any',

@@ -1,4 +1,4 @@
-/** Generates one window of load by running `wrk` in the client namespace. */
+/** Generates load for a fixed time by running `wrk` in the client namespace. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 
@@ -39,18 +39,18 @@ export async function sendLoad(load: Load): Promise<LoadResult> {
   const hasFailures = stdout.includes('Socket errors') || stdout.includes('Non-2xx')
   if (hasFailures) throw new Error(`${load.kind} to ${load.url}: ${stdout}`)
   return {
-    perSecond: Number(field(stdout, /Requests\/sec:\s+([\d.]+)/)[1]),
-    p50Ms: percentile(stdout, 50),
-    p99Ms: percentile(stdout, 99),
+    perSecond: Number(matchOrThrow(stdout, /Requests\/sec:\s+([\d.]+)/)[1]),
+    p50Ms: parsePercentileMs(stdout, 50),
+    p99Ms: parsePercentileMs(stdout, 99),
   }
 }
 
-function percentile(text: string, percent: number): number {
-  const [, value, unit = ''] = field(text, new RegExp(`${percent}%\\s+([\\d.]+)(us|ms|s)`))
+function parsePercentileMs(text: string, percent: number): number {
+  const [, value, unit = ''] = matchOrThrow(text, new RegExp(`${percent}%\\s+([\\d.]+)(us|ms|s)`))
   return Number(value) * (UNIT_MS[unit] ?? NaN)
 }
 
-function field(text: string, pattern: RegExp): RegExpExecArray {
+function matchOrThrow(text: string, pattern: RegExp): RegExpExecArray {
   const match = pattern.exec(text)
   if (match === null) throw new Error(`wrk: output does not match ${pattern.source}: ${text}`)
   return match

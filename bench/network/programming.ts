@@ -21,7 +21,7 @@ import { NO_MARKS, freshNamespace } from '../../cluster-tests/ipvs/case.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { DAEMON_OPTIONS } from './daemon-options.ts'
 import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
-import { BACKENDS, SERVICES, server, servers } from './large-table.ts'
+import { BACKENDS, SERVICES, buildServer, buildServers } from './large-table.ts'
 
 const ROUNDS = 5
 const CHANGES = 40
@@ -30,7 +30,7 @@ const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
 
 /** Renders the same table as input for `ipvsadm -R`. */
 function buildRestoreScript(): string {
-  const lines = servers().flatMap(({ address, backends }) => {
+  const lines = buildServers().flatMap(({ address, backends }) => {
     const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
     const mark = a * 2 ** 24 + b * 2 ** 16 + c * 2 ** 8 + d
     const backendLines = backends.map(
@@ -93,12 +93,12 @@ async function runBenchmark(): Promise<void> {
   for (let round = 0; round <= ROUNDS; round += 1) {
     const netns = freshNamespace()
     const balancer = await open(load.native, netns)
-    const desired = servers()
+    const desired = buildServers()
     const all = await lagDuring(() => assertApplied(balancer.apply(desired)))
     const idle = await lagDuring(() => sleep(all.ms))
     const ipvsadmMs = timeIpvsadm()
     for (let change = 0; change < CHANGES; change += 1) {
-      const set = [server(change * 17, 1 + (change % 3))]
+      const set = [buildServer(change * 17, 1 + (change % 3))]
       const single = await lagDuring(() => assertApplied(balancer.change({ set, removed: [] })))
       if (round === 0) continue
       rows.change.push(single.ms)
