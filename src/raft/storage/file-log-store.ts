@@ -53,12 +53,14 @@ export interface FileLogStoreOptions {
 export class FileLogStore implements LogStore {
   readonly #options: Required<FileLogStoreOptions>
   readonly #directory: SegmentDirectory
-  readonly #mark: WriteMark
+  readonly #writeMark: WriteMark
   #lock: DirectoryLock | undefined
   #segment: Segment | undefined
   /** Number of the oldest segment. */
-  #oldest = 1
-  /** Records that hold entries, ascending and contiguous. */
+  #oldestSegment = 1
+  /**
+   * Locations of the records that hold entries. Their index ranges are ascending and contiguous.
+   */
   #spans: FileSpan[] = []
   #state: records.LogState = { hardState: EMPTY_HARD_STATE, base: EMPTY_BASE, lastIndex: 0 }
   #sequence = 0
@@ -73,7 +75,7 @@ export class FileLogStore implements LogStore {
       ...withDefaultEnvironment(options),
     }
     this.#directory = new SegmentDirectory(options.location, this.#options.segmentBytes)
-    this.#mark = new WriteMark(join(options.location, 'acknowledged'))
+    this.#writeMark = new WriteMark(join(options.location, 'acknowledged'))
   }
 
   async open(): Promise<LogContents> {
@@ -81,7 +83,7 @@ export class FileLogStore implements LogStore {
     await mkdir(this.#options.location, { recursive: true })
     try {
       this.#lock = await DirectoryLock.acquire(join(this.#options.location, 'lock'), 'raft log')
-      return await this.#recover(await this.#mark.open())
+      return await this.#recover(await this.#writeMark.open())
     } catch (error) {
       await this.close()
       throw asStorageError('raft log', error)
@@ -98,7 +100,7 @@ export class FileLogStore implements LogStore {
     this.#state = { hardState, base, lastIndex }
     this.#sequence = sequence
     this.#failure = undefined
-    this.#oldest = segments[0] ?? 1
+    this.#oldestSegment = segments[0] ?? 1
     const newest = segments.at(-1)
     if (newest === undefined || tail === undefined) await this.#rotate(1)
     else {
@@ -177,16 +179,16 @@ export class FileLogStore implements LogStore {
     const segment = this.#segment
     this.#segment = undefined
     try {
-      await this.#mark.close()
+      await this.#writeMark.close()
       await this.#directory.close()
     } finally {
       await segment?.close()
-      await this.#release()
+      await this.#releaseLock()
     }
   }
 
   /** Releases the lock. This must come last, because another process may write from then on. */
-  async #release(): Promise<void> {
+  async #releaseLock(): Promise<void> {
     const lock = this.#lock
     this.#lock = undefined
     await lock?.release()
@@ -202,7 +204,10 @@ export class FileLogStore implements LogStore {
     this.#state = state
   }
 
-  /** Returns the segment for the next record, rotating if `sizeBytes` does not fit. */
+  /**
+   * Returns the segment for the next record. Starts a new segment if `sizeBytes` does not fit in
+   * the current one.
+   */
   async #segmentFor(sizeBytes: number): Promise<Segment> {
     const segment = this.#requireOpen()
     const { segmentBytes } = this.#options
@@ -213,7 +218,7 @@ export class FileLogStore implements LogStore {
     return this.#requireOpen()
   }
 
-  /** Starts segment `number` with the current state. */
+  /** Creates segment `number`, whose first record holds the current state of the log. */
   async #rotate(number: number): Promise<void> {
     const salt = this.#options.random.integer(SALT_LIMIT)
     const sequence = this.#sequence + 1
@@ -223,24 +228,27 @@ export class FileLogStore implements LogStore {
     ])
     this.#segment = await this.#directory.create(number, salt, header)
     this.#sequence = sequence
-    this.#mark.record(sequence)
+    this.#writeMark.record(sequence)
   }
 
   async #write(segment: Segment, bytes: Buffer, sequence: number): Promise<void> {
     await this.#runWrite(async () => {
-      if (this.#mark.failure !== undefined) throw this.#mark.failure
+      if (this.#writeMark.failure !== undefined) throw this.#writeMark.failure
       await segment.write(bytes)
     })
     this.#sequence = sequence
-    this.#mark.record(sequence)
+    this.#writeMark.record(sequence)
   }
 
   async #dropOldSegments(): Promise<void> {
     const newest = this.#requireOpen().number
     const needed = Math.min(this.#spans[0]?.segment ?? newest, newest)
-    const dropped = Array.from({ length: needed - this.#oldest }, (_, n) => this.#oldest + n)
+    const dropped = Array.from(
+      { length: needed - this.#oldestSegment },
+      (_, n) => this.#oldestSegment + n,
+    )
     await this.#runWrite(() => this.#directory.remove(dropped))
-    this.#oldest = needed
+    this.#oldestSegment = needed
   }
 
   /** Runs a write operation. If it fails, the store becomes unusable. */

@@ -1,10 +1,10 @@
 /**
  * Stores snapshots as files named `<term>-<index>-<serial>.snap` in one directory. A snapshot is
  * not visible until it is complete: write `….tmp`, fsync, rename, fsync the directory (as in
- * hashicorp/raft's `file_snapshot.go`). The store keeps two generations, plus any snapshot that is
- * pinned or being read, so that a newer snapshot cannot interrupt a transfer (`snapshot-race`). It
- * also keeps at most one partial snapshot (`partial-snapshot-file.ts`) until that one is complete,
- * another transfer starts, or this member has a snapshot that is at least as new.
+ * hashicorp/raft's `file_snapshot.go`). The store keeps the two newest snapshots, plus any that is
+ * pinned or being read, so that a newer snapshot cannot interrupt a transfer (see `snapshot-race`).
+ * It also keeps at most one partial snapshot (`partial-snapshot-file.ts`) until its transfer
+ * completes, another transfer starts, or this member has a snapshot that is at least as new.
  */
 import { createHash } from 'node:crypto'
 import { mkdir, open, readdir, rename, rm } from 'node:fs/promises'
@@ -46,7 +46,7 @@ export class FileSnapshotStore implements SnapshotStore {
   /** Snapshots that are pinned or being read are not deleted. */
   readonly #pins = new SnapshotPins()
   /** Name of the partial snapshot that is being written. */
-  #receiving: string | undefined
+  #receivingName: string | undefined
   /** The current or most recent sink of a partial snapshot. */
   #partial: PartialSink | undefined
 
@@ -81,7 +81,8 @@ export class FileSnapshotStore implements SnapshotStore {
   }
 
   /**
-   * Returns `undefined` if the file is damaged. The caller decides whether an older one will do.
+   * Reads a snapshot's metadata. Returns `undefined` if the file is damaged, and the caller then
+   * decides whether an older snapshot is sufficient.
    */
   async #readMetadata(id: string): Promise<StoredSnapshot | undefined> {
     const file = await open(this.#path(id), 'r')
@@ -119,12 +120,12 @@ export class FileSnapshotStore implements SnapshotStore {
   }
 
   async resume(identity: SnapshotIdentity): Promise<PartialSink> {
-    if (this.#receiving !== undefined) {
+    if (this.#receivingName !== undefined) {
       throw new RaftError('FAILED_PRECONDITION', 'another snapshot is being received')
     }
     const { term, index } = identity.metadata
     const name = `${term}-${index}-${identity.digest}`
-    this.#receiving = name
+    this.#receivingName = name
     try {
       await this.#dropPartials((each) => each !== name)
       const path = join(this.#directory, name)
@@ -136,7 +137,7 @@ export class FileSnapshotStore implements SnapshotStore {
       this.#partial = sink
       return sink
     } catch (error) {
-      this.#receiving = undefined
+      this.#receivingName = undefined
       throw asStorageError(`snapshot ${name}`, error)
     }
   }
@@ -155,7 +156,7 @@ export class FileSnapshotStore implements SnapshotStore {
       release: async () => {
         if (!isHeld) return
         isHeld = false
-        if (this.#pins.remove(id)) await this.#reap()
+        if (this.#pins.remove(id)) await this.#deleteOldSnapshots()
       },
     }
   }
@@ -186,7 +187,7 @@ export class FileSnapshotStore implements SnapshotStore {
     await rename(from, this.#path(stored.id))
     await syncPath(this.#directory)
     this.#snapshots = [stored, ...this.#snapshots].toSorted(newestFirst)
-    await this.#reap()
+    await this.#deleteOldSnapshots()
     return stored
   }
 
@@ -198,7 +199,7 @@ export class FileSnapshotStore implements SnapshotStore {
   }
 
   async #onPartialReleased(): Promise<void> {
-    this.#receiving = undefined
+    this.#receivingName = undefined
     await this.#dropPartials((name) => parseIndex(name) <= this.#newestIndex)
   }
 
@@ -208,12 +209,12 @@ export class FileSnapshotStore implements SnapshotStore {
       const suffix = [PARTIAL_SUFFIX, MARKS_SUFFIX].find((candidate) => each.endsWith(candidate))
       if (suffix === undefined) continue
       const name = each.slice(0, -suffix.length)
-      if (name === this.#receiving || !shouldDrop(name)) continue
+      if (name === this.#receivingName || !shouldDrop(name)) continue
       await rm(join(this.#directory, each), { force: true })
     }
   }
 
-  async #reap(): Promise<void> {
+  async #deleteOldSnapshots(): Promise<void> {
     const surplus = this.#pins.surplus(this.#snapshots)
     this.#snapshots = this.#snapshots.filter((each) => !surplus.includes(each))
     for (const { id } of surplus) await rm(this.#path(id), { force: true })

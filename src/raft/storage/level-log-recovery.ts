@@ -35,7 +35,10 @@ interface Scan {
   lastTerm: number
 }
 
-/** @throws STORAGE_CORRUPT */
+/**
+ * Reads and validates all records, and returns the state of the log.
+ * @throws STORAGE_CORRUPT
+ */
 export async function readLogRecords(
   database: Level<Uint8Array, Uint8Array>,
 ): Promise<RecoveredLog> {

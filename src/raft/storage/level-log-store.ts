@@ -25,7 +25,10 @@ import type { AppendBatch, LogContents, LogStore } from './ports.ts'
 import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 
-/** Size of LevelDB's memtable; there may be two in memory. Kept small for low-memory boards. */
+/**
+ * Size of LevelDB's memtable, of which there may be two in memory at once. It is kept small for
+ * devices with little memory.
+ */
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
 /** The log is read only once, at start-up, so a block cache does not help. */
 const CACHE_BYTES = 512 * 1024
@@ -54,10 +57,10 @@ interface LevelLogStoreOptions {
 export class LevelLogStore implements LogStore {
   readonly #location: string
   readonly #log: Logger
-  readonly #mark: WriteMark
+  readonly #writeMark: WriteMark
   #database: Database | undefined
   #unclaim: (() => void) | undefined
-  /** Batches on disk in ascending order; contiguous. */
+  /** Index ranges of the batches on disk, ascending and contiguous. */
   #spans: BatchSpan[] = []
   #base: LogContents['base'] = EMPTY_BASE
   #hardState: HardState = EMPTY_HARD_STATE
@@ -69,7 +72,7 @@ export class LevelLogStore implements LogStore {
   constructor({ location, log = silentLogger }: LevelLogStoreOptions) {
     this.#location = location
     this.#log = log
-    this.#mark = new WriteMark(join(location, 'acknowledged'))
+    this.#writeMark = new WriteMark(join(location, 'acknowledged'))
   }
 
   async open(): Promise<LogContents> {
@@ -80,7 +83,7 @@ export class LevelLogStore implements LogStore {
     try {
       await database.open()
       this.#database = database
-      const acknowledged = await this.#mark.open()
+      const acknowledged = await this.#writeMark.open()
       return await this.#recover(database, acknowledged)
     } catch (error) {
       await this.close()
@@ -141,7 +144,10 @@ export class LevelLogStore implements LogStore {
     this.#spans = spans
   }
 
-  /** Returns the spans left after truncating from `first` on, and adds the required operations. */
+  /**
+   * Adds the operations that remove the entries at index `first` or later to `operations`, and
+   * returns the remaining spans.
+   */
   async #truncateFrom(first: Index, operations: Operation[]): Promise<readonly BatchSpan[]> {
     const last = this.#spans.at(-1)
     if (last === undefined || last.last < first) return this.#spans
@@ -173,7 +179,7 @@ export class LevelLogStore implements LogStore {
     if (base.index <= this.#base.index) return
     const retained = this.#spans.filter((span) => span.last > base.index)
     const dropped = this.#spans.slice(0, this.#spans.length - retained.length)
-    const operations = dropped.map(deletion)
+    const operations = dropped.map(deleteBatchOperation)
     operations.push(put(records.BASE_KEY, records.encodeBase(base)))
     await this.#commit(operations, { hardState: this.#hardState, lastIndex: this.#lastIndex })
     this.#spans = retained
@@ -181,7 +187,7 @@ export class LevelLogStore implements LogStore {
   }
 
   async reset(base: LogContents['base'], hardState: HardState): Promise<void> {
-    const operations = this.#spans.map(deletion)
+    const operations = this.#spans.map(deleteBatchOperation)
     operations.push(put(records.BASE_KEY, records.encodeBase(base)))
     await this.#commit(operations, { hardState, lastIndex: base.index })
     this.#spans = []
@@ -202,7 +208,7 @@ export class LevelLogStore implements LogStore {
     const database = this.#database
     this.#database = undefined
     try {
-      await this.#mark.close()
+      await this.#writeMark.close()
     } finally {
       await database?.close()
       this.#unclaim?.()
@@ -223,13 +229,13 @@ export class LevelLogStore implements LogStore {
     this.#sequence = sequence
     this.#hardState = state.hardState
     this.#lastIndex = state.lastIndex
-    this.#mark.record(sequence)
+    this.#writeMark.record(sequence)
   }
 
   async #write(operations: readonly Operation[]): Promise<void> {
     const database = this.#requireOpen()
     try {
-      if (this.#mark.failure !== undefined) throw this.#mark.failure
+      if (this.#writeMark.failure !== undefined) throw this.#writeMark.failure
       await database.batch([...operations], { sync: true })
     } catch (error) {
       this.#failure = asStorageError('raft log', error)
@@ -265,7 +271,7 @@ function put(key: Uint8Array, value: Uint8Array): Operation {
   return { type: 'put', key, value }
 }
 
-function deletion(span: BatchSpan): Operation {
+function deleteBatchOperation(span: BatchSpan): Operation {
   return { type: 'del', key: records.batchKey(span.first) }
 }
 

@@ -53,7 +53,7 @@ export function batchKey(first: Index): Uint8Array {
   return key
 }
 
-/** The first index in a batch key, or `undefined` when `key` is another key. */
+/** Returns the first index in a batch key, or `undefined` if `key` is not a batch key. */
 export function parseBatchKey(key: Uint8Array): Index | undefined {
   if (key.length !== KEY_BYTES || key[0] !== 1) return undefined
   return Number(new DataView(key.buffer, key.byteOffset, KEY_BYTES).getBigUint64(1))

@@ -87,7 +87,7 @@ export class MemorySnapshotStore implements SnapshotStore {
       release: async () => {
         if (!isHeld) return
         isHeld = false
-        if (this.#pins.remove(id)) this.#reap()
+        if (this.#pins.remove(id)) this.#deleteOldSnapshots()
       },
     }
   }
@@ -138,7 +138,7 @@ export class MemorySnapshotStore implements SnapshotStore {
       suspend: async () => {
         if (status !== 'open') return
         end()
-        this.#reap()
+        this.#deleteOldSnapshots()
       },
     }
   }
@@ -150,11 +150,11 @@ export class MemorySnapshotStore implements SnapshotStore {
     const stored = { id, metadata, membership, sizeBytes, digest }
     const all = [{ id, stored, chunks }, ...this.#snapshots]
     this.#snapshots = all.toSorted((a, b) => newestFirst(a.stored, b.stored))
-    this.#reap()
+    this.#deleteOldSnapshots()
     return stored
   }
 
-  #reap(): void {
+  #deleteOldSnapshots(): void {
     const surplus = this.#pins.surplus(this.#snapshots)
     this.#snapshots = this.#snapshots.filter((snapshot) => !surplus.includes(snapshot))
     const newest = this.#snapshots[0]?.stored.metadata.index ?? 0
