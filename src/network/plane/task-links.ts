@@ -1,13 +1,14 @@
 /**
- * Connects tasks to the plane using only netlink. Each task gets a namespace, a veth pair to the
- * bridge and one address.
+ * Connects tasks to the data plane using only netlink. Each task gets a namespace, a veth pair to
+ * the bridge and one address.
  *
  * The address is a /32 and the gateway is its only neighbour, so all of a task's packets pass
  * through this node's IP layer, which enforces network isolation and handles virtual addresses
  * (`bridge-ports.ts`). A macvlan or ipvlan network adds a device with its own address.
  *
- * The veth pair is deleted before the namespace, because it disappears immediately, whereas the
- * kernel destroys namespaces asynchronously. A failed attempt cleans up after itself.
+ * The veth pair is deleted explicitly before the namespace, because that takes effect immediately,
+ * whereas the kernel destroys namespaces asynchronously. A failed attempt to connect a task cleans
+ * up after itself.
  */
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
@@ -192,7 +193,7 @@ export class TaskLinks implements AsyncDisposable {
   async #configure(taskId: string, link: TaskLink, end: VethEnd): Promise<void> {
     const netns = this.namespacePath(taskId)
     await using inside = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
-    await configure(inside, link, end)
+    await configureNamespace(inside, link, end)
   }
 
   /**
@@ -226,7 +227,7 @@ export class TaskLinks implements AsyncDisposable {
 }
 
 /** Configures the devices, addresses and routes inside the namespace. */
-async function configure(
+async function configureNamespace(
   inside: NetlinkSocket,
   link: TaskLink,
   { device, ranges }: VethEnd,
@@ -264,15 +265,15 @@ async function requireLink(
   throw new SwarmError('FAILED_PRECONDITION', `device "${name}" no longer exists`)
 }
 
-const MACVLAN = ['private', 'vepa', 'bridge', 'passthru'] as const
-const IPVLAN = ['l2', 'l3', 'l3s'] as const
+const MACVLAN_MODES = ['private', 'vepa', 'bridge', 'passthru'] as const
+const IPVLAN_MODES = ['l2', 'l3', 'l3s'] as const
 
 function extraKind(extra: ExtraLink, parent: number): LinkKind {
   const { kind, mode } = extra
   if (kind === 'macvlan') {
-    return { kind, parent, mode: parseMode(MACVLAN, mode ?? 'bridge', kind) }
+    return { kind, parent, mode: parseMode(MACVLAN_MODES, mode ?? 'bridge', kind) }
   }
-  return { kind, parent, mode: parseMode(IPVLAN, mode ?? 'l2', kind) }
+  return { kind, parent, mode: parseMode(IPVLAN_MODES, mode ?? 'l2', kind) }
 }
 
 function parseMode<T extends string>(modes: readonly T[], mode: string, kind: string): T {

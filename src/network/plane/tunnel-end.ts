@@ -1,6 +1,7 @@
 /**
- * This node's tunnel address, the target of other nodes' echo requests, is the lowest address of
- * its subnet. Kernels before 5.14 treat that as a broadcast address and would not reply.
+ * Makes this node answer on its tunnel address, which is the target of other nodes' echo requests.
+ * The tunnel address is the lowest address of the node's subnet. Kernels before 5.14 treat it as a
+ * broadcast address and would not reply.
  */
 import { deleteRoute } from '../netlink/rtnetlink/route.ts'
 import { TABLE_LOCAL } from '../netlink/rtnetlink/route-layout.ts'
@@ -18,9 +19,9 @@ export async function ensureTunnelEnd(
   { tunnelAddress }: Pick<DesiredDataPlane, 'tunnelAddress'>,
 ): Promise<RouteChanges> {
   const filter = { family: 'ipv4', protocol: KERNEL_PROTOCOL, table: TABLE_LOCAL } as const
-  const end = `${tunnelAddress}/${ADDRESS_BITS.ipv4}`
+  const hostPrefix = `${tunnelAddress}/${ADDRESS_BITS.ipv4}`
   const broadcasts = (await listRoutes(socket, filter)).filter(
-    ({ type, destination }) => type === 'broadcast' && destination === end,
+    ({ type, destination }) => type === 'broadcast' && destination === hostPrefix,
   )
   return sendBatch(socket, broadcasts.map(deleteRoute))
 }

@@ -1,7 +1,7 @@
 /**
- * The plane's nftables table for one address family. Some of its sets are as large as the networks
- * that this node's tasks are on, so when the caller lists the members that changed, only those are
- * examined.
+ * The data plane's nftables table for one address family. Some of its sets are as large as the
+ * networks that this node's tasks are on, so when the caller lists the members that changed, only
+ * those members are examined.
  */
 import type { KernelNames } from '../../../host/kernel-names.ts'
 import type { NftTarget } from '../../nft/kernel-rules.ts'
@@ -21,7 +21,7 @@ import type { DesiredDataPlane } from '../desired-plane.ts'
 export class Firewall {
   readonly #family: IpFamily
   readonly #table: MirroredTable<SetName>
-  /** The last applied state and its `accessKey`; undefined if unknown. */
+  /** The last applied state and, in `reach`, its `accessKey`; undefined if unknown. */
   #last: { readonly desired: DesiredDataPlane; readonly reach: string } | undefined
 
   constructor(
@@ -39,10 +39,10 @@ export class Firewall {
   }
 
   /**
-   * Applies the desired state and returns the number of requests needed. If given, `touched` must
+   * Applies the desired state and returns the number of requests needed. If given, `changed` must
    * list every member that changed since the last call. @throws NetlinkError, RUNTIME_FAILED
    */
-  async apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<number> {
+  async apply(desired: DesiredDataPlane, changed?: ChangedAddresses): Promise<number> {
     const family = this.#family
     const last = this.#last
     this.#last = undefined
@@ -54,8 +54,8 @@ export class Firewall {
       encrypted: encryptedElements(desired, family),
     }
     const changes = await this.#table.change(
-      touched !== undefined && last?.reach === access
-        ? { fullSets: small, updates: largeSetUpdates(desired, family, touched) }
+      changed !== undefined && last?.reach === access
+        ? { fullSets: small, updates: largeSetUpdates(desired, family, changed) }
         : { fullSets: { ...small, ...large } },
     )
     this.#last = { desired, reach: access }
@@ -69,7 +69,7 @@ export class Firewall {
   }
 }
 
-/** Whether two planes differ in nothing but their network members. */
+/** Whether two desired states are the same apart from their network members. */
 function isSameExceptMembers(a: DesiredDataPlane, b: DesiredDataPlane): boolean {
   return (
     a.tasks === b.tasks &&

@@ -78,17 +78,20 @@ kernelTest('a firewall that drops by default is reported with a remedy', async (
   )
 })
 
-kernelTest('the plane reports a blocking host firewall until it is fixed', async (t, sandbox) => {
-  await using overlay = await Overlay.create(sandbox, 1)
-  const node = at(overlay.nodes, 0)
-  const applied = async (): Promise<readonly string[]> => {
-    node.plane.forget()
-    return at(await overlay.apply(), 0).problems
-  }
-  t.deepEqual(await applied(), [])
-  overlay.run(node.netns, table('forward'))
-  t.regex((await applied()).join(), /^chain HOST of the host's table ip filter/)
-  const { bridge } = kernelNames(node.id)
-  overlay.run(node.netns, `nft add rule ip filter HOST oifname ${bridge} accept`)
-  t.deepEqual(await applied(), [])
-})
+kernelTest(
+  'the data plane reports a blocking host firewall until it is fixed',
+  async (t, sandbox) => {
+    await using overlay = await Overlay.create(sandbox, 1)
+    const node = at(overlay.nodes, 0)
+    const applyAndGetProblems = async (): Promise<readonly string[]> => {
+      node.plane.forget()
+      return at(await overlay.apply(), 0).problems
+    }
+    t.deepEqual(await applyAndGetProblems(), [])
+    overlay.run(node.netns, table('forward'))
+    t.regex((await applyAndGetProblems()).join(), /^chain HOST of the host's table ip filter/)
+    const { bridge } = kernelNames(node.id)
+    overlay.run(node.netns, `nft add rule ip filter HOST oifname ${bridge} accept`)
+    t.deepEqual(await applyAndGetProblems(), [])
+  },
+)

@@ -1,11 +1,12 @@
 /**
- * Detects host firewalls that block traffic the plane needs, such as the forward chains of Docker
- * or ufw. Our rules cannot override them, because a packet must pass every chain on its hook, and
- * we never change other programs' rules. They are reported instead.
+ * Detects host firewalls that block traffic that the data plane needs, such as the forward chains
+ * of Docker or ufw. Our rules cannot override such a firewall, because a packet must pass every
+ * chain on its hook, and we never change other programs' rules. The blocking chains are reported
+ * instead.
  *
  * A base chain is reported if it blocks everything that its rules do not accept, either by policy
- * or, as in firewalld, with its last rule. A table is skipped if one of its rules names the plane's
- * devices (the bridge, or `sk*`), because its author has evidently allowed for them.
+ * or, as in firewalld, with its last rule. A table is skipped if one of its rules names the data
+ * plane's devices (the bridge, or `sk*`), because its author has evidently taken them into account.
  * `iptables-legacy` rules are not visible here.
  */
 import { readNft } from '../../../host/run-nft.ts'
@@ -34,7 +35,7 @@ interface HostFirewallOptions {
 }
 
 /**
- * Returns one message for each chain that blocks the plane's traffic.
+ * Returns one message for each chain that blocks the data plane's traffic.
  * @throws NetlinkError, UNAVAILABLE, RUNTIME_FAILED
  */
 export async function findHostFirewallProblems(
@@ -50,7 +51,8 @@ export async function findHostFirewallProblems(
   for (const chain of chains.filter(({ table }) => !table.name.startsWith('skein_'))) {
     const { hook, policy, table } = chain
     if (hook !== 'forward' && hook !== 'input') continue
-    if (table.family !== 'inet' && table.family !== 'ipv4' && !isIpv6(chain, options)) continue
+    if (table.family !== 'inet' && table.family !== 'ipv4' && !isRelevantIpv6Chain(chain, options))
+      continue
     const name = `${FAMILY_KEYWORDS[table.family] ?? table.family} ${table.name}`
     const rules =
       listings.get(name) ?? (await readNft(['list', 'table', ...name.split(' ')], options.netns))
@@ -77,7 +79,7 @@ function endsWithCatchAll(rules: string, chain: string): boolean {
   return /^\s*(?:counter(?: packets \d+ bytes \d+)? )?(?:drop|reject(?: with .*)?)$/.test(last)
 }
 
-function isIpv6({ table }: BaseChain, { hasIpv6 }: HostFirewallOptions): boolean {
+function isRelevantIpv6Chain({ table }: BaseChain, { hasIpv6 }: HostFirewallOptions): boolean {
   return hasIpv6 && table.family === 'ipv6'
 }
 

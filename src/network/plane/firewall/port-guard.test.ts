@@ -32,7 +32,7 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
     `nft 'table ip seen { chain input { type filter hook input priority 0;
        udp dport ${PORT} counter; }; }'`,
   )
-  const seen = (): number => {
+  const receivedPackets = (): number => {
     const text = overlay.run(server.netns, 'nft list table ip seen')
     return Number(/counter packets (\d+)/.exec(text)?.[1])
   }
@@ -40,7 +40,7 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
     sendFrame(spoofer.netns, udpFrame({ fromMac, toMac, from, to: server.address }, PORT))
   }
   const unassigned = node.subnet.replace('0/24', '77')
-  const entries = (address: string): string =>
+  const neighbourEntries = (address: string): string =>
     overlay.run(node.netns, `ip neigh show ${address} dev ${bridge}`)
   const portOf = (task: OverlayTask): string =>
     overlay.run(node.netns, `bridge fdb show br ${bridge} | grep ${macOf(task)}`)
@@ -63,12 +63,15 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
     send(macOf(spoofer), spoofer.address)
   }
 
-  const before = [victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(entries)
+  const before = [victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(neighbourEntries)
   sendForgeries()
-  t.is(seen(), 1, 'only the packet with the real source address arrives')
-  t.is(entries(unassigned), '')
-  t.is(entries(toIpv6Address(ipv6Prefix, unassigned)), '')
-  t.deepEqual([victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(entries), before)
+  t.is(receivedPackets(), 1, 'only the packet with the real source address arrives')
+  t.is(neighbourEntries(unassigned), '')
+  t.is(neighbourEntries(toIpv6Address(ipv6Prefix, unassigned)), '')
+  t.deepEqual(
+    [victim.address, toIpv6Address(ipv6Prefix, victim.address)].map(neighbourEntries),
+    before,
+  )
   t.true(portOf(victim).includes(vethName(victim.id)), "the MAC address stays on the victim's port")
   await overlay.serve(victim.netns, 'victim')
   t.is(overlay.request(server.netns, victim.address), `victim ${server.address}`)
@@ -76,13 +79,13 @@ kernelTest('a task can only send from its own MAC and IP addresses', async (t, s
   // Repeat without the guard, to prove that the forged frames would otherwise get through.
   overlay.run(node.netns, `nft delete table bridge ${table}`)
   sendForgeries()
-  t.true(seen() > 2, 'spoofed packets arrive without the guard')
-  t.not(entries(unassigned), '')
-  t.not(entries(toIpv6Address(ipv6Prefix, unassigned)), '')
+  t.true(receivedPackets() > 2, 'spoofed packets arrive without the guard')
+  t.not(neighbourEntries(unassigned), '')
+  t.not(neighbourEntries(toIpv6Address(ipv6Prefix, unassigned)), '')
   t.true(portOf(victim).includes(vethName(victim.id)), 'ports still do not learn addresses')
   node.plane.forget()
   for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
-  const received = seen()
+  const received = receivedPackets()
   sendForgeries()
-  t.is(seen(), received + 1, 'the guard is restored')
+  t.is(receivedPackets(), received + 1, 'the guard is restored')
 })

@@ -11,8 +11,8 @@
  * Without that family, learning is still disabled on the ports (`task-links.ts`), so replies cannot
  * be diverted. The only gap is then that a task can spoof a neighbour on the same bridge.
  *
- * Answers to queries for unassigned addresses are not checked, because this node knows its tasks'
- * addresses and never sends such queries on its bridge (`settings.ts`).
+ * ARP and neighbour discovery replies for unassigned addresses are not checked, because this node
+ * knows its tasks' addresses and never sends such queries on its bridge (`settings.ts`).
  */
 import { vethName } from '../../../host/kernel-names.ts'
 import type { KernelNames } from '../../../host/kernel-names.ts'
@@ -34,7 +34,7 @@ const GUARD_SETS = {
 
 type GuardSet = keyof typeof GUARD_SETS
 
-/** The part of the desired plane that the guard depends on. */
+/** The part of the desired data plane that the guard depends on. */
 type GuardedState = Pick<DesiredDataPlane, 'tasks' | 'ipv6Prefix'>
 
 /** The rule for `::` admits duplicate address detection probes, which use that source address. */

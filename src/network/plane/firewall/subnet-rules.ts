@@ -17,11 +17,15 @@ import { ROUTE_PROTOCOL, RULE_PRIORITY, listRules } from '../routes.ts'
 import type { RouteChanges } from '../routes.ts'
 
 /**
- * Comes after the rules for replies and for tasks on encrypted networks, which select other paths.
+ * The priority of these rules. They come after the rules for replies and for tasks on encrypted
+ * networks, which select other paths.
  */
 const PRIORITY = RULE_PRIORITY + 11
 
-/** Sets the rules owned by `bridge` to exactly `subnets`, which may be of either family. */
+/**
+ * Updates the rules owned by `bridge` so that there is exactly one for each of `subnets`, which may
+ * be of either family.
+ */
 export async function ensureSubnetRules(
   socket: NetlinkSocket,
   bridge: string,
@@ -44,7 +48,8 @@ export async function ensureSubnetRules(
     expected: subnetOf,
   })
   const requests = [...surplus.map(deleteRule), ...missing.map(newRule)]
-  // A kernel without policy routing has no other table that could take precedence.
+  // Ignore errors from a kernel without policy routing, which has no other table that could take
+  // precedence.
   const failures = await socket.batch(requests)
   const problems = failures.filter(
     ({ error }) => !isNetlinkError(error, 'EOPNOTSUPP', 'EAFNOSUPPORT'),
