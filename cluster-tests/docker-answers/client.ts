@@ -9,7 +9,7 @@ import { readRecords } from '../../src/cli/client/log-stream.ts'
 import type { Exchange } from './recordings.ts'
 
 /** How long to read from a streaming response that never ends. */
-const STREAM_MS = 1_500
+const STREAM_READ_MS = 1_500
 const SWITCHING_PROTOCOLS = 101
 
 /** The parts of a response that are compared. The body is in the same form as in the recording. */
@@ -34,7 +34,7 @@ export async function sendRequest(
   const request = { method, path, headers, ...(body !== undefined && { body }) }
   const message = await open(socketPath, isText ? { ...request, body } : request)
   const isEndless = path.includes('follow=1')
-  if (isEndless) void sleep(STREAM_MS).then(() => message.destroy())
+  if (isEndless) void sleep(STREAM_READ_MS).then(() => message.destroy())
   const chunks: Buffer[] = []
   try {
     for await (const chunk of message as AsyncIterable<Buffer>) chunks.push(chunk)

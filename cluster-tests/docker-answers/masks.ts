@@ -64,7 +64,7 @@ const VOLATILE_FIELDS = new RegExp(
   ].join('|')}))$`,
 )
 
-/** Whether only the type of this field is compared. */
+/** Returns whether the field at this path is volatile, in which case only its type is compared. */
 export function isVolatile(at: string): boolean {
   return VOLATILE_FIELDS.test(at)
 }

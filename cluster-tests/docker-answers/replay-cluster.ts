@@ -69,7 +69,10 @@ export class ReplayCluster implements Responder, AsyncDisposable {
     await skeinOk(this.swarm.node(0), 'volume', 'create', VOLUME)
   }
 
-  /** Reapplies the settings of an earlier command to nodes that have rejoined since. */
+  /**
+   * Gives the nodes the label and availability that an earlier recorded command set. They lost
+   * those settings when they rejoined.
+   */
   async labelNodes(): Promise<void> {
     const update = ['node', 'update', '--availability', 'active']
     await skeinOk(this.swarm.node(0), ...update, '--label-add', 'q=1', await this.#nodeId(1))
@@ -93,7 +96,10 @@ export class ReplayCluster implements Responder, AsyncDisposable {
     await this.swarm.leader([this.swarm.node(0), this.swarm.node(2)])
   }
 
-  /** Sets up the swarm that a sequence starts with. Returns true if it had to create a new one. */
+  /**
+   * Adds or removes nodes so that the swarm has the size that a sequence starts with. Returns true
+   * if it had to create a new swarm.
+   */
   async ensureNodes(nodes: number): Promise<boolean> {
     const first = this.swarm.node(0)
     const isNew = nodes > 0 && !(await this.#isMember(0))

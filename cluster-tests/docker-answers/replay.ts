@@ -14,15 +14,16 @@ import type { Translation } from './translation.ts'
 const SETTLE_MS = 15_000
 const POLLED_SETTLE_MS = 45_000
 /** A response that has not changed for this long is considered final. */
-const QUIET_MS = 2_500
-const POLLED_QUIET_MS = 12_000
+const STABLE_MS = 2_500
+const POLLED_STABLE_MS = 12_000
 const RETRY_MS = 100
 
 /** Matches the fields that change on their own as tasks and nodes converge. */
 const CONVERGING = /State|Status|Endpoint|Containers|\[\]:|stream|\[\]\.(?:Networks|Slot|NodeID)/
 
 /**
- * Matches tasks that are still starting. They may not change for seconds while a health check runs.
+ * Matches tasks that are still starting. Their status can stay the same for seconds while a health
+ * check runs.
  */
 const STARTING = /"State":"(?:assigned|accepted|preparing|ready|starting)"/
 
@@ -31,7 +32,7 @@ export interface Responder {
   readonly translation: Translation
   /** Returns the socket of the node that a recording is addressed to. */
   socketOf(name: string): string
-  /** Returns the join token for that node. */
+  /** Returns the join token for the node that a recording is addressed to. */
   joinToken(name: string): Promise<string>
   /** Repeats the operations that took place while the swarm's events were being recorded. */
   generateEvents(): Promise<void>
@@ -84,11 +85,11 @@ async function replayExchange(
     const text = masked(JSON.stringify(response.body))
     if (text !== previousText) changedMs = nowMs
     previousText = text
-    const [settleMs, quietMs] = exchange.polled
-      ? [POLLED_SETTLE_MS, POLLED_QUIET_MS]
-      : [SETTLE_MS, QUIET_MS]
-    const isQuiet = nowMs - changedMs > quietMs && !STARTING.test(text)
-    const isDone = nowMs - startMs > settleMs || isQuiet
+    const [settleMs, stableMs] = exchange.polled
+      ? [POLLED_SETTLE_MS, POLLED_STABLE_MS]
+      : [SETTLE_MS, STABLE_MS]
+    const isStable = nowMs - changedMs > stableMs && !STARTING.test(text)
+    const isDone = nowMs - startMs > settleMs || isStable
     if (exchange.method !== 'GET' || !isConverging || isDone) {
       translation.learn(comparison)
       return findings
@@ -153,7 +154,7 @@ async function translateExchange(
     return { ...translated, query: { ...translated.query, since, until: Date.now() / 1000 } }
   }
   if (translated.path === '/swarm/join')
-    return { ...translated, body: await joinBody(responder, name, translated.body) }
+    return { ...translated, body: await translateJoinBody(responder, name, translated.body) }
   const { version } = exchange.query ?? {}
   if (typeof version !== 'string' || version === '1') return translated
   const ourVersion =
@@ -164,7 +165,11 @@ async function translateExchange(
 const TOKEN_PATTERN = /^SWMTKN-1-(\w{50})-(\w{25})$/
 
 /** Substitutes our swarm's join token, keeping any part that was deliberately wrong. */
-async function joinBody(responder: Responder, name: string, body: unknown): Promise<unknown> {
+async function translateJoinBody(
+  responder: Responder,
+  name: string,
+  body: unknown,
+): Promise<unknown> {
   const { JoinToken: recorded } = body as { readonly JoinToken: string }
   const [, root = '', secret = ''] = TOKEN_PATTERN.exec(recorded) ?? []
   if (root === '') return body

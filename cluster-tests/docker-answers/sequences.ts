@@ -75,7 +75,10 @@ export const NOT_REPLAYED = [
   'the full container details in `system df` (421)',
 ]
 
-/** Maps the recordings that were not sent to the first daemon to the index of their daemon. */
+/**
+ * Maps a recording's number to the index of the daemon that receives it. Unlisted recordings go to
+ * the first daemon.
+ */
 const DAEMON_INDEXES: ReadonlyMap<number, number> = new Map([
   ...[220, 222, 223, 281, 282].map((number) => [number, 1] as const),
   ...[221, 224, 225, 284, 440, 441, 442, 443, 630, 632, 633, 634].map(
@@ -92,7 +95,7 @@ const UNRELIABLE: ReadonlySet<number> = new Set([
   261, 402, 403, 405, 406, 408, 409, 410, 415, 416, 509,
 ])
 
-/** Whether this field of a recording was affected by those problems. */
+/** Returns whether this field holds task data from one of the `UNRELIABLE` recordings. */
 export function isUnreliable(name: string, at: string): boolean {
   return UNRELIABLE.has(recordingNumber(name)) && /^\/tasks |ServiceStatus|UpdateStatus/.test(at)
 }

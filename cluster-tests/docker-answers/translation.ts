@@ -33,7 +33,10 @@ export class Translation {
     this.#knownIds.set(recorded, ours)
   }
 
-  /** Returns our version for a recorded one, or undefined if no response has contained it. */
+  /**
+   * Returns the object version in our swarm that corresponds to a recorded version, or undefined if
+   * no response has contained it.
+   */
   translateVersion(recorded: string): string | undefined {
     return this.#knownIds.get(`version ${recorded}`)
   }

@@ -7,7 +7,7 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** Serves only if its secret, config and environment are all correct. */
+/** A script that starts serving only if its secret, config and environment are all correct. */
 const SCRIPT = `
   test "$(cat /run/secrets/password)" = battery-staple || exit 4
   test "$(cat /etc/app.conf)" = blue || exit 5

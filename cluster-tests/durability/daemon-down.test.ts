@@ -146,7 +146,7 @@ async function measureRestartMs(daemon: Daemon, containers: number): Promise<num
 }
 
 /** Returns the resident memory of a daemon's keeper. */
-function keeperKilobytes({ dataDirectory }: Daemon): number {
+function readKeeperRssKilobytes({ dataDirectory }: Daemon): number {
   const socket = join(dataDirectory, 'keeper.sock')
   const pid = readdirSync('/proc').find((name) => {
     const path = `/proc/${name}/cmdline`
@@ -180,7 +180,7 @@ kernelTest(`a restarted daemon adopts ${CONTAINER_COUNT} running containers (lon
   const before = pids(await swarm.untilRunning(first, CONTAINER_COUNT, 200_000))
   const loadedMs = await measureRestartMs(first, CONTAINER_COUNT)
   t.log(`startup takes ${emptyMs} ms without containers and ${loadedMs} ms with ${CONTAINER_COUNT}`)
-  t.log(`the keeper uses ${keeperKilobytes(first)} kB`)
+  t.log(`the keeper uses ${readKeeperRssKilobytes(first)} kB`)
   t.deepEqual(pids(await swarm.untilRunning(first, CONTAINER_COUNT)), before)
   await skeinOk(first, 'service', 'rm', 'many')
   await until(
