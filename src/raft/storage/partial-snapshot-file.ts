@@ -4,11 +4,12 @@
  *   <term>-<index>-<digest>.part    the part of the snapshot file received so far
  *   <term>-<index>-<digest>.marks   for each chunk written: length (4) · CRC-32 (4)
  *
- * Nothing is synced until the end, and no write ordering is assumed. Instead, the files are
- * verified when they are opened: the header must match the requested snapshot, and each mark must
- * match its chunk. Both files are truncated at the first mismatch. At the end, the size and SHA-256
- * must match what the sender announced, or both files are deleted. A footer left by a crash lies
- * beyond the last mark, so it is truncated too.
+ * A mark is the length and checksum of one chunk. Nothing is synced until the transfer ends, and no
+ * write ordering is assumed. Instead, the files are verified when they are opened: the header must
+ * match the requested snapshot, and each mark must match its chunk. Both files are truncated at the
+ * first mismatch. When the transfer ends, the size and SHA-256 must match what the sender
+ * announced, or both files are deleted. A footer left by a crash lies beyond the last marked chunk,
+ * so it is truncated too.
  */
 import { createHash } from 'node:crypto'
 import { constants, open, rm, type FileHandle } from 'node:fs/promises'
@@ -70,7 +71,7 @@ export class PartialSnapshotFile {
     }
   }
 
-  /** Appends to the content. */
+  /** Appends a chunk to the content and records its mark. */
   async write(chunk: Uint8Array): Promise<void> {
     if (chunk.length === 0) return
     const mark = new Uint8Array(MARK_BYTES)

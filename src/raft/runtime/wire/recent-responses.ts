@@ -18,7 +18,7 @@ export class RecentResponses<R> {
   readonly #recorded = new Map<Index, RecordedResponse<R>>()
   #waiting = 0
 
-  /** Buffers responses while `operation` runs. */
+  /** Buffers responses while the `use` callback runs. */
   async recordWhile<T>(use: () => Promise<T>): Promise<T> {
     this.#waiting += 1
     try {
