@@ -13,7 +13,7 @@ import { TestHosts } from '../harness/hosts.ts'
 const REQUEST_TIMEOUT_SECONDS = 15
 /** The rate of each load generator. */
 const REQUESTS_PER_SECOND = 3
-const ENDLESS = 1_000_000
+const LOAD_REQUEST_COUNT = 1_000_000
 
 /** The results of a series of requests. */
 export interface RequestResults {
@@ -55,7 +55,11 @@ export function startLoad(
   options: RequestOptions = {},
 ): { stop(): Promise<RequestResults> } {
   const rate = ['--rate', `${REQUESTS_PER_SECOND}/s`]
-  const child = curl(namespace, [...rate, ...curlFlags(options), `${url}?[1-${ENDLESS}]`])
+  const child = curl(namespace, [
+    ...rate,
+    ...curlFlags(options),
+    `${url}?[1-${LOAD_REQUEST_COUNT}]`,
+  ])
   const recorder = new CurlRecorder(child)
   return {
     stop() {

@@ -1,4 +1,4 @@
-/** Cases for reachability and source addresses. */
+/** Test cases for load balancing, reachability and source addresses. */
 import assert from 'node:assert/strict'
 import { isIPv6 } from 'node:net'
 import type { Case } from '../ipvs/case.ts'
@@ -24,12 +24,13 @@ import type { TestCluster } from './test-cluster.ts'
 const REQUESTS_PER_HOST = 12
 /** Source ports from which the client contacts every host. They are below the ephemeral range. */
 const SHARED_PORTS = Array.from({ length: 12 }, (_, index) => 25_000 + index)
-/** The text in a failure which shows that curl could not bind its source port. */
+/** Appears in a failure message when curl could not bind its source port. */
 const CANNOT_BIND = 'curl 45'
 const CLIENT_ADDRESSES = Array.from({ length: 6 }, (_, index) => `172.31.78.${101 + index}`)
 
 /**
- * Sends a request from a port once the port is free. Its previous connection may still be closing.
+ * Sends a request from a given source port, retrying while the port's previous connection is still
+ * closing.
  */
 function requestFromPort(
   cluster: TestCluster,
@@ -42,7 +43,7 @@ function requestFromPort(
   })
 }
 
-export const SPREAD_CASES: readonly Case[] = [
+export const BALANCING_CASES: readonly Case[] = [
   clusterCase(
     "every host's published port reaches all replicas from outside, a host and a container",
     async (cluster, note) => {
@@ -148,7 +149,7 @@ export const SPREAD_CASES: readonly Case[] = [
       }
       const anyHost = `http://{${cluster.hosts.addresses.slice(0, HOSTS).join(',')}}:${PORT}/cgi-bin/who`
       await cluster.update('/services/web', () => ({ Labels: { 'skein.affinity': 'client-ip' } }))
-      const chosen = await until('every client to stick to one replica', async () => {
+      const clientResults = await until('every client to stick to one replica', async () => {
         const results = await Promise.all(
           CLIENT_ADDRESSES.map((from) => sendRequests(cluster.client, anyHost, 2, { from })),
         )
@@ -156,8 +157,10 @@ export const SPREAD_CASES: readonly Case[] = [
           results.every((each) => each.failed === 0 && replicaNames(each).length === 1) && results
         )
       })
-      const replicas = new Set(chosen.flatMap(replicaNames))
-      note(`${chosen.length} clients × ${HOSTS} hosts: one replica each, ${replicas.size} in use`)
+      const replicas = new Set(clientResults.flatMap(replicaNames))
+      note(
+        `${clientResults.length} clients × ${HOSTS} hosts: one replica each, ${replicas.size} in use`,
+      )
       assert.ok(replicas.size > 1, 'clients must be spread over several replicas')
       await cluster.update('/services/web', () => ({ Labels: {} }))
       await untilSpread(cluster)
@@ -188,7 +191,7 @@ export const SPREAD_CASES: readonly Case[] = [
           async () => (await send(address)) !== 'silence',
         )
         const replies: string[] = []
-        // Send in rounds, for the reason given at `requestUntilEven`.
+        // Send in rounds until every replica has replied. See `requestUntilEven` for the reason.
         await until(`${address} to reach all replicas`, async () => {
           for (let count = 0; count < REQUESTS_PER_HOST; count += 1)
             replies.push(await send(address))

@@ -37,7 +37,7 @@ const SCRIPTS = {
  * After SIGTERM the server keeps running for a while, like one that shuts down gracefully, because
  * in-flight connections arrive slowly under emulation.
  */
-const SERVE = "httpd -p 80 -h /www; trap 'sleep 5; exit 0' TERM; sleep 1000000 & wait"
+const SERVER_COMMAND = "httpd -p 80 -h /www; trap 'sleep 5; exit 0' TERM; sleep 1000000 & wait"
 
 /** The swarm, its hosts and the client. */
 export class TestCluster {
@@ -85,7 +85,7 @@ export class TestCluster {
     return `http://[${this.hosts.addresses6[host]}]:${PORT}/cgi-bin/${script}`
   }
 
-  /** Creates a service that runs {@link SERVE}. `port` is published for both TCP and UDP. */
+  /** Creates a service that runs {@link SERVER_COMMAND}. `port` is published for both TCP and UDP. */
   async createService(
     name: string,
     options: { readonly network: string; readonly replicas: number; readonly port?: number },
@@ -101,7 +101,7 @@ export class TestCluster {
       TaskTemplate: {
         ContainerSpec: {
           Image: IMAGE,
-          Command: ['sh', '-c', SERVE],
+          Command: ['sh', '-c', SERVER_COMMAND],
           Mounts: [{ Type: 'bind', Source: this.#www, Target: '/www', ReadOnly: true }],
           StopGracePeriod: 20_000_000_000,
         },
@@ -165,7 +165,10 @@ export class TestCluster {
 /** A spec as the API returns it. */
 type Spec = Readonly<Record<string, unknown>>
 
-/** Joins as a worker. It retries on timeouts, because all daemons start on the same processors. */
+/**
+ * Joins the swarm as a worker. Retries on timeouts, which can occur because the daemons compete for
+ * the same processors as they start.
+ */
 async function join(daemon: Daemon, first: Daemon, token: string): Promise<void> {
   const body = {
     ListenAddr: daemon.options.listenAddress,

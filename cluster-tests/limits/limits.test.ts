@@ -16,7 +16,7 @@ import { fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, pids } from '../harness/web.ts'
 import { REQUESTS, STACKS, generate } from './oversized-inputs.ts'
-import type { Call } from './oversized-inputs.ts'
+import type { ApiRequest } from './oversized-inputs.ts'
 
 const SUBNET = 118
 const PORT = 8118
@@ -36,8 +36,11 @@ const TICKS_PER_SECOND = 100
 
 const swarm = new TestSwarm(1, SUBNET, [{ env: { SKEIN_REGISTRY_LISTEN: REGISTRY } }])
 const daemon = swarm.node(0)
-const idle = execFileSync(process.execPath, ['-p', 'fs.readFileSync("/proc/self/status", "utf8")'])
-const MEMORY_CAP = `--data=${Number(/VmData:\s+(\d+)/.exec(String(idle))?.[1]) * 1024 + MEMORY_MIB * 2 ** 20}`
+const idleProcessStatus = execFileSync(process.execPath, [
+  '-p',
+  'fs.readFileSync("/proc/self/status", "utf8")',
+])
+const MEMORY_CAP = `--data=${Number(/VmData:\s+(\d+)/.exec(String(idleProcessStatus))?.[1]) * 1024 + MEMORY_MIB * 2 ** 20}`
 let initialState: unknown
 
 function usedCpuSeconds(): number {
@@ -45,7 +48,7 @@ function usedCpuSeconds(): number {
   return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND
 }
 
-/** Caps the daemon's memory, and allows it `seconds` more CPU time. */
+/** Caps the daemon's memory, and allows it a further `seconds` of CPU time. */
 function limitResources(seconds: number): void {
   const time = `--cpu=${Math.ceil(usedCpuSeconds()) + seconds}:`
   execFileSync('prlimit', [`--pid=${daemon.pid}`, '--core=0', MEMORY_CAP, time])
@@ -60,7 +63,7 @@ async function cliError(...args: readonly string[]): Promise<string> {
 }
 
 /** Sends the whole request before reading the response, as Python clients do. */
-async function sendRaw([line, content]: Call): Promise<string> {
+async function sendRaw([line, content]: ApiRequest): Promise<string> {
   const body = content instanceof Uint8Array ? content : json(content)
   const socket = connect(daemon.socket).pause()
   await new Promise((resolve, reject) => {
@@ -144,7 +147,8 @@ async function exec(options: object): Promise<string> {
   return id === undefined ? created : sendRaw([`POST /exec/${id}/start`, { Detach: true }])
 }
 
-// The user is looked up at start. An exec that fails then must not count towards the limit.
+// The user is only looked up when the exec starts. An exec that fails at that point must not count
+// towards the limit.
 testRejection('the 1,001st exec process (long)', /1000 programs run/, async () => {
   const Cmd = ['sleep', '3600']
   const failed = await exec({ Cmd, User: 'unknown' })
@@ -163,7 +167,8 @@ test.serial('a --tail larger than the log returns every line', async (t) => {
   await skeinOk(daemon, 'service', 'rm', 'long')
 })
 
-// This bypasses the daemon, which would spend minutes writing a million files first.
+// This test bypasses the daemon, which would spend minutes writing a million files before it
+// reached the limit.
 test.serial('the cp archive reader rejects the 1,000,001st entry (long)', async (t) => {
   const program = [process.execPath, join(import.meta.dirname, 'many-entries.ts')]
   const caps = ['--core=0', MEMORY_CAP, `--cpu=${FILL_CPU_SECONDS}`]

@@ -1,6 +1,6 @@
 /**
- * An input that exceeds each cheaply reachable limit in `docs/reference/limits.md`, and the error
- * that it should produce.
+ * Oversized inputs and their expected errors, for each limit in `docs/reference/limits.md` that is
+ * cheap to reach.
  */
 import { gzipSync } from 'node:zlib'
 import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
@@ -15,7 +15,7 @@ const DAY_NS = 24 * 3600 * 1e9
 /**
  * A request line (method and path) and a body, which is either bytes or a value to send as JSON.
  */
-export type Call = readonly [line: string, body: object]
+export type ApiRequest = readonly [line: string, body: object]
 
 /** Maps a title to a function that builds the input, and the expected error. */
 type LimitCases<T> = Readonly<Record<string, readonly [make: () => T, error: RegExp]>>
@@ -27,24 +27,24 @@ export function generate<T>(length: number, make: (index: number) => T): T[] {
 
 const text = (length: number): string => 'x'.repeat(length)
 const labels = (count: number): object => Object.fromEntries(generate(count, (n) => [`l${n}`, 'x']))
-const load = (archive: Buffer): Call => ['POST /images/load', archive]
+const load = (archive: Buffer): ApiRequest => ['POST /images/load', archive]
 const LAYER = buildTar([{ path: 'file' }])
 
-function service(spec: object, task: object = {}): Call {
+function service(spec: object, task: object = {}): ApiRequest {
   const TaskTemplate = { ContainerSpec: { Image: IMAGE }, ...task }
   return ['POST /services/create', { Name: 'large', TaskTemplate, ...spec }]
 }
 
-function serviceWithHealthCheck(check: object): Call {
+function serviceWithHealthCheck(check: object): ApiRequest {
   const Healthcheck = { Test: ['CMD', 'true'], ...check }
   return service({}, { ContainerSpec: { Image: IMAGE, Healthcheck } })
 }
 
-function file(table: string, sizeBytes: number, Name = 'large'): Call {
+function secretOrConfig(table: string, sizeBytes: number, Name = 'large'): ApiRequest {
   return [`POST /${table}/create`, { Name, Data: Buffer.alloc(sizeBytes).toString('base64') }]
 }
 
-function layout(root: (blobs: Layout) => object): Call {
+function loadLayout(root: (blobs: Layout) => object): ApiRequest {
   const blobs = new Layout()
   return load(blobs.tar([root(blobs)]))
 }
@@ -54,7 +54,7 @@ function manifestDescriptor(index: number): object {
 }
 
 /** Oversized API requests. */
-export const REQUESTS: LimitCases<Call> = {
+export const REQUESTS: LimitCases<ApiRequest> = {
   'a body of 100 MB': [() => service({ Labels: { a: text(100e6) } }), /larger than 4194304 bytes/],
   '60,000 labels': [() => service({ Labels: labels(60_000) }), /more than 20000 values/],
   'a million empty objects': [() => service({ a: generate(1e6, () => ({})) }), /than 20000 values/],
@@ -73,9 +73,9 @@ export const REQUESTS: LimitCases<Call> = {
     () => service({ Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1e6 } } }),
     /limit is 10000\b/,
   ],
-  'a large secret': [() => file('secrets', 512_000), /less than 512000 bytes/],
-  'a large config': [() => file('configs', 1_024_000), /less than 1024000 bytes/],
-  'a long secret name': [() => file('secrets', 1, text(65)), /only 64 /],
+  'a large secret': [() => secretOrConfig('secrets', 512_000), /less than 512000 bytes/],
+  'a large config': [() => secretOrConfig('configs', 1_024_000), /less than 1024000 bytes/],
+  'a long secret name': [() => secretOrConfig('secrets', 1, text(65)), /only 64 /],
   'a long constraint': [
     () => service({}, { Placement: { Constraints: [`node.id==${text(1_024)}`] } }),
     /the limit is 1024 characters/,
@@ -134,11 +134,11 @@ export const REQUESTS: LimitCases<Call> = {
     /the limit is 4194304/,
   ],
   'a large manifest': [
-    () => layout((blobs) => blobs.manifest({ a: text(4 * MIB) })),
+    () => loadLayout((blobs) => blobs.manifest({ a: text(4 * MIB) })),
     /the limit is 4194304/,
   ],
   '257 manifests': [
-    () => layout((blobs) => blobs.index(generate(257, manifestDescriptor))),
+    () => loadLayout((blobs) => blobs.index(generate(257, manifestDescriptor))),
     /more than 256 manifests/,
   ],
   'an archive of 30,000 entries': [

@@ -25,8 +25,8 @@ function renumber(hosts: TestHosts, index: number, address: string | undefined):
 }
 
 /**
- * Starts the daemons and initialises a swarm on the first. The others discover it using only the
- * token.
+ * Starts the daemons and initialises a swarm on the first. The others discover the swarm using only
+ * the join token.
  */
 async function formByDiscovery(swarm: HostSwarm): Promise<void> {
   await swarm.start()
@@ -62,10 +62,10 @@ testRequiring('namespaces', 'nftables').serial(
     const reachability = await ReachabilityCheck.create(swarm, hosts.names)
     await reachability.untilReached()
 
-    const renewedAt = performance.now()
+    const renumberedAt = performance.now()
     renumber(hosts, 0, '10.78.6.9/24')
     await untilAddresses(swarm, second, ['10.78.6.9', '10.78.6.2', '10.78.6.3'])
-    const reportedMs = Math.round(performance.now() - renewedAt)
+    const reportedMs = Math.round(performance.now() - renumberedAt)
     t.log(`new address reported after ${reportedMs} ms`, await reachability.untilReached())
     t.regex(await skeinOk(first, 'swarm', 'join-token', 'worker'), / 10\.78\.6\.9:2377$/m)
 
