@@ -1,7 +1,8 @@
 /**
- * Checks that a node that leaves its swarm restores its host: rules, devices, routes, sysctls,
- * namespace files, mounts and cgroups are compared before and after. This must also hold after a
- * daemon crash and after a purge. The daemons and containers are real and run on simulated hosts.
+ * Checks that a node restores its host's original state when it leaves the swarm: rules, devices,
+ * routes, sysctls, namespace files, mounts and cgroups are compared before and after. This must
+ * also hold after a daemon crash and after a purge. The daemons and containers are real and run on
+ * simulated hosts.
  */
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { testRequiring } from '../../src/base/testing/needs.ts'
@@ -15,7 +16,7 @@ const kernelTest = testRequiring('namespaces', 'nftables').serial
 /**
  * Commands that dump each kind of host state, omitting entries that the kernel manages dynamically.
  */
-const COMMANDS: Readonly<Record<string, string>> = {
+const DUMP_COMMANDS: Readonly<Record<string, string>> = {
   rules: 'nft list ruleset',
   devices: 'ip -details link',
   addresses: 'ip address',
@@ -28,7 +29,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
 
 /** Captures a host's state as text, by kind. */
 function captureState(hosts: TestHosts, index: number, daemon: Daemon): Record<string, string> {
-  const entries = Object.entries(COMMANDS).map(([kind, command]) => {
+  const entries = Object.entries(DUMP_COMMANDS).map(([kind, command]) => {
     return [kind, hosts.run(index, 'sh', '-c', command)] as const
   })
   const { dataDirectory } = daemon
@@ -50,7 +51,10 @@ function difference(before: Record<string, string>, after: Record<string, string
   })
 }
 
-/** Lists these tasks' namespaces and cgroups, which are shared by all simulated hosts. */
+/**
+ * Lists the network namespaces and cgroups of the given tasks. All simulated hosts share the
+ * directories that contain them.
+ */
 function taskResources(tasks: readonly string[]): string[] {
   const directories = ['/run/netns', '/sys/fs/cgroup', '/sys/fs/cgroup/skein']
   const names = directories.flatMap((location) =>
@@ -62,7 +66,7 @@ function taskResources(tasks: readonly string[]): string[] {
 kernelTest("leaving the swarm restores the host's state, even after a crash", async (t) => {
   using hosts = new TestHosts('skt-l', '172.31.83', 2)
   for (const index of [0, 1]) {
-    // Simply turning forwarding off again would not restore these settings.
+    // Choose sysctl values that the daemon cannot restore by simply turning forwarding off again.
     hosts.run(index, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/ip_forward')
     hosts.run(index, 'sh', '-c', 'echo 1 >/proc/sys/net/ipv4/conf/eth0/forwarding')
     hosts.run(index, 'sh', '-c', 'echo 0 >/proc/sys/net/ipv4/conf/all/accept_redirects')

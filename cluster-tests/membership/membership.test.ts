@@ -93,7 +93,7 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
   const [first, second] = [swarm.node(0), swarm.node(1)]
   const [third, fourth] = [swarm.node(2), swarm.node(3)]
   const address = first.options.listenAddress
-  const once = (daemon: Daemon, role: string): Promise<string> => {
+  const createOneTimeToken = (daemon: Daemon, role: string): Promise<string> => {
     return skeinOk(daemon, 'swarm', 'join-token', '--once', '--quiet', role)
   }
   const assertRejected = async (token: string, expected: RegExp): Promise<void> => {
@@ -104,7 +104,7 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
     t.is(info.Swarm.LocalNodeState, 'inactive')
   }
   await skeinOk(first, 'swarm', 'init')
-  const token = await once(first, 'manager')
+  const token = await createOneTimeToken(first, 'manager')
   t.regex(token, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
   await skeinOk(second, 'swarm', 'join', '--token', token, address)
   await swarm.untilReady(first, 2)
@@ -112,8 +112,8 @@ test.serial('a one-time token admits exactly one node (long)', async (t) => {
   t.is((await swarm.nodes(first)).length, 2)
   t.is(await roles(swarm), 'manager manager')
 
-  const invalidatedToken = await once(second, 'worker')
-  const validToken = await once(first, 'manager')
+  const invalidatedToken = await createOneTimeToken(second, 'worker')
+  const validToken = await createOneTimeToken(first, 'manager')
   await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
   await assertRejected(invalidatedToken, /join token: invalid or rotated secret/)
 
@@ -145,7 +145,7 @@ test.serial('a worker leaves, shows as down, is removed and rejoins', async (t) 
 })
 
 test.serial(
-  'a node that was offline while all managers changed follows the new manager (long)',
+  'a node that was offline while all managers were replaced follows the new manager (long)',
   async (t) => {
     await using swarm = new TestSwarm(3, 19)
     await swarm.start()
@@ -234,7 +234,7 @@ test.serial('a swarm restored from a backup does not remove unknown nodes (long)
   await first.start()
   const restored = /Swarm: active\n[^]*Error: manager n1 does not recognize this node/
   await untilInfoMatches(second, restored)
-  // Make the restored manager's log longer than the other's. The logs still diverge.
+  // Make the restored manager's Raft log longer than the other manager's. The logs still diverge.
   for (let label = 0; label < 60; label += 1) {
     await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
   }

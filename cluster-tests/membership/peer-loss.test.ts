@@ -1,6 +1,6 @@
 /**
- * Checks that a manager survives losing the worker that it relays container requests to, however
- * the worker fails.
+ * Checks that a manager survives the loss of a worker to which it is relaying container requests,
+ * no matter how the worker fails.
  */
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'

@@ -14,7 +14,7 @@ import { runningTasks } from '../harness/running-tasks.ts'
 
 const kernelTest = testRequiring('namespaces', 'nftables').serial
 
-/** More than the swarm's snapshot interval. */
+/** Number of Raft log entries to write, which exceeds the swarm's snapshot interval. */
 const ENTRIES = 60
 
 function hasSnapshot({ dataDirectory }: Daemon): boolean {

@@ -16,7 +16,7 @@ import { createWeb, nodeIdOf } from '../harness/web.ts'
  * Returns the container PIDs on a daemon's node. The API cannot report them while a worker has no
  * leader.
  */
-function containers(swarm: TestSwarm, daemon: Daemon): number[] {
+function sortedContainerPids(swarm: TestSwarm, daemon: Daemon): number[] {
   return swarm.containerPids([daemon]).toSorted((a, b) => a - b)
 }
 
@@ -26,7 +26,7 @@ async function untilNewContainers(
   options: { readonly previous: readonly number[]; readonly count: number },
 ): Promise<number[]> {
   return until(`${options.count} new containers on ${daemon.options.name}`, async () => {
-    const current = containers(swarm, daemon)
+    const current = sortedContainerPids(swarm, daemon)
     const areAllNew =
       current.length === options.count && !current.some((pid) => options.previous.includes(pid))
     return Promise.resolve(areAllNew && current)
@@ -48,7 +48,7 @@ test.serial(
     const isolatedId = await nodeIdOf(isolated)
     await Promise.all([manager.kill('SIGKILL'), other.kill('SIGKILL')])
 
-    const first = containers(swarm, isolated)
+    const first = sortedContainerPids(swarm, isolated)
     t.is(first.length, 1)
     let startedAt = performance.now()
     process.kill(first[0] ?? 0, 'SIGKILL')
@@ -106,7 +106,7 @@ test.serial(
     const [manager, isolated] = [swarm.node(0), swarm.node(1)]
     const isolatedId = await nodeIdOf(isolated)
     await manager.kill('SIGKILL')
-    let currentPids = containers(swarm, isolated)
+    let currentPids = sortedContainerPids(swarm, isolated)
     t.is(currentPids.length, 2)
     for (let round = 0; round < 2; round += 1) {
       for (const pid of currentPids) process.kill(pid, 'SIGKILL')

@@ -26,22 +26,22 @@ interface Fixture {
  * Runs a docker command and returns its output.
  * @throws if the command fails
  */
-async function ok(node: Daemon, line: string): Promise<string> {
+async function dockerOk(node: Daemon, line: string): Promise<string> {
   const { code, stdout, stderr } = await docker(node, ...line.split(' '))
   if (code !== 0) throw new Error(`docker ${line}: ${stdout}${stderr}`)
   return stdout.trim()
 }
 
 function start(node: Daemon, name: string, flags: string): Promise<string> {
-  return ok(node, `run -d --name ${name} --hostname ${name} ${flags} ${IMAGE}`)
+  return dockerOk(node, `run -d --name ${name} --hostname ${name} ${flags} ${IMAGE}`)
 }
 
 function addressOf(node: Daemon, name: string, network: string): Promise<string> {
-  return ok(node, `inspect -f {{.NetworkSettings.Networks.${network}.IPAddress}} ${name}`)
+  return dockerOk(node, `inspect -f {{.NetworkSettings.Networks.${network}.IPAddress}} ${name}`)
 }
 
 function fetchFrom(node: Daemon, from: string, host: string): Promise<string> {
-  return ok(node, `exec ${from} timeout 5 wget -qO- http://${host}/`)
+  return dockerOk(node, `exec ${from} timeout 5 wget -qO- http://${host}/`)
 }
 
 /** Waits until the container with the host name `expected` responds at `host`. */
@@ -72,18 +72,18 @@ async function untilPublished({ hosts }: Fixture): Promise<void> {
 
 async function checkConnectivity(fixture: Fixture): Promise<void> {
   const { t, swarm, manager, worker } = fixture
-  await ok(manager, 'network create -d overlay closed')
-  await ok(
+  await dockerOk(manager, 'network create -d overlay closed')
+  await dockerOk(
     manager,
     'network create -d overlay --attachable --internal --subnet 192.168.77.0/24 back',
   )
-  await ok(manager, 'network create -d overlay --attachable --opt encrypted vault')
-  await ok(manager, 'network create -d overlay --attachable front')
+  await dockerOk(manager, 'network create -d overlay --attachable --opt encrypted vault')
+  await dockerOk(manager, 'network create -d overlay --attachable front')
   const flags = '--network front --network back --constraint node.role==manager'
-  await ok(manager, `service create -d --name web --hostname task ${flags} ${IMAGE}`)
+  await dockerOk(manager, `service create -d --name web --hostname task ${flags} ${IMAGE}`)
   await swarm.untilRunning(manager, 1)
-  const task = await ok(manager, 'ps -q')
-  await until('the worker to see the networks', () => ok(worker, 'network inspect front'))
+  const task = await dockerOk(manager, 'ps -q')
+  await until('the worker to see the networks', () => dockerOk(worker, 'network inspect front'))
   await t.throwsAsync(start(worker, 'no', '--network closed'), {
     message: /network closed not manually attachable/,
   })
@@ -98,8 +98,8 @@ async function checkConnectivity(fixture: Fixture): Promise<void> {
   for (const name of ['box', 'store.front']) await untilReachable(manager, task, name, 'box')
   await untilPublished(fixture)
   const address = await addressOf(worker, 'box', 'front')
-  t.true((await ok(worker, 'network inspect front')).includes(`"IPv4Address": "${address}/`))
-  await t.throwsAsync(ok(manager, 'network rm front'), { message: /container box on node / })
+  t.true((await dockerOk(worker, 'network inspect front')).includes(`"IPv4Address": "${address}/`))
+  await t.throwsAsync(dockerOk(manager, 'network rm front'), { message: /container box on node / })
 }
 
 async function checkIsolation({ hosts, manager, worker }: Fixture): Promise<void> {
@@ -107,44 +107,49 @@ async function checkIsolation({ hosts, manager, worker }: Fixture): Promise<void
   await untilReachable(manager, 'inner', 'web', 'task')
   const others = ['box', await addressOf(worker, 'box', 'front'), `${hosts.addresses[1]}:8080`]
   for (const host of others) await untilUnreachable(manager, 'inner', host)
-  await ok(manager, 'network connect front inner')
+  await dockerOk(manager, 'network connect front inner')
   for (const host of others) await untilReachable(manager, 'inner', host, 'box')
-  await ok(manager, 'network disconnect front inner')
+  await dockerOk(manager, 'network disconnect front inner')
   for (const host of others) await untilUnreachable(manager, 'inner', host)
-  await ok(manager, 'rm -f inner')
+  await dockerOk(manager, 'rm -f inner')
 }
 
 /** Combines a node-local project network with an external one, as Compose does. */
 async function checkMixedNetworks({ worker }: Fixture): Promise<void> {
-  await ok(worker, 'network create own')
+  await dockerOk(worker, 'network create own')
   await start(worker, 'app', '--network own')
-  await ok(worker, 'network connect back app')
+  await dockerOk(worker, 'network connect back app')
   await untilReachable(worker, 'app', 'web', 'task')
-  await ok(worker, 'network connect own box')
+  await dockerOk(worker, 'network connect own box')
   await untilReachable(worker, 'box', 'app')
   await untilReachable(worker, 'box', 'web', 'task')
-  await ok(worker, 'network disconnect own box')
+  await dockerOk(worker, 'network disconnect own box')
 }
 
 async function checkEncryption({ t, hosts, manager, worker }: Fixture): Promise<void> {
   using wire = new WireSearch(`${hosts.names[0]}-0`, ['replica task', 'replica safe'])
   await start(manager, 'safe', '--network vault')
-  await ok(worker, 'network connect vault app')
+  await dockerOk(worker, 'network connect vault app')
   await untilReachable(worker, 'app', 'safe')
-  await ok(manager, 'rename safe renamed')
+  await dockerOk(manager, 'rename safe renamed')
   await untilReachable(worker, 'app', 'renamed', 'safe')
   await untilReachable(worker, 'box', 'web', 'task')
   t.true(wire.count('replica task') > 0, 'traffic on an unencrypted network must be readable')
   t.is(wire.count('replica safe'), 0)
-  await ok(manager, 'rm -f renamed')
+  await dockerOk(manager, 'rm -f renamed')
   await untilUnreachable(worker, 'app', 'renamed')
 }
 
 async function checkRestarts(fixture: Fixture): Promise<void> {
   const { t, hosts, swarm, manager, worker } = fixture
   const address = await addressOf(worker, 'box', 'front')
-  const resolver = await ok(worker, 'inspect -f {{.NetworkSettings.Networks.front.Gateway}} box')
-  const namespaces = (await ok(worker, 'inspect -f {{.Id}} box app')).split('\n').map(namespaceName)
+  const resolver = await dockerOk(
+    worker,
+    'inspect -f {{.NetworkSettings.Networks.front.Gateway}} box',
+  )
+  const namespaces = (await dockerOk(worker, 'inspect -f {{.Id}} box app'))
+    .split('\n')
+    .map(namespaceName)
   const { bridge, vxlan } = kernelNames(await nodeIdOf(worker))
   await worker.kill('SIGTERM')
   const lookup = ['busybox', 'nslookup', '-type=A', 'store.', resolver]
@@ -172,22 +177,22 @@ async function checkRestarts(fixture: Fixture): Promise<void> {
   await untilReachable(worker, 'box', 'web', 'task')
   await until(
     'the exited container to release its network',
-    () => ok(manager, 'network rm vault'),
+    () => dockerOk(manager, 'network rm vault'),
     60_000,
   )
 }
 
 async function checkLeave({ t, hosts, manager, worker }: Fixture): Promise<void> {
-  const front = await ok(worker, 'network inspect -f {{.Id}} front')
+  const front = await dockerOk(worker, 'network inspect -f {{.Id}} front')
   const nodeId = await nodeIdOf(worker)
-  await ok(worker, 'network connect own box')
-  await ok(worker, 'swarm leave')
+  await dockerOk(worker, 'network connect own box')
+  await dockerOk(worker, 'swarm leave')
   t.notRegex(hosts.run(1, 'ip', 'link'), /: skv/)
   await untilReachable(worker, 'box', `${hosts.addresses[1]}:8080`, 'box')
-  await ok(worker, `network disconnect ${front} box`)
-  await ok(worker, 'restart -t 0 box')
-  await ok(manager, `node rm --force ${nodeId}`)
-  await untilUnreachable(manager, await ok(manager, 'ps -q'), 'box')
+  await dockerOk(worker, `network disconnect ${front} box`)
+  await dockerOk(worker, 'restart -t 0 box')
+  await dockerOk(manager, `node rm --force ${nodeId}`)
+  await untilUnreachable(manager, await dockerOk(manager, 'ps -q'), 'box')
 }
 
 testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
