@@ -52,7 +52,8 @@ function readTicks(name: string): ProcessTicks[] {
     // The process exited during the scan.
     return []
   }
-  // The name in parentheses can contain any character, so count fields from its end.
+  // The process name in parentheses can contain any character, so count the fields from the closing
+  // parenthesis.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
   const ticks = [11, 12, 13, 14].reduce((sum, index) => sum + Number(fields[index]), 0)
   return [{ pid, parent: Number(fields[1]), ticks }]

@@ -1,8 +1,8 @@
 /**
  * Measures how fast IPVS is programmed. It compares the driver with `ipvsadm -R` for 1,000 services
  * with 10 backends each, times a change to one backend at that size, and records the event loop's
- * lag. The two alternate within one boot of a guest kernel, so the ratio does not depend on the
- * machine.
+ * lag. The driver and `ipvsadm` alternate within one boot of a guest kernel, so the ratio does not
+ * depend on the machine.
  *
  * `node bench/network/programming.ts [uml|qemu]`
  */
@@ -28,7 +28,7 @@ const CHANGES = 40
 const TICK_MS = 2
 const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
 
-/** Renders the same table as input for `ipvsadm -R`. */
+/** Renders the table from `buildServers` as input for `ipvsadm -R`. */
 function buildRestoreScript(): string {
   const lines = buildServers().flatMap(({ address, backends }) => {
     const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
@@ -70,7 +70,7 @@ function timeIpvsadm(): number {
   return performance.now() - startMs
 }
 
-function open(native: Native, netns: string): Promise<IpvsBalancer> {
+function openBalancer(native: Native, netns: string): Promise<IpvsBalancer> {
   const components = { native, clock: systemClock, log: silentLogger, marks: NO_MARKS }
   return IpvsBalancer.open(components, { netns })
 }
@@ -83,7 +83,7 @@ async function assertApplied(applying: Promise<readonly BalancerFailure[]>): Pro
 async function runBenchmark(): Promise<void> {
   const load = loadNative()
   if (load.type === 'absent') throw new Error(load.reason)
-  const rows = { driver: [] as number[], ipvsadm: [] as number[], change: [] as number[] }
+  const durations = { driver: [] as number[], ipvsadm: [] as number[], change: [] as number[] }
   const lags = {
     all: [] as number[],
     change: [] as number[],
@@ -92,35 +92,35 @@ async function runBenchmark(): Promise<void> {
   }
   for (let round = 0; round <= ROUNDS; round += 1) {
     const netns = freshNamespace()
-    const balancer = await open(load.native, netns)
+    const balancer = await openBalancer(load.native, netns)
     const desired = buildServers()
-    const all = await lagDuring(() => assertApplied(balancer.apply(desired)))
-    const idle = await lagDuring(() => sleep(all.ms))
+    const fullLoad = await lagDuring(() => assertApplied(balancer.apply(desired)))
+    const idle = await lagDuring(() => sleep(fullLoad.ms))
     const ipvsadmMs = timeIpvsadm()
     for (let change = 0; change < CHANGES; change += 1) {
       const set = [buildServer(change * 17, 1 + (change % 3))]
       const single = await lagDuring(() => assertApplied(balancer.change({ set, removed: [] })))
       if (round === 0) continue
-      rows.change.push(single.ms)
+      durations.change.push(single.ms)
       lags.change.push(single.lagMs)
     }
     const check = await lagDuring(() => balancer.check())
     await balancer.close()
     // Round 0 is a warm-up.
     if (round === 0) continue
-    rows.driver.push(all.ms)
-    rows.ipvsadm.push(ipvsadmMs)
-    lags.all.push(all.lagMs)
+    durations.driver.push(fullLoad.ms)
+    durations.ipvsadm.push(ipvsadmMs)
+    lags.all.push(fullLoad.lagMs)
     lags.check.push(check.lagMs)
     lags.nothing.push(idle.lagMs)
   }
-  report(rows, lags)
+  report(durations, lags)
 }
 
 type Series = Readonly<Record<string, readonly number[]>>
 
-function report(rows: Series, lags: Series): void {
-  const { driver = [], ipvsadm: ipvsadmMs = [], change = [] } = rows
+function report(durations: Series, lags: Series): void {
+  const { driver = [], ipvsadm: ipvsadmMs = [], change = [] } = durations
   const row = (label: string, values: readonly number[], unit = 'ms'): string[] => [
     label,
     formatRange(summarise(values), 1, unit),
@@ -141,8 +141,8 @@ function report(rows: Series, lags: Series): void {
 }
 
 async function launch(tier: GuestTier): Promise<void> {
-  const missing = guestUnavailableReason(tier)
-  if (missing !== undefined) throw new Error(missing)
+  const unavailableReason = guestUnavailableReason(tier)
+  if (unavailableReason !== undefined) throw new Error(unavailableReason)
   const command = [process.execPath, ...DAEMON_OPTIONS, join(import.meta.dirname, 'programming.ts')]
   const { status, stdout, stderr } = await runInGuest({
     tier,

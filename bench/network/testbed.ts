@@ -1,8 +1,8 @@
 /**
  * The network that requests travel through: a client, a forwarding node and three backends, each in
  * its own network namespace. One server process listens in all three backend namespaces. The port
- * range is widened and TIME_WAIT is shortened, because otherwise a second window of new connections
- * would measure the kernel's search for a free port.
+ * range is widened and TIME_WAIT is shortened, because otherwise every run with new connections
+ * after the first would measure the kernel's search for a free port.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -124,7 +124,7 @@ export class Proxy {
     return state
   }
 
-  /** The proxy exits when its IPC channel closes. */
+  /** Stops the proxy by closing its IPC channel, and waits for it to exit. */
   async stop(): Promise<void> {
     const exited = once(this.process, 'exit')
     this.process.disconnect()

@@ -64,7 +64,7 @@ function parseKernel(name: string): Kernel {
   throw new Error(`kernel must be host, uml or qemu, got "${name}"`)
 }
 
-/** Measures one window of load, and checks that every backend received its share. */
+/** Measures one run of the load generator, and checks that every backend received its share. */
 async function measure(
   testbed: Testbed,
   paths: RequestPaths,
@@ -180,8 +180,8 @@ function reportOtherLoad(cores: number): void {
 async function launch(plan: Plan): Promise<void> {
   const { kernel } = plan
   if (kernel === 'host') return runBenchmark(plan)
-  const missing = guestUnavailableReason(kernel)
-  if (missing !== undefined) throw new Error(missing)
+  const unavailableReason = guestUnavailableReason(kernel)
+  if (unavailableReason !== undefined) throw new Error(unavailableReason)
   const loadBefore = readOtherLoad()
   const numbers = ['rounds', 'seconds', 'connections'] as const
   const options = numbers.flatMap((name) => [`--${name}`, String(plan[name])])

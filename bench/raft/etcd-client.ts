@@ -4,7 +4,7 @@ import { GrpcConnection } from './grpc-connection.ts'
 
 const LENGTH_DELIMITED = 2
 
-function varint(value: bigint): number[] {
+function encodeVarint(value: bigint): number[] {
   const bytes: number[] = []
   let remaining = value
   for (; remaining >= 0x80n; remaining >>= 7n) bytes.push(Number(remaining & 0x7fn) | 0x80)
@@ -13,7 +13,7 @@ function varint(value: bigint): number[] {
 }
 
 function bytesField(number: number, value: Uint8Array): Buffer {
-  const prefix = [(number << 3) | LENGTH_DELIMITED, ...varint(BigInt(value.length))]
+  const prefix = [(number << 3) | LENGTH_DELIMITED, ...encodeVarint(BigInt(value.length))]
   return Buffer.concat([Buffer.from(prefix), value])
 }
 
@@ -79,7 +79,7 @@ export class EtcdClient implements Client {
 
   /** Transfers leadership to the member `target`. The connected member must be the leader. */
   moveLeader(target: bigint, done: (reply: Reply) => void): void {
-    const request = Buffer.from([1 << 3, ...varint(target)])
+    const request = Buffer.from([1 << 3, ...encodeVarint(target)])
     this.#call('/etcdserverpb.Maintenance/MoveLeader', request, done)
   }
 

@@ -10,15 +10,15 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 /** System calls that create, modify or sync files. */
-const CALLS = [
+const TRACED_SYSCALLS = [
   ...['write', 'writev', 'pwrite64', 'pwritev', 'pwritev2', 'copy_file_range', 'sendfile'],
   ...['fsync', 'fdatasync', 'sync', 'syncfs', 'sync_file_range', 'msync', 'io_uring_enter'],
   ...['truncate', 'ftruncate', 'fallocate', 'link', 'linkat', 'symlink', 'symlinkat'],
   ...['rename', 'renameat', 'renameat2', 'unlink', 'unlinkat', 'mkdir', 'mkdirat', 'rmdir'],
   ...['open', 'openat', 'creat'],
 ]
-const OPENS = /^(?:open|openat)\(/
-const CREATES = /O_CREAT|O_TRUNC/
+const OPEN_CALL = /^(?:open|openat)\(/
+const CREATE_FLAGS = /O_CREAT|O_TRUNC/
 /** Time for strace to attach to all threads. */
 const ATTACH_MS = 2000
 /** Maximum number of distinct calls in `details`. */
@@ -45,7 +45,8 @@ export class FileWatch {
   readonly #bytesBefore: number
 
   /**
-   * `output` is the path of strace's log, and must be outside `directory`.
+   * Attaches strace to the processes. `output` is the path of strace's log, and must be outside
+   * `directory`.
    * @throws if strace cannot attach
    */
   static async begin(
@@ -53,7 +54,11 @@ export class FileWatch {
     { directory, output }: { readonly directory: string; readonly output: string },
   ): Promise<FileWatch> {
     const args = ['-f', '-qq', '-y', '-s', '0', '-e', 'signal=none', '-o', output]
-    args.push('-e', `trace=${CALLS.join()}`, ...pids.flatMap((pid) => ['-p', String(pid)]))
+    args.push(
+      '-e',
+      `trace=${TRACED_SYSCALLS.join()}`,
+      ...pids.flatMap((pid) => ['-p', String(pid)]),
+    )
     const strace = spawn('strace', args, { stdio: ['ignore', 'ignore', 'inherit'] })
     await once(strace, 'spawn')
     await sleep(ATTACH_MS)
@@ -63,12 +68,12 @@ export class FileWatch {
 
   private constructor(
     pids: readonly number[],
-    parts: { directory: string; output: string; strace: ChildProcess },
+    options: { directory: string; output: string; strace: ChildProcess },
   ) {
     this.#pids = pids
-    this.#directory = parts.directory
-    this.#output = parts.output
-    this.#strace = parts.strace
+    this.#directory = options.directory
+    this.#output = options.output
+    this.#strace = options.strace
     this.#bytesBefore = diskBytes(pids)
   }
 
@@ -83,12 +88,12 @@ export class FileWatch {
       .flatMap((line) => this.#parseCall(line))
     const counts = new Map<string, number>()
     for (const call of calls) counts.set(call, (counts.get(call) ?? 0) + 1)
-    const listed = [...counts].toSorted((a, b) => b[1] - a[1]).slice(0, DETAILS_MAX)
+    const mostFrequent = [...counts].toSorted((a, b) => b[1] - a[1]).slice(0, DETAILS_MAX)
     return {
       calls: calls.length,
       syncs: calls.filter((call) => /^(?:fsync|fdatasync|sync)/.test(call)).length,
       diskBytes: bytes,
-      details: listed.map(([call, count]) => `${count} × ${call}`),
+      details: mostFrequent.map(([call, count]) => `${count} × ${call}`),
     }
   }
 
@@ -98,7 +103,7 @@ export class FileWatch {
   #parseCall(line: string): readonly string[] {
     const text = line.replace(/^\d+ +/, '')
     const name = /^(\w+)\(/.exec(text)?.[1]
-    if (name === undefined || (OPENS.test(text) && !CREATES.test(text))) return []
+    if (name === undefined || (OPEN_CALL.test(text) && !CREATE_FLAGS.test(text))) return []
     if (name === 'io_uring_enter' || name === 'sync') return [name]
     const start = text.indexOf(this.#directory)
     if (start === -1) return []

@@ -1,8 +1,8 @@
 /**
  * A minimal client for unary gRPC calls over HTTP/2, with only what etcd needs. It writes frames by
- * hand and does not decode response headers, because a client that costs as much as the server
- * would distort the results: `node:http2` takes about 60 µs per call, whereas this client takes
- * about 6 µs. A response without a message counts as a failure (RFC 9113; gRPC over HTTP2,
+ * hand and does not decode response headers, because a client that uses as much CPU time as the
+ * server would distort the results: `node:http2` takes about 60 µs per call, whereas this client
+ * takes about 6 µs. A response without a message counts as a failure (RFC 9113; gRPC over HTTP2,
  * "Trailers-Only").
  */
 import { connect, type Socket } from 'node:net'
@@ -52,9 +52,9 @@ class HeaderEncoder {
   }
 
   encode(path: string): Buffer {
-    const post = Buffer.from([0x83, 0x86])
+    const methodAndScheme = Buffer.from([0x83, 0x86])
     return Buffer.concat([
-      post,
+      methodAndScheme,
       this.#field(4, path),
       this.#field(1, this.#authority),
       this.#field(31, 'application/grpc'),
@@ -72,9 +72,9 @@ class HeaderEncoder {
       return Buffer.from([0x80 | (DYNAMIC_TABLE_START + this.#inserted.length - 1 - position)])
     }
     this.#inserted.push(key)
-    const text = (part: string): Buffer => Buffer.from([part.length, ...Buffer.from(part)])
-    const nameText = nameIndex === 0 ? text(name) : Buffer.alloc(0)
-    return Buffer.concat([Buffer.from([0x40 | nameIndex]), nameText, text(value)])
+    const encodeString = (part: string): Buffer => Buffer.from([part.length, ...Buffer.from(part)])
+    const nameText = nameIndex === 0 ? encodeString(name) : Buffer.alloc(0)
+    return Buffer.concat([Buffer.from([0x40 | nameIndex]), nameText, encodeString(value)])
   }
 }
 

@@ -26,8 +26,8 @@ type Subject = (typeof SUBJECTS)[number]
 const SUBNETS = { swarm: 231, service: 232 } as const
 const TASKS = 6
 /** Writes before the idle period, so that the servers have some state that they could rewrite. */
-const FIRST_WRITES = 100
-/** Time allowed for the control write to reach the disks. */
+const INITIAL_WRITES = 100
+/** Time allowed for the write that follows the idle period to reach the disks. */
 const CONTROL_WRITE_MS = 2000
 const SNAPSHOT_THRESHOLD = 20_000
 
@@ -128,7 +128,9 @@ function start(subject: Subject): Promise<Cluster> {
 }
 
 interface Row extends FileWrites {
-  /** Calls seen after a single control write, which shows that the monitoring works. */
+  /**
+   * File-changing system calls seen after one deliberate write, as a check that monitoring works.
+   */
   readonly proofCalls: number
   readonly subject: Subject
   readonly seconds: number
@@ -138,7 +140,7 @@ interface Row extends FileWrites {
 
 async function watch(subject: Subject): Promise<Row> {
   await using cluster = await start(subject)
-  await cluster.write(FIRST_WRITES)
+  await cluster.write(INITIAL_WRITES)
   await sleep(Number(options.settle) * 1000)
   const { directory } = cluster
   const output = join(scratch, `${subject}.strace`)

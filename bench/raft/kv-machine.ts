@@ -1,7 +1,7 @@
 /**
  * The replicated map that the benchmark's servers hold. Values are stored as Latin-1 strings. A
- * view into the command would keep its whole frame alive, which can be 250 times larger, and a
- * separate buffer would use three times the value's size.
+ * view into the command would keep the command's whole frame in memory, and a frame can be 250
+ * times larger than the value. A separate buffer would use three times the value's size.
  */
 import type { CommittedEntry, StateMachine } from '../../src/raft/index.ts'
 import { frame, frameParser, parsePut, putCommand } from './kv-protocol.ts'
