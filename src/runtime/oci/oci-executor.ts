@@ -44,7 +44,7 @@ import { runtimeJson } from './host-limits.ts'
 import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import type { HostLimits } from './host-limits.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
-import { specMounts, withImageVolumes } from '../shared/mounts.ts'
+import { resolveSpecMounts, withImageVolumes } from '../shared/mounts.ts'
 import type { MountContext } from '../shared/mounts.ts'
 import { createRoot } from './overlay.ts'
 import type { RootComponents } from './overlay.ts'
@@ -286,7 +286,7 @@ export class OciExecutor implements Executor {
       resolveDevices(plan.local),
       writeContainerFiles(plan),
       writeMemoryFiles(plan.directory, plan.files ?? []),
-      specMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
+      resolveSpecMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
     ])
     const mounts = await this.#subpaths.pin(plan.task.id, requested)
     if (labels !== undefined) {

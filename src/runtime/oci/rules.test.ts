@@ -10,7 +10,7 @@ import { containerCapabilities, decodeCapabilityMask } from './security/capabili
 import { ALL_CAPABILITIES, DEFAULT_CAPABILITIES } from './security/capabilities.ts'
 import { searchDomains, writeContainerFiles } from './container-files.ts'
 import { clampLimits, parseLimits, runtimeJson } from './host-limits.ts'
-import { sortMounts, specMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
+import { sortMounts, resolveSpecMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
 import { cgroupResources, readCgroupInfo } from './resources.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { seccompFilter } from './security/seccomp.ts'
@@ -256,7 +256,7 @@ test('mount errors match Docker’s, and read-only binds are recursive', async (
   const queues = new SerialQueues()
   const context = { volumesDirectory: join(taskDirectory, 'named'), taskDirectory, queues }
   t.teardown(() => rm(taskDirectory, { recursive: true }))
-  const mounts = await specMounts(
+  const mounts = await resolveSpecMounts(
     [
       { Type: 'tmpfs', Target: '/a/b/c', TmpfsOptions: { SizeBytes: 4096, Mode: 0o700 } },
       { Type: 'bind', Source: '/etc', Target: '/a', ReadOnly: true },
@@ -273,14 +273,14 @@ test('mount errors match Docker’s, and read-only binds are recursive', async (
     ],
   )
   const missing = { Type: 'bind', Source: '/does/not/exist', Target: '/x' } as const
-  await t.throwsAsync(specMounts([missing], context), {
+  await t.throwsAsync(resolveSpecMounts([missing], context), {
     message:
       'invalid mount config for type "bind": bind source path does not exist: /does/not/exist',
   })
   const escape = { Type: 'volume', Source: '../x', Target: '/x' } as const
-  await t.throwsAsync(specMounts([escape], context), { message: /invalid volume name/ })
+  await t.throwsAsync(resolveSpecMounts([escape], context), { message: /invalid volume name/ })
   const tmpfsMounts = (...Options: string[][]) => {
-    return specMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], context)
+    return resolveSpecMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], context)
   }
   t.deepEqual((await tmpfsMounts(['exec']))[0]?.options.slice(0, 3), ['nosuid', 'nodev', 'exec'])
   await t.throwsAsync(tmpfsMounts(['uid', '0']), { message: /invalid option: uid=0$/ })
@@ -289,8 +289,11 @@ test('mount errors match Docker’s, and read-only binds are recursive', async (
 test('mounting Docker’s socket gives this node’s API if dockerd is not installed', async (t) => {
   const base = { volumesDirectory: '/none', taskDirectory: '/none', queues: new SerialQueues() }
   const context = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
-  const resolveSource = async (Source: string, at: Parameters<typeof specMounts>[1] = context) => {
-    return (await specMounts([{ Type: 'bind', Source, Target: '/x' }], at))[0]?.source
+  const resolveSource = async (
+    Source: string,
+    at: Parameters<typeof resolveSpecMounts>[1] = context,
+  ) => {
+    return (await resolveSpecMounts([{ Type: 'bind', Source, Target: '/x' }], at))[0]?.source
   }
   for (const path of ['/var/run/docker.sock', '/run/docker.sock']) {
     t.is(await resolveSource(path), existsSync(path) ? path : '/run/skein/skein.sock')

@@ -27,7 +27,7 @@ import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
-import { sortMounts, specMounts } from '../shared/mounts.ts'
+import { sortMounts, resolveSpecMounts } from '../shared/mounts.ts'
 import type { MountContext, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
@@ -284,14 +284,14 @@ export class ProcessExecutor implements Executor {
     return []
   }
 
-  async #resolveMounts(plan: TaskPlan, mode: ProcessMode): ReturnType<typeof specMounts> {
+  async #resolveMounts(plan: TaskPlan, mode: ProcessMode): ReturnType<typeof resolveSpecMounts> {
     const mounts = plan.task.spec.ContainerSpec.Mounts ?? []
     if (!canMount(mode) && mounts.length > 0) {
       const names = mounts.map(({ Target: target }) => target).join(', ')
       const message = `mounts: this node cannot mount anything, but the task requires ${names}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    return specMounts(mounts, {
+    return resolveSpecMounts(mounts, {
       volumesDirectory: this.#options.volumesDirectory,
       apiSocket: this.#options.apiSocket,
       queues: this.#volumeQueues,

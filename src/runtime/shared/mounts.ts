@@ -6,14 +6,14 @@ import { SwarmError } from '../../base/errors.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import type { CgroupInfo } from '../oci/resources.ts'
-import { subpathOf, volumeDirectory } from './volumes.ts'
+import { subpathOf, ensureVolumeDirectory } from './volumes.ts'
 import type { VolumeContext } from './volumes.ts'
 
 /** The host resources that a task's mounts are resolved against. */
 export interface MountContext extends VolumeContext {
   /**
-   * Returns the path of this node's API socket once it is listening. It is mounted in place of
-   * Docker's socket on hosts without Docker.
+   * Waits until this node's API is listening, and returns the path of its socket. On hosts without
+   * Docker, that socket is mounted in place of Docker's.
    */
   readonly apiSocket?: (() => Promise<string>) | undefined
 }
@@ -108,12 +108,12 @@ export function withImageVolumes(
  * Converts the spec's mounts to OCI form, creating volume directories as needed.
  * @throws INVALID_ARGUMENT
  */
-export async function specMounts(
+export async function resolveSpecMounts(
   mounts: readonly MountSpec[],
   context: MountContext,
 ): Promise<TaskMount[]> {
   const translated: TaskMount[] = []
-  for (const mount of mounts) translated.push(await specMount(mount, context))
+  for (const mount of mounts) translated.push(await resolveSpecMount(mount, context))
   return translated
 }
 
@@ -123,17 +123,17 @@ export function sortMounts<Mount extends OciMount>(mounts: readonly Mount[]): Mo
   return mounts.toSorted((a, b) => depth(a) - depth(b))
 }
 
-async function specMount(mount: MountSpec, context: MountContext): Promise<TaskMount> {
-  // Normalise the path, so that a trailing slash does not make it look like a different one.
+async function resolveSpecMount(mount: MountSpec, context: MountContext): Promise<TaskMount> {
+  // Normalise the path, so that a trailing slash does not make it look like a different path.
   const destination = resolve('/', mount.Target)
   if (!isAbsolute(mount.Target) || destination === '/') {
     throw invalidMount(mount, `invalid mount target "${mount.Target}"`)
   }
   switch (mount.Type) {
     case 'bind':
-      return bindMount(mount, destination, await bindSource(mount, context))
+      return bindMount(mount, destination, await resolveBindSource(mount, context))
     case 'volume': {
-      const volumeMount = bindMount(mount, destination, await volumeDirectory(mount, context))
+      const volumeMount = bindMount(mount, destination, await ensureVolumeDirectory(mount, context))
       const subpath = subpathOf(mount)
       return subpath === undefined ? volumeMount : { ...volumeMount, subpath }
     }
@@ -158,8 +158,9 @@ function bindMount(mount: MountSpec, destination: string, source: string): OciMo
 }
 
 /**
- * Makes submounts read-only too if the kernel supports it (mount_setattr(2), Linux 5.12). A file
- * has no submounts, and crun rejects `rro` for one.
+ * Returns the options for a read-only bind mount. Submounts are read-only too if the kernel
+ * supports that (mount_setattr(2), Linux 5.12). A file has no submounts, and crun rejects `rro` for
+ * files.
  */
 function readOnly(mount: MountSpec, source: string): readonly string[] {
   const { ReadOnlyNonRecursive: isShallow, ReadOnlyForceRecursive: isForced } =
@@ -171,7 +172,7 @@ function readOnly(mount: MountSpec, source: string): readonly string[] {
   return canRecurse && isShallow !== true && statSync(source).isDirectory() ? ['ro', 'rro'] : ['ro']
 }
 
-async function bindSource(mount: MountSpec, { apiSocket }: MountContext): Promise<string> {
+async function resolveBindSource(mount: MountSpec, { apiSocket }: MountContext): Promise<string> {
   const source = mount.Source ?? ''
   if (!isAbsolute(source)) throw invalidMount(mount, 'mount path must be absolute')
   if (existsSync(source)) return source

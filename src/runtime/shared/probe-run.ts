@@ -46,7 +46,7 @@ export async function runProbe(
     for (const name of ['dev', 'proc', 'sys', 'etc']) {
       await mkdir(join(layer, name), { recursive: true })
     }
-    await writeFile(join(layer, 'probe'), exitProgram(process.arch), { mode: 0o755 })
+    await writeFile(join(layer, 'probe'), buildExitProgram(process.arch), { mode: 0o755 })
     const plan = probePlan(id, directory, layer)
     await executor.prepare(plan, { signal })
     await executor.start(plan)
@@ -77,7 +77,7 @@ async function removeProbes(executor: Executor, probesDirectory: string): Promis
  * Builds a static executable that exits immediately.
  * @throws UNIMPLEMENTED for an unsupported architecture
  */
-function exitProgram(architecture: string): Buffer {
+function buildExitProgram(architecture: string): Buffer {
   const program = EXIT_PROGRAMS[architecture]
   if (program === undefined || endianness() !== 'LE') {
     throw new SwarmError(

@@ -3,13 +3,13 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 
-interface Replacer {
+interface ReplaceMountAddon {
   replaceMount(pid: number, source: string, target: string): Promise<void>
 }
 
 /** Whether this host can replace mounts. That requires the addon, root and mount_setattr(2). */
 export function canReplaceMounts(): boolean {
-  return process.getuid?.() === 0 && isKernelAtLeast(5, 12) && maybeReplacer() !== undefined
+  return process.getuid?.() === 0 && isKernelAtLeast(5, 12) && tryLoadAddon() !== undefined
 }
 
 /**
@@ -18,18 +18,18 @@ export function canReplaceMounts(): boolean {
  * @throws UNAVAILABLE
  */
 export async function replaceMount(pid: number, source: string, target: string): Promise<void> {
-  const replacer = maybeReplacer()
-  if (replacer === undefined) throw new SwarmError('UNAVAILABLE', 'the netlink addon is not built')
+  const addon = tryLoadAddon()
+  if (addon === undefined) throw new SwarmError('UNAVAILABLE', 'the netlink addon is not built')
   try {
-    await replacer.replaceMount(pid, source, target)
+    await addon.replaceMount(pid, source, target)
   } catch (cause) {
     throw new SwarmError('UNAVAILABLE', `cannot replace ${target}: ${errorText(cause)}`)
   }
 }
 
-function maybeReplacer(): Replacer | undefined {
+function tryLoadAddon(): ReplaceMountAddon | undefined {
   try {
-    return loadAddon(ADDON_PATH) as Replacer
+    return loadAddon(ADDON_PATH) as ReplaceMountAddon
   } catch {
     // The addon is missing or was built for another machine. Callers treat both the same way.
     return undefined

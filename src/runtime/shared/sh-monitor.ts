@@ -1,13 +1,13 @@
 /**
  * The fallback monitor: `/bin/sh` waits for one command and writes its exit code. It is used for
  * OCI runtimes if conmon is missing, and by the process executor. Its log is raw, with one file per
- * stream and no timestamps. After the exit it flushes the file system, so that the exit code
- * survives a power cut even while the daemon is down. Its stderr is the task's log, so errors from
- * `sync` are discarded.
+ * stream and no timestamps. After the command exits, the monitor flushes the file system, so that
+ * the exit code survives a power cut even while the daemon is down. The monitor's stderr is the
+ * task's log, so errors from `sync` are discarded.
  *
- * The shell catches HUP, INT and TERM with an empty handler rather than ignoring them: an ignored
- * signal would stay ignored in the command, a handled one is reset. The command runs in the
- * foreground, because POSIX shells let background commands ignore SIGINT.
+ * The shell catches HUP, INT and TERM with an empty handler rather than ignoring them, because the
+ * command would inherit an ignored signal, whereas a handler is reset to the default. The command
+ * runs in the foreground, because POSIX shells make background commands ignore SIGINT.
  */
 import { spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'

@@ -12,9 +12,10 @@ import { saveRoot } from '../oci/overlay.ts'
 export const CONTAINER_FILE = 'container.json'
 
 /**
- * Includes the temporary file, because a rename or update may be writing a new record at any time.
+ * The record files, which are always kept. The list includes the temporary file, because renaming
+ * or updating the container may write a new record at any time.
  */
-const RECORDS = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
+const RECORD_FILES = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
 const STANDALONE_FILES = ['upper', 'root', 'log', 'logs', 'stdout.log', 'stderr.log']
 
 /** The agent's and the monitor's files, which are kept after a task has exited. */
@@ -40,7 +41,7 @@ export async function cleanUpAfterExit(directory: string): Promise<void> {
   const isStandalone = isStandaloneDirectory(directory)
   if (isStandalone) await saveRoot(directory)
   await removeAllExcept(directory, [
-    ...RECORDS,
+    ...RECORD_FILES,
     ...EXITED_TASK_FILES,
     ...(isStandalone ? STANDALONE_FILES : []),
   ])
@@ -49,7 +50,7 @@ export async function cleanUpAfterExit(directory: string): Promise<void> {
 /** Deletes the files of an earlier attempt. Call it after {@link cleanUpAfterExit}. */
 export async function cleanUpAttempt(directory: string): Promise<void> {
   await removeAllExcept(directory, [
-    ...RECORDS,
+    ...RECORD_FILES,
     ...(isStandaloneDirectory(directory) ? STANDALONE_FILES : []),
   ])
 }

@@ -1,8 +1,8 @@
 /**
- * Runs tasks as systemd units. Each task has a scope for its monitor and its container, so stopping
- * or restarting the daemon's unit does not affect it. At shutdown, systemd stops the tasks within
- * their service's grace period, and only after the daemon, which would otherwise start
- * replacements.
+ * Runs tasks as systemd units. Each task has its own scope, which contains its monitor and its
+ * container, so stopping or restarting the daemon's unit does not affect the task. At shutdown,
+ * systemd stops the daemon first, so that it cannot start replacements, and then stops each task
+ * within its service's grace period.
  *
  * Scopes are used only with cgroup v2, where a group holds either processes or other groups. The
  * scope's subtree is delegated to us (`Delegate=`, systemd.resource-control(5)), and the monitor
@@ -35,7 +35,8 @@ export interface TaskScope {
 /**
  * Tests whether tasks can run in systemd scopes.
  * @param id an unused task ID for the test scope
- * @returns false if the host does not support scopes, or systemd's error message if the test fails
+ * @returns true if they can, false if the host does not support scopes, or systemd's error message
+ * if the test fails
  */
 export async function probeScopes(id: string): Promise<boolean | string> {
   const isPossible =

@@ -33,9 +33,10 @@ export function resolveUser(query: UserQuery): ContainerUser {
   const groups = parseGroups(query.group)
   const entry = findUser(userPart === '' ? '0' : userPart, parsePasswd(query.passwd))
   const gid = groupPart === '' ? entry.gid : findGroup(groupPart, groups)
-  const named = entry.name === '' || groupPart !== '' ? [] : memberships(entry.name, groups)
-  const extra = query.groups.map((name) => findGroup(name, groups))
-  const additionalGids = [...new Set([gid, ...named, ...extra])]
+  const membershipGids =
+    entry.name === '' || groupPart !== '' ? [] : memberships(entry.name, groups)
+  const extraGids = query.groups.map((name) => findGroup(name, groups))
+  const additionalGids = [...new Set([gid, ...membershipGids, ...extraGids])]
   return { uid: entry.uid, gid, additionalGids, home: entry.home }
 }
 

@@ -1,4 +1,4 @@
-/** Volumes start with the image's files and keep what containers write. */
+/** Tests that volumes start with the image's files and keep what containers write. */
 import { chmod, mkdir, mkdtemp, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -13,7 +13,7 @@ import { RaceFixture, atEveryStep } from '../../base/testing/file-races.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { copyTree } from '../../host/files/tree-copy.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import { openSubpath, volumeDirectory } from './volumes.ts'
+import { openSubpath, ensureVolumeDirectory } from './volumes.ts'
 
 /** Creates a root with `/data` (mode 0700, one file) and a symlink `/link` to it. */
 async function createFixture(t: ExecutionContext) {
@@ -35,7 +35,7 @@ async function createFixture(t: ExecutionContext) {
   }
   const open = async (mount: Partial<MountSpec>, task = 'task'): Promise<string> => {
     await mkdir(join(base, task), { recursive: true })
-    return volumeDirectory({ Type: 'volume', Target: '/data', ...mount }, context(task))
+    return ensureVolumeDirectory({ Type: 'volume', Target: '/data', ...mount }, context(task))
   }
   return { base, open }
 }
@@ -98,7 +98,7 @@ test('a subpath must be a directory inside the volume', async (t) => {
 function populateVolume({ base }: RaceFixture): Promise<string> {
   const context = { volumesDirectory: base, taskDirectory: base, queues: new SerialQueues() }
   const mount = { Type: 'volume', Source: 'root', Target: '/data' } as const
-  return volumeDirectory(mount, { ...context, root: join(base, 'image') })
+  return ensureVolumeDirectory(mount, { ...context, root: join(base, 'image') })
 }
 
 testRequiring('root').serial(

@@ -18,7 +18,7 @@ import { runTool } from '../../host/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { relabel } from '../oci/security/selinux.ts'
-import { seedPrivate, seedShared } from './volume-seed.ts'
+import { seedPrivateDirectory, seedSharedVolume } from './volume-seed.ts'
 
 /** The directories and settings for creating a task's volumes. */
 export interface VolumeContext {
@@ -41,7 +41,10 @@ export interface VolumeContext {
  * Returns the host directory for a mount of type `volume`, creating it if necessary.
  * @throws INVALID_ARGUMENT
  */
-export async function volumeDirectory(mount: MountSpec, context: VolumeContext): Promise<string> {
+export async function ensureVolumeDirectory(
+  mount: MountSpec,
+  context: VolumeContext,
+): Promise<string> {
   const { Source: name = '', VolumeOptions: options = {} } = mount
   await using source =
     options.NoCopy === true || context.root === undefined
@@ -50,7 +53,7 @@ export async function volumeDirectory(mount: MountSpec, context: VolumeContext):
   if (name === '') {
     const directory = join(context.taskDirectory, 'volumes', encodeURIComponent(mount.Target))
     await mkdir(directory, { recursive: true, mode: 0o755 })
-    if (source !== undefined) await seedPrivate(source, directory)
+    if (source !== undefined) await seedPrivateDirectory(source, directory)
     if (context.label !== undefined) await relabel(context.label, [directory])
     return directory
   }
@@ -73,8 +76,9 @@ export function subpathOf({
 }
 
 /**
- * Opens a directory inside the volume at `directory`. Mount the descriptor, never the path: running
- * containers may share the volume. @throws INVALID_ARGUMENT
+ * Opens a directory inside the volume at `directory`. Callers must mount the descriptor, never the
+ * path, because a running container that shares the volume could change what the path points to.
+ * @throws INVALID_ARGUMENT
  */
 export async function openSubpath(directory: string, subpath: string): Promise<Directory> {
   const subdirectory = await openInRoot(directory, subpath)
@@ -84,8 +88,8 @@ export async function openSubpath(directory: string, subpath: string): Promise<D
 }
 
 /**
- * Copies the image's files into an empty volume. A marker in `.unfinished` exists until they are
- * durable, so that the copy is redone after a power failure.
+ * Copies the image's files into an empty volume. A marker file exists in `.unfinished` until the
+ * copied files are durable, so that the copy is redone after a power failure.
  */
 async function initialiseVolume(
   directory: string,
@@ -99,12 +103,12 @@ async function initialiseVolume(
   if (source !== undefined && (await source.names()).length > 0) {
     await mkdir(markers, { recursive: true, mode: 0o755 })
     await writeFileDurably(marker, new Uint8Array())
-    await seedShared(source, directory, taskDirectory)
+    await seedSharedVolume(source, directory, taskDirectory)
     await runTool(['sync', '--file-system', directory])
     await rm(marker)
     await syncPath(markers)
   } else if (source !== undefined) {
-    await seedShared(source, directory, taskDirectory)
+    await seedSharedVolume(source, directory, taskDirectory)
   }
   if (label !== undefined) await relabel(label, [directory])
 }
