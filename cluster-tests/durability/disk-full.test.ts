@@ -1,6 +1,7 @@
 /**
- * Checks a completely full disk: the error is clear, no acknowledged write is lost, and the swarm
- * keeps running. Once space is freed, the node resumes without a restart.
+ * Checks how a node behaves when its disk is completely full: the error is clear, no acknowledged
+ * write is lost, and the swarm keeps running. Once space is freed, the node resumes without a
+ * restart.
  */
 import { randomBytes } from 'node:crypto'
 import { rmSync } from 'node:fs'
@@ -35,7 +36,7 @@ async function writeUntilRejected(
 /** Waits until `daemon` is an active member again. */
 async function untilActive(t: ExecutionContext, daemon: Daemon): Promise<void> {
   const startedAt = performance.now()
-  // The delay between attempts can reach 30 s.
+  // The daemon's delay between attempts to resume its membership can reach 30 s.
   await until(
     'the node to become active again',
     async () => (await skeinOk(daemon, 'info')).includes('Swarm: active'),
@@ -44,7 +45,7 @@ async function untilActive(t: ExecutionContext, daemon: Daemon): Promise<void> {
   t.log(`active again after ${(performance.now() - startedAt).toFixed(0)} ms`)
 }
 
-/** Counts the log lines that report that the node is not participating. */
+/** Counts the log lines saying that the node is not participating in the swarm. */
 function countLoggedOutages(daemon: Daemon): number {
   const lines = daemon.log().split('\n')
   return lines.filter((line) =>

@@ -8,7 +8,10 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
-/** A machine that is reachable only through another node is reported without an address. */
+/**
+ * The warning about a cloned node. If one of the two machines is reachable only through another
+ * node, the warning gives no address for it.
+ */
 const DUPLICATE_WARNING =
   /runs on two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
 
@@ -39,13 +42,13 @@ testRequiring('namespaces').serial(
     await second.kill('SIGTERM')
     rmSync(swarmDirectory, { recursive: true })
     cpSync(backup, swarmDirectory, { recursive: true })
-    for (const start of ['first', 'second']) {
+    for (const attempt of ['first', 'second']) {
       await second.start()
-      await until(`the restored disk to be reported on the ${start} start`, async () => {
+      await until(`the restored disk to be reported on the ${attempt} start`, async () => {
         const { stdout } = await skein(second, 'info')
         return /Swarm: error[^]*its disk was restored from a backup, cloned/.test(stdout)
       })
-      if (start === 'first') await second.kill('SIGTERM')
+      if (attempt === 'first') await second.kill('SIGTERM')
     }
     await skeinOk(second, 'swarm', 'leave', '--force')
     await swarm.join(second, 'worker')
@@ -56,7 +59,7 @@ testRequiring('namespaces').serial(
       recursive: true,
     })
     await third.start()
-    // One of the three managers has left, so no write commits without the third.
+    // One of the three managers has left, so no write can commit without the third node.
     await until('the third node to catch up', async () => {
       await skein(first, 'network', 'create', 'd')
       return (await skein(third, 'network', 'ls')).stdout.includes(' d ')

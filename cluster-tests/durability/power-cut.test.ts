@@ -15,7 +15,10 @@ const kernelTest = testRequiring('namespaces', 'nftables').serial
 
 const DISK_MIB = 512
 const MARKER = 'marker-of-the-secret'
-/** Serves only if its secret and config are correct, and records each start in its volume. */
+/**
+ * A script that starts serving only if its secret and config are correct. It records each start in
+ * its volume.
+ */
 const SCRIPT = `
   test "$(md5sum </run/secrets/password)" = '${createHash('md5').update(MARKER).digest('hex')}  -' || exit 4
   test "$(cat /etc/app.conf)" = 'color=blue' || exit 5
@@ -45,8 +48,8 @@ kernelTest('a worker that boots alone restarts its tasks with everything they ne
 
   for (const daemon of swarm.daemons) await swarm.cutPower(daemon)
   await disk.cutPower()
-  // grep exits with 1 if nothing matches. It searches the Raft log, the replica, the task
-  // directories and the daemon's log.
+  // Search the Raft log, the replica, the task directories and the daemon's log for the secret.
+  // grep exits with 1 if nothing matches.
   const options = ['--recursive', '--text', '--files-with-matches']
   const { code, stdout } = await run('grep', [...options, MARKER, disk.path, worker.logPath])
   t.is(code, 1, stdout)

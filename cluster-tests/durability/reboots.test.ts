@@ -3,7 +3,7 @@ import test from 'ava'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-/** Exits with 0 on SIGTERM, as many programs do. */
+/** A script that exits with 0 on SIGTERM, as many programs do. */
 const EXITS_CLEANLY = 'trap "exit 0" TERM; while :; do sleep 1 & wait $!; done'
 
 test.serial('a reboot counts as neither a task failure nor a completion', async (t) => {
@@ -14,12 +14,12 @@ test.serial('a reboot counts as neither a task failure nor a completion', async 
   await swarm.loadImage()
   const node = swarm.node(0)
   const create = ['service', 'create', '--detach', '--restart-delay', '100ms']
-  const [once, worker] = [
+  const [onceFlags, workerFlags] = [
     ['--name', 'once', '--restart-max-attempts', '1'],
     ['--name', 'worker', '--restart-condition', 'on-failure'],
   ]
-  await skeinOk(node, ...create, ...once, IMAGE)
-  await skeinOk(node, ...create, ...worker, IMAGE, 'sh', '-c', EXITS_CLEANLY)
+  await skeinOk(node, ...create, ...onceFlags, IMAGE)
+  await skeinOk(node, ...create, ...workerFlags, IMAGE, 'sh', '-c', EXITS_CLEANLY)
   await swarm.untilRunning(node, 2)
   for (const method of ['cutPower', 'shutDown'] as const) {
     await swarm[method](node)

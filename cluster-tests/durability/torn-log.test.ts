@@ -64,7 +64,8 @@ test.serial(
     const victim = await startAndKillManager(swarm, 8046)
     const first = swarm.node(0)
     const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
-    // A commit index may follow the write in the log, but losing it is harmless.
+    // Truncate inside the acknowledged write itself. The last record in the log may be only a
+    // commit index, and losing that is harmless.
     truncateWithin(newestLogFile(victim), LAST_LABEL)
     await victim.start()
     await assertReportsCorruption(t, victim)

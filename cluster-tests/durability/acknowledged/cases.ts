@@ -1,6 +1,7 @@
 /**
- * One case for each API call that changes node-local state. Each needs a power cut of its own: on
- * ext4, a later call's fsync would also save what an earlier call had left unsynced.
+ * Power-cut test cases, one for each API call that changes node-local state. Each case needs its
+ * own power cut because on ext4 a later call's fsync would also persist what an earlier call had
+ * left unsynced.
  */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
@@ -193,13 +194,13 @@ const NETWORK_CASES = {
   },
 } satisfies Record<string, Case>
 
-function load(daemon: Daemon, name: string): Promise<string> {
+function loadImage(daemon: Daemon, name: string): Promise<string> {
   const body = dockerArchive([name], [buildArchive(`in ${name}`)])
   return transfer(daemon, 'POST', '/images/load', { body })
 }
 
 /** Returns the header that authenticates to the registry of `owner`. */
-async function loginTo(owner: Daemon): Promise<Record<string, string>> {
+async function getRegistryAuthHeader(owner: Daemon): Promise<Record<string, string>> {
   const password = await skeinOk(owner, 'registry', 'password')
   const credentials = JSON.stringify({ username: 'skein', password })
   return { 'X-Registry-Auth': Buffer.from(credentials).toString('base64url') }
@@ -207,7 +208,7 @@ async function loginTo(owner: Daemon): Promise<Record<string, string>> {
 
 const IMAGE_CASES = {
   'image load': async (t, node) => {
-    await node.cutPowerAfter(() => load(node.daemon, 'loaded:1'))
+    await node.cutPowerAfter(() => loadImage(node.daemon, 'loaded:1'))
     t.regex(await node.transfer('GET', '/images/loaded:1/get'), /in loaded:1/)
   },
   'image import': async (t, node) => {
@@ -218,9 +219,9 @@ const IMAGE_CASES = {
   },
   'image pull': async (t, node) => {
     const other = await node.startOther()
-    await load(other, 'pulled:1')
+    await loadImage(other, 'pulled:1')
     const name = `${REGISTRIES.other}/pulled:1`
-    const headers = await loginTo(other)
+    const headers = await getRegistryAuthHeader(other)
     await node.cutPowerAfter(() =>
       transfer(node.daemon, 'POST', `/images/create?fromImage=${name}`, { headers }),
     )
@@ -229,8 +230,8 @@ const IMAGE_CASES = {
   'a push to the built-in registry': async (t, node) => {
     const other = await node.startOther()
     const name = `${REGISTRIES.own}/pushed:1`
-    await load(other, name)
-    const headers = await loginTo(node.daemon)
+    await loadImage(other, name)
+    const headers = await getRegistryAuthHeader(node.daemon)
     await node.cutPowerAfter(() => transfer(other, 'POST', `/images/${name}/push`, { headers }))
     t.like(await node.call('GET', '/images/pushed:1/json'), { RepoTags: ['pushed:1'] })
   },
@@ -239,13 +240,13 @@ const IMAGE_CASES = {
     t.true(await node.exists('/images/tagged:1/json'))
   },
   'image rm': async (t, node) => {
-    await load(node.daemon, 'removed:1')
+    await loadImage(node.daemon, 'removed:1')
     await node.cutPowerAfter(() => node.call('DELETE', '/images/removed:1'))
     t.false(await node.exists('/images/removed:1/json'))
   },
   'image prune': async (t, node) => {
     await node.call('POST', '/swarm/init', {})
-    await load(node.daemon, 'pruned:1')
+    await loadImage(node.daemon, 'pruned:1')
     await node.create('keeps-its-image')
     await node.cutPowerAfter(() => node.skein('image', 'prune', '--all', '--force'))
     t.false(await node.exists('/images/pruned:1/json'))
