@@ -16,7 +16,10 @@ export interface TaskPlan {
   readonly image: ReadyImage
   /** `<data>/tasks/<task id>`. It exists and contains only the agent's own files. */
   readonly directory: string
-  /** Templates such as `{{.Task.Slot}}` are already filled in. */
+  /**
+   * The container's hostname. In it and in `env`, templates such as `{{.Task.Slot}}` are already
+   * expanded.
+   */
   readonly hostname: string
   readonly env: readonly string[]
   /** The task's secrets and configs, if any. */
@@ -24,7 +27,10 @@ export interface TaskPlan {
   readonly networking?: TaskNetworking | undefined
   /** How to detect that the task is ready. By default it is ready as soon as it has started. */
   readonly readiness?: Readiness | undefined
-  /** Set only for a standalone container, whose files are kept after it exits. */
+  /**
+   * The settings of a standalone container, whose files are kept after it exits. Not set for a
+   * service's task.
+   */
   readonly local?: StandaloneSettings
   /** Namespaces to join. By default a container gets its own. */
   readonly namespaces?: SharedNamespaces
@@ -32,7 +38,8 @@ export interface TaskPlan {
 
 /**
  * Paths of existing namespaces that a container joins and that outlive it. An empty path means the
- * host's namespace. `network` is never empty, because the `host` network serves that purpose.
+ * host's namespace. `network` is never empty, because a container shares the host's network by
+ * attaching to the `host` network.
  */
 export type SharedNamespaces = {
   readonly [kind in 'network' | 'pid' | 'ipc' | 'uts' | 'cgroup']?: string
@@ -46,7 +53,7 @@ export interface InjectedFile {
   readonly gid: number
   readonly mode: number
   readonly content: Uint8Array
-  /** A secret must never be written to disk. */
+  /** Whether the file is a secret, which must never be written to disk. */
   readonly isSecret: boolean
 }
 
@@ -141,11 +148,17 @@ export interface Executor {
   readonly hasNetwork: boolean
   /** Why no better executor was chosen. Shown by `info` and `node inspect`. */
   readonly reason: string
-  /** Whether the files of a running task can change (`memory-files.ts`). */
+  /**
+   * Whether the files mounted into a running task can be replaced without restarting it
+   * (`memory-files.ts`).
+   */
   readonly canReload: boolean
   /** User operations on running tasks, such as exec, attach and pause. */
   readonly operations: TaskOperations
-  /** See `NodeDescription`. */
+  /**
+   * The isolation level that the operator would have to allow for new services to run on this node.
+   * See `NodeDescription`.
+   */
   readonly needs?: NodeDescription['executor']['needs']
   /** Sets up mounts, namespaces and configuration without starting the user's process. */
   prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void>

@@ -7,7 +7,7 @@ import { openExecutor } from './retrying-executor.ts'
 import type { Executor } from './executor.ts'
 
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }
-const timers = { backoffMinMs: 5, backoffMaxMs: 10 }
+const backoff = { backoffMinMs: 5, backoffMaxMs: 10 }
 
 test('a node that cannot run tasks keeps probing until a runtime works', async (t) => {
   let probes = 0
@@ -19,7 +19,7 @@ test('a node that cannot run tasks keeps probing until a runtime works', async (
       Promise.reject(new Error(`${name}: ${directory}`))
     return Promise.resolve({ name, hasNetwork: name !== 'none', remove } as Executor)
   }
-  await using executor = await openExecutor(components, choose, timers)
+  await using executor = await openExecutor(components, choose, backoff)
   t.is(executor.name, 'none')
   await t.throwsAsync(executor.remove('a'), { message: 'none: a' })
   while (executor.name === 'none') await sleep(1)

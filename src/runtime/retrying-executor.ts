@@ -1,7 +1,8 @@
 /**
- * Keeps probing on a node where no executor passed its test, so that the node recovers without a
- * daemon restart. The probe may have failed under the load of a boot, or a runtime may have been
- * installed since. Until one succeeds, the node still manages tasks that an earlier daemon started.
+ * Keeps probing on a node where no executor works, so that the node recovers without a daemon
+ * restart. The first probe may have failed because the machine was busy booting, or a runtime may
+ * have been installed since. Until a probe succeeds, the node still manages tasks that an earlier
+ * daemon started.
  */
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
@@ -18,7 +19,7 @@ import type {
 } from './executor.ts'
 
 /** Backoff between probes. A probe takes about a second on a small CPU. */
-const TIMERS: BackoffOptions = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
+const PROBE_BACKOFF: BackoffOptions = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
 
 /** Probes the host and returns the best executor that works. */
 type ExecutorFactory = () => Promise<Executor>
@@ -29,13 +30,16 @@ interface Components {
   readonly log: Logger
 }
 
-/** Returns an executor that delegates to `choose`'s result, retrying until that can run tasks. */
+/**
+ * Returns an executor that delegates to the one returned by `choose`. It keeps calling `choose` in
+ * the background until the result can run tasks.
+ */
 export async function openExecutor(
   components: Components,
   choose: ExecutorFactory,
-  timers: BackoffOptions = TIMERS,
+  backoff: BackoffOptions = PROBE_BACKOFF,
 ): Promise<Executor & AsyncDisposable> {
-  return new RetryingExecutor(components, { first: await choose(), choose, timers })
+  return new RetryingExecutor(components, { first: await choose(), choose, timers: backoff })
 }
 
 class RetryingExecutor implements Executor, AsyncDisposable {
@@ -45,17 +49,17 @@ class RetryingExecutor implements Executor, AsyncDisposable {
   constructor(
     components: Components,
     {
-      first,
+      first: initial,
       choose,
-      timers,
+      timers: backoff,
     }: {
       readonly first: Executor
       readonly choose: ExecutorFactory
       readonly timers: BackoffOptions
     },
   ) {
-    this.#delegate = first
-    this.#loop = new RetryLoop(components, timers, {
+    this.#delegate = initial
+    this.#loop = new RetryLoop(components, backoff, {
       isNeeded: () => this.name === 'none',
       attempt: async () => {
         try {
@@ -68,7 +72,7 @@ class RetryingExecutor implements Executor, AsyncDisposable {
           components.log.info({ executor: name, reason }, 'executor is available')
       },
     })
-    this.#loop.schedule(timers.backoffMinMs)
+    this.#loop.schedule(backoff.backoffMinMs)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

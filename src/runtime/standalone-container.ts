@@ -24,10 +24,10 @@ export interface DeviceMapping {
 /** Kernel limits that services do not support. Unset limits keep the kernel's default. */
 export interface KernelLimits {
   readonly cpuShares?: number | undefined
-  /** In microseconds. */
+  /** The CPU scheduling period, in microseconds. */
   readonly cpuPeriod?: number | undefined
   readonly cpuQuota?: number | undefined
-  /** A CPU list, such as `0-3,5`. */
+  /** The CPUs that the container may use, such as `0-3,5`. */
   readonly cpus?: string | undefined
   readonly memoryNodes?: string | undefined
   /** Limit on memory plus swap, in bytes; -1 means unlimited. */
@@ -40,13 +40,20 @@ export interface KernelLimits {
 /** The owner of a namespace that a container shares: the host, or the container with this ID. */
 export type SharedNamespace = 'host' | { readonly container: string }
 
-/** Settings that are available to standalone containers but not to services. */
+/**
+ * Settings that are available to standalone containers but not to services. `hasHostName` and
+ * `hasHostCgroups` mean that the container shares the host's UTS namespace and cgroup namespace,
+ * respectively.
+ */
 export interface StandaloneSettings {
   readonly isPrivileged?: boolean | undefined
   readonly devices?: readonly DeviceMapping[] | undefined
   /** Device cgroup rules, such as `c 1:3 rwm`. */
   readonly deviceRules?: readonly string[] | undefined
-  /** Close the container's stdin as soon as a client closes its own. */
+  /**
+   * Whether to close the container's stdin as soon as a client closes its own (Docker's
+   * `StdinOnce`).
+   */
   readonly endsInput?: boolean | undefined
   /** Size of /dev/shm in bytes. */
   readonly shmBytes?: number | undefined
@@ -56,7 +63,7 @@ export interface StandaloneSettings {
   readonly ipc?: SharedNamespace | undefined
   readonly hasHostName?: boolean | undefined
   readonly hasHostCgroups?: boolean | undefined
-  /** Replaces the default list. */
+  /** Paths to mask in the container. Replaces the default list. */
   readonly maskedPaths?: readonly string[] | undefined
   readonly readonlyPaths?: readonly string[] | undefined
   readonly annotations?: Readonly<Record<string, string>> | undefined
@@ -90,7 +97,7 @@ export interface ContainerCreateRequest {
   readonly local: StandaloneSettings
   readonly network: ContainerNetworkMode
   readonly restart: ContainerRestartPolicy
-  /** Remove the container and its anonymous volumes when it exits (`--rm`). */
+  /** Whether to remove the container and its anonymous volumes when it exits (`--rm`). */
   readonly isBrief: boolean
   /** Containers whose mounts this one inherits, as `NAME` or `NAME:ro`. */
   readonly volumesFrom: readonly string[]
@@ -101,7 +108,7 @@ export interface ContainerCreateRequest {
 /** A container's state, as Docker names it. */
 export type ContainerStatus = 'created' | 'running' | 'restarting' | 'exited' | 'removing'
 
-/** The state of a standalone container that its task does not cover. */
+/** The state of a standalone container, apart from what is already in its task. */
 export interface StandaloneContainerState extends Omit<ContainerCreateRequest, 'name' | 'spec'> {
   readonly status: ContainerStatus
   /** RFC 3339 timestamp; undefined if the container has never started. */

@@ -4,8 +4,8 @@
  * crash, the agent rebuilds its state from them and from the replica.
  *
  * `seenIndex` guards against a stale replica: after a restart, the store may not yet contain a task
- * that it contained before. A task is considered removed only when the store is at least as new as
- * the record.
+ * that it contained before. A task is considered removed only once the store's index has reached
+ * the record's `seenIndex`.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -28,17 +28,26 @@ export interface TaskRecord {
   readonly seenIndex: number
   /** The status that this node last observed. */
   readonly status: TaskStatus
-  /** For a local task, its predecessor's final status, which is reported together with it. */
+  /**
+   * For a task created by a local restart, the final status of the task that it replaces. The two
+   * are reported together.
+   */
   readonly predecessorStatus?: TaskStatus
-  /** For a local task, the restart delay in nanoseconds. */
+  /** For a task created by a local restart, the restart delay in nanoseconds. */
   readonly delayNs?: number
-  /** Wait for the delay before preparing the task, because its predecessor never ran. */
+  /**
+   * Whether the restart delay comes before the task is prepared. Set if the task's predecessor
+   * never ran.
+   */
   readonly isDelayedFirst?: boolean
-  /** The image's stop signal. Set once the task has been planned. */
+  /** The image's stop signal. Set once the task's `TaskPlan` has been built. */
   readonly imageStopSignal?: string
-  /** How to detect that the task is ready. Set once the task has been planned. */
+  /** How to detect that the task is ready. Set once the task's `TaskPlan` has been built. */
   readonly readiness?: Readiness
-  /** Stored so that it is available when the node boots without reaching any peer. */
+  /**
+   * The task's network attachment, stored so that it is available when the node boots without
+   * reaching any peer.
+   */
   readonly networking?: TaskNetworking
 }
 
@@ -60,7 +69,8 @@ export class TaskDirectories {
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const path = join(directory, 'task.json')
     const content = { version: RECORD_VERSION, ...record }
-    // Without a leader, only this record stops a finished task from running again after a reboot.
+    // Sync the record of a finished task. While there is no leader, only this record stops the task
+    // from running again after a reboot.
     const hasEnded = record.status.state === 'complete' || record.status.state === 'failed'
     if (hasEnded) await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
     else await writeJsonFile(path, content)
@@ -88,7 +98,10 @@ export class TaskDirectories {
   }
 }
 
-/** Checks only the version and the essential fields, because only this module writes the file. */
+/**
+ * Returns the record, or undefined if it is invalid. Checks only the version and the essential
+ * fields, because only this module writes the file.
+ */
 function decodeRecord(value: unknown): TaskRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   if (!('version' in value) || value.version !== RECORD_VERSION) return undefined

@@ -15,7 +15,10 @@ export const HEALTH_DEFAULTS = {
   retries: 3,
 } as const
 
-/** Longest delay that a timer supports. Durations from an image have not been validated. */
+/**
+ * Longest delay that a timer supports. Durations are capped at this value, because those from an
+ * image have not been validated.
+ */
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 const NANOSECONDS_PER_MS = 1e6
@@ -44,19 +47,25 @@ export function effectiveCheck(
 ): HealthCheck | undefined {
   const configured = spec ?? {}
   const inherited = image.healthcheck ?? {}
-  const argv = toArgv(nonEmpty(configured.Test) ?? nonEmpty(inherited.Test) ?? [], image.shell)
+  const argv = toArgv(
+    nonEmptyOrUndefined(configured.Test) ?? nonEmptyOrUndefined(inherited.Test) ?? [],
+    image.shell,
+  )
   if (argv === undefined) return undefined
-  const ms = (name: DurationName, fallback: number): number => {
-    const ns = positive(configured[name]) ?? positive(inherited[name])
+  const durationMs = (name: DurationName, fallback: number): number => {
+    const ns = positiveOrUndefined(configured[name]) ?? positiveOrUndefined(inherited[name])
     return ns === undefined ? fallback : Math.min(ns / NANOSECONDS_PER_MS, TIMER_MS_MAX)
   }
   return {
     argv,
-    intervalMs: ms('Interval', HEALTH_DEFAULTS.intervalMs),
-    timeoutMs: ms('Timeout', HEALTH_DEFAULTS.timeoutMs),
-    startPeriodMs: ms('StartPeriod', HEALTH_DEFAULTS.startPeriodMs),
-    startIntervalMs: ms('StartInterval', HEALTH_DEFAULTS.startIntervalMs),
-    retries: positive(configured.Retries) ?? positive(inherited.Retries) ?? HEALTH_DEFAULTS.retries,
+    intervalMs: durationMs('Interval', HEALTH_DEFAULTS.intervalMs),
+    timeoutMs: durationMs('Timeout', HEALTH_DEFAULTS.timeoutMs),
+    startPeriodMs: durationMs('StartPeriod', HEALTH_DEFAULTS.startPeriodMs),
+    startIntervalMs: durationMs('StartInterval', HEALTH_DEFAULTS.startIntervalMs),
+    retries:
+      positiveOrUndefined(configured.Retries) ??
+      positiveOrUndefined(inherited.Retries) ??
+      HEALTH_DEFAULTS.retries,
   }
 }
 
@@ -71,10 +80,10 @@ function toArgv(
   return kind === 'CMD-SHELL' ? [...shell, ...args] : undefined
 }
 
-function nonEmpty(test: readonly string[] | undefined): readonly string[] | undefined {
+function nonEmptyOrUndefined(test: readonly string[] | undefined): readonly string[] | undefined {
   return test === undefined || test.length === 0 ? undefined : test
 }
 
-function positive(value: number | undefined): number | undefined {
+function positiveOrUndefined(value: number | undefined): number | undefined {
   return value === undefined || value <= 0 ? undefined : value
 }

@@ -1,9 +1,9 @@
 /**
  * Decides when a task is ready, so that no connection is routed to a program that is not answering
  * yet. If the task has a health check, the check decides. Otherwise the task must listen on all its
- * published ports or, if it is on a network, on one of the ports that its image exposes. One is
- * enough because many images expose ports that they open only on request. A task with none of these
- * is ready as soon as it has started.
+ * published ports. If it publishes none but is on a network, it must listen on one of the ports
+ * that its image exposes. One is enough because many images expose ports that they open only on
+ * request. A task with no health check and no such ports is ready as soon as it has started.
  */
 import type { ReadyImage } from '../../image/ports.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -16,7 +16,7 @@ export interface ServedPort {
   readonly port: number
 }
 
-/** Ports to wait for. */
+/** Ports to wait for. `enough` says whether the task must listen on all of them or on any one. */
 export interface ListenCondition {
   readonly ports: readonly ServedPort[]
   readonly enough: 'all' | 'any'

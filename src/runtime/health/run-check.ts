@@ -37,7 +37,7 @@ export interface CheckCommand {
 export async function runCheck(clock: Clock, command: CheckCommand): Promise<CheckResult> {
   let child
   try {
-    child = start(command)
+    child = spawnCheck(command)
   } catch (error) {
     return { exitCode: undefined, output: errorText(error), hasExited: () => true }
   }
@@ -55,7 +55,8 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
   )
   if (reason === undefined) {
     const { exitCode, startError } = await exited
-    // If the event loop stalled, the timer fires before the buffered output has been read.
+    // If the event loop stalled, the timer fires before the buffered output has been read, so yield
+    // once more to read it.
     if (!(await settlesWithin(clock, output.closed, DRAIN_MS))) await setImmediate()
     if (group !== undefined) killOrphanedGroup(group)
     await command.sweep?.()
@@ -70,7 +71,7 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
 }
 
 /** @throws TypeError if the arguments cannot be passed to a program */
-function start(command: CheckCommand): ChildProcess {
+function spawnCheck(command: CheckCommand): ChildProcess {
   const [file = '', ...args] = command.argv
   return spawn(file, args, {
     // In its own session, the check can be killed as a group and does not receive our signals.

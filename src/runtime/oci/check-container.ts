@@ -3,10 +3,10 @@
  * `process` section (user, capabilities, environment, directory, limits) with the check's
  * arguments.
  *
- * Runtimes run a check in a new session and do not report its ID. Every check therefore carries a
- * marker in its environment, and all marked processes in the container are killed when the check
- * ends. The runtime writes a file on tmpfs when a check starts, so that a check that outlived its
- * daemon is killed before the next one runs.
+ * Runtimes run a check in a new session and do not report the session's ID. Every check therefore
+ * carries a marker in its environment, and all marked processes in the container are killed when
+ * the check ends. The runtime writes a PID file on tmpfs when a check starts. If that file is still
+ * there before the next check, the previous one outlived its daemon and is killed first.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
@@ -69,7 +69,7 @@ export async function checkContainer(
   return result
 }
 
-/** Removes the file of a check that outlived its daemon. The container must already be gone. */
+/** Removes the PID file of a check that outlived its daemon. The container must already be gone. */
 export async function removeCheckFile(runtime: OciRuntime, id: string): Promise<void> {
   await rm(checkPidFile(runtime, id), { force: true })
 }

@@ -138,16 +138,17 @@ function conmonArguments(
     `--log-size-max=${logBytesMax}`,
     '--log-level=error',
     '--no-sync-log',
-    ...syncAfterExit(files),
+    ...syncOnExitArguments(files),
     '--full-attach',
   ]
 }
 
 /**
- * conmon does not sync the exit file, and the daemon may be down when the container exits. Flushing
- * the whole file system also saves the files that a job wrote before it reported success.
+ * Returns the conmon arguments that run `sync` when the container exits. conmon does not sync the
+ * exit file itself, and the daemon may be down at that point. Flushing the whole file system also
+ * saves the files that a job wrote before it reported success.
  */
-function syncAfterExit({ directory }: TaskFiles): string[] {
+function syncOnExitArguments({ directory }: TaskFiles): string[] {
   const args = ['-f', dirname(directory)].map((arg) => `--exit-command-arg=${arg}`)
   return [`--exit-command=${findTool('sync') ?? '/bin/sync'}`, ...args]
 }

@@ -1,4 +1,7 @@
-/** Values that an earlier release accepted, or that a template produced, cannot add lines. */
+/**
+ * A value containing a newline must not add lines to these files. Such a value may have been
+ * accepted by an earlier release or produced by a template.
+ */
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

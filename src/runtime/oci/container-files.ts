@@ -23,9 +23,9 @@ ff02::2\tip6-allrouters
 /** Writes the files and returns their mounts. */
 export async function writeContainerFiles(plan: TaskPlan): Promise<OciMount[]> {
   const contents = {
-    hosts: await hostsFile(plan),
+    hosts: await buildHostsFile(plan),
     hostname: `${safeHostname(plan.hostname)}\n`,
-    'resolv.conf': await resolverFile(plan),
+    'resolv.conf': await buildResolvConf(plan),
   }
   return Promise.all(
     Object.entries(contents).map(async ([name, content]) => {
@@ -46,27 +46,27 @@ export async function replaceNameservers(
   const before = await readTextFile(path)
   if (before === undefined) return
   const after =
-    resolverLines({ Nameservers: servers }) + before.replaceAll(/^nameserver .*\n/gm, '')
+    formatResolverLines({ Nameservers: servers }) + before.replaceAll(/^nameserver .*\n/gm, '')
   if (after !== before) await writeFile(path, after)
 }
 
 /**
- * Builds resolv.conf. On the host network, this is the host's file, which may list loopback
- * servers, with the spec's overrides. On other networks it lists the plan's resolver, which
- * forwards to the spec's servers, and the host's search domains. A name is first looked up as it
- * is, so that `web` resolves to the swarm's service.
+ * Builds resolv.conf. On the host network, this is the host's file (which may list loopback
+ * servers) with the spec's overrides applied. On other networks, the file lists the host's search
+ * domains and the plan's resolver, which forwards to the spec's servers. With `ndots:0`, a name is
+ * tried without the search domains first, so that `web` resolves to the swarm's service.
  */
-async function resolverFile(plan: TaskPlan): Promise<string> {
+async function buildResolvConf(plan: TaskPlan): Promise<string> {
   const { Nameservers: servers = [], ...dnsOptions } = plan.task.spec.ContainerSpec.DNSConfig ?? {}
   const host = (await readTextFile('/etc/resolv.conf')) ?? ''
   if (!isOnHostNetwork(plan.task)) {
     const Nameservers = plan.networking?.nameservers ?? []
-    if (dnsOptions.Search !== undefined) return resolverLines({ ...dnsOptions, Nameservers })
+    if (dnsOptions.Search !== undefined) return formatResolverLines({ ...dnsOptions, Nameservers })
     const { Options: options = [] } = dnsOptions
     const Search = searchDomains(host)
     const needsNdots = Search.length > 0 && !options.some((option) => option.startsWith('ndots:'))
     const Options = needsNdots ? [...options, 'ndots:0'] : options
-    return resolverLines({ Nameservers, Search, Options })
+    return formatResolverLines({ Nameservers, Search, Options })
   }
   const hostLines = host.split('\n').filter((line) => {
     const isReplaced =
@@ -76,7 +76,7 @@ async function resolverFile(plan: TaskPlan): Promise<string> {
   })
   return (
     hostLines.map((line) => `${line}\n`).join('') +
-    resolverLines({ ...dnsOptions, Nameservers: servers })
+    formatResolverLines({ ...dnsOptions, Nameservers: servers })
   )
 }
 
@@ -86,7 +86,7 @@ export function searchDomains(text: string): readonly string[] {
   return (lines.at(-1)?.[1] ?? '').split(/\s+/).filter((domain) => domain !== '' && domain !== '.')
 }
 
-function resolverLines(config: DnsConfig): string {
+function formatResolverLines(config: DnsConfig): string {
   const servers = (config.Nameservers ?? []).filter(isOneLine)
   const search = (config.Search ?? []).filter(isOneLine)
   const options = (config.Options ?? []).filter(isOneLine)
@@ -98,7 +98,7 @@ function resolverLines(config: DnsConfig): string {
 }
 
 /** Builds the hosts file. On the host network, it includes the host's entries. */
-async function hostsFile(plan: TaskPlan): Promise<string> {
+async function buildHostsFile(plan: TaskPlan): Promise<string> {
   const hosts = plan.task.spec.ContainerSpec.Hosts ?? []
   const extra = hosts.filter(isOneLine).map((line) => `${line}\n`)
   if (isOnHostNetwork(plan.task)) {
