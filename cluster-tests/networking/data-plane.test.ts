@@ -1,8 +1,8 @@
 /**
  * Tests the kernel data plane with real daemons and containers, using three simulated hosts and an
- * external client. It uses IPVS if the kernel has it, and nftables otherwise. Requests come from
- * everywhere that real ones do: outside, a host, containers on the same and on another network, and
- * a replica that reaches itself.
+ * external client. It uses IPVS if the kernel has it, and nftables otherwise. Requests are sent
+ * from every realistic source: an external client, a host, containers on the same network and on
+ * another network, and a replica of the target service itself.
  */
 import { execFile } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -47,8 +47,8 @@ async function sendRequests(namespace: string, url: string, times: number): Prom
   return { ok, failed }
 }
 
-/** Sends requests from the external client to a host until it is stopped. */
-function load(
+/** Sends requests from the external client to a host until `stop` is called. */
+function startLoad(
   hosts: TestHosts,
   host: number,
 ): { stop(): Promise<{ sent: number; failed: number }> } {
@@ -90,7 +90,10 @@ interface SampleTasks {
   readonly apiTask: TaskJson
 }
 
-async function checkNames(t: ExecutionContext, { webTask, apiTask }: SampleTasks): Promise<void> {
+async function checkNameResolution(
+  t: ExecutionContext,
+  { webTask, apiTask }: SampleTasks,
+): Promise<void> {
   const [vip = ''] = resolve(webTask, 'web')
   const results = await sendRequests(namespaceOf(webTask), `http://${vip}/`, 6 * REPLICAS)
   t.is(results.failed, 0, 'a replica must reach its service, including itself')
@@ -159,7 +162,7 @@ kernelTest('containers, hosts and external clients reach services and nothing el
   }
   t.is((await sendRequests(hosts.names[0] ?? '', `http://127.0.0.1:${PORT}/`, 5)).failed, 0)
 
-  await checkNames(t, { webTask, dbTask, apiTask })
+  await checkNameResolution(t, { webTask, dbTask, apiTask })
   await checkIsolation(t, hosts, { webTask, dbTask, apiTask })
 
   for (const daemon of swarm.daemons.slice(1)) await skeinOk(daemon, 'swarm', 'leave', '--force')
@@ -209,7 +212,7 @@ kernelTest('no request fails during scaling, updates, drains and daemon restarts
     return true
   })
 
-  const clients = [0, 1, 2].map((host) => load(hosts, host))
+  const clients = [0, 1, 2].map((host) => startLoad(hosts, host))
   await skeinOk(first, 'service', 'scale', '--detach', 'web=6')
   await swarm.untilRunning(first, 6, 60_000)
   await skeinOk(first, 'service', 'scale', '--detach', 'web=3')

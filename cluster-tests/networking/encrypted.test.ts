@@ -74,10 +74,9 @@ async function sendDatagram(from: TaskJson, to: TaskJson, text: string): Promise
 /** Sends the network's marker between its tasks over every kind of path. */
 async function exchangeMarkers(t: ExecutionContext, swarm: HostSwarm, name: 'safe' | 'open') {
   const [task, other] = await untilTaskPair(swarm, `on-${name}`)
-  const [virtual = ''] = resolve(task, `on-${name}`)
+  const [vip = ''] = resolve(task, `on-${name}`)
   t.is(resolve(task, `tasks.on-${name}`).length, 2)
-  for (let count = 0; count < REQUESTS; count += 1)
-    t.true(sendText(task, virtual, MARKERS[name]), virtual)
+  for (let count = 0; count < REQUESTS; count += 1) t.true(sendText(task, vip, MARKERS[name]), vip)
   t.true(sendText(other, addressOf(task), MARKERS[name]))
   t.is(await sendDatagram(task, other, MARKERS[name]), MARKERS[name])
 }

@@ -1,4 +1,6 @@
-/** Edge cases of published ports: ports that another program holds, and many concurrent clients. */
+/**
+ * Edge cases of published ports: ports that another program is using, and many concurrent clients.
+ */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
@@ -11,7 +13,7 @@ import { nodeIdOf } from '../harness/web.ts'
 const PORT = 8_071
 
 test.serial(
-  'a task fails with a clear error while its port is in use, and starts once it is free',
+  'a task fails with a clear error while its port is in use, and starts once the port is free',
   async (t) => {
     await using swarm = new TestSwarm(1, 119)
     const node = swarm.node(0)

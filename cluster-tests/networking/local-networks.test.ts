@@ -7,7 +7,7 @@ import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** Fetches the page from the host `store` and serves it. */
-const RELAY = `mkdir /tmp/w; until wget -qO /tmp/w/index.html http://store/; do sleep 0.1; done; exec httpd -f -p 80 -h /tmp/w`
+const RELAY_SCRIPT = `mkdir /tmp/w; until wget -qO /tmp/w/index.html http://store/; do sleep 0.1; done; exec httpd -f -p 80 -h /tmp/w`
 
 testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
   'containers on a node-local network resolve each other and publish ports, even after a crash',
@@ -17,7 +17,7 @@ testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
     await swarm.start()
     await swarm.loadImage()
     const node = swarm.node(0)
-    const ok = async (...args: readonly string[]): Promise<string> => {
+    const dockerOk = async (...args: readonly string[]): Promise<string> => {
       const { code, stdout, stderr } = await docker(node, ...args)
       t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}\n${swarm.logs()}`)
       return stdout.trim()
@@ -33,10 +33,10 @@ testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
         return (await reply?.text()) === expected
       })
     }
-    await ok('network', 'create', '--label', 'a=b', 'front')
+    await dockerOk('network', 'create', '--label', 'a=b', 'front')
     const db = ['--name', 'db', '--hostname', 'db', '--network-alias', 'store']
-    await ok('run', '-d', ...db, '--network', 'front', IMAGE)
-    await ok(
+    await dockerOk('run', '-d', ...db, '--network', 'front', IMAGE)
+    await dockerOk(
       'run',
       '-d',
       '--name',
@@ -48,16 +48,16 @@ testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
       IMAGE,
       'sh',
       '-c',
-      RELAY,
+      RELAY_SCRIPT,
     )
-    const port = (await ok('port', 'web', '80')).split('\n')[0]?.split(':').at(-1) ?? ''
+    const port = (await dockerOk('port', 'web', '80')).split('\n')[0]?.split(':').at(-1) ?? ''
     await untilResponse(`127.0.0.1:${port}`, 'replica db on unknown\n')
 
     const names = '{{range .Containers}}{{.Name}} {{end}}'
-    t.deepEqual((await ok('network', 'inspect', '-f', names, 'front')).split(' ').toSorted(), [
-      'db',
-      'web',
-    ])
+    t.deepEqual(
+      (await dockerOk('network', 'inspect', '-f', names, 'front')).split(' ').toSorted(),
+      ['db', 'web'],
+    )
     t.regex(await expectFailure('network', 'rm', 'front'), /network front has active endpoints/)
     t.regex(
       await expectFailure('run', '-d', '--name', 'late', '-p', `${port}:80`, IMAGE),
@@ -68,9 +68,9 @@ testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
     await node.start()
     await untilResponse(`127.0.0.1:${port}`, 'replica db on unknown\n')
 
-    await ok('network', 'create', 'back')
-    await ok('network', 'connect', '--alias', 'store', 'back', 'db')
-    await ok(
+    await dockerOk('network', 'create', 'back')
+    await dockerOk('network', 'connect', '--alias', 'store', 'back', 'db')
+    await dockerOk(
       'run',
       '-d',
       '--name',
@@ -82,13 +82,13 @@ testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
       IMAGE,
       'sh',
       '-c',
-      RELAY,
+      RELAY_SCRIPT,
     )
-    await untilResponse(await ok('port', 'other', '80'), 'replica db on unknown\n')
-    await ok('network', 'disconnect', 'back', 'db')
-    t.is(await ok('network', 'inspect', '-f', names, 'back'), 'other')
-    await ok('rm', '-f', 'web', 'other', 'db', 'late')
-    t.deepEqual((await ok('network', 'prune', '-f')).split('\n').slice(1).toSorted(), [
+    await untilResponse(await dockerOk('port', 'other', '80'), 'replica db on unknown\n')
+    await dockerOk('network', 'disconnect', 'back', 'db')
+    t.is(await dockerOk('network', 'inspect', '-f', names, 'back'), 'other')
+    await dockerOk('rm', '-f', 'web', 'other', 'db', 'late')
+    t.deepEqual((await dockerOk('network', 'prune', '-f')).split('\n').slice(1).toSorted(), [
       'back',
       'front',
     ])
@@ -101,12 +101,12 @@ testRequiring('docker', 'root', 'namespaces', 'nftables').serial(
     t.timeout(300_000)
     await using swarm = new TestSwarm(2, 96)
     await swarm.start()
-    const on = (index: number) => async (line: string) => {
+    const dockerOn = (index: number) => async (line: string) => {
       const { code, stdout, stderr } = await docker(swarm.node(index), ...line.split(' '))
       if (code !== 0) throw new Error(`${line}: ${stderr}`)
       return stdout.trim()
     }
-    const [onFirst, onSecond] = [on(0), on(1)]
+    const [onFirst, onSecond] = [dockerOn(0), dockerOn(1)]
     await onFirst('network create --label a=b early')
     await swarm.form(2)
     await swarm.loadImage()

@@ -27,38 +27,38 @@ async function untilTasks(daemon: Daemon, service: string, count = 2): Promise<T
   })
 }
 
-function inside(task: TaskJson | undefined, ...command: readonly string[]): string {
+function runInTask(task: TaskJson | undefined, ...command: readonly string[]): string {
   return runInside(`skein-${task?.ID}`, ...command)
 }
 
 /** Returns the IPv4 address of a task's device. */
 function addressOn(task: TaskJson | undefined, device: string): string {
-  const text = inside(task, 'ip', '-4', '-o', 'addr', 'show', 'dev', device)
+  const text = runInTask(task, 'ip', '-4', '-o', 'addr', 'show', 'dev', device)
   return /inet (\S+)\//.exec(text)?.[1] ?? ''
 }
 
 /** Whether a web server at this address responds to the task. */
 function responds(task: TaskJson | undefined, address: string): boolean {
   try {
-    inside(task, 'curl', '-s', '-m', '3', '-o', '/dev/null', `http://${address}/`)
+    runInTask(task, 'curl', '-s', '-m', '3', '-o', '/dev/null', `http://${address}/`)
     return true
   } catch {
     return false
   }
 }
 
-function resolved(task: TaskJson | undefined, name: string): string[] {
+function resolveSorted(task: TaskJson | undefined, name: string): string[] {
   return resolve(defined(task, 'the task'), name).toSorted()
 }
 
 /** Forms a swarm with one manager and a worker on each remaining host. */
-function start(hosts: TestHosts): Promise<HostSwarm> {
+function startSwarm(hosts: TestHosts): Promise<HostSwarm> {
   return HostSwarm.formed(hosts, hosts.names.length, { managers: 1 })
 }
 
 kernelTest('tasks on two hosts communicate over a shared parent device', async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 2)
-  await using swarm = await start(hosts)
+  await using swarm = await startSwarm(hosts)
   const first = swarm.node(0)
   const kinds = [
     ['lan', 'macvlan', '192.168.71.0/24', 'macvlan_mode=bridge'],
@@ -103,9 +103,9 @@ kernelTest('tasks on two hosts communicate over a shared parent device', async (
     )
     t.true(responds(one, remoteAddress), `${driver}: ${localAddress} → ${remoteAddress}`)
     t.true(responds(secondTask, localAddress), `${driver}: ${remoteAddress} → ${localAddress}`)
-    t.deepEqual(resolved(one, `tasks.on-${name}`), [localAddress, remoteAddress].toSorted())
-    t.regex(inside(one, 'ip', 'link', 'show', 'eth1'), /mtu 1300/)
-    t.notRegex(inside(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
+    t.deepEqual(resolveSorted(one, `tasks.on-${name}`), [localAddress, remoteAddress].toSorted())
+    t.regex(runInTask(one, 'ip', 'link', 'show', 'eth1'), /mtu 1300/)
+    t.notRegex(runInTask(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
     await skeinOk(first, 'service', 'rm', `on-${name}`)
   }
 })
@@ -114,7 +114,7 @@ kernelTest(
   'bridge, host and none networks work, and a task can join several networks',
   async (t) => {
     using hosts = new TestHosts(PREFIX, '172.31.84', 2)
-    await using swarm = await start(hosts)
+    await using swarm = await startSwarm(hosts)
     const first = swarm.node(0)
     for (const [name, driver] of [
       ['near', 'bridge'],
@@ -129,13 +129,13 @@ kernelTest(
     await skeinOk(first, ...CREATE, '--name', 'bare', '--network', 'host', IMAGE)
     const [a, b] = [await untilTasks(first, 'a'), await untilTasks(first, 'b')]
     const [localB, remoteB] = [addressOn(b[0], 'eth0'), addressOn(b[1], 'eth0')]
-    t.deepEqual(resolved(a[0], 'b'), [localB], 'a bridge network must be local to its node')
+    t.deepEqual(resolveSorted(a[0], 'b'), [localB], 'a bridge network must be local to its node')
     t.true(responds(a[0], localB))
     t.false(responds(a[0], remoteB))
-    t.deepEqual(resolved(b[0], 'tasks.b.wide'), [localB, remoteB].toSorted())
+    t.deepEqual(resolveSorted(b[0], 'tasks.b.wide'), [localB, remoteB].toSorted())
     t.true(responds(b[0], remoteB), 'the overlay network must span both nodes')
-    t.is(resolved(b[0], 'b.wide').length, 1)
-    t.deepEqual(resolved(a[0], 'b.wide'), [], 'a name on another network must not resolve')
+    t.is(resolveSorted(b[0], 'b.wide').length, 1)
+    t.deepEqual(resolveSorted(a[0], 'b.wide'), [], 'a name on another network must not resolve')
 
     const [alone] = await untilTasks(first, 'alone')
     const pid = String(alone?.Status.ContainerStatus?.PID)
@@ -154,7 +154,7 @@ kernelTest(
 )
 
 kernelTest(
-  'ports respond everywhere when a node has no data plane, and a warning is shown',
+  'published ports work on all nodes when one has no data plane, and a warning is shown',
   async (t) => {
     using hosts = new TestHosts(PREFIX, '172.31.84', 2)
     await using swarm = new HostSwarm(hosts, 2, [{}, { env: { SKEIN_BALANCER: 'userspace' } }])
@@ -186,7 +186,7 @@ kernelTest(
 
 kernelTest('the daemon warns about host conditions that break networking (long)', async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
-  await using swarm = await start(hosts)
+  await using swarm = await startSwarm(hosts)
   const first = swarm.node(0)
   const untilWarning = (text: RegExp | undefined): Promise<boolean> =>
     until(`a warning matching ${String(text)}`, async () => {
@@ -217,7 +217,7 @@ kernelTest('the daemon warns about host conditions that break networking (long)'
 
 kernelTest("a missing parent device is reported in the task's status (long)", async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
-  await using swarm = await start(hosts)
+  await using swarm = await startSwarm(hosts)
   const first = swarm.node(0)
   const range = ['--subnet', '192.168.73.0/24', '-o', 'parent=eth7']
   await skeinOk(first, 'network', 'create', '-d', 'macvlan', ...range, 'lost')
