@@ -6,7 +6,7 @@ export default {
   files: [
     'cluster-tests/**/*.test.ts',
     '!cluster-tests/on-demand/**',
-    // This one runs with the unit tests.
+    // This file runs with the unit tests.
     '!cluster-tests/docker-answers/recorded.test.ts',
   ],
   environmentVariables: countSkips(),

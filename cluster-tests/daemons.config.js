@@ -1,4 +1,5 @@
-// Tests with daemons on this machine, except those that `npm test` or another extended test runs.
+// Tests that start daemons on this machine, except those that are already run by `npm test` or by
+// another extended test.
 import all from './ava.config.js'
 import emulated from './emulated.config.js'
 import guests from './guests.config.js'

@@ -1,7 +1,7 @@
 /** The client side of the benchmark's key-value protocol. */
 import { connect, type Socket } from 'node:net'
 import type { Reply, Client } from './client.ts'
-import { OPERATION, OUTCOME, frame, frameParser, putCommand } from './kv-protocol.ts'
+import { OPERATION, OUTCOME, encodeFrame, createFrameParser, encodePut } from './kv-protocol.ts'
 
 /** A connection to one raft-ts server. */
 export class KvClient implements Client {
@@ -17,7 +17,7 @@ export class KvClient implements Client {
     this.#socket.on('close', () => this.#onClose())
     this.#socket.on(
       'data',
-      frameParser((id, outcome, content) => {
+      createFrameParser((id, outcome, content) => {
         const done = this.#pending.get(id)
         this.#pending.delete(id)
         const hint = content[0]
@@ -33,7 +33,7 @@ export class KvClient implements Client {
   }
 
   put(key: Uint8Array, value: Uint8Array, done: (reply: Reply) => void): void {
-    this.#send(OPERATION.put, putCommand(key, value), done)
+    this.#send(OPERATION.put, encodePut(key, value), done)
   }
 
   get(key: Uint8Array, done: (reply: Reply) => void): void {
@@ -61,7 +61,7 @@ export class KvClient implements Client {
     this.#nextId = (this.#nextId + 1) >>> 0
     this.#pending.set(id, done)
     if (this.#queue.length === 0) setImmediate(() => this.#flush())
-    this.#queue.push(frame(id, operation, content))
+    this.#queue.push(encodeFrame(id, operation, content))
   }
 
   #flush(): void {

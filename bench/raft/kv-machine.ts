@@ -4,7 +4,7 @@
  * times larger than the value. A separate buffer would use three times the value's size.
  */
 import type { CommittedEntry, StateMachine } from '../../src/raft/index.ts'
-import { frame, frameParser, parsePut, putCommand } from './kv-protocol.ts'
+import { encodeFrame, createFrameParser, parsePut, encodePut } from './kv-protocol.ts'
 
 /** Size of a snapshot chunk. */
 const CHUNK_BYTES = 256 * 1024
@@ -28,8 +28,8 @@ export class KvMachine implements StateMachine<undefined> {
     let parts: Buffer[] = []
     let size = 0
     for (const [key, value] of view) {
-      const command = putCommand(Buffer.from(key, 'latin1'), Buffer.from(value, 'latin1'))
-      const part = frame(0, 0, command)
+      const command = encodePut(Buffer.from(key, 'latin1'), Buffer.from(value, 'latin1'))
+      const part = encodeFrame(0, 0, command)
       parts.push(part)
       size += part.length
       if (size < CHUNK_BYTES) continue
@@ -42,7 +42,7 @@ export class KvMachine implements StateMachine<undefined> {
 
   async restore(source: AsyncIterable<Uint8Array>): Promise<void> {
     const values = new Map<string, string>()
-    const parse = frameParser((_id, _code, content) => {
+    const parse = createFrameParser((_id, _code, content) => {
       values.set(...parsePut(content))
     })
     for await (const chunk of source) parse(Buffer.from(chunk))

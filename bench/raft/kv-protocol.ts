@@ -11,7 +11,11 @@ const HEADER_BYTES = 9
 const KEY_LENGTH_BYTES = 2
 
 /** Encodes a frame. */
-export function frame(id: number, code: number, content: Uint8Array = new Uint8Array()): Buffer {
+export function encodeFrame(
+  id: number,
+  code: number,
+  content: Uint8Array = new Uint8Array(),
+): Buffer {
   const bytes = Buffer.allocUnsafe(HEADER_BYTES + content.length)
   bytes.writeUInt32BE(HEADER_BYTES - 4 + content.length)
   bytes.writeUInt32BE(id, 4)
@@ -21,7 +25,7 @@ export function frame(id: number, code: number, content: Uint8Array = new Uint8A
 }
 
 /** Encodes the command that sets `key` to `value`. */
-export function putCommand(key: Uint8Array, value: Uint8Array): Buffer {
+export function encodePut(key: Uint8Array, value: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(KEY_LENGTH_BYTES + key.length + value.length)
   bytes.writeUInt16BE(key.length)
   bytes.set(key, KEY_LENGTH_BYTES)
@@ -37,7 +41,7 @@ export function parsePut(command: Uint8Array): readonly [string, string] {
 }
 
 /** Returns a stream parser that calls `onFrame` for each frame. `content` is a view, not a copy. */
-export function frameParser(
+export function createFrameParser(
   onFrame: (id: number, code: number, content: Buffer) => void,
 ): (chunk: Buffer) => void {
   let unparsed: Buffer = Buffer.alloc(0)

@@ -26,7 +26,7 @@ import {
   type Transport,
 } from '../../src/raft/index.ts'
 import { KvMachine } from './kv-machine.ts'
-import { OPERATION, OUTCOME, frame, frameParser } from './kv-protocol.ts'
+import { OPERATION, OUTCOME, encodeFrame, createFrameParser } from './kv-protocol.ts'
 import { SlowStore } from './slow-store.ts'
 
 export interface ServerSettings {
@@ -68,17 +68,18 @@ async function openTransport(): Promise<Transport> {
     const { nodeId, peerId } = nodeKey(seed)
     return { nodeId, peerId, addresses: [`/ip4/127.0.0.1/tcp/${peerPorts[n]}`] }
   })
-  const parts = { clock: systemClock, log: silentLogger }
+  const baseComponents = { clock: systemClock, log: silentLogger }
   const membership = { version: LATEST_FORMAT, nodeId: id, rootPublicKey: '', members }
   const store = new Store()
-  const proofs = new ManagerProofs({ ...parts, store, mesh }, membership)
+  const proofs = new ManagerProofs({ ...baseComponents, store, mesh }, membership)
   const formats = new MemberFormats({ mesh, store }, id)
   const term = (): number => raft.term
-  const histories = new HistoryWatch({ ...parts, store, formats, term })
+  const histories = new HistoryWatch({ ...baseComponents, store, formats, term })
   const transport = new RaftTransport({ mesh, log: silentLogger })
   mesh.setMembers(members)
-  // Use the same gate as Skein's members, which accept only managers as leaders.
-  return new AuthorityGate({ ...parts, transport, proofs, formats, histories, term })
+  // Wrap the transport in the same `AuthorityGate` as Skein's members, which accept only managers
+  // as leaders.
+  return new AuthorityGate({ ...baseComponents, transport, proofs, formats, histories, term })
 }
 
 function openLog(): LogStore {
@@ -144,7 +145,7 @@ async function waitForLeader(isKnown: () => boolean): Promise<void> {
 class Client {
   readonly #socket: Socket
   #replies: Buffer[] = []
-  /** Reads received in this turn, which share one read index. */
+  /** Reads received in this turn of the event loop. They share one read index. */
   #reads: { readonly id: number; readonly key: string }[] = []
 
   constructor(socket: Socket) {
@@ -153,7 +154,9 @@ class Client {
     socket.on('error', () => socket.destroy())
     socket.on(
       'data',
-      frameParser((request, operation, content) => this.#onRequest(request, operation, content)),
+      createFrameParser((request, operation, content) =>
+        this.#onRequest(request, operation, content),
+      ),
     )
   }
 
@@ -161,7 +164,7 @@ class Client {
     if (operation === OPERATION.put) {
       // Copy into Node's buffer pool. A dedicated buffer would cost more than the command itself.
       raft.apply(Buffer.from(content)).then(
-        () => this.#reply(frame(request, OUTCOME.ok)),
+        () => this.#reply(encodeFrame(request, OUTCOME.ok)),
         (error: unknown) => void this.#fail(request, error),
       )
     } else if (operation === OPERATION.get) {
@@ -169,13 +172,13 @@ class Client {
       this.#reads.push({ id: request, key: content.toString('latin1') })
     } else if (operation === OPERATION.transfer) {
       raft.transferLeadership().then(
-        () => this.#reply(frame(request, OUTCOME.ok)),
+        () => this.#reply(encodeFrame(request, OUTCOME.ok)),
         (error: unknown) => void this.#fail(request, error),
       )
     } else {
       const leader = raft.leader === undefined ? -1 : ids.indexOf(raft.leader)
       const status = JSON.stringify({ ...raft.stats(), leader, number: settings.number, logWrites })
-      this.#reply(frame(request, OUTCOME.ok, Buffer.from(status)))
+      this.#reply(encodeFrame(request, OUTCOME.ok, Buffer.from(status)))
     }
   }
 
@@ -184,16 +187,16 @@ class Client {
     this.#reads = []
     try {
       await raft.waitApplied(await raft.readIndex())
-      for (const read of reads) this.#reply(frame(read.id, OUTCOME.ok, machine.get(read.key)))
+      for (const read of reads) this.#reply(encodeFrame(read.id, OUTCOME.ok, machine.get(read.key)))
     } catch (error) {
       for (const read of reads) void this.#fail(read.id, error)
     }
   }
 
   async #fail(request: number, error: unknown): Promise<void> {
-    // UNAVAILABLE means that a leadership transfer is in progress, so the request had no effect
-    // either. The rejection names the new leader, because a client that keeps retrying here would
-    // delay the transfer.
+    // UNAVAILABLE means that a leadership transfer is in progress, so, as with NOT_LEADER, the
+    // request had no effect. The rejection names the new leader, because a client that keeps
+    // retrying on this server would delay the transfer.
     const isTransferring = isSwarmError(error, 'UNAVAILABLE')
     const shouldRedirect = isTransferring || isSwarmError(error, 'NOT_LEADER')
     if (shouldRedirect) {
@@ -203,13 +206,14 @@ class Client {
     }
     const outcome = shouldRedirect ? OUTCOME.notLeader : OUTCOME.failed
     const leader = raft.leader === undefined ? -1 : ids.indexOf(raft.leader)
-    this.#reply(frame(request, outcome, Buffer.from([leader & 0xff])))
+    this.#reply(encodeFrame(request, outcome, Buffer.from([leader & 0xff])))
   }
 
   #reply(reply: Buffer): void {
     this.#replies.push(reply)
     if (this.#replies.length > 1) return
-    // Send a single reply immediately. If there are several, wait for the rest of this turn's.
+    // If there is only one reply, send it immediately. If there are several, wait for the end of
+    // this turn of the event loop and send them together.
     queueMicrotask(() => {
       if (this.#replies.length === 1) this.#flush()
       else setImmediate(() => this.#flush())

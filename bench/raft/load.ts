@@ -1,5 +1,5 @@
 /**
- * The load generator, which runs as a separate process and measures closed loops, failovers and
+ * The load generator, which runs as a separate process and measures closed-loop load, failovers and
  * leadership transfers. It receives one command at a time over IPC and replies with the result.
  */
 import { readFileSync } from 'node:fs'
@@ -78,7 +78,10 @@ const MULTI_CONNECTION_THRESHOLD = 64
 const MULTI_CONNECTION_COUNT = 4
 const PROBE_MS = 15
 const TRANSFER_IN_FLIGHT = 16
-/** Gaps later than this after a transfer are caused by the machine, not by the transfer. */
+/**
+ * How long measurement continues after a transfer. Any later gap is caused by the machine, not by
+ * the transfer.
+ */
 const SETTLE_MS = 250
 const TICKS_PER_SECOND = 100
 
@@ -158,7 +161,7 @@ function percentile(sorted: Float64Array, fraction: number): number {
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? 0
 }
 
-async function loop(command: Extract<Command, { type: 'loop' }>): Promise<LoopResult> {
+async function runClosedLoop(command: Extract<Command, { type: 'loop' }>): Promise<LoopResult> {
   const count = command.inFlight < MULTI_CONNECTION_THRESHOLD ? 1 : MULTI_CONNECTION_COUNT
   const clients = Array.from({ length: count }, () => connectTo(command.target, command.leader))
   const latencies: number[] = []
@@ -184,11 +187,11 @@ async function loop(command: Extract<Command, { type: 'loop' }>): Promise<LoopRe
     })
   })
   await sleep(command.warmUpMs)
-  const before = usage(command.pids)
+  const before = sampleCpuUsage(command.pids)
   measuring = true
   await sleep(command.windowMs)
   measuring = false
-  const after = usage(command.pids)
+  const after = sampleCpuUsage(command.pids)
   stopped = true
   await Promise.all(running)
   for (const client of clients) client.close()
@@ -207,7 +210,7 @@ async function loop(command: Extract<Command, { type: 'loop' }>): Promise<LoopRe
   }
 }
 
-function usage(pids: readonly number[]) {
+function sampleCpuUsage(pids: readonly number[]) {
   const cpu = process.cpuUsage()
   return {
     ms: performance.now(),
@@ -254,7 +257,7 @@ async function failover(command: Extract<Command, { type: 'failover' }>): Promis
   return elapsedMs
 }
 
-/** Transfers leadership while sixteen writers follow the leader. */
+/** Transfers leadership while sixteen clients keep writing to whichever server is the leader. */
 async function transfer(command: Extract<Command, { type: 'transfer' }>): Promise<TransferResult> {
   const { target, leader } = command
   const clients = target.ports.map((_, n) => connectTo(target, n))
@@ -313,7 +316,7 @@ async function execute(command: Command): Promise<unknown> {
     case 'leader':
       return findLeader(command.target)
     case 'loop':
-      return loop(command)
+      return runClosedLoop(command)
     case 'fill':
       return fill(command)
     case 'failover':

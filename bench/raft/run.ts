@@ -1,7 +1,8 @@
 /**
  * Compares raft-ts with etcd: `node bench/raft/run.ts [--quick] [--rounds N] [--seconds N] …`. All
- * clusters run throughout. Windows of load alternate between them, and each round yields a ratio.
- * Prints one JSON line per measurement and then the tables. See bench/README.md.
+ * clusters run throughout. They take turns to receive load for a fixed time (a window), and each
+ * round yields a ratio. Prints one JSON line per measurement and then the tables. See
+ * bench/README.md.
  */
 import { spawnSync } from 'node:child_process'
 import { parseArgs } from 'node:util'
@@ -39,7 +40,7 @@ const rounds = Number(options.rounds ?? (quick ? 2 : 5))
 const windowMs = Number(options.seconds ?? (quick ? 1 : 3)) * 1000
 const warmUpMs = quick ? 300 : 700
 /** Load that every cluster receives first, so that the servers are measured in a steady state. */
-const STEADY = { inFlight: 64, ms: quick ? 500 : 6_000 } as const
+const WARM_UP_LOAD = { inFlight: 64, ms: quick ? 500 : 6_000 } as const
 /**
  * A window is repeated if other load exceeds this many cores, for up to `ATTEMPTS_MAX` attempts.
  */
@@ -80,7 +81,10 @@ async function measureLoops(generator: Generator, sides: readonly Side[]): Promi
   return windows
 }
 
-/** Measures a window with little other load. If every attempt is disturbed, returns the last. */
+/**
+ * Measures one window, and repeats it if other processes used too much CPU time. If that happens in
+ * every attempt, returns the last result.
+ */
 async function measureWindow(
   generator: Generator,
   side: Side,
@@ -103,7 +107,7 @@ async function warmUp(generator: Generator, sides: readonly Side[]): Promise<voi
   for (const side of sides) {
     const leader = await findLeader(generator, side)
     const { target, pids } = side
-    const { inFlight, ms } = STEADY
+    const { inFlight, ms } = WARM_UP_LOAD
     const command = { type: 'loop', target, leader, kind: 'put', inFlight, warmUpMs: 0 } as const
     await generator.run<LoopResult>({ ...command, windowMs: ms, pids })
   }
@@ -153,13 +157,13 @@ async function fill(generator: Generator, side: Side, entries: number): Promise<
   record({ measure: 'memory', side: side.name, entries, failures, mebibytes: side.memory() })
 }
 
-const range = (values: readonly number[], digits: number): string => {
+const formatSummary = (values: readonly number[], digits: number): string => {
   if (values.length === 0) return '–'
   const { median, min, max } = summarise(values)
   return `${median.toFixed(digits)} (${min.toFixed(digits)}–${max.toFixed(digits)})`
 }
 
-function ratios(
+function formatRatiosToEtcd(
   results: ReadonlyMap<SideName, readonly LoopResult[]>,
   name: SideName,
   value: (result: LoopResult) => number,
@@ -167,7 +171,7 @@ function ratios(
   const base = results.get('etcd')
   if (name === 'etcd' || base === undefined) return ''
   const samples = results.get(name) ?? []
-  return range(
+  return formatSummary(
     samples.flatMap((result, n) => (base[n] === undefined ? [] : [value(result) / value(base[n])])),
     2,
   )
@@ -190,16 +194,16 @@ function loopTable(windows: Windows): string {
     names.map((name) => {
       const samples = results.get(name) ?? []
       const column = (value: (result: LoopResult) => number, digits: number): string =>
-        range(samples.map(value), digits)
+        formatSummary(samples.map(value), digits)
       return [
         load,
         name,
         column(({ perSecond }) => perSecond, 0),
-        ratios(results, name, ({ perSecond }) => perSecond),
+        formatRatiosToEtcd(results, name, ({ perSecond }) => perSecond),
         column(({ p50Ms }) => p50Ms, 2),
-        ratios(results, name, ({ p50Ms }) => p50Ms),
+        formatRatiosToEtcd(results, name, ({ p50Ms }) => p50Ms),
         column(({ p99Ms }) => p99Ms, 1),
-        ratios(results, name, ({ p99Ms }) => p99Ms),
+        formatRatiosToEtcd(results, name, ({ p99Ms }) => p99Ms),
         column(({ serverMicros }) => serverMicros, 0),
         column(({ clientShare }) => clientShare, 2),
       ]
@@ -225,7 +229,7 @@ try {
   const memory = started.map((side) => side.memory())
   summaryRows.push([
     'Memory per server after the run (MiB)',
-    ...memory.map((results) => range(results, 0)),
+    ...memory.map((results) => formatSummary(results, 0)),
   ])
   const transferResults: TransferResult[][] = []
   for (const side of started)
@@ -233,7 +237,7 @@ try {
   summaryRows.push([
     'Write gap in a leadership transfer (ms)',
     ...transferResults.map((results) =>
-      range(
+      formatSummary(
         results.map(({ gapMs }) => gapMs),
         1,
       ),
@@ -247,13 +251,13 @@ try {
   ])
   const failoverTimes: number[][] = []
   for (const side of started) failoverTimes.push(await measureFailover(generator, side, failovers))
-  summaryRows.push(['Failover (ms)', ...failoverTimes.map((results) => range(results, 0))])
+  summaryRows.push(['Failover (ms)', ...failoverTimes.map((results) => formatSummary(results, 0))])
   const entries = Number(options.entries)
   if (entries > 0) {
     for (const side of started) await fill(generator, side, entries)
     summaryRows.push([
       `Memory per server after ${entries} more entries (MiB)`,
-      ...started.map((side) => range(side.memory(), 0)),
+      ...started.map((side) => formatSummary(side.memory(), 0)),
     ])
   }
   process.stdout.write(`\n${loopTable(windows)}\n\n${markdownTable(summaryRows)}\n`)

@@ -12,9 +12,10 @@ const SERVERS = 3
 const serverProgram = new URL('kv-server.ts', import.meta.url).pathname
 
 /**
- * The flags of the `skein` script, except that the young generation may grow to 3 × 8 MiB, which is
- * as fast as no limit. The old generation at most doubles between collections and includes buffers
- * (otherwise 64 MiB of unreachable buffers could accumulate), and threads share one malloc arena.
+ * The same flags as in the `skein` script, except that the young generation may grow to 3 × 8 MiB,
+ * which performs as well as having no limit. The old generation at most doubles between
+ * collections, and buffers count towards its limit (otherwise 64 MiB of unreachable buffers could
+ * accumulate). `NODE_ENVIRONMENT` makes all threads share one malloc arena.
  */
 const NODE_FLAGS = [
   '--max-semi-space-size=8',
@@ -50,7 +51,7 @@ export class Side implements AsyncDisposable {
   static async start(name: SideName, options: SideOptions): Promise<Side> {
     const ports = await freePorts(2 * SERVERS)
     const side = new Side(name, ports, options)
-    if (name !== 'etcd') warmCompileCache(side.#compiledDirectory())
+    if (name !== 'etcd') warmCompileCache(side.#compileCacheDirectory())
     await Promise.all(Array.from({ length: SERVERS }, (_, n) => side.startServer(n, true)))
     return side
   }
@@ -69,15 +70,15 @@ export class Side implements AsyncDisposable {
   }
 
   /** Starts or restarts server `n`. */
-  async startServer(n: number, isFirst: boolean): Promise<void> {
+  async startServer(n: number, isFirstStart: boolean): Promise<void> {
     const directory = join(this.directory, String(n))
     mkdirSync(directory, { recursive: true })
     const log = openSync(join(directory, 'output'), 'a')
     const [program, ...args] =
       this.name === 'etcd'
         ? this.#etcdCommand(n, directory)
-        : this.#kvCommand(n, directory, isFirst)
-    const env = environment(this.#compiledDirectory())
+        : this.#kvCommand(n, directory, isFirstStart)
+    const env = environment(this.#compileCacheDirectory())
     const child = spawn(program ?? '', args, { stdio: ['ignore', log, log], env })
     this.#processes[n] = child
     child.on('exit', (code) => {
@@ -107,7 +108,7 @@ export class Side implements AsyncDisposable {
     rmSync(this.directory, { recursive: true, force: true })
   }
 
-  #compiledDirectory(): string {
+  #compileCacheDirectory(): string {
     return join(this.directory, 'compiled')
   }
 
@@ -136,8 +137,11 @@ export class Side implements AsyncDisposable {
     return [process.execPath, ...NODE_FLAGS, ...flags, serverProgram, JSON.stringify(settings)]
   }
 
-  /** Delays etcd's syncs with strace. `-D` detaches the tracer, so etcd keeps the spawned PID. */
-  #delayedSyncs(): readonly string[] {
+  /**
+   * Returns a command prefix that delays etcd's syncs with strace. `-D` detaches the tracer, so
+   * etcd keeps the spawned PID.
+   */
+  #syncDelayPrefix(): readonly string[] {
     const { fsyncMs } = this.#options
     if (fsyncMs === 0) return []
     const calls = 'fsync,fdatasync'
@@ -152,7 +156,7 @@ export class Side implements AsyncDisposable {
     const client = `http://127.0.0.1:${this.target.ports[n]}`
     const cluster = this.#peerPorts.map((_, index) => `server${index}=${peer(index)}`).join()
     return [
-      ...this.#delayedSyncs(),
+      ...this.#syncDelayPrefix(),
       'etcd',
       ...['--name', `server${n}`, '--data-dir', join(directory, 'data')],
       ...['--listen-client-urls', client, '--advertise-client-urls', client],
@@ -163,9 +167,12 @@ export class Side implements AsyncDisposable {
   }
 }
 
-/** Enables the compile cache, so that the servers do not load the TypeScript compiler. */
-function environment(compiledDirectory: string): NodeJS.ProcessEnv {
-  return { ...process.env, ...NODE_ENVIRONMENT, NODE_COMPILE_CACHE: compiledDirectory }
+/**
+ * Returns the servers' environment. It enables the compile cache, so that the servers do not load
+ * the TypeScript compiler.
+ */
+function environment(cacheDirectory: string): NodeJS.ProcessEnv {
+  return { ...process.env, ...NODE_ENVIRONMENT, NODE_COMPILE_CACHE: cacheDirectory }
 }
 
 function warmCompileCache(directory: string): void {

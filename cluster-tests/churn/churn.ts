@@ -59,7 +59,7 @@ async function runChurnTest(): Promise<boolean> {
   try {
     const snapshots = await Promise.race([churn(hosts, swarm), interrupted])
     const grown = findGrowth(snapshots)
-    for (const growth of grown) print(describe(growth, snapshots))
+    for (const growth of grown) print(describeGrowth(growth, snapshots))
     if (grown.length === 0) print('no leaks found')
     return grown.length === 0
   } catch (error) {
@@ -70,12 +70,12 @@ async function runChurnTest(): Promise<boolean> {
 }
 
 /** Describes the growth, with the value after each round. */
-function describe(
+function describeGrowth(
   { scope, metric, from, to, allowed }: Growth,
   snapshots: readonly Snapshot[],
 ): string {
-  const all = snapshots.map((round) => round[scope]?.[metric] ?? 0).join(' ')
-  return `${scope}: ${metric} grew from ${from} to ${to} (allowed: ${allowed} more): ${all}`
+  const history = snapshots.map((round) => round[scope]?.[metric] ?? 0).join(' ')
+  return `${scope}: ${metric} grew from ${from} to ${to} (allowed: ${allowed} more): ${history}`
 }
 
 function logTail(daemon: Daemon): string {

@@ -29,14 +29,18 @@ const WINDOW_ROUNDS = 3
 /** The fewest rounds that reveal a leak of one object per round. */
 export const ROUNDS_MIN = WARM_UP_ROUNDS + 2 * WINDOW_ROUNDS + 1
 
-/** A file or connection may first be needed late in the run. */
+/**
+ * Allowed increase for counts, because a file or connection may not be opened until late in the
+ * run.
+ */
 const COUNT_TOLERANCE = 1
 /** Metrics in bytes fluctuate, so they have larger tolerances. */
 const BYTE_TOLERANCES: Measurements = {
-  // Covers the IDs of the last 10,000 requests and V8's feedback on hot functions.
+  // Allows for the IDs of the last 10,000 requests and for V8's type feedback on hot functions.
   'bytes of objects': 2 ** 20,
   'bytes of buffers': 2 ** 18,
-  // The allocator holds on to its peak usage, and optimised code is generated late.
+  // The memory allocator keeps its peak allocation, and V8 generates optimised code late in the
+  // run.
   'bytes of resident memory': 16 * 2 ** 20,
   'bytes in the data directory': 2 ** 14,
 }
