@@ -1,7 +1,7 @@
 /**
  * The encoding of a transaction: one format byte (`format.ts`), then MessagePack. Encoding and
- * decoding enforce the same limits, so an entry that one node accepted decodes on all of them.
- * Every replica rejects a corrupt entry in the same way.
+ * decoding enforce the same limits, so an entry that one node accepted can be decoded on every
+ * node. Every replica rejects a corrupt entry in the same way.
  */
 import { Packr } from 'msgpackr'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
@@ -68,7 +68,10 @@ export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions):
   return asTransaction(unpack(bytes.subarray(1)), { format, tables })
 }
 
-/** An entry that raises the format names the required release. Any other entry is corrupt. */
+/**
+ * Builds the error for an entry in an unknown format. If the entry raises the swarm's format, the
+ * error names the release that it requires. Any other entry is treated as corrupt.
+ */
 function unknownFormatError(bytes: Uint8Array): SwarmError {
   const format = readFormatByte(bytes)
   const raise = peekActions(bytes).find((action) => {

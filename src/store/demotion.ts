@@ -1,7 +1,8 @@
 /**
- * A demotion has two steps. First a user changes the node's role. Then the leader removes its vote,
- * as soon as the quorum allows, and finally its certificate (`cluster/roles/role-steps.ts`). Until
- * then the swarm may depend on the node, so it must not leave or be removed.
+ * A demotion has two steps. First, a user changes the node's role. Then the leader removes the
+ * node's vote, as soon as the quorum allows, followed by its certificate
+ * (`cluster/roles/role-steps.ts`). Until that is done, the swarm may depend on the node, so the
+ * node must not leave or be removed.
  */
 import type { Clock } from '../base/clock.ts'
 import type { Node } from './tables/nodes.ts'

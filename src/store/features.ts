@@ -29,17 +29,26 @@ const FIRST_FORMATS = {
   imageCopies: 2,
   /** Managers define what image names refer to. */
   imageNames: 2,
-  /** Specs list an image's platforms separately. Older leaders only read them in the placement. */
+  /**
+   * Specs list an image's platforms in a separate field. Older leaders only read them from
+   * `Placement`.
+   */
   imagePlatforms: 2,
-  /** A task that its node interrupted does not count as a restart attempt. */
+  /** A task that was interrupted by its node does not count as a restart attempt. */
   interruptions: 2,
   /** Leaders can run replicated and global jobs. */
   jobs: 2,
   /** Nodes can fetch unpacked layers from each other. Older nodes only request blobs. */
   layerTransfer: 2,
-  /** The log holds the data key for each manager, so it can be replaced. Before, a file held it. */
+  /**
+   * The log holds a copy of the data key for each manager, so the key can be rotated. Without this
+   * feature, the key is kept in a file.
+   */
   managerKeys: 2,
-  /** Every manager can show its certificate, so a member without one may not lead. */
+  /**
+   * Every manager can present its certificate, so a member without a certificate may not become
+   * leader.
+   */
   managerProofs: 2,
   /** A node answers echo requests and accepts packets that arrive through the mesh. */
   meshPackets: 2,
@@ -51,13 +60,13 @@ const FIRST_FORMATS = {
   restartWindow: 2,
   /** A worker is only served the images that its tasks and its assigned copies require. */
   restrictedImageAccess: 2,
-  /** Environments, volume options and registry credentials are encrypted in the log. */
+  /** Environment variables, volume options and registry credentials are encrypted in the log. */
   sealedSpecs: 2,
   /** The store has a table of secrets. */
   secrets: 2,
   /** A metered worker can receive the log through another node at its site. */
   siteRelay: 2,
-  /** An object has a version that only changes with its spec. */
+  /** Objects have a spec version, which changes only when the spec changes. */
   specVersions: 2,
   /** Volumes can have driver options. Older nodes would write to a plain directory instead. */
   volumeOptions: 2,
@@ -76,12 +85,14 @@ function buildFeatures(format: number): Features {
   return Object.freeze(Object.fromEntries(entries) as Features)
 }
 
-/** Indexed by format, and built once because hot paths ask for features. */
-const BY_FORMAT = Array.from({ length: LATEST_FORMAT + 1 }, (_, format) => buildFeatures(format))
+/** The features of each format. They are computed once because hot paths look them up. */
+const FEATURES_BY_FORMAT = Array.from({ length: LATEST_FORMAT + 1 }, (_, format) =>
+  buildFeatures(format),
+)
 
 /** The features of a log entry's format, or of the newest format that a peer reads. */
 export function featuresAt(format: number): Features {
-  return BY_FORMAT[format] ?? buildFeatures(format)
+  return FEATURES_BY_FORMAT[format] ?? buildFeatures(format)
 }
 
 /** The features that the swarm may use at the moment. */

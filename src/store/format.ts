@@ -4,10 +4,11 @@
  * Changing either requires a new format. Each entry carries its format number and is always applied
  * by that format's rules, including in replays.
  *
- * A swarm starts with the newest format of the release that creates it, and raises it with a
- * dedicated entry (`raiseFormat`). `cluster/upgrade/format-switch.ts` decides when. That entry and
- * the header of a snapshot name the oldest release that can read what follows, so an older release
- * can stop with a clear error. `features.ts` lists what each format adds.
+ * A swarm starts with the newest format of the release that creates it. The format is raised by a
+ * dedicated log entry (`raiseFormat`), and `cluster/upgrade/format-switch.ts` decides when to
+ * propose that entry. Both that entry and the header of a snapshot name the oldest release that can
+ * read what follows, so an older release can stop with a clear error. `features.ts` lists what each
+ * format adds.
  */
 import { SwarmError } from '../base/errors.ts'
 

@@ -26,14 +26,14 @@ function missingFeatures(format: number): readonly string[] {
   return Object.entries(featuresAt(format)).flatMap(([name, isOn]) => (isOn ? [] : name))
 }
 
-test('each feature is available from its own format on, including in unknown newer formats', (t) => {
+test('each feature is available in its own format and all later ones, even unknown ones', (t) => {
   t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
   t.deepEqual(missingFeatures(2), ['restoreHold', 'slotVolumes'])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])
 })
 
-// Written by the commits 3e7b31b and 4849041; see `record-sample.ts`.
+// The samples were recorded by commits 3e7b31b (0.1.0) and 4849041 (0.2.0); see `record-sample.ts`.
 for (const format of [1, 2]) {
   const sample = JSON.parse(
     readFileSync(new URL(`testing/format-${format}.json`, import.meta.url), 'utf8'),
@@ -67,7 +67,7 @@ for (const format of [1, 2]) {
 
 const CLUSTER: Action = { type: 'create', table: 'cluster', object: clusterDraft() }
 
-function raise(format: number, release = releaseOf(format)): Action {
+function raiseFormatAction(format: number, release = releaseOf(format)): Action {
   return { type: 'raiseFormat', cluster: 'cluster', format, release }
 }
 
@@ -86,7 +86,7 @@ test('each entry is applied by the rules of its own format, including in replays
   const tables = { ...TABLES, lamps }
   const create = (id: string): Action =>
     ({ type: 'create', table: 'lamps', object: { id } }) as unknown as Action
-  // Overwrite the format byte to get entries that are invalid in format 1, as corruption could.
+  // Overwrite the format byte to get entries that are invalid in format 1, as corruption might.
   const buildEntry = (format: number, id: string, ...actions: readonly Action[]): Uint8Array => {
     const data = encodeTransaction(transactionOf(id, actions), { format: 2, tables })
     return Uint8Array.of(format, ...data.subarray(1))
@@ -95,10 +95,10 @@ test('each entry is applied by the rules of its own format, including in replays
     buildEntry(1, 'a', CLUSTER),
     buildEntry(1, 'b', create('too early')),
     buildEntry(2, 'c', create('before the format is raised')),
-    buildEntry(2, 'd', raise(2)),
+    buildEntry(2, 'd', raiseFormatAction(2)),
     buildEntry(1, 'e', create('proposed in the old format')),
     buildEntry(2, 'f', create('lamp')),
-    buildEntry(1, 'g', raise(2)),
+    buildEntry(1, 'g', raiseFormatAction(2)),
   ].map((data, position) => ({ index: position + 1, term: 1, data }))
   const machine = new StoreStateMachine(new Store(tables))
   t.deepEqual(
@@ -127,7 +127,7 @@ test('each entry is applied by the rules of its own format, including in replays
 test('updating the cluster object does not lower the format', (t) => {
   const replica = new Replica()
   replica.apply([CLUSTER])
-  replica.feed(encodeTransaction(transactionOf('raise', [raise(2)]), { format: 2 }))
+  replica.feed(encodeTransaction(transactionOf('raise', [raiseFormatAction(2)]), { format: 2 }))
   const update: Action = { type: 'update', table: 'cluster', object: clusterDraft(), version: 2 }
   t.true(replica.apply([update]).ok)
   t.is(formatOf(replica.store), 2)
@@ -138,7 +138,10 @@ test('data from a newer release stops a replica with an error that names the rel
   const format = LATEST_FORMAT + 1
   const expected = { code: 'NEWER_FORMAT', message: /Skein 7\.8\.9 or later/ }
   t.throws(
-    () => replica.feed(newerFormatEntry(format, [{ type: 'futureField' }, raise(format, '7.8.9')])),
+    () =>
+      replica.feed(
+        newerFormatEntry(format, [{ type: 'futureField' }, raiseFormatAction(format, '7.8.9')]),
+      ),
     expected,
   )
   t.is(replica.store.index, 0)
@@ -151,7 +154,13 @@ test('data from a newer release stops a replica with an error that names the rel
 test('a corrupt entry that looks like a newer format is skipped', (t) => {
   const replica = new Replica()
   const format = LATEST_FORMAT + 1
-  for (const actions of [[], 'none', [raise(LATEST_FORMAT)], [null], { type: 'raiseFormat' }]) {
+  for (const actions of [
+    [],
+    'none',
+    [raiseFormatAction(LATEST_FORMAT)],
+    [null],
+    { type: 'raiseFormat' },
+  ]) {
     assertRejected(
       t,
       replica.feed(newerFormatEntry(format, actions as readonly unknown[])),

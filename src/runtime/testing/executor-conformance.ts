@@ -208,7 +208,10 @@ async function checkOnce(
   return { plan, result: await fixture.executor.check(plan.directory, limits) }
 }
 
-/** Waits until no process has `marker` as its last argument. Killing one takes a moment. */
+/**
+ * Waits until no process has `marker` as its last argument. A killed process takes a moment to
+ * disappear.
+ */
 function untilProcessesExit(marker: string): Promise<void> {
   const hasArgument = (pid: string): boolean => {
     try {
@@ -256,8 +259,8 @@ function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixt
   test(`${name}: a check’s background processes are killed and do not delay it`, async (t) => {
     const seconds = String(1e6 + systemRandom.integer(1e6))
     // runc itself waits until every process has closed the check's output.
-    const quiet = fixture().executor.name.startsWith('runc') ? '>/dev/null 2>&1' : ''
-    const check = `sleep ${seconds} ${quiet} & echo well`
+    const redirection = fixture().executor.name.startsWith('runc') ? '>/dev/null 2>&1' : ''
+    const check = `sleep ${seconds} ${redirection} & echo well`
     const { result } = await checkOnce(t, fixture(), { check })
     t.is(result.exitCode, 0)
     t.is(result.output, 'well')

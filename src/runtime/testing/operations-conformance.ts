@@ -16,12 +16,12 @@ function shell(script: string, overrides: Partial<ExecProcessRequest> = {}): Exe
 
 /** Waits until the terminal has printed `expected`, and returns everything it printed. */
 async function untilPrinted({ output }: ExecProcess, expected: string): Promise<string> {
-  let shown = ''
+  let printedSoFar = ''
   for await (const chunk of output.iterator({ destroyOnReturn: false })) {
-    shown += String(chunk)
-    if (shown.includes(expected)) break
+    printedSoFar += String(chunk)
+    if (printedSoFar.includes(expected)) break
   }
-  return shown
+  return printedSoFar
 }
 
 /** Declares the tests; see `executorConformance`. */
@@ -78,7 +78,8 @@ export function operationsConformance(
     // Resizing is asynchronous, so the shell polls until the new size arrives.
     exec.input.write("until [ \"$(stty size)\" = '12 34' ]; do sleep 0.05; done; echo new'ly'\n")
     t.regex(await untilPrinted(exec, 'newly'), /newly/)
-    // After printing, this is a single process, so Ctrl-C reaches it before or after the exec.
+    // After printing, the command is a single process, so Ctrl-C reaches it whether or not it has
+    // run `exec` yet.
     exec.input.write('sh -c \'echo sl"eeps"; exec sleep 600\'\n')
     await untilPrinted(exec, 'sleeps')
     exec.input.write('\u0003')

@@ -1,4 +1,4 @@
-/** Every executor delivers all of a task's output, however slowly it is read. */
+/** Tests that every executor delivers all of a task's output, however slowly it is read. */
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -140,7 +140,10 @@ async function untilFull(stream: Readable): Promise<void> {
   await until(() => stream.readableLength >= stream.readableHighWaterMark, 'a full buffer')
 }
 
-/** Waits with a timer, because conmon's socket does not keep the process alive. */
+/**
+ * Reads a stream to its end. It also polls with a timer, because conmon's socket does not keep the
+ * test process alive.
+ */
 async function readAll(stream: Readable): Promise<Buffer> {
   const [bytes] = await Promise.all([
     buffer(stream),

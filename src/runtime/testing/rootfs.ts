@@ -50,7 +50,7 @@ export function buildTestImage(
   }
 }
 
-function unused(): never {
+function throwUnexpectedCall(): never {
   throw new SwarmError(
     'UNIMPLEMENTED',
     'test images: the agent is not expected to call this method',
@@ -64,10 +64,10 @@ export function singleImageStore(image: ReadyImage): Images {
       reference === 'busybox:1'
         ? Promise.resolve(image)
         : Promise.reject(new SwarmError('NOT_FOUND', `No such image: ${reference}`)),
-    find: unused,
-    resolve: unused,
-    list: unused,
-    load: unused,
-    remove: unused,
+    find: throwUnexpectedCall,
+    resolve: throwUnexpectedCall,
+    list: throwUnexpectedCall,
+    load: throwUnexpectedCall,
+    remove: throwUnexpectedCall,
   }
 }
