@@ -15,7 +15,7 @@ import { IMAGE, TestSwarm, simulateReboot } from '../../harness/swarm.ts'
 const DISK_MIB = 512
 const SUBNET = 71
 
-/** The registry addresses of the two nodes. */
+/** The registry addresses of the node under test (`own`) and the second node (`other`). */
 export const REGISTRIES = { own: `127.${SUBNET}.0.1:5000`, other: `127.${SUBNET}.0.2:5000` }
 
 /** The parts of `GET /containers/{name}/json` that tests read. */
@@ -47,7 +47,7 @@ export class PowerCutNode implements AsyncDisposable {
     return this.swarm.node(0)
   }
 
-  /** Starts the second node, whose disk keeps its power. */
+  /** Starts the second node, which power cuts do not affect. */
   async startOther(): Promise<Daemon> {
     const other = this.swarm.node(1)
     if (!other.running) await other.start()

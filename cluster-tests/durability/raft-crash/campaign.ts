@@ -25,7 +25,10 @@ interface CampaignOptions {
   readonly seed: number
   readonly log: 'level' | 'file'
   readonly transport: 'tcp' | 'mesh'
-  /** Must be empty or missing. It is removed if the test passes. */
+  /**
+   * Directory for the members' data. It must be empty or missing, and is removed if the test
+   * passes.
+   */
   readonly directory: string
   /** An otherwise unused address in 127/8. */
   readonly host: string
@@ -110,10 +113,10 @@ class Campaign implements AsyncDisposable {
     for (const member of this.#members) member.start()
     for (const member of this.#members) await member.untilBootstrapped()
     this.#load.start()
-    await this.#untilWriting()
+    await this.#untilWriteAcknowledged()
     for (let round = 1; round <= rounds && this.#history.violations.length === 0; round += 1) {
       const fault = await injectFault(context)
-      await this.#untilWriting()
+      await this.#untilWriteAcknowledged()
       const { acknowledgedWrites } = this.#history
       print(`round ${round}: ${fault}, ${acknowledgedWrites} acknowledged writes`)
       if (round % CHECK_EVERY_ROUNDS !== 0) continue
@@ -170,7 +173,7 @@ class Campaign implements AsyncDisposable {
   }
 
   /** Waits until another write is acknowledged. */
-  async #untilWriting(): Promise<void> {
+  async #untilWriteAcknowledged(): Promise<void> {
     const before = this.#history.acknowledgedWrites
     const start = performance.now()
     await this.#until('a write is acknowledged', () =>
@@ -189,7 +192,7 @@ class Campaign implements AsyncDisposable {
       )
       statuses = responses.filter((response) => response?.type === 'status')
       const [first] = statuses
-      return statuses.length === MEMBERS && statuses.every((status) => isEqual(status, first))
+      return statuses.length === MEMBERS && statuses.every((status) => hasSameLedger(status, first))
     })
     for (const { term, snapshotIndex } of statuses) {
       this.#term = Math.max(this.#term, term)
@@ -253,6 +256,6 @@ class Campaign implements AsyncDisposable {
   }
 }
 
-function isEqual(status: MemberStatus, other: MemberStatus | undefined): boolean {
+function hasSameLedger(status: MemberStatus, other: MemberStatus | undefined): boolean {
   return status.length === other?.length && status.digest === other.digest
 }

@@ -1,6 +1,7 @@
 /**
- * The faults that the crash test injects, one per round. The seed determines every choice. Their
- * timing relative to the members' work is deliberately left to the machine.
+ * The faults that the crash test injects, one per round. The seed determines every random choice,
+ * but deliberately not what the members are doing when a fault hits: that depends on the machine's
+ * timing.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '../../../src/base/random.ts'
@@ -23,7 +24,7 @@ export interface FaultCounts {
   replacements: number
 }
 
-/** The dependencies of a fault. */
+/** The members, counters and helpers that a fault uses. */
 interface FaultContext {
   readonly members: readonly Member[]
   /** Replaces the member at this position with a new one, calling `disturb` between the steps. */
@@ -88,7 +89,9 @@ async function killTwo(context: FaultContext): Promise<void> {
   await Promise.all([kill(context, first), kill(context, second)])
 }
 
-/** Like a power failure, except that the page cache survives. */
+/**
+ * Kills all members at once. This resembles a power failure, except that the page cache survives.
+ */
 async function killAll(context: FaultContext): Promise<void> {
   await Promise.all(context.members.map((member) => kill(context, member)))
 }
@@ -103,8 +106,8 @@ async function killWhileStarting(context: FaultContext): Promise<void> {
 }
 
 /**
- * Freezes the leader, possibly across an election, so that it wakes up believing that it still
- * leads.
+ * Freezes the leader, possibly across an election, so that it wakes up believing that it is still
+ * the leader. Then kills a random member.
  */
 async function freezeLeaderThenKillOther(context: FaultContext): Promise<void> {
   const leader = presumedLeader(context)

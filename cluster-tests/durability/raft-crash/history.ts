@@ -14,7 +14,10 @@
 import { extendDigest } from './ledger.ts'
 import { KEYS } from './protocol.ts'
 
-/** When an operation started, and the minimum that it must observe. */
+/**
+ * The logical time at which an operation started, and the minimum ledger length that it must
+ * observe.
+ */
 interface Invocation {
   readonly at: number
   /** The greatest ledger length that any operation had seen by then. */
@@ -170,7 +173,8 @@ export class History {
   }
 
   /**
-   * Checks a read whose position was already known when it finished, so its writes had all started.
+   * Checks a read that saw a prefix of the ledger that was already known when the read finished.
+   * All writes in that prefix had started by then, so only the returned value needs checking.
    */
   #checkOldRead({ key, last }: Pick<Read, 'key' | 'last'>, length: number): void {
     const expected = this.#order.slice(0, length).findLast((value) => value % KEYS === key) ?? 0

@@ -1,6 +1,6 @@
 /**
- * Derives a member's identity and transport from its name. Over the mesh, the identity is the node
- * ID of a key derived from the name; over TCP it is the name itself. Server addresses in the
+ * Derives a member's server ID from its name and opens its transport. Over the mesh, the ID is the
+ * node ID of a key derived from the name; over TCP it is the name itself. Server addresses in the
  * configuration have the form `name@host:port`, so the configuration is enough to dial every
  * member.
  */
@@ -21,7 +21,7 @@ interface Components {
 }
 
 /** A transport and a function that updates its peers. */
-interface Links {
+interface PeerTransport {
   readonly transport: Transport
   setPeers(peers: readonly Peer[]): void
 }
@@ -43,13 +43,16 @@ export function parsePeer({ address }: Server): Peer {
 }
 
 /** Starts listening. The transport dials the peers passed to `setPeers`. */
-export function openLinks(components: Components, settings: ServerSettings): Promise<Links> {
+export function openTransport(
+  components: Components,
+  settings: ServerSettings,
+): Promise<PeerTransport> {
   return settings.transport === 'mesh'
     ? openMesh(components, settings)
     : openTcp(components, settings)
 }
 
-async function openTcp(components: Components, { self }: ServerSettings): Promise<Links> {
+async function openTcp(components: Components, { self }: ServerSettings): Promise<PeerTransport> {
   const transport = await TcpTransport.listen(components, { id: self.name, listen: self.address })
   const setPeers = (peers: readonly Peer[]): void => {
     transport.setPeers(new Map(peers.map(({ name, address }) => [name, address])))
@@ -57,7 +60,7 @@ async function openTcp(components: Components, { self }: ServerSettings): Promis
   return { transport, setPeers }
 }
 
-async function openMesh(components: Components, { self }: ServerSettings): Promise<Links> {
+async function openMesh(components: Components, { self }: ServerSettings): Promise<PeerTransport> {
   const mesh = await createMesh(components, {
     privateKeySeed: deriveSeed(self.name),
     listenAddresses: [multiaddr(self.address)],

@@ -20,7 +20,7 @@ const LARGE_BYTES = 200_000
 const NO_EFFECT_CODES: ReadonlySet<string> = new Set([
   'NOT_LEADER',
   'RESOURCE_EXHAUSTED',
-  // During a leadership transfer, writes are rejected before they enter the log
+  // During a leadership transfer, writes are rejected with this code before they enter the log
   // (runtime/log/proposals.ts).
   'UNAVAILABLE',
 ])
@@ -34,7 +34,7 @@ interface Components {
 /** Writes and reads until it is stopped. */
 export class Load {
   readonly #components: Components
-  #value = 0
+  #lastValue = 0
   #leader = 0
   #workers: Promise<void>[] = []
   #stopped = false
@@ -44,7 +44,7 @@ export class Load {
   readonly rejections: Record<string, number> = {}
   /** Number of writes started. */
   get writes(): number {
-    return this.#value
+    return this.#lastValue
   }
 
   constructor(components: Components) {
@@ -58,7 +58,7 @@ export class Load {
 
   start(): void {
     this.#stopped = false
-    this.#workers = Array.from({ length: WORKERS }, () => this.#work())
+    this.#workers = Array.from({ length: WORKERS }, () => this.#runWorker())
   }
 
   async stop(): Promise<void> {
@@ -66,7 +66,7 @@ export class Load {
     await Promise.all(this.#workers)
   }
 
-  async #work(): Promise<void> {
+  async #runWorker(): Promise<void> {
     const { random } = this.#components
     while (!this.#stopped) {
       const operation = random.integer(100) < WRITES_PERCENT ? this.#write() : this.#read()
@@ -77,8 +77,8 @@ export class Load {
 
   async #write(): Promise<void> {
     const { members, history, random } = this.#components
-    this.#value += 1
-    const value = this.#value
+    this.#lastValue += 1
+    const value = this.#lastValue
     const target = this.#leader
     const isLarge = random.integer(LARGE_ONE_IN) === 0
     const sizeBytes = isLarge ? LARGE_BYTES : random.integer(COMMAND_BYTES_MAX)

@@ -40,14 +40,17 @@ export class Member {
   /** Whether the process is stopped by SIGSTOP. */
   isFrozen = false
 
-  /** An initial member bootstraps the group. Any other waits to be added. */
+  /**
+   * If `isFirst` is set, the member is one of the initial members and bootstraps the group.
+   * Otherwise it waits to be added.
+   */
   constructor(
     settings: MemberSettings,
-    parts: { readonly isFirst: boolean; readonly peers: () => readonly Peer[] },
+    options: { readonly isFirst: boolean; readonly peers: () => readonly Peer[] },
   ) {
     this.#settings = settings
-    this.#isBootstrapped = !parts.isFirst
-    this.#peers = parts.peers
+    this.#isBootstrapped = !options.isFirst
+    this.#peers = options.peers
   }
 
   get self(): Peer {
@@ -85,7 +88,7 @@ export class Member {
     this.#child = child
     this.isFrozen = false
     child.once('exit', (code, signal) => {
-      // The test killed it.
+      // The exit is expected if `kill` has already cleared `#child`.
       if (this.#child !== child) return
       const text = this.output().slice(-OUTPUT_TAIL_BYTES)
       this.exitReason = `${this.name} exited unexpectedly (${code ?? signal}):\n${text}`

@@ -1,7 +1,7 @@
 /**
- * A transport that can be partitioned while its process stays alive and reachable by clients, which
- * is the one fault that signals cannot produce. While it is partitioned, all messages in both
- * directions are dropped.
+ * Simulates a network partition during which the process stays alive and clients can still reach
+ * it. This is the only fault that signals cannot produce. During the partition, all Raft messages
+ * in both directions are dropped.
  */
 import { SwarmError } from '../../../src/base/errors.ts'
 import type { Transport, TransportHandler } from '../../../src/raft/index.ts'

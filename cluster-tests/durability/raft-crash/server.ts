@@ -13,7 +13,7 @@ import type { LogStore } from '../../../src/raft/index.ts'
 import { FileLogStore, FileSnapshotStore, LevelLogStore, Raft } from '../../../src/raft/index.ts'
 import { PartitionableTransport } from './partitionable-transport.ts'
 import { Ledger, encodeWrite } from './ledger.ts'
-import { formatAddress, serverId, openLinks, parsePeer } from './links.ts'
+import { formatAddress, serverId, openTransport, parsePeer } from './links.ts'
 import { lineParser, toLine } from './protocol.ts'
 import type { Reply, Change, Peer, Numbered, Request, ServerSettings } from './protocol.ts'
 
@@ -55,7 +55,7 @@ if (settings.bootstrap) {
   })
   await Raft.bootstrap(stores, servers)
 }
-const links = await openLinks(components, settings)
+const links = await openTransport(components, settings)
 const transport = new PartitionableTransport(links.transport)
 const raft = await Raft.open(
   { ...components, ...stores, stateMachine: ledger, transport },
