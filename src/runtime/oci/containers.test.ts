@@ -53,7 +53,10 @@ const components = { clock: systemClock, random: systemRandom, log, network, cop
 
 const rootfsMissing = firstMissing('root', 'busybox')
 const fixtures = new Map<string, ExecutorFixture>()
-/** The candidates for nested nodes also work on an ordinary host. */
+/**
+ * The runtime configurations to test. Those meant for a node that runs inside a container also work
+ * on an ordinary host.
+ */
 const CANDIDATES = [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES]
 const reasons = new Map<string, string>()
 if (rootfsMissing === undefined) {
@@ -105,17 +108,17 @@ for (const name of CANDIDATES.map(candidateLabel)) {
   )
 }
 
-const best = [...fixtures.keys()][0]
-const runtimeName = best?.split('+')[0] ?? ''
+const bestRuntime = [...fixtures.keys()][0]
+const runtimeName = bestRuntime?.split('+')[0] ?? ''
 const [firstName = ''] = reasons.keys()
 const withContainers = testUnless(
-  rootfsMissing ?? (best === undefined ? missingRuntime(firstName) : undefined),
+  rootfsMissing ?? (bestRuntime === undefined ? missingRuntime(firstName) : undefined),
 ).serial
-const fixture = fixtureFor(best ?? 'no runtime')
+const fixture = fixtureFor(bestRuntime ?? 'no runtime')
 
 withContainers('probing finds the best runtime and gives the reason', async (t) => {
   const { executor } = await probeRuntimes(components, { dataDirectory })
-  t.is(executor?.name, best)
+  t.is(executor?.name, bestRuntime)
   t.regex(executor?.reason ?? '', /ran a test container/)
 })
 
@@ -128,7 +131,7 @@ withContainers('probing cleans up after a daemon that was killed during a probe'
   await mkdir(interrupted.directory, { recursive: true })
   await executor.prepare(interrupted, { signal: timeoutSignal() })
   t.is((await executor.inspect(interrupted.directory)).state, 'created')
-  t.is((await probeRuntimes(components, { dataDirectory })).executor?.name, best)
+  t.is((await probeRuntimes(components, { dataDirectory })).executor?.name, bestRuntime)
   t.false(existsSync(probes))
   t.false(readFileSync('/proc/mounts', 'utf8').includes(probes))
   t.false(readdirSync(join(RUNTIME_STATE_ROOT, runtimeName)).includes(id))
@@ -252,7 +255,7 @@ withContainers(
 )
 
 const hasInit = initMount() !== undefined
-const [, bestMonitor] = (best ?? '').split('+')
+const [, bestMonitor] = (bestRuntime ?? '').split('+')
 
 withContainers('TTY, Init and the log driver "none" take effect', async (t) => {
   // The final `true` stops the shell from replacing itself with the last command.
@@ -294,16 +297,17 @@ withContainers(
   async (t) => {
     const resources = { Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 33 } }
     const plan = await startTask(t, fixture(), { script: 'echo up; sleep 600', resources })
-    const memory = `/skein/${plan.task.id}`
-    const v1 = await readFile(`/sys/fs/cgroup/memory${memory}/memory.limit_in_bytes`, 'utf8').catch(
-      () => undefined,
-    )
-    const value = v1 ?? (await readFile(`/sys/fs/cgroup${memory}/memory.max`, 'utf8'))
+    const cgroupPath = `/skein/${plan.task.id}`
+    const v1Limit = await readFile(
+      `/sys/fs/cgroup/memory${cgroupPath}/memory.limit_in_bytes`,
+      'utf8',
+    ).catch(() => undefined)
+    const value = v1Limit ?? (await readFile(`/sys/fs/cgroup${cgroupPath}/memory.max`, 'utf8'))
     t.is(value.trim(), String(64 * 1024 * 1024))
-    const pids = v1 === undefined ? '/sys/fs/cgroup' : '/sys/fs/cgroup/pids'
-    t.is((await readFile(`${pids}${memory}/pids.max`, 'utf8')).trim(), '33')
+    const pidsRoot = v1Limit === undefined ? '/sys/fs/cgroup' : '/sys/fs/cgroup/pids'
+    t.is((await readFile(`${pidsRoot}${cgroupPath}/pids.max`, 'utf8')).trim(), '33')
     await fixture().executor.remove(plan.directory)
-    await t.throwsAsync(readFile(`${pids}${memory}/pids.max`, 'utf8'), { code: 'ENOENT' })
+    await t.throwsAsync(readFile(`${pidsRoot}${cgroupPath}/pids.max`, 'utf8'), { code: 'ENOENT' })
   },
 )
 

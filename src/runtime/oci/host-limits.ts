@@ -23,7 +23,10 @@ export interface HostLimits {
   readonly oomScoreAdj: number
   /** Whether containers can have their own network sysctls. */
   readonly canSetNetworkSysctls: boolean
-  /** Thermal throttling files, which leak what other processes compute on a CPU. */
+  /**
+   * Paths of the CPUs' thermal throttling files, which can leak information about what other
+   * processes are computing.
+   */
   readonly thermalPaths: readonly string[]
 }
 
@@ -35,7 +38,7 @@ const UNLIMITED = 2 ** 64
 
 const CPU_DIRECTORY = '/sys/devices/system/cpu'
 
-const ROW_NAMES: Readonly<Record<string, string>> = {
+const RLIMIT_BY_LABEL: Readonly<Record<string, string>> = {
   'Max cpu time': 'RLIMIT_CPU',
   'Max file size': 'RLIMIT_FSIZE',
   'Max data size': 'RLIMIT_DATA',
@@ -70,14 +73,17 @@ export function readHostLimits(): HostLimits {
 
 /** Serialises a document for the OCI runtime, writing "unlimited" as the exact `RLIM_INFINITY`. */
 export function runtimeJson(document: object): string {
-  // This cannot match inside a user's string, where the quotes would be escaped.
+  // The pattern cannot match inside a user's string, where the quotes would be escaped.
   return JSON.stringify(document).replaceAll(
     /"(soft|hard)":18446744073709552000/g,
     '"$1":18446744073709551615',
   )
 }
 
-/** Inside a container, sysctl files are usually read-only, even for root. */
+/**
+ * Whether `path` is writable. Inside a container, sysctl files are usually read-only, even for
+ * root.
+ */
 function isWritable(path: string): boolean {
   try {
     accessSync(path, constants.W_OK)
@@ -93,7 +99,7 @@ export function parseLimits(text: string): ReadonlyMap<string, number> {
   const limits = new Map<string, number>()
   for (const line of text.split('\n')) {
     const match = /^(Max [a-z ]+?)\s{2,}(\S+)\s+(\S+)/.exec(line)
-    const name = ROW_NAMES[match?.[1] ?? '']
+    const name = RLIMIT_BY_LABEL[match?.[1] ?? '']
     if (match === null || name === undefined) continue
     limits.set(name, match[3] === 'unlimited' ? Infinity : Number(match[3]))
   }

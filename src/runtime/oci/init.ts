@@ -6,11 +6,14 @@ import { findTool } from '../../host/find-tool.ts'
 import type { OciMount } from '../shared/mounts.ts'
 
 /** Provided by the Debian packages tini, docker.io and catatonit. */
-const PROGRAMS = ['tini-static', 'docker-init', 'catatonit'] as const
+const INIT_BINARIES = ['tini-static', 'docker-init', 'catatonit'] as const
 
-/** Mounts the init binary at the same path as Docker does. Undefined if the host has none. */
+/**
+ * Returns a mount that puts the init binary at the same path as Docker does, or undefined if the
+ * host has no such binary.
+ */
 export function initMount(): OciMount | undefined {
-  const source = PROGRAMS.map((name) => findTool(name)).find((path) => path !== undefined)
+  const source = INIT_BINARIES.map((name) => findTool(name)).find((path) => path !== undefined)
   if (source === undefined) return undefined
   const options = ['bind', 'ro', 'rprivate']
   return { destination: '/sbin/docker-init', type: 'bind', source, options }

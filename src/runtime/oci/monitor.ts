@@ -13,7 +13,10 @@ export interface MonitorOptions {
   readonly keepsLog: boolean
   /** Size at which the monitor replaces its log file. Only conmon supports this. */
   readonly logBytesMax: number
-  /** Whether the container has stdin and when it is closed. Only conmon supports this. */
+  /**
+   * When the container's stdin is closed: as soon as the first client closes its own, or never.
+   * `none` means that the container has no stdin. Only conmon supports this.
+   */
   readonly input: 'none' | 'first client' | 'never'
   /** The systemd scope for the monitor and its container. Defaults to the daemon's cgroup. */
   readonly scope: TaskScope | undefined

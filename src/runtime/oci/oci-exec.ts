@@ -66,7 +66,7 @@ export async function runInContainer(
       pid: pidReader(pidFile),
     })
     const exitCode = execProcess.exitCode.then(async (code) => {
-      // Runtimes use their own exit codes for a command that they could not run.
+      // Each runtime has its own exit codes for a command that it could not run, so normalise them.
       const hasRun = execProcess.pid() !== undefined
       await cleanUp()
       return hasRun || code === NOT_FOUND ? code : EXIT_CODE_NOT_RUNNABLE
@@ -81,7 +81,10 @@ export async function runInContainer(
 /** The exit code that shells use for "command not found". */
 const NOT_FOUND = 127
 
-/** Caches the PID, because the file is deleted when the process exits. */
+/**
+ * Returns a function that reads the PID from `file`. It caches the PID, because the file is deleted
+ * when the process exits.
+ */
 function pidReader(file: string): () => number | undefined {
   let cachedPid: number | undefined
   return () => {
@@ -113,7 +116,7 @@ async function buildExecSection(
 ): Promise<OciSpec['process']> {
   const hasTerminal = terminal !== undefined
   const base = mergeEnvironment(hasTerminal ? ['TERM=xterm'] : [], initSection.env)
-  // Without this, runc sets the size only after the process has started.
+  // Without `consoleSize`, runc sets the terminal size only after the process has started.
   const size = hasTerminal
     ? { consoleSize: { height: terminal.rows, width: terminal.columns } }
     : {}
