@@ -32,17 +32,20 @@ const CLIENTS = 12
 /** The subnet of the nodes that share a network stack: 127.86.0.1, … */
 const LOOPBACK_SUBNET = 86
 const PORT = { web: 8081, old: 8082, sticky: 8083, udp: 8053, sctp: 9000 } as const
-/** Response timeout. It must exceed the time for which this process itself may be stalled. */
+/** Response timeout. It must be longer than any stall of the test process itself. */
 const LONG_TIMEOUT_MS = 3_000
-/** A shorter timeout, after which the next datagram is sent, for phases that expect losses. */
+/**
+ * A shorter timeout for phases in which losses are expected. The next datagram is sent when it
+ * expires.
+ */
 const SHORT_TIMEOUT_MS = 300
 /**
  * Time for an address announcement to reach all nodes. It takes under a second unless the machine
  * is busy.
  */
 const PROPAGATION_MS = 10_000
-/** A task's host name is this many characters of its ID. */
-const ID_DIGITS = 12
+/** A task's host name is its ID, truncated to this length. */
+const SHORT_ID_LENGTH = 12
 
 const missing = firstMissing('namespaces', 'nftables')
 const kernelTest = testUnless(missing).serial
@@ -88,10 +91,10 @@ function clientHost(index = 0, family: 'ipv4' | 'ipv6' = 'ipv6'): TestHost {
   const { hosts } = fixture()
   const addresses = family === 'ipv6' ? hosts.addresses6 : hosts.addresses
   const clientAddress = addresses[CLIENT] ?? ''
-  const last =
+  const extraAddress =
     family === 'ipv6' ? clientAddress.replace(/::\d+$/, `::1${index}`) : `172.31.83.1${index}`
   const netns = `/run/netns/${hosts.names[CLIENT]}`
-  return netnsHost(netns, index === 0 ? clientAddress : last)
+  return netnsHost(netns, index === 0 ? clientAddress : extraAddress)
 }
 
 function tasksOf(service: string): Promise<TaskJson[]> {
@@ -141,13 +144,13 @@ kernelTest(
     const { hosts } = fixture()
     const task = await taskOn('web', 0)
     const source = taskHost(task)
-    const [virtual = '', ...otherAddresses] = resolve(task, 'web', 'AAAA')
-    t.regex(virtual, /^fd/)
+    const [vip = '', ...otherAddresses] = resolve(task, 'web', 'AAAA')
+    t.regex(vip, /^fd/)
     t.deepEqual(otherAddresses, [])
     t.is(resolve(task, 'tasks.web', 'AAAA').length, REPLICAS)
-    const { names, clientAddresses, failed } = await census(source, virtual, 80, REQUESTS)
+    const { names, clientAddresses, failed } = await census(source, vip, 80, REQUESTS)
     t.deepEqual([failed, names.size], [0, REPLICAS])
-    t.true(names.has(task.ID.slice(0, ID_DIGITS)), 'the container must reach itself')
+    t.true(names.has(task.ID.slice(0, SHORT_ID_LENGTH)), 'the container must reach itself')
     t.true(
       clientAddresses.includes(source.address),
       "other replicas must see the container's address",
@@ -156,13 +159,13 @@ kernelTest(
       t.is((await census(source, host, PORT.web, 18)).failed, 0, `${host} from a container`)
     }
     t.is(
-      (await census(source, virtual, 2377, 1)).failed,
+      (await census(source, vip, 2377, 1)).failed,
       1,
       'a port without a listener must not respond',
     )
-    hosts.run(CLIENT, 'ip', '-6', 'route', 'replace', virtual, 'via', hosts.addresses6[0] ?? '')
+    hosts.run(CLIENT, 'ip', '-6', 'route', 'replace', vip, 'via', hosts.addresses6[0] ?? '')
     t.is(
-      (await census(clientHost(), virtual, 80, 1)).failed,
+      (await census(clientHost(), vip, 80, 1)).failed,
       1,
       'the virtual address must be unreachable from outside',
     )
@@ -260,7 +263,9 @@ function fail(message: string): never {
 /** Waits until every flow is served by a running replica. */
 async function untilServed(flows: readonly UdpClient[], service: string): Promise<void> {
   await until('all flows to move to running replicas', async () => {
-    const running = new Set((await tasksOf(service)).map((task) => task.ID.slice(0, ID_DIGITS)))
+    const running = new Set(
+      (await tasksOf(service)).map((task) => task.ID.slice(0, SHORT_ID_LENGTH)),
+    )
     for (const flow of flows) {
       const [name = ''] = (await flow.query())?.split(' ') ?? []
       if (!running.has(name)) throw new Error(`${name} is still responding`)

@@ -1,4 +1,4 @@
-/** Every API call that changes node-local state, each followed by a power cut. */
+/** Simulates a power cut after each API call that changes node-local state. */
 import { testPowerCuts } from '../durability/acknowledged/cases.ts'
 
 testPowerCuts()

@@ -1,8 +1,8 @@
 /**
- * Replaces replicas under load while one daemon is repeatedly frozen, as on a starved host. That
- * host's kernel keeps sending connections to stopping replicas, so they must stay up until its
- * daemon has caught up. It uses three simulated hosts and an external client that sends requests to
- * all of them.
+ * Replaces replicas under load while one daemon is repeatedly frozen, as on an overloaded host.
+ * That host's kernel keeps sending connections to stopping replicas, so the replicas must stay up
+ * until the frozen daemon has caught up. The test uses three simulated hosts and an external client
+ * that sends requests to all of them.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { testRequiring } from '../../src/base/testing/needs.ts'
@@ -24,7 +24,10 @@ const REPLICAS = 6
  */
 const FROZEN_MS = 1_000
 const THAWED_MS = 700
-/** A fast machine can replace all replicas within one freeze. */
+/**
+ * The update is repeated until there have been this many freezes, because a fast machine can
+ * replace all replicas within a single freeze.
+ */
 const FREEZES_MIN = 3
 
 /** A server that refuses new connections after its stop signal and finishes the open ones. */

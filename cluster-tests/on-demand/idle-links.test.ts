@@ -11,11 +11,20 @@ import { countWakeups } from '../harness/wakeups.ts'
 
 /** Two heartbeat intervals on a metered link with three nodes. */
 const WINDOW_MS = 20_000
-/** Limit for both directions combined. It is half of what a follower uses in release 0.1.0. */
+/**
+ * Traffic limit on ordinary links, for both directions combined. It is half of what a follower uses
+ * in release 0.1.0.
+ */
 const FAST_BYTES_PER_S = 2_500
-/** Limit for a daemon's main thread: a few wake-ups for all links together, plus its other work. */
+/**
+ * Wake-up limit for a daemon's main thread. It allows a few wake-ups for all links together, plus
+ * the thread's other work.
+ */
 const WAKEUPS_PER_S = 15
-/** About 100 is typical, but a window may contain one extra heartbeat. */
+/**
+ * Traffic limit on metered links. About 100 bytes per second is typical, but a window may contain
+ * one extra heartbeat.
+ */
 const METERED_BYTES_PER_S = 200
 
 testRequiring('namespaces').serial(
@@ -30,8 +39,8 @@ testRequiring('namespaces').serial(
         return [hosts.bytes(index, 'tx') + hosts.bytes(index, 'rx'), countWakeups(pid)]
       })
     /**
-     * Waits for a window in which no host exceeds the limits, which means that any change has
-     * settled.
+     * Waits for a window in which no host exceeds the limits, which shows that the swarm has
+     * settled after the last change.
      */
     const untilQuiet = (bytesPerS: number): Promise<boolean> =>
       until(

@@ -1,7 +1,7 @@
 /**
- * Kills a host under load on the kernel data plane. There are three simulated hosts, and external
- * clients send requests to the two survivors until the lost replica has been replaced. One kind of
- * client times out after three seconds, as many real ones do, and the other after eight.
+ * Kills a host while the kernel data plane is under load. There are three simulated hosts, and
+ * external clients send requests to the two survivors until the lost replica has been replaced. One
+ * kind of client times out after three seconds, as many real clients do, and the other after eight.
  *
  * The test logs a timeline in milliseconds since the link was cut. For each failed request it logs
  * the start time, the duration, and where the host's kernel sent it.
@@ -30,8 +30,8 @@ import { nodeIdOf } from '../harness/web.ts'
 
 const PORT = 8079
 const CLIENT = 3
-const DEAD = 2
-const TARGETS = [0, 1]
+const DEAD_HOST = 2
+const TARGET_HOSTS = [0, 1]
 const REPLICAS = 3
 /** A connection that starts later than this after the failure must reach a live replica. */
 const FAILOVER_MS_MAX = 2_000
@@ -41,7 +41,7 @@ const LONG_TIMEOUT_CLIENT = { name: 'long timeout', timeoutMs: 8_000 } as const
 const CLIENT_KINDS = [SHORT_TIMEOUT_CLIENT, LONG_TIMEOUT_CLIENT]
 const CLIENTS = 3
 const PAUSE_MS = 40
-/** Duration of the load after the replacement task has started. */
+/** How long the load continues after the replacement task has started. */
 const TRAILING_LOAD_MS = 4_000
 const POLL_INTERVAL_MS = 500
 /** On a busy machine, packets in flight can still arrive this long after the link is cut. */
@@ -71,14 +71,14 @@ kernelTest('a dead host receives new connections for at most two seconds', async
     ...[...create, '--publish', `${PORT}:80`, '--replicas', String(REPLICAS), IMAGE],
   )
   const before = await swarm.untilRunning(first, REPLICAS, 60_000)
-  const deadId = await nodeIdOf(swarm.node(DEAD))
+  const deadId = await nodeIdOf(swarm.node(DEAD_HOST))
   t.is(before.filter((task) => task.NodeID === deadId).length, 1)
   await untilAllRespond(hosts)
 
   const clients = startClients(hosts)
   await Promise.all(clients.map(({ load }) => load.started))
   await pause(1_000)
-  hosts.setLink(DEAD, 'down')
+  hosts.setLink(DEAD_HOST, 'down')
   const deathMs = nowMs()
   const timeline = new Timeline(deathMs)
   const tracker = new ConnectionTracker(hosts)
@@ -88,7 +88,7 @@ kernelTest('a dead host receives new connections for at most two seconds', async
   const reports = await Promise.all(
     clients.map(async ({ host, kind, load }) => ({ host, kind, ...(await load.stop()) })),
   )
-  for (const index of TARGETS) timeline.addReachability(swarm.node(index), deadId)
+  for (const index of TARGET_HOSTS) timeline.addReachability(swarm.node(index), deadId)
   for (const line of timeline.lines()) t.log(line)
   for (const report of reports) logReport(t, { report, deathMs, tracker })
   const describeAll = (failures: readonly LoadRequest[]): string[] =>
@@ -111,7 +111,7 @@ kernelTest('a dead host receives new connections for at most two seconds', async
     'clients that wait long enough must reach another replica',
   )
   for (const { requests } of reports) t.true(requests > 100)
-  hosts.setLink(DEAD, 'up')
+  hosts.setLink(DEAD_HOST, 'up')
   await swarm.untilReady(first, CLIENT)
 })
 
@@ -123,7 +123,7 @@ function pause(ms: number): Promise<void> {
 
 function startClients(hosts: TestHosts): ClientGroup[] {
   const wrapper = TestHosts.inside(at(hosts.names, CLIENT))
-  return TARGETS.flatMap((host) =>
+  return TARGET_HOSTS.flatMap((host) =>
     CLIENT_KINDS.map((kind) => {
       const options = { clients: CLIENTS, timeoutMs: kind.timeoutMs, pauseMs: PAUSE_MS }
       const load = startLoad({ wrapper, host: at(hosts.addresses, host), port: PORT, options })
@@ -135,7 +135,7 @@ function startClients(hosts: TestHosts): ClientGroup[] {
 /** Waits until every replica responds through every target host. */
 async function untilAllRespond(hosts: TestHosts): Promise<void> {
   await until('all replicas to respond through every host', () => {
-    const seen = TARGETS.map((host) => {
+    const seen = TARGET_HOSTS.map((host) => {
       const url = `http://${at(hosts.addresses, host)}:${PORT}/?[1-${4 * REPLICAS}]`
       const text = hosts.run(CLIENT, 'curl', '-s', '-m', '3', '-w', String.raw`\n`, url)
       return new Set(text.split('\n').filter((line) => line.trim() !== ''))
@@ -239,7 +239,7 @@ class ConnectionTracker {
   #isStopped = false
 
   constructor(hosts: TestHosts) {
-    this.#polling = this.#poll(TARGETS.map((host) => [host, at(hosts.names, host)] as const))
+    this.#polling = this.#poll(TARGET_HOSTS.map((host) => [host, at(hosts.names, host)] as const))
   }
 
   /** Describes where a request to a host was sent. */

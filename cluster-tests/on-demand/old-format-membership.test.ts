@@ -1,4 +1,7 @@
-/** Tests forced recovery and revocation in swarms that older nodes keep on an old format. */
+/**
+ * Tests forced recovery and revocation in swarms that remain on an old format because some nodes
+ * run an older release.
+ */
 import { testUnless } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'

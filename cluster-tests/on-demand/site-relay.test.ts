@@ -19,7 +19,10 @@ testRequiring('namespaces').serial(
         await skeinOk(leader, 'node', 'update', '--label-add', text, options.name)
       }
     }
-    /** Creates a config and returns how many copies the leader sends before these workers have it. */
+    /**
+     * Creates a config and returns how many copies of it the leader sends until all `recipients`
+     * have it.
+     */
     const countCopiesSent = async (recipients: readonly Daemon[]): Promise<number> => {
       const before = hosts.bytes(0, 'tx')
       const Name = randomBytes(8).toString('hex')
