@@ -10,7 +10,7 @@ import { skeinOk } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { probeEnvironment, snapshot, tempDirectory } from './measurements.ts'
+import { probeEnvironment, takeSnapshot, tempDirectory } from './measurements.ts'
 import { findGrowth } from './growth.ts'
 import type { Growth, Snapshot } from './growth.ts'
 import { User } from './user.ts'
@@ -36,7 +36,7 @@ async function churn(hosts: TestHosts, swarm: HostSwarm): Promise<Snapshot[]> {
     const startedMs = performance.now()
     await user.round(round)
     await swarm.untilRunning(first, NODES.length)
-    snapshots.push(await snapshot(hosts, swarm, user.tasks))
+    snapshots.push(await takeSnapshot(hosts, swarm, user.tasks))
     print(`round ${round} of ${rounds}: ${((performance.now() - startedMs) / 1000).toFixed(1)} s`)
   }
   return snapshots

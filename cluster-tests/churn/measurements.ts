@@ -17,14 +17,14 @@ import type { MemoryReport } from './probe.ts'
 const CGROUP_ROOT = '/sys/fs/cgroup'
 
 /**
- * Parts of the data directory that are bounded, but do not reach their limits within minutes.
- * Images from peers are kept for an hour, the Raft log is rewritten after several megabytes, and
- * snapshots hold the IDs of the last 10,000 requests.
+ * Parts of the data directory that are excluded from the measurements. Their size is bounded, but
+ * they do not reach their limits within minutes: images from peers are kept for an hour, the Raft
+ * log is rewritten after several megabytes, and snapshots hold the IDs of the last 10,000 requests.
  */
 const BOUNDED_PATHS = ['images', 'swarm/raft', 'swarm/snapshots']
 
 /** Takes all measurements. `tasks` holds the ID of every task seen so far. */
-export async function snapshot(
+export async function takeSnapshot(
   hosts: TestHosts,
   swarm: HostSwarm,
   tasks: ReadonlySet<string>,
@@ -79,7 +79,7 @@ function measureMachine(tasks: ReadonlySet<string>): Measurements {
 async function measureNode(daemon: Daemon, namespace: string): Promise<Measurements> {
   const { objectBytes, bufferBytes, residentBytes } = await measureMemory(daemon)
   const data = measureTree(daemon.dataDirectory, BOUNDED_PATHS)
-  const kernel = (...command: readonly string[]): number =>
+  const countOutputLines = (...command: readonly string[]): number =>
     countLines(runInside(namespace, ...command))
   return {
     snapshots: listDirectory(join(daemon.dataDirectory, 'swarm/snapshots')).length,
@@ -90,13 +90,13 @@ async function measureNode(daemon: Daemon, namespace: string): Promise<Measureme
     'files in the data directory': data.files,
     'bytes in the data directory': data.bytes,
     'files in the temporary directory': measureTree(tempDirectory(daemon.options.name)).files,
-    links: kernel('ip', '-o', 'link'),
-    addresses: kernel('ip', '-o', 'address'),
-    routes: kernel('ip', 'route', 'show', 'table', 'all'),
-    rules: kernel('ip', 'rule'),
-    'forwarding entries': kernel('bridge', 'fdb'),
-    'permanent neighbours': kernel('ip', 'neighbour', 'show', 'nud', 'permanent'),
-    'lines of nftables': kernel('nft', '-y', 'list', 'ruleset'),
+    links: countOutputLines('ip', '-o', 'link'),
+    addresses: countOutputLines('ip', '-o', 'address'),
+    routes: countOutputLines('ip', 'route', 'show', 'table', 'all'),
+    rules: countOutputLines('ip', 'rule'),
+    'forwarding entries': countOutputLines('bridge', 'fdb'),
+    'permanent neighbours': countOutputLines('ip', 'neighbour', 'show', 'nud', 'permanent'),
+    'lines of nftables': countOutputLines('nft', '-y', 'list', 'ruleset'),
     'lines of IPVS': countLines(readText(`/proc/${daemon.pid}/net/ip_vs`)),
   }
 }

@@ -16,7 +16,7 @@ export interface MemoryReport {
 }
 
 /** V8 heap spaces that keep growing while functions are compiled or optimised. */
-const CODE = /code|trusted/
+const CODE_SPACES = /code|trusted/
 
 const SHORT_LOG = { snapshotThreshold: 100, trailingEntries: 50 }
 
@@ -26,11 +26,14 @@ Raft.open = (components, options) => open(components, { ...options, ...SHORT_LOG
 
 if (path !== undefined) {
   process.on('SIGUSR2', () => {
-    // The second collection waits until the first has released the memory of buffers.
+    // Collect twice: the second collection waits until the first has released the memory of
+    // buffers.
     globalThis.gc?.()
     globalThis.gc?.()
     const { arrayBuffers, rss } = process.memoryUsage()
-    const spaces = getHeapSpaceStatistics().filter(({ space_name: name }) => !CODE.test(name))
+    const spaces = getHeapSpaceStatistics().filter(
+      ({ space_name: name }) => !CODE_SPACES.test(name),
+    )
     const objectBytes = spaces.reduce((sum, space) => sum + space.space_used_size, 0)
     const report: MemoryReport = { objectBytes, bufferBytes: arrayBuffers, residentBytes: rss }
     writeFileSync(`${path}.new`, JSON.stringify(report))

@@ -35,9 +35,9 @@ if (!/^\d{1,9}$/.test(rounds) || Number(rounds) < ROUNDS_MIN) {
 }
 
 const [unshare, ...args] = SANDBOX
-const trial = spawnSync(unshare, [...args, 'true'])
-if (trial.status !== 0) {
-  const reason = trial.error?.message ?? trial.stderr.toString().trim()
+const sandboxCheck = spawnSync(unshare, [...args, 'true'])
+if (sandboxCheck.status !== 0) {
+  const reason = sandboxCheck.error?.message ?? sandboxCheck.stderr.toString().trim()
   process.stderr.write(`churn: requires root and permission to create namespaces: ${reason}\n`)
   process.exit(1)
 }
@@ -47,7 +47,8 @@ const test = fileURLToPath(new URL('churn.ts', import.meta.url))
 const command = ['env', 'TMPDIR=/run/tmp', process.execPath, test, seed, rounds]
 const sandbox = spawn(unshare, [...args, ...command], {
   stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
-  // Otherwise Ctrl-C in a terminal would also kill its clean-up commands.
+  // Use a separate process group. Otherwise Ctrl-C in a terminal would also kill the sandbox's
+  // clean-up commands.
   detached: true,
 })
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
