@@ -81,7 +81,7 @@ export interface Confinement {
 
 interface OciOptions {
   readonly volumesDirectory: string
-  /** See `shared/mounts.ts`. */
+  /** This node's API socket; see `shared/mounts.ts`. */
   readonly apiSocket?: MountContext['apiSocket']
   /** Why this runtime and monitor were chosen. */
   readonly reason: string
@@ -204,7 +204,8 @@ export class OciExecutor implements Executor {
     // A frozen process cannot receive signals.
     if (await this.operations.isFrozen(directory)) await this.operations.setFrozen(directory, false)
     const send = (signal: number): boolean => signalProcess(identity, signal)
-    // A created container is not running the user's program yet, so nothing handles a signal.
+    // A container that was created but never started is not running the user's program, so nothing
+    // would handle the signal. Skip the grace period.
     const graceMs = files.wasStarted() ? options.graceMs : 0
     await stopTask(files, this.#components.clock, { ...options, graceMs, send })
   }
@@ -237,9 +238,13 @@ export class OciExecutor implements Executor {
     return this.#components.network.dispose()
   }
 
-  /** Cleans up after a failed attempt, so that `prepare` starts with only the agent's record. */
+  /**
+   * Cleans up after any earlier attempt, so that `prepare` starts with a task directory that holds
+   * only the agent's record.
+   */
   async #resetAttempt(files: TaskFiles): Promise<void> {
-    // Wait for the old monitor's exit file, which would otherwise be attributed to the new run.
+    // `stop` waits for the old monitor to write its exit file, which would otherwise be attributed
+    // to the new run.
     await this.stop(files.directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(files.directory)
     if (this.#options.hasScopes) await stopScope(files.id)
@@ -248,12 +253,12 @@ export class OciExecutor implements Executor {
 
   #monitorOptions(plan: TaskPlan): MonitorOptions {
     const { ContainerSpec: container, LogDriver: driver } = plan.task.spec
-    const inputEnd = plan.local?.endsInput === true ? 'first client' : 'never'
+    const closeStdinWhen = plan.local?.endsInput === true ? 'first client' : 'never'
     return {
       hasTerminal: container.TTY === true && this.#components.monitor.name === 'conmon',
       keepsLog: driver?.Name !== 'none',
       logBytesMax: logLimits(driver).conmonFileBytes,
-      input: container.OpenStdin === true ? inputEnd : 'none',
+      input: container.OpenStdin === true ? closeStdinWhen : 'none',
       scope: this.#options.hasScopes ? buildTaskScope(plan) : undefined,
     }
   }

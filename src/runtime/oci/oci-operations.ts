@@ -50,7 +50,10 @@ export class OciOperations implements TaskOperations {
     return this.#pendingAttachments.waitForStart(directory, signal)
   }
 
-  /** Must be called after the container is created and just before its process starts. */
+  /**
+   * Attaches the clients that are waiting in `attachAtStart`. Must be called after the container is
+   * created and just before its process starts.
+   */
   async onStart(directory: string): Promise<void> {
     await this.#pendingAttachments.attachAll(directory, () =>
       this.#attach(new TaskFiles(directory)),

@@ -1,8 +1,8 @@
 /**
  * Builds a container's root file system: an overlay of the image's read-only layers and a private
- * upper directory. mount(2) accepts only one page of options. Longer layer lists, and paths with
- * characters that are special to overlayfs (`:`, `,`, `\`), use short symlinks relative to the task
- * directory.
+ * upper directory. The options of mount(2) must fit in one memory page. If the layer list is too
+ * long for that, or a path contains characters that are special to overlayfs (`:`, `,`, `\`), the
+ * layers are referenced through short symlinks relative to the task directory.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rename, rm, symlink } from 'node:fs/promises'
@@ -54,7 +54,8 @@ export async function createRoot(
 /** Preserves the files of an exited container for its next start. */
 export async function saveRoot(directory: string): Promise<void> {
   const root = join(directory, 'rootfs')
-  // An overlay keeps them in its upper directory, and its root is just an empty mount point.
+  // An overlay needs no saving: its files stay in the upper directory, and its root is just an
+  // empty mount point.
   if (existsSync(root) && !existsSync(join(directory, 'upper'))) {
     await rename(root, savedRootPath(directory))
   }

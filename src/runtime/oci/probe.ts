@@ -66,7 +66,7 @@ interface ProbeOptions {
 export interface RuntimeCandidate {
   readonly runtime: 'crun' | 'runc'
   readonly monitor: 'conmon' | 'sh'
-  /** See `runtime.ts`. */
+  /** Whether to run without cgroups, because the node is itself a container. See `runtime.ts`. */
   readonly isNested?: boolean
 }
 
@@ -106,7 +106,7 @@ export async function probeRuntimes(
     const rejection = `cannot connect containers to a network: ${formatProbeError(error)}`
     return { executor: undefined, rejections: [rejection] }
   }
-  const shared = await sharedComponents(components, options.dataDirectory)
+  const shared = await createSharedComponents(components, options.dataDirectory)
   const confinement = await findConfinement(rejections)
   const candidates = options.candidates ?? candidatesFor(shared.cgroups)
   for (const { candidate, isConfined } of attemptOrder(candidates, confinement)) {
@@ -150,8 +150,8 @@ async function findConfinement(rejections: string[]): Promise<Confinement> {
 }
 
 /**
- * Lists all candidates with the host's security modules, then again without them in case the
- * modules reject every container.
+ * Returns the attempts in order: every candidate with the host's security modules (AppArmor and
+ * SELinux), then every candidate without them, in case the modules reject all containers.
  */
 function attemptOrder(
   candidates: readonly RuntimeCandidate[],
@@ -163,7 +163,10 @@ function attemptOrder(
   )
 }
 
-/** The ID is stable across restarts, so that leftovers of an interrupted probe can be found. */
+/**
+ * Returns the ID for the network probe. It is stable across restarts, so that leftovers of an
+ * interrupted probe can be found.
+ */
 function probeId(dataDirectory: string): string {
   const hash = createHash('sha256').update('skein probe\0').update(dataDirectory).digest()
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
@@ -180,7 +183,7 @@ export function candidateLabel({ runtime, monitor, isNested }: RuntimeCandidate)
   return `${runtime}+${monitor}${isNested === true ? ' without cgroups' : ''}`
 }
 
-async function sharedComponents(
+async function createSharedComponents(
   { clock, network, copyLayers }: ProbeComponents,
   dataDirectory: string,
 ): Promise<SharedComponents> {
@@ -229,7 +232,10 @@ function hasHybridControllers(cgroups: CgroupInfo): boolean {
   }
 }
 
-/** Caches filters by capability set, since most containers have the same capabilities. */
+/**
+ * Returns a function that builds seccomp filters and caches them by capability set, since most
+ * containers have the same capabilities.
+ */
 function cachedSeccomp(): (capabilities: readonly string[]) => SeccompFilter {
   const filters = new Map<string, SeccompFilter>()
   return (capabilities) => {

@@ -37,8 +37,9 @@ const NANO = 1e9
 const MEMORY_BYTES_MIN = 6 * 1024 * 1024
 
 /**
- * Converts a task's resources. CPU reservations affect only scheduling: as CPU shares, a small
- * reservation would make a task slower than a task with none.
+ * Converts a task's resources to cgroup settings. CPU reservations are used only to place tasks on
+ * nodes. If they were converted to CPU shares, a task with a small reservation would be slower than
+ * a task with none.
  */
 export function cgroupResources(
   resources: TaskSpec['Resources'],
@@ -49,7 +50,7 @@ export function cgroupResources(
   const memory = cgroups.limitsMemory
     ? {
         ...memoryLimit(limits?.MemoryBytes ?? 0, cgroups),
-        ...positive('reservation', reservations?.MemoryBytes),
+        ...fieldIfPositive('reservation', reservations?.MemoryBytes),
       }
     : {}
   const cpu = cpuLimit(limits?.NanoCPUs ?? 0)
@@ -105,6 +106,6 @@ function cpuLimit(nanoCpus: number): { quota?: number; period?: number } {
   return { quota, period: CPU_PERIOD_US }
 }
 
-function positive(name: string, value: number | undefined): Record<string, number> {
+function fieldIfPositive(name: string, value: number | undefined): Record<string, number> {
   return value === undefined || value <= 0 ? {} : { [name]: value }
 }
