@@ -1,7 +1,8 @@
 /**
  * Deploys, scales, updates and removes twelve stacks (`../testdata/stacks/`) with the docker CLI.
  * Together they cover the features that public stack files use. Each service checks its own
- * configuration and serves only if it is correct, so a running stack is a correct one.
+ * configuration and only starts serving if it is correct, so a stack that runs was deployed
+ * correctly.
  */
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,8 +13,8 @@ import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
-const FILES = join(import.meta.dirname, '../testdata/stacks')
-/** Timeout for all services together on an idle machine. */
+const STACKS_DIRECTORY = join(import.meta.dirname, '../testdata/stacks')
+/** Time allowed for all services to start on an idle machine. */
 const TIMEOUT_MS = 120_000
 
 /**
@@ -69,13 +70,16 @@ class User {
 
   async deploy(t: ExecutionContext, name: string, version: string): Promise<void> {
     const files = [`${name}.yml`, STACKS[name]?.override ?? []].flat()
-    const args = files.flatMap((file) => ['--compose-file', join(FILES, file)])
+    const args = files.flatMap((file) => ['--compose-file', join(STACKS_DIRECTORY, file)])
     const values = { VERSION: version, PLACE: this.#directory }
     const { code, stderr } = await this.#run(['stack', 'deploy', ...args, name], values)
     t.is(code, 0, `docker stack deploy ${name}: ${stderr}`)
   }
 
-  /** Waits until all replicas of all stacks are running, at this version if they have one. */
+  /**
+   * Waits until all replicas of all stacks are running. Tasks that have a `VERSION` variable must
+   * be at the given version.
+   */
   async untilRunning(version: string): Promise<void> {
     const { socket } = this.#daemon
     try {
@@ -129,7 +133,7 @@ testUnless(missing).serial(
   async (t) => {
     t.timeout(900_000)
     t.deepEqual(
-      readdirSync(FILES).filter((name) => /^\w+\.yml$/.test(name)),
+      readdirSync(STACKS_DIRECTORY).filter((name) => /^\w+\.yml$/.test(name)),
       NAMES.map((name) => `${name}.yml`),
     )
     using hosts = new TestHosts('skt-k', '172.31.98', 2)

@@ -1,4 +1,4 @@
-/** Commands, aliases and flags, as `--help` shows them. */
+/** Lists the CLI's commands, aliases and flags, as `--help` shows them. */
 import type { CliSession } from '../../scripts/docs/cli-session.ts'
 
 /** Help pages do not list aliases, so each of these names is tried in every command group. */

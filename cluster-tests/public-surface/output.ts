@@ -1,4 +1,6 @@
-/** JSON fields and column headers, taken from a one-node swarm with one object of each kind. */
+/**
+ * Collects JSON fields and column headers from a one-node swarm that has one object of each kind.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CliSession } from '../../scripts/docs/cli-session.ts'
@@ -21,7 +23,7 @@ const SETUP = [
 ]
 
 /** Commands that print a table, or JSON with `--format json`. */
-const TABLES = [
+const TABLE_COMMANDS = [
   ...['config', 'context', 'image', 'network', 'node', 'secret', 'service', 'stack', 'volume'].map(
     (group) => `${group} ls`,
   ),
@@ -29,14 +31,14 @@ const TABLES = [
 ]
 
 /** Commands whose default output is not a table. */
-const REPORTS = [
+const REPORT_COMMANDS = [
   ...['info', 'status', 'version', 'context inspect', 'node inspect self', 'service inspect web'],
   ...['network inspect net', 'secret inspect token', 'config inspect settings'],
   ...['volume inspect data', `image inspect ${IMAGE}`, `image plan ${IMAGE}`],
 ]
 
-/** Routes that return JSON, with a value for the route's parameter. */
-const RESPONSES = [
+/** Routes that return JSON. A route with a parameter is followed by the value to use for it. */
+const JSON_ROUTES = [
   ...['/version', '/info', '/swarm', '/swarm/unlockkey', '/system/df', '/nodes', '/tasks'],
   ...['/services', '/networks', '/secrets', '/configs', '/volumes', '/images/json'],
   ...['/containers/json', '/skein/links', '/services/{id} web', '/networks/{id} net'],
@@ -63,11 +65,11 @@ export async function listOutput(target: Target): Promise<{ columns: string[]; f
   const { cli, offered } = target
   const columns: string[] = []
   const fields = await listResponseFields(target)
-  for (const line of [...TABLES, ...REPORTS]) {
+  for (const line of [...TABLE_COMMANDS, ...REPORT_COMMANDS]) {
     const command = findCommand(offered, line)
     if (command === undefined) continue
     const args = line.split(' ')
-    if (TABLES.includes(line)) {
+    if (TABLE_COMMANDS.includes(line)) {
       const [header = ''] = (await cli.output(args)).split('\n')
       const names = header.trim().split(/ {2,}/)
       columns.push(...names.map((name, index) => `${command}: column ${index + 1} is ${name}`))
@@ -75,7 +77,7 @@ export async function listOutput(target: Target): Promise<{ columns: string[]; f
     if (!offered.has(`${command} --format VALUE`)) continue
     // `status` exits with an error when it finds a problem, and still prints its report.
     const { stdout } = await cli.run([...args, '--format', 'json'])
-    const documents = TABLES.includes(line) ? stdout.split('\n') : [stdout]
+    const documents = TABLE_COMMANDS.includes(line) ? stdout.split('\n') : [stdout]
     for (const document of documents.filter(Boolean)) {
       fields.push(...listFields(`${command} `, JSON.parse(document)))
     }
@@ -96,7 +98,7 @@ async function populate({ cli, swarm, offered }: Target): Promise<void> {
   await cli.output(['service', 'update', '--detach', '--label-add', 'c=d', 'web'])
 }
 
-/** The command that `line` runs, such as `skein service ps`, if the release has it. */
+/** Returns the command that `line` runs, such as `skein service ps`, if the release has it. */
 function findCommand(offered: ReadonlySet<string>, line: string): string | undefined {
   const command = `skein ${line.split(' ').slice(0, 2).join(' ')}`
   return offered.has(command) ? command : undefined
@@ -105,14 +107,15 @@ function findCommand(offered: ReadonlySet<string>, line: string): string | undef
 async function listResponseFields({ swarm, offered }: Target): Promise<string[]> {
   const get = (path: string): Promise<unknown> => api(swarm.node(0).socket, 'GET', path)
   const fields: string[] = []
-  for (const entry of RESPONSES) {
+  for (const entry of JSON_ROUTES) {
     const [pattern = '', name = ''] = entry.split(' ')
     if (!offered.has(`GET ${pattern}`)) continue
     const value = name === 'CONTAINER' ? await firstContainer(get) : name
     try {
       fields.push(...listFields(`GET ${pattern} `, await get(pattern.replace(/\{.*\}/, value))))
     } catch (error) {
-      // Release 0.1.0 had routes that never found anything. The test reports the absent fields.
+      // In release 0.1.0, some routes always responded with 404. Ignoring a 404 is safe, because
+      // the test reports any recorded fields that are missing.
       if (!String(error).includes(': 404 ')) throw error
     }
   }
@@ -126,7 +129,8 @@ function firstContainer(get: (path: string) => Promise<unknown>): Promise<string
   })
 }
 
-// Lists each field's path, and its path with its type unless the value is null.
+// Yields two entries for each field: its path, and its path followed by its type. The second entry
+// is omitted if the value is null.
 function* listFields(path: string, value: unknown): Generator<string> {
   if (VARIABLE_FIELDS.test(path)) return
   if (value !== null) yield `${path}: ${Array.isArray(value) ? 'array' : typeof value}`

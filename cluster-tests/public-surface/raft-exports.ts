@@ -23,8 +23,9 @@ export interface RaftSurface {
 
 /**
  * Describes the library in the checkout at `root`. An exported type is described once and referred
- * to by name elsewhere. To compare with a record, pass the record's exports as `baseline`: types
- * that were exported later are then expanded in place, as they are in the record.
+ * to by name elsewhere. To compare with an earlier release's recorded surface, pass that release's
+ * exports as `baseline`. Types that were first exported after that release are then expanded in
+ * place, as they are in the record.
  */
 export function describeRaft(
   root: string,
@@ -98,7 +99,7 @@ class TypeWalker {
     }
   }
 
-  // Names a type that is exported or built in, and expands any other.
+  // Describes an exported or built-in type by its name, and expands any other type.
   *#describe(path: string, type: Type | undefined): Generator<string> {
     if (type === undefined || this.#expanding.has(type.id)) return
     const name = this.#publicName(type)
@@ -125,7 +126,8 @@ class TypeWalker {
   *#expand(path: string, type: Type): Generator<string> {
     this.#expanding.add(type.id)
     if (type.isUnionType() || type.isIntersectionType()) {
-      for (const part of type.getTypes()) yield* this.#describe(path + this.#variant(part), part)
+      for (const part of type.getTypes())
+        yield* this.#describe(path + this.#variantLabel(part), part)
     } else if (type.isObjectType()) {
       yield* this.#describeMembers(path, type)
     } else {
@@ -139,7 +141,7 @@ class TypeWalker {
   }
 
   /** Returns the label of a union variant, such as `{vote}` if its `type` is `'vote'`. */
-  #variant(type: Type): string {
+  #variantLabel(type: Type): string {
     const tag = type.isObjectType() ? this.#checker.getPropertyOfType(type, 'type') : undefined
     const value = tag && this.#checker.getTypeOfSymbol(tag)
     return value?.isStringLiteralType() === true ? `{${value.value}}` : ''

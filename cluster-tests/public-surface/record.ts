@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path'
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { describeRaft } from './raft-exports.ts'
 import { readRouteTable } from './routes.ts'
-import { RECORDS, observeProgram } from './surface.ts'
+import { RECORDS_DIRECTORY, observeProgram } from './surface.ts'
 import type { Surface } from './surface.ts'
 
 const USAGE = `Usage: node cluster-tests/public-surface/record.ts CHECKOUT
@@ -33,6 +33,6 @@ const record = Object.fromEntries(
 const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
   readonly version: string
 }
-const path = join(RECORDS, `${version}.json`)
+const path = join(RECORDS_DIRECTORY, `${version}.json`)
 writeFileSync(path, `${JSON.stringify(record, undefined, 2)}\n`)
 process.stdout.write(`Wrote ${path}\n`)

@@ -1,4 +1,4 @@
-/** HTTP routes of the API socket. */
+/** Lists the HTTP routes that the API socket serves. */
 import { once } from 'node:events'
 import { globSync } from 'node:fs'
 import { request } from 'node:http'
@@ -12,21 +12,22 @@ interface RouteTable {
 }
 
 /**
- * Reads the route table from a release's source, because a daemon cannot list its routes. Only the
- * recorder needs this; the test takes the routes from the records.
+ * Reads the route table from a release's source, because a daemon cannot list its routes. Only
+ * `record.ts` needs this; the test takes the routes from the recorded surfaces.
  */
 export async function readRouteTable(root: string): Promise<string[]> {
   const [path] = globSync(join(root, 'src/api/**/routes.ts'))
   if (path === undefined) throw new Error(`${root}: src/api has no routes.ts`)
   const table = (await import(pathToFileURL(path).href)) as RouteTable
-  // Building the table passes the components around but never uses a result.
-  const anything: unknown = new Proxy(() => {}, { get: () => anything, apply: () => anything })
-  const routes = table.allRoutes(anything).map(({ method, pattern }) => `${method} ${pattern}`)
+  // `allRoutes` only passes the components around and never uses a value that they return, so a
+  // stub that accepts any property access or call is enough.
+  const stub: unknown = new Proxy(() => {}, { get: () => stub, apply: () => stub })
+  const routes = table.allRoutes(stub).map(({ method, pattern }) => `${method} ${pattern}`)
   // Catch-all routes exist only to answer "not implemented".
   return routes.filter((route) => !route.includes('{rest*}'))
 }
 
-/** The routes among `candidates` that the daemon implements. */
+/** Returns the routes among `candidates` that the daemon implements. */
 export async function listRoutes(socket: string, candidates: Iterable<string>): Promise<string[]> {
   const served: string[] = []
   for (const route of candidates) {
@@ -35,10 +36,13 @@ export async function listRoutes(socket: string, candidates: Iterable<string>): 
   return served
 }
 
-/** Sends an invalid name and a malformed body, so the daemon neither creates nor pulls anything. */
+/**
+ * Whether the daemon implements the route. The request has an invalid name and a malformed body, so
+ * that the daemon neither creates nor pulls anything.
+ */
 async function isServed(socketPath: string, route: string): Promise<boolean> {
   const [method, pattern = ''] = route.split(' ')
-  // Without a tag, a push asks for all tags, which is not implemented.
+  // Include a tag, because a push without one means "all tags", which is not implemented.
   const path = `${pattern.replaceAll(/\{.*?\}/g, '!missing')}?tag=1`
   const call = request({ socketPath, method, path, agent: false })
   call.end(method === 'POST' || method === 'PUT' ? '{' : undefined)

@@ -5,7 +5,7 @@ import { basename, join } from 'node:path'
 import test from 'ava'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { describeRaft } from './raft-exports.ts'
-import { RECORDS, observeProgram } from './surface.ts'
+import { RECORDS_DIRECTORY, observeProgram } from './surface.ts'
 import type { Surface } from './surface.ts'
 
 /** Known incompatibilities, by release. Each is explained in docs/guides/upgrading.md. */
@@ -22,9 +22,9 @@ const EXCEPTIONS: Readonly<Record<string, readonly RegExp[]>> = {
   ],
 }
 
-const records = readdirSync(RECORDS).map((file) => ({
+const records = readdirSync(RECORDS_DIRECTORY).map((file) => ({
   release: basename(file, '.json'),
-  surface: JSON.parse(readFileSync(join(RECORDS, file), 'utf8')) as Surface,
+  surface: JSON.parse(readFileSync(join(RECORDS_DIRECTORY, file), 'utf8')) as Surface,
 }))
 
 function findMissing(release: string, recorded: Surface, current: Partial<Surface>): string[] {

@@ -23,10 +23,13 @@ export interface ProgramSurface {
 
 export type Surface = ProgramSurface & RaftSurface
 
-/** Holds one record per release, such as `0.2.0.json`. */
-export const RECORDS = join(import.meta.dirname, 'testdata')
+/** The directory that holds each release's recorded surface, such as `0.2.0.json`. */
+export const RECORDS_DIRECTORY = join(import.meta.dirname, 'testdata')
 
-/** Node and the dependencies read many other variables. */
+/**
+ * Matches Skein's public environment variables, as opposed to the many others that Node and the
+ * dependencies read.
+ */
 const PUBLIC_VARIABLE =
   /^(?:SKEIN_(?!TEST_)\w+|DOCKER_(?:HOST|CONFIG)|XDG_(?:CACHE|CONFIG|DATA)_HOME|NO_COLOR|NOTIFY_SOCKET)$/
 

@@ -115,13 +115,13 @@ The exit status is 0 if all of them passed.
 
 interface Result {
   readonly isPassed: boolean
-  /** The summary: the outcome, the failed cases, and the files that passed only on a retry. */
+  /** Summary lines: the outcome, the failed cases, and the files that passed only on a retry. */
   readonly lines: readonly string[]
 }
 
 /** The mark that ava prints before a failed case or a file that exited early. */
 const FAILURE = /^[✘✖×] /
-/** Starts the line that reports a file which failed at first and passed when retried alone. */
+/** Prefix of the output line for a file that failed at first but passed when retried alone. */
 export const FLAKY_PREFIX = 'flaky:'
 /** How long to wait for remaining output after a test's process has exited. */
 const OUTPUT_DRAIN_MS = 2_000

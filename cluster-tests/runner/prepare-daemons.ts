@@ -4,7 +4,8 @@ import type { Release } from '../harness/releases.ts'
 
 for (const release of Object.keys(RELEASE_COMMITS) as Release[]) {
   const program = earlierRelease(release)
-  // `SKEIN_TEST_MAY_SKIP` decides whether the tests that need this release are skipped or fail.
+  // Only print a warning here. `SKEIN_TEST_MAY_SKIP` decides whether the tests that need this
+  // release are skipped or fail.
   if ('reason' in program)
     process.stderr.write(`release ${release} is missing: ${program.reason}\n`)
 }
