@@ -6,25 +6,25 @@ import type { Task, TaskState } from './tables/tasks.ts'
 import type { StoreView } from './view.ts'
 
 /**
- * A node's relation to an image, in ascending order of certainty: it had the image, is fetching it,
- * could not store it, or has it.
+ * The status of an image on a node, in ascending order of certainty: the node once had the image,
+ * is fetching it, could not store it, or has it.
  */
 const HOLDINGS = ['former', 'fetching', 'rejected', 'present'] as const
 
-/** See {@link HOLDINGS}. */
+/** The status of an image on a node. See {@link HOLDINGS}. */
 export type Holding = (typeof HOLDINGS)[number]
 
-/** Maps each image's {@link imageKey} to its holdings by node ID. */
+/** Maps each image's {@link imageKey} to its status on each node, by node ID. */
 export type ImageHolders = ReadonlyMap<string, ReadonlyMap<string, Holding>>
 
-const BY_COPY_STATE: Readonly<Record<CopyState, Holding>> = {
+const HOLDING_BY_COPY_STATE: Readonly<Record<CopyState, Holding>> = {
   wanted: 'fetching',
   present: 'present',
   full: 'rejected',
 }
 
 /** A task only becomes ready once its node has the image. */
-const BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
+const HOLDING_BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
   assigned: 'fetching',
   accepted: 'fetching',
   preparing: 'fetching',
@@ -40,7 +40,10 @@ const BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
 /** Combines all sources: images that managers loaded, the images of tasks, and image copies. */
 export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolders {
   const holders = new Map<string, Map<string, Holding>>()
-  /** Caches the same maps by image reference, because thousands of tasks share one reference. */
+  /**
+   * The same inner maps as in `holders`, cached by image reference because thousands of tasks may
+   * share one reference.
+   */
   const byReference = new Map<string, Map<string, Holding>>()
   const getOrCreateHoldings = (reference: string): Map<string, Holding> => {
     const key = imageKey(reference)
@@ -59,7 +62,7 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
   }
   for (const { digest, nodeId } of store.list('imageNames')) record(digest, nodeId, 'present')
   for (const { image, nodeId, state } of store.list('imageCopies')) {
-    record(image, nodeId, BY_COPY_STATE[state])
+    record(image, nodeId, HOLDING_BY_COPY_STATE[state])
   }
   for (const task of store.list('tasks')) {
     const holding = holdingOf(task)
@@ -70,7 +73,7 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
 
 /** Returns what a task's state implies about the image on its node. */
 function holdingOf({ status, desiredState }: Task): Holding | undefined {
-  const holding = BY_TASK_STATE[status.state]
+  const holding = HOLDING_BY_TASK_STATE[status.state]
   const isAbandoned = holding === 'fetching' && compareTaskStates(desiredState, 'running') > 0
   return isAbandoned ? undefined : holding
 }

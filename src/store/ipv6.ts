@@ -1,7 +1,7 @@
 /**
- * Determines which tasks and services have IPv6 addresses. These are not allocated or stored: an
- * IPv6 address is the cluster's prefix followed by the IPv4 address, so every node computes the
- * same one (`docs/internals/decisions/0006-data-plane.md`).
+ * Determines which tasks and services have IPv6 addresses. The addresses are not allocated or
+ * stored: an IPv6 address is the cluster's prefix followed by the IPv4 address, so every node
+ * computes the same one (`docs/internals/decisions/0006-data-plane.md`).
  */
 import { createHash } from 'node:crypto'
 import ipaddr from 'ipaddr.js'
@@ -38,7 +38,8 @@ export function deriveIpv6Prefix(clusterId: string): string {
 /** Maps an IPv4 address to its IPv6 address. @throws INVALID_ARGUMENT */
 export function toIpv6Address(prefix: string, address: string): string {
   const number = ipv4Number(address)
-  // This runs for every address in a DNS answer, and parsing the prefix with ipaddr.js is slower.
+  // Parse the prefix by hand, because this runs for every address in a DNS answer and ipaddr.js is
+  // slower.
   const [head = ''] = prefix.split('::')
   const groups = head.split(':').map((group) => Number.parseInt(group, 16))
   const zeros = Array<number>(PREFIX_GROUPS - groups.length).fill(0)

@@ -9,7 +9,10 @@ const REPORT_TEXT_MAX = 2_000
 /** Limit for a node's description and addresses. It is enough for a thousand addresses. */
 export const NODE_REPORT_BYTES_MAX = 64 * 1024
 
-/** Limit for a task's status without its ports. It fits two full messages in any script. */
+/**
+ * Limit for a task's status without its ports. It is enough for two messages of maximum length,
+ * even with multi-byte characters.
+ */
 export const STATUS_BYTES_MAX = 16 * 1024
 
 /** Additional allowance for each port in a task's status. */

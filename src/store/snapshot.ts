@@ -19,7 +19,10 @@ import type { TransactionResult } from './transactions/transaction.ts'
 /** Number of objects or requests per frame. The writer yields between frames. */
 const SNAPSHOT_FRAME_ITEMS = 100
 
-/** Maximum frame size. It exceeds 100 of the largest objects, so a longer frame is corrupt. */
+/**
+ * Maximum frame size. It is more than 100 of the largest possible objects need, so a longer frame
+ * must be corrupt.
+ */
 const SNAPSHOT_FRAME_BYTES_MAX = 256 * 1024 * 1024
 
 const LENGTH_BYTES = 4
@@ -38,7 +41,10 @@ export async function* writeSnapshot(image: StoreImage): AsyncGenerator<Uint8Arr
   yield frame({ type: 'end' })
 }
 
-/** From format 2 on, the header names the oldest release that can read the snapshot. */
+/**
+ * Builds the header frame. From format 2 on, it names the oldest release that can read the
+ * snapshot.
+ */
 function buildHeader({ index, tables }: StoreImage): object {
   const cluster = tables.get('cluster')?.[0] as Cluster | undefined
   const format = formatOf({ cluster: () => cluster })
@@ -51,13 +57,13 @@ export async function readSnapshot(
   source: AsyncIterable<Uint8Array>,
   tables: TableDefinitions = TABLES,
 ): Promise<StoreImage> {
-  const reader = new ImageReader(tables)
-  for await (const body of frames(source)) reader.onFrame(decodeFrame(body))
+  const reader = new SnapshotReader(tables)
+  for await (const body of splitFrames(source)) reader.onFrame(decodeFrame(body))
   return reader.finish()
 }
 
 /** Collects frames and checks their order. */
-class ImageReader {
+class SnapshotReader {
   #status: 'header' | 'body' | 'end' = 'header'
   #index = 0
   readonly #tables: TableDefinitions
@@ -158,7 +164,7 @@ function decodeFrame(body: Uint8Array): Readonly<Record<string, unknown>> {
  * Splits an arbitrarily chunked byte stream into frame bodies.
  * @yields bodies, without the length prefix
  */
-async function* frames(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* splitFrames(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let pending: Uint8Array[] = []
   let available = 0
   let needed = LENGTH_BYTES
@@ -168,7 +174,7 @@ async function* frames(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
     if (available < needed) continue
     let rest = Buffer.concat(pending)
     for (;;) {
-      needed = frameBytes(rest)
+      needed = firstFrameSize(rest)
       if (rest.length < needed || rest.length < LENGTH_BYTES) break
       yield rest.subarray(LENGTH_BYTES, needed)
       rest = rest.subarray(needed)
@@ -183,7 +189,7 @@ async function* frames(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
  * Returns the size of the first frame in `buffer`, including its length prefix. If the prefix is
  * incomplete, it returns the size of the prefix.
  */
-function frameBytes(buffer: Buffer): number {
+function firstFrameSize(buffer: Buffer): number {
   if (buffer.length < LENGTH_BYTES) return LENGTH_BYTES
   const length = buffer.readUInt32BE(0)
   if (length > SNAPSHOT_FRAME_BYTES_MAX) throw corrupt('a frame exceeds the size limit')

@@ -1,7 +1,7 @@
 /**
  * The store as Raft's state machine. It decodes and applies committed entries, and writes and reads
  * snapshots. A corrupt entry changes nothing and has the same error result on every replica. An
- * entry that raises the format beyond what this release knows stops the node's Raft, because
+ * entry that raises the format beyond what this release knows stops Raft on this node, because
  * continuing would make its replica diverge.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -52,8 +52,8 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
 }
 
 /**
- * Older releases skip entries in a newer format, so every replica must skip them until the format
- * is raised.
+ * Rejects an entry whose format is newer than the swarm's. Older releases skip such entries, so
+ * every replica must skip them until the format is raised.
  */
 function assertFormatEnabled(store: Store, { actions }: Transaction, format: number): void {
   if (format <= formatOf(store) || actions.some((action) => action.type === 'raiseFormat')) return

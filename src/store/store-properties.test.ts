@@ -53,7 +53,8 @@ class Oracle {
   tasks = new Set<string>()
 
   /**
-   * Applies the transaction and returns whether it was allowed. Only models services and creations.
+   * Applies the transaction and returns whether it was allowed. Only services and the existence of
+   * tasks are modelled.
    */
   apply(actions: readonly Action[], index: number): boolean {
     const services = new Map(this.services)
@@ -83,11 +84,11 @@ class Oracle {
 }
 
 test('transactions agree with a naive oracle', (t) => {
-  const simple = arbitraryActions().map((actions) =>
+  const modelledActions = arbitraryActions().map((actions) =>
     actions.filter((action) => ['create', 'update', 'remove', 'desireTask'].includes(action.type)),
   )
   fc.assert(
-    fc.property(fc.array(simple, { maxLength: 12 }), (log) => {
+    fc.property(fc.array(modelledActions, { maxLength: 12 }), (log) => {
       const replica = new Replica()
       const oracle = new Oracle()
       for (const [position, actions] of log.entries()) {

@@ -1,5 +1,6 @@
 /**
- * Tests the store's guarantees to readers (commits, indexes, order, snapshots) and invalid entries.
+ * Tests the store's guarantees to readers (commits, indexes, order, snapshots) and its handling of
+ * invalid entries.
  */
 import test from 'ava'
 import * as fc from 'fast-check'

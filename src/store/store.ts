@@ -1,7 +1,7 @@
 /**
  * This node's replica of the swarm's objects. It only changes through `applyTransaction`, in Raft
  * log order. A transaction is atomic and has the same effect on every replica. Objects are frozen,
- * so a reference to one always remains a consistent value. Source for its role: swarmkit
+ * so a reference to an object always remains a consistent value. The equivalent in SwarmKit is
  * `manager/state/store/memory.go`.
  */
 import { defined } from '../base/assert.ts'
@@ -25,18 +25,21 @@ import {
 } from './transactions/transaction.ts'
 import type { Change, Commit, StoreView } from './view.ts'
 
-/** Everything that a snapshot holds, captured at one index. */
+/** A point-in-time copy of the store's contents: everything that a snapshot holds. */
 export interface StoreImage {
   readonly index: number
   /** The objects of each table, in the order of the store's tables. */
   readonly tables: ReadonlyMap<TableName, readonly AnyObject[]>
-  /** Oldest first. */
+  /** The IDs and results of recent requests, oldest first. */
   readonly requests: readonly (readonly [string, TransactionResult])[]
-  /** Oldest first. */
+  /** The audit events, oldest first. */
   readonly audit: readonly AuditEvent[]
 }
 
-/** An applied transaction. Request IDs are unique, so it identifies the whole history up to it. */
+/**
+ * A position in the store's history, given by an applied transaction. Request IDs are unique, so a
+ * mark identifies the whole history up to that transaction.
+ */
 export interface HistoryMark {
   readonly requestId: string
   readonly index: number
@@ -54,7 +57,7 @@ export class Store implements StoreView {
   readonly #tables: ReadonlyMap<TableName, Table<AnyObject>>
   /** Results by request ID, oldest first. Holds at most REQUEST_HISTORY_MAX. */
   #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
-  /** Oldest first. Holds at most AUDIT_EVENTS_MAX. */
+  /** The audit events, oldest first. Holds at most AUDIT_EVENTS_MAX. */
   #audit: AuditEvent[] = []
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #waiters = new Set<Waiter>()
@@ -161,7 +164,7 @@ export class Store implements StoreView {
     this.#advance(index)
   }
 
-  /** The last transaction, or undefined if there has been none. */
+  /** The mark of the last applied transaction, or undefined if there has been none. */
   get historyMark(): HistoryMark | undefined {
     const last = [...this.#requests].at(-1)
     return last && { requestId: last[0], index: last[1].index }

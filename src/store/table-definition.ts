@@ -5,7 +5,7 @@
  */
 import type { Rule } from './transactions/shape.ts'
 
-/** Maintained by the state machine. Callers never set it. */
+/** An object's metadata. It is maintained by the state machine, and callers never set it. */
 export interface Meta {
   /** Raft index of the entry that last wrote the object. Optimistic writes pass it as `version`. */
   readonly version: number
@@ -44,8 +44,8 @@ export interface TableDefinition<T, I extends string = string> {
   /** The minimum shape that an object needs for every replica to handle it safely. */
   readonly shape: Rule
   /**
-   * Returns the object as an entry of `format` stores it, with the fields that the state machine
-   * adds. `before` is the object that it replaces.
+   * Returns the object in the form in which an entry of `format` stores it, including the fields
+   * that the state machine adds. `before` is the object being replaced, if any.
    * @throws SwarmError if the replacement is not allowed
    */
   readonly complete?: (object: T, before: T | undefined, format: number) => StoredObject

@@ -12,7 +12,7 @@ const PATCHED_FRACTION_MAX = 1 / 32
 
 export class Table<T extends StoredObject> {
   #objects = new Map<string, T>()
-  readonly #keys: Readonly<Record<string, KeyOf<T>>>
+  readonly #indexKeyFunctions: Readonly<Record<string, KeyOf<T>>>
   /** Index name → key → IDs. */
   readonly #indexes = new Map<string, Map<string, Set<string>>>()
   /** `#objects` sorted by ID, apart from those in `#stale`. Undefined if it must be rebuilt. */
@@ -23,7 +23,7 @@ export class Table<T extends StoredObject> {
   readonly #stale = new Set<string>()
 
   constructor(keys: Readonly<Record<string, KeyOf<T>>>) {
-    this.#keys = keys
+    this.#indexKeyFunctions = keys
     for (const name of Object.keys(keys)) this.#indexes.set(name, new Map())
   }
 
@@ -34,7 +34,7 @@ export class Table<T extends StoredObject> {
   /** Returns all objects sorted by ID. The list is shared and must not be modified. */
   all(): readonly T[] {
     this.#sorted ??= [...this.#objects.values()].toSorted(byId)
-    if (this.#stale.size > 0) this.#sorted = this.#patched(this.#sorted)
+    if (this.#stale.size > 0) this.#sorted = this.#patchSortedList(this.#sorted)
     this.#stale.clear()
     return this.#sorted
   }
@@ -55,7 +55,7 @@ export class Table<T extends StoredObject> {
     const before = this.#objects.get(object.id)
     if (before !== undefined) this.#unindex(before)
     this.#objects.set(object.id, object)
-    for (const [name, keyOf] of Object.entries(this.#keys)) {
+    for (const [name, keyOf] of Object.entries(this.#indexKeyFunctions)) {
       const index = this.#indexes.get(name)
       const key = keyOf(object)
       const ids = index?.get(key)
@@ -88,8 +88,11 @@ export class Table<T extends StoredObject> {
     this.#stale.clear()
   }
 
-  /** Returns a new list, because readers may still hold the old one. */
-  #patched(sorted: readonly T[]): readonly T[] {
+  /**
+   * Applies the changes in `#stale` to a copy of the list, because readers may still hold the old
+   * one.
+   */
+  #patchSortedList(sorted: readonly T[]): readonly T[] {
     const list = [...sorted]
     for (const id of this.#stale) {
       const position = findPosition(list, id)
@@ -101,7 +104,7 @@ export class Table<T extends StoredObject> {
   }
 
   #unindex(object: T): void {
-    for (const [name, keyOf] of Object.entries(this.#keys)) {
+    for (const [name, keyOf] of Object.entries(this.#indexKeyFunctions)) {
       const index = this.#indexes.get(name)
       const key = keyOf(object)
       const ids = index?.get(key)

@@ -7,8 +7,8 @@
  * Ownership of fields: users write `spec`s (through `api/`). The leader's `control/` writes service
  * endpoints, creates tasks, and sets `desiredState`, `nodeId`, `address` and observed states up to
  * ASSIGNED. From ACCEPTED on, only the task's node writes its observed `status`, except in two
- * cases that the node cannot report: REJECTED by a constraint, and ORPHANED when the node is
- * permanently gone. Observed and desired states only move forward. Sources: swarmkit
+ * cases that the node cannot report: REJECTED because of a constraint, and ORPHANED when the node
+ * is permanently gone. Observed and desired states only move forward. Sources: swarmkit
  * `api/objects.proto`, `api/types.proto`.
  */
 import type { TableDefinition } from './table-definition.ts'

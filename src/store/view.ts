@@ -18,8 +18,8 @@ export type Change = {
 }[TableName]
 
 /**
- * The changes of one applied transaction. After `restored`, anything may have changed and must be
- * read again.
+ * The changes of one applied transaction. After a `restored` commit, anything may have changed, so
+ * listeners must read the store again.
  */
 export type Commit =
   | { readonly type: 'changes'; readonly index: number; readonly changes: readonly Change[] }
