@@ -15,7 +15,7 @@ import { IpvsBalancer } from '../../src/network/ipvs/ipvs-balancer.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import type { Native } from '../../src/host/addon.ts'
 import type { BalancerFailure } from '../../src/network/ports.ts'
-import type { GuestTier } from '../../cluster-tests/guest/guest-run.ts'
+import type { GuestKind } from '../../cluster-tests/guest/guest-run.ts'
 import { guestUnavailableReason, runInGuest } from '../../cluster-tests/guest/run-in-guest.ts'
 import { NO_MARKS, freshNamespace } from '../../cluster-tests/ipvs/case.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
@@ -140,7 +140,7 @@ function report(durations: Series, lags: Series): void {
   process.stdout.write(`${markdownTable(table)}\n`)
 }
 
-async function launch(tier: GuestTier): Promise<void> {
+async function launch(tier: GuestKind): Promise<void> {
   const unavailableReason = guestUnavailableReason(tier)
   if (unavailableReason !== undefined) throw new Error(unavailableReason)
   const command = [process.execPath, ...DAEMON_OPTIONS, join(import.meta.dirname, 'programming.ts')]

@@ -29,9 +29,10 @@ export async function runWithDaemons(args: readonly string[]): Promise<GuestResu
     command: [process.execPath, ...args],
     timeoutMs: TIMEOUT_MS,
     memoryMib: MEMORY_MIB,
-    // A guest has no udev to create the device file.
+    // Load the module up front, because a guest has no udev to create its device file.
     modules: ['tun'],
-    // /run is a tmpfs. The guest's other files are on an overlay, which containers cannot use.
+    // Put temporary files in /run, which is a tmpfs. The guest's other files are on an overlay file
+    // system, which containers cannot use.
     environment: {
       TMPDIR: '/run',
       SKEIN_TEST_PATIENCE: TIMEOUT_FACTOR,

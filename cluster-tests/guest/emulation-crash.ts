@@ -4,17 +4,17 @@
  * Linux, where a crash counts as a failure.
  */
 import { errorText } from '../../src/base/errors.ts'
-import type { GuestTier } from './guest-run.ts'
+import type { GuestKind } from './guest-run.ts'
 
 /** Matches a crash as reported by a shell, or by ava for its first test file. */
 const CRASH = /guest: status 139\n|^not ok 1 - .* exited due to SIG/m
 const CRASHES_MAX = 3
 
 /**
- * Calls `run`, which boots a guest and throws if it produced nothing, and retries after emulation
- * crashes.
+ * Calls `run`, and calls it again if it throws because of an emulation crash. `run` must boot a
+ * guest and throw if the guest produced no results.
  */
-export async function retryOnCrash<T>(tier: GuestTier, run: () => Promise<T>): Promise<T> {
+export async function retryOnCrash<T>(tier: GuestKind, run: () => Promise<T>): Promise<T> {
   for (let crashes = 1; ; crashes += 1) {
     try {
       return await run()

@@ -7,12 +7,12 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** The available kernels. `uml` is fast and has IPVS; `qemu` also has nftables. */
-export type GuestTier = 'uml' | 'qemu'
+/** The kind of guest: User Mode Linux (`uml`) is fast and has IPVS; `qemu` also has nftables. */
+export type GuestKind = 'uml' | 'qemu'
 
 /** A command to run in a disposable kernel. */
 export interface GuestRun {
-  readonly tier: GuestTier
+  readonly tier: GuestKind
   readonly command: readonly string[]
   /** Defaults to this process's working directory. */
   readonly cwd?: string
@@ -38,7 +38,10 @@ export interface GuestResult {
   readonly stderr: string
 }
 
-/** A guest can run ten times slower when the host is busy. */
+/**
+ * The default timeout. It is generous because a guest can run ten times slower when the host is
+ * busy.
+ */
 export const TIMEOUT_MS = 300_000
 export const MEMORY_MIB = 1_024
 
@@ -53,8 +56,8 @@ export class ControlFolder implements Disposable {
 
   constructor(run: GuestRun, scripts: readonly string[]) {
     this.write('command', commandScript(run))
-    this.write('modules', lines(run.modules ?? []))
-    this.write('writable', lines(run.writable ?? []))
+    this.write('modules', joinLines(run.modules ?? []))
+    this.write('writable', joinLines(run.writable ?? []))
     this.write('system', run.system ?? '')
     for (const script of scripts) {
       // Write the script instead of copying it, so that it is executable whatever its mode in the
@@ -87,7 +90,7 @@ export class ControlFolder implements Disposable {
   }
 }
 
-function lines(list: readonly string[]): string {
+function joinLines(list: readonly string[]): string {
   return list.map((line) => `${line}\n`).join('')
 }
 
@@ -97,7 +100,7 @@ function commandScript(run: GuestRun): string {
     ([name, value]) => `export ${name}=${shellQuote(value)}`,
   )
   const command = run.command.map((word) => shellQuote(word)).join(' ')
-  return lines([`cd ${shellQuote(cwd)} || exit 125`, ...exports, `exec ${command}`])
+  return joinLines([`cd ${shellQuote(cwd)} || exit 125`, ...exports, `exec ${command}`])
 }
 
 /** Quotes an argument for the shell. */

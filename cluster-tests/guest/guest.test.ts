@@ -3,21 +3,21 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import type { GuestResult, GuestRun, GuestTier } from './guest-run.ts'
+import type { GuestResult, GuestRun, GuestKind } from './guest-run.ts'
 import { GuestError } from './guest-run.ts'
 import { guestTest } from './guest-test.ts'
 import { runInGuest } from './run-in-guest.ts'
 
-const TIERS: readonly GuestTier[] = ['uml', 'qemu']
+const GUEST_KINDS: readonly GuestKind[] = ['uml', 'qemu']
 const TEST_TIMEOUT_MS = 240_000
 /** Long enough for the guest to boot and print its output, even on a busy machine. */
-const HANG_TIMEOUT_MS: Readonly<Record<GuestTier, number>> = { uml: 20_000, qemu: 60_000 }
-/** Many times the capacity of a pipe. */
+const HANG_TIMEOUT_MS: Readonly<Record<GuestKind, number>> = { uml: 20_000, qemu: 60_000 }
+/** Number of output lines, enough to fill a pipe many times over. */
 const LINES = 60_000
 
-for (const tier of TIERS) {
+for (const tier of GUEST_KINDS) {
   const tierTest = guestTest(tier)
-  const declare = (title: string, body: (t: ExecutionContext) => Promise<void>): void => {
+  const declareTest = (title: string, body: (t: ExecutionContext) => Promise<void>): void => {
     tierTest(`${tier}: ${title}`, async (t) => {
       t.timeout(TEST_TIMEOUT_MS)
       await body(t)
@@ -26,7 +26,7 @@ for (const tier of TIERS) {
   const run = (script: string, overrides: Partial<GuestRun> = {}): Promise<GuestResult> =>
     runInGuest({ tier, command: ['sh', '-c', script], timeoutMs: TEST_TIMEOUT_MS, ...overrides })
 
-  declare(
+  declareTest(
     'status and output arrive intact, host files are protected, and IPVS is available',
     async (t) => {
       const folder = mkdtempSync(join(tmpdir(), 'skein-guest-test-'))
@@ -48,7 +48,7 @@ for (const tier of TIERS) {
     },
   )
 
-  declare('a guest that hangs is killed, and one that panics raises an error', async (t) => {
+  declareTest('a guest that hangs is killed, and one that panics raises an error', async (t) => {
     const [timedOut, panicked] = await Promise.all([
       t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANG_TIMEOUT_MS[tier] }), {
         instanceOf: GuestError,

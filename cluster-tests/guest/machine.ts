@@ -41,7 +41,7 @@ const FIRST_PIPE = 3
 
 /** Runs the program until it exits. */
 export async function runMachine(options: MachineOptions): Promise<MachineResult> {
-  const setprivArgs = ['--pdeathsig', 'KILL', ...(hasNamespaces() ? IN_NAMESPACE : [])]
+  const setprivArgs = ['--pdeathsig', 'KILL', ...(canCreatePidNamespace() ? IN_NAMESPACE : [])]
   const stdio: StdioOptions = [
     'ignore',
     'pipe',
@@ -71,10 +71,10 @@ export async function runMachine(options: MachineOptions): Promise<MachineResult
 }
 
 /**
- * Ordinary users cannot create PID namespaces, nor can root in most containers. There we kill the
- * process group instead.
+ * Returns whether this process can create a PID namespace. Ordinary users cannot, nor can root in
+ * most containers. Without a namespace, we kill the process group instead.
  */
-function hasNamespaces(): boolean {
+function canCreatePidNamespace(): boolean {
   return spawnSync('unshare', ['--pid', '--fork', 'true']).status === 0
 }
 

@@ -2,8 +2,8 @@
 # Unpacks QEMU and a stock Debian kernel into a folder; nothing is installed. Usage: qemu-fetch.sh FOLDER
 #
 # It downloads what apt would install, so libraries that are already installed are skipped. The
-# unpacked programs find the others through LD_LIBRARY_PATH. The file `complete` is written last
-# and holds the kernel release.
+# unpacked programs find the downloaded libraries through LD_LIBRARY_PATH. The file `complete` is
+# written last and holds the kernel release.
 set -eu
 target=$1
 [ ! -s "$target/complete" ] || exit 0

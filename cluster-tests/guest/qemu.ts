@@ -1,5 +1,5 @@
 /**
- * The `qemu` tier runs a stock Debian kernel in QEMU with two processors, IPVS and nftables. QEMU
+ * Runs `qemu` guests: a stock Debian kernel in QEMU with two processors, IPVS and nftables. QEMU
  * and the kernel are unpacked into a cache folder; nothing is installed. KVM is used if a trial
  * guest boots with it, and that result is cached with the packages. Otherwise QEMU emulates the
  * processor: a boot takes 10 s and programs run three to ten times slower.
@@ -43,8 +43,8 @@ interface Processor {
 const KVM: Processor = { accelerator: 'kvm', model: 'host' }
 /**
  * Protection keys are disabled because V8 changes them so often that they dominate emulation time.
- * One thread emulates both processors. With two, Node occasionally crashes when one executes code
- * that the other is writing.
+ * A single host thread emulates both processors. With two threads, Node occasionally crashes when
+ * one processor executes code that the other is writing.
  */
 const EMULATED: Processor = { accelerator: 'tcg,thread=single', model: 'max,pku=off' }
 const KVM_TRIAL_TIMEOUT_MS = 30_000
@@ -53,7 +53,7 @@ const KVM_TRIAL_TIMEOUT_MS = 30_000
  * Returns the reason why QEMU guests are unavailable, or undefined if they work. Fetches the
  * packages if necessary.
  */
-export function missingQemu(): string | undefined {
+export function qemuUnavailableReason(): string | undefined {
   if (process.arch !== 'x64') return `the qemu tier has no kernel for ${process.arch}`
   if (!existsSync(BUSYBOX)) return `${BUSYBOX} is missing: install the package busybox-static`
   try {
@@ -82,8 +82,8 @@ async function selectProcessor(): Promise<Processor> {
   const isOverridden = accelerator !== undefined || model !== undefined
   if (!isOverridden && !existsSync(cachePath))
     writeFileSync(cachePath, (await hasKvm()) ? 'kvm' : 'emulated')
-  const standard = !isOverridden && readFileSync(cachePath, 'utf8') === 'kvm' ? KVM : EMULATED
-  return { accelerator: accelerator ?? standard.accelerator, model: model ?? standard.model }
+  const preferred = !isOverridden && readFileSync(cachePath, 'utf8') === 'kvm' ? KVM : EMULATED
+  return { accelerator: accelerator ?? preferred.accelerator, model: model ?? preferred.model }
 }
 
 /**
@@ -102,7 +102,7 @@ async function hasKvm(): Promise<boolean> {
 
 async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult> {
   const release = readFileSync(join(CACHE, 'complete'), 'utf8').trim()
-  const initrd = initialRamDisk(release)
+  const initrd = buildInitialRamDisk(release)
   using control = new ControlFolder(run, ['session.sh'])
   control.write('module-folder', `${moduleFolder(release)}\n`)
   const { timeoutMs = TIMEOUT_MS } = run
@@ -133,26 +133,28 @@ function programArguments(): string[] {
 }
 
 function machineArguments(run: GuestRun, control: ControlFolder, processor: Processor): string[] {
-  const shared = (run.writable ?? []).flatMap((path, index) => share(`writable${index}`, path))
+  const shared = (run.writable ?? []).flatMap((path, index) =>
+    shareArguments(`writable${index}`, path),
+  )
   return [
     ...['-accel', processor.accelerator, '-cpu', processor.model, '-smp', '2'],
     ...['-m', `${run.memoryMib ?? MEMORY_MIB}`],
     ...['-nodefaults', '-display', 'none', '-no-reboot', '-monitor', 'none'],
     ...['-serial', `file:${control.file('console')}`, '-device', 'virtio-serial-pci'],
-    ...outputPort('stdout', control),
-    ...outputPort('stderr', control),
-    ...share('host', '/', ',readonly=on,multidevs=remap'),
-    ...share('control', control.path),
+    ...outputPortArguments('stdout', control),
+    ...outputPortArguments('stderr', control),
+    ...shareArguments('host', '/', ',readonly=on,multidevs=remap'),
+    ...shareArguments('control', control.path),
     ...shared,
   ]
 }
 
-function outputPort(name: string, control: ControlFolder): string[] {
+function outputPortArguments(name: string, control: ControlFolder): string[] {
   const backend = `file,id=${name},path=${control.file(name)}`
   return ['-chardev', backend, '-device', `virtserialport,chardev=${name},name=${name}`]
 }
 
-function share(tag: string, path: string, extraOptions = ''): string[] {
+function shareArguments(tag: string, path: string, extraOptions = ''): string[] {
   const backend = `local,id=${tag},path=${path},security_model=none${extraOptions}`
   return ['-fsdev', backend, '-device', `virtio-9p-pci,fsdev=${tag},mount_tag=${tag}`]
 }
@@ -169,15 +171,15 @@ function kernelArguments(release: string, initrd: string, control: ControlFolder
 }
 
 function moduleFolder(release: string): string {
-  const standard = join(ROOT, 'lib/modules', release)
-  return existsSync(standard) ? standard : join(ROOT, 'usr/lib/modules', release)
+  const preferred = join(ROOT, 'lib/modules', release)
+  return existsSync(preferred) ? preferred : join(ROOT, 'usr/lib/modules', release)
 }
 
 /**
  * Builds a RAM disk with busybox, a few modules and the init script. It is cached per kernel and
  * script.
  */
-function initialRamDisk(release: string): string {
+function buildInitialRamDisk(release: string): string {
   const path = join(CACHE, `initrd-${release}.gz`)
   const script = join(import.meta.dirname, 'qemu-init.sh')
   const cachePath = join(CACHE, 'qemu-init.sh')

@@ -1,15 +1,18 @@
 /**
  * Runs a command in a disposable kernel that can read this machine's files but not change them. The
- * kernels come from Debian packages. If one is unavailable, `guestUnavailableReason` returns the
- * reason and tests are skipped with it.
+ * kernels come from Debian packages. If a kernel is unavailable, tests that need it are skipped
+ * with the reason that `guestUnavailableReason` returns.
  */
-import type { GuestResult, GuestRun, GuestTier } from './guest-run.ts'
-import { missingQemu, runInQemu } from './qemu.ts'
-import { missingUml, runInUml } from './uml.ts'
+import type { GuestResult, GuestRun, GuestKind } from './guest-run.ts'
+import { qemuUnavailableReason, runInQemu } from './qemu.ts'
+import { umlUnavailableReason, runInUml } from './uml.ts'
 
-/** Returns the reason why a tier cannot run here, or undefined if it can. May fetch packages. */
-export function guestUnavailableReason(tier: GuestTier): string | undefined {
-  return tier === 'uml' ? missingUml() : missingQemu()
+/**
+ * Returns the reason why this kind of guest cannot run here, or undefined if it can. May fetch
+ * packages.
+ */
+export function guestUnavailableReason(tier: GuestKind): string | undefined {
+  return tier === 'uml' ? umlUnavailableReason() : qemuUnavailableReason()
 }
 
 /**

@@ -1,7 +1,7 @@
 #!/bin/sh
-# The last stage of a guest's init, shared by all tiers. It runs the command, reports its status
-# and powers off. Usage: session.sh CONTROL STDOUT STDERR, where the last two are devices connected
-# to the host.
+# The last stage of init in both kinds of guest. It runs the command, reports its status and powers
+# off. Usage: session.sh CONTROL STDOUT STDERR, where the last two are devices connected to the
+# host.
 #
 # The command writes to pipes instead of the devices, so that it does not think it has a terminal.
 control=$1 out=$2 err=$3
@@ -21,7 +21,8 @@ mkfifo /run/guest-out /run/guest-err
 setsid sh "$control/command" >/run/guest-out 2>/run/guest-err
 status=$?
 
-# Leftover processes may hold the pipes open. Kill them so that the copiers can finish.
+# Leftover processes may hold the pipes open. Kill those processes so that the two `cat` commands
+# can finish.
 kill -TERM -1 2>/dev/null
 waited=0
 while kill -0 $copier_out 2>/dev/null || kill -0 $copier_err 2>/dev/null; do

@@ -1,7 +1,7 @@
 /**
- * The `uml` tier runs Debian's User Mode Linux. It has one processor, boots in two seconds, and
- * provides real IPVS, network namespaces and devices, but no nftables for IP. It needs ptrace and
- * as much space in /dev/shm as the guest has memory, but no privileges.
+ * Runs `uml` guests with Debian's User Mode Linux. Such a guest has one processor, boots in two
+ * seconds, and provides real IPVS, network namespaces and devices, but no nftables for IP. It needs
+ * ptrace and as much space in /dev/shm as it has memory, but no privileges.
  */
 import { accessSync, constants } from 'node:fs'
 import { ControlFolder, GuestError, MEMORY_MIB, TIMEOUT_MS } from './guest-run.ts'
@@ -15,7 +15,7 @@ const LOOPS_PER_JIFFY = 12_000_000
 const [OUT, ERR, CONSOLE] = [3, 4, 5] as const
 
 /** Returns the reason why User Mode Linux is unavailable, or undefined if it works. */
-export function missingUml(): string | undefined {
+export function umlUnavailableReason(): string | undefined {
   try {
     accessSync(KERNEL, constants.X_OK)
     return undefined

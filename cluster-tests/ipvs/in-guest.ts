@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { TEST_SEED } from '../../src/base/testing/seed.ts'
 import { retryOnCrash } from '../guest/emulation-crash.ts'
-import type { GuestTier } from '../guest/guest-run.ts'
+import type { GuestKind } from '../guest/guest-run.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
 import type { CaseResult } from './run.ts'
 
@@ -11,7 +11,7 @@ export const GUEST_TIMEOUT_MS = 900_000
 
 /** The cases to run and the guest to run them in. */
 export interface GuestCases {
-  readonly tier: GuestTier
+  readonly tier: GuestKind
   /** The name of a file in this folder. */
   readonly program: string
   /** Defaults to all of the program's cases. */

@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import { conformanceTitles } from '../../src/network/conformance/conformance.ts'
 import { retryOnCrash } from '../guest/emulation-crash.ts'
-import type { GuestTier } from '../guest/guest-run.ts'
+import type { GuestKind } from '../guest/guest-run.ts'
 import { guestTest } from '../guest/guest-test.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
 
@@ -14,7 +14,7 @@ const PROJECT = join(import.meta.dirname, '../..')
 const AVA = join(PROJECT, 'node_modules/ava/entrypoints/cli.js')
 /** The suite takes two minutes on an idle machine. */
 const GUEST_TIMEOUT_MS = 900_000
-const TIERS: readonly GuestTier[] = ['uml', 'qemu']
+const TIERS: readonly GuestKind[] = ['uml', 'qemu']
 
 /** The titles that `ipvs/conformance-suite.ts` registers. */
 const TITLES: readonly string[] = ['', ', in IPv6'].flatMap((suffix) =>
@@ -25,7 +25,7 @@ const TITLES: readonly string[] = ['', ', in IPv6'].flatMap((suffix) =>
 type Results = ReadonlyMap<string, string>
 
 /** Boots the guest and returns the results by title. */
-async function runSuite(tier: GuestTier): Promise<Results> {
+async function runSuite(tier: GuestKind): Promise<Results> {
   const { stdout, stderr, status } = await runInGuest({
     tier,
     command: [process.execPath, AVA, '--config', 'cluster-tests/ipvs/ava.config.js', '--tap'],

@@ -1,6 +1,6 @@
 /** The protocol between the crash test's client and servers: one JSON message per line. */
 
-/** Values are unique numbers; the key of a value is `value % KEYS`. */
+/** Number of keys. Values are unique numbers, and the key of a value is `value % KEYS`. */
 export const KEYS = 61
 
 /** A server process. Its name is never reused after it is removed. */
@@ -11,7 +11,7 @@ export interface Peer {
 }
 
 /** A membership change. */
-export type Change = 'addLearner' | 'addVoter' | 'removeServer'
+export type MembershipChange = 'addLearner' | 'addVoter' | 'removeServer'
 
 /** A request, without the ID that its response echoes. */
 export type Request =
@@ -27,7 +27,7 @@ export type Request =
   /** A linearizable read of the membership. */
   | { readonly type: 'configuration' }
   /** Makes `peer` a learner or a voter, or removes it. */
-  | { readonly type: 'change'; readonly change: Change; readonly peer: Peer }
+  | { readonly type: 'change'; readonly change: MembershipChange; readonly peer: Peer }
   /** Partitions this member from the others, or heals the partition. */
   | { readonly type: 'partition'; readonly isPartitioned: boolean }
 

@@ -1,10 +1,10 @@
 /**
  * Replaces a member with a new one. The new member starts with empty stores, joins as a learner and
- * is promoted once it has caught up; then the old one is removed. Each step is retried until a
- * linearizable read confirms it, because a failed call may still have taken effect.
+ * is promoted once it has caught up; then the old one is removed. A failed call may still have
+ * taken effect, so each step is retried until a linearizable read of the membership confirms it.
  */
 import { requestWithTimeout, type Member } from './member.ts'
-import type { Reply, Change } from './protocol.ts'
+import type { Reply, MembershipChange } from './protocol.ts'
 
 type Configuration = Extract<Reply, { readonly type: 'configuration' }>
 
@@ -26,18 +26,18 @@ interface Replacement {
 export async function replaceMember(replacement: Replacement): Promise<void> {
   const { old, joining, disturb } = replacement
   joining.start()
-  await step(replacement, 'addLearner', ({ learners, voters }) =>
+  await retryChangeUntil(replacement, 'addLearner', ({ learners, voters }) =>
     [...learners, ...voters].includes(joining.name),
   )
   await disturb()
-  await step(replacement, 'addVoter', ({ voters }) => voters.includes(joining.name))
+  await retryChangeUntil(replacement, 'addVoter', ({ voters }) => voters.includes(joining.name))
   await disturb()
-  await step(replacement, 'removeServer', ({ voters }) => !voters.includes(old.name))
+  await retryChangeUntil(replacement, 'removeServer', ({ voters }) => !voters.includes(old.name))
 }
 
-async function step(
+async function retryChangeUntil(
   replacement: Replacement,
-  change: Change,
+  change: MembershipChange,
   isDone: (configuration: Configuration) => boolean,
 ): Promise<void> {
   const { old, joining, until, members } = replacement
@@ -49,8 +49,8 @@ async function step(
       if (isDone(configuration)) return true
       break
     }
-    // Only the leader accepts the change, and it may be the new member. The others reject it
-    // immediately.
+    // Send the change to every member until one accepts it. Only the leader does, and the leader
+    // may be the new member. The others reject the change immediately.
     for (const member of [...members, joining]) {
       const response = await requestWithTimeout(member, { type: 'change', change, peer: self })
       if (response?.type === 'done') break

@@ -15,7 +15,14 @@ import { PartitionableTransport } from './partitionable-transport.ts'
 import { Ledger, encodeWrite } from './ledger.ts'
 import { formatAddress, serverId, openTransport, parsePeer } from './links.ts'
 import { lineParser, toLine } from './protocol.ts'
-import type { Reply, Change, Peer, Numbered, Request, ServerSettings } from './protocol.ts'
+import type {
+  Reply,
+  MembershipChange,
+  Peer,
+  Numbered,
+  Request,
+  ServerSettings,
+} from './protocol.ts'
 
 /**
  * These limits are small so that every run covers many segments, snapshots and snapshot
@@ -31,7 +38,7 @@ const TIMEOUT_MS = 5000
 const CHANGE_TIMEOUT_MS = 2000
 
 const settings = JSON.parse(process.argv[2] ?? '') as ServerSettings
-const identity = ({ name }: Peer): string => serverId(name, settings.transport)
+const serverIdOf = ({ name }: Peer): string => serverId(name, settings.transport)
 const log = pino(
   { base: { member: settings.self.name } },
   pino.destination({ dest: 2, sync: true }),
@@ -51,16 +58,16 @@ const stores = {
 }
 if (settings.bootstrap) {
   const servers = settings.peers.map((peer) => {
-    return { id: identity(peer), address: formatAddress(peer), suffrage: 'voter' as const }
+    return { id: serverIdOf(peer), address: formatAddress(peer), suffrage: 'voter' as const }
   })
   await Raft.bootstrap(stores, servers)
 }
-const links = await openTransport(components, settings)
-const transport = new PartitionableTransport(links.transport)
+const peerTransport = await openTransport(components, settings)
+const transport = new PartitionableTransport(peerTransport.transport)
 const raft = await Raft.open(
   { ...components, ...stores, stateMachine: ledger, transport },
   {
-    id: identity(settings.self),
+    id: serverIdOf(settings.self),
     address: formatAddress(settings.self),
     tickMs: TICK_MS,
     snapshotThreshold: SNAPSHOT_ENTRIES,
@@ -73,7 +80,7 @@ const raft = await Raft.open(
 function updatePeers(): void {
   const peers = new Map(settings.peers.map((peer) => [peer.name, peer]))
   for (const peer of raft.configuration.servers.map(parsePeer)) peers.set(peer.name, peer)
-  links.setPeers([...peers.values()])
+  peerTransport.setPeers([...peers.values()])
 }
 
 updatePeers()
@@ -122,8 +129,8 @@ async function handle(request: Request): Promise<Reply> {
   }
 }
 
-async function changeMembership(type: Change, peer: Peer): Promise<void> {
-  const [id, address] = [identity(peer), formatAddress(peer)]
+async function changeMembership(type: MembershipChange, peer: Peer): Promise<void> {
+  const [id, address] = [serverIdOf(peer), formatAddress(peer)]
   const options = { timeoutMs: CHANGE_TIMEOUT_MS }
   if (type === 'addLearner') await raft.addLearner(id, address, options)
   else if (type === 'addVoter') await raft.addVoter(id, address, options)
