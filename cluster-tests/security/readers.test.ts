@@ -1,4 +1,7 @@
-/** Plants a marker in everything that is hidden from read-only users, then calls all their routes. */
+/**
+ * Plants a marker in everything that is hidden from read-only users, then calls every route that
+ * those users may access and looks for the markers in the responses.
+ */
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,8 +20,8 @@ const SECRETS = new RegExp(`${MARKER}[\\w-]+|SWMTKN-|SWMKEY-`, 'g')
 const [READER_UID, READERS_GID] = [12_020, 12_021]
 
 /**
- * Mount options for CIFS and Ceph shares. None of them is actually mounted, because the kernel does
- * not know the file system type.
+ * Mount options for CIFS and Ceph shares. No share is actually mounted, because the file system
+ * type is deliberately one that the kernel does not know.
  */
 const VOLUME_OPTIONS = [
   { o: `username=ann,password=${MARKER}plain,rw` },
@@ -38,7 +41,7 @@ const MOUNTS = VOLUME_OPTIONS.map((Options, index) => ({
 }))
 
 /** A client that requests several paths in one process and prints the status and body of each. */
-const CLIENT = `
+const CLIENT_SCRIPT = `
 const [socketPath, ...paths] = process.argv.slice(1)
 const get = (path) => new Promise((done) => require('http').get({ socketPath, path }, done))
 const read = async (path) => {
@@ -51,7 +54,7 @@ type Reply = readonly [path: string, status: number, body: string]
 
 async function getAs(user: 'reader' | 'root', daemon: Daemon, paths: string[]): Promise<Reply[]> {
   const identity = [`--reuid=${READER_UID}`, `--regid=${READER_UID}`, `--groups=${READERS_GID}`]
-  const client = [process.execPath, '-e', CLIENT, daemon.socket, ...paths]
+  const client = [process.execPath, '-e', CLIENT_SCRIPT, daemon.socket, ...paths]
   const { stdout } = await run('setpriv', [...(user === 'reader' ? identity : []), ...client])
   return JSON.parse(stdout) as Reply[]
 }
@@ -100,7 +103,7 @@ async function plantOnNode(daemon: Daemon, directory: string): Promise<void> {
   await skeinOk(daemon, 'swarm', 'update', '--autolock')
 }
 
-/** Returns every read-only route, once for each object that it applies to. */
+/** Returns a request path for every read-only route and every object that the route applies to. */
 async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> {
   const tasks = await swarm.tasks(daemon)
   const exec = { Cmd: ['true'], Env: [`PASSWORD=${MARKER}exec`] }
@@ -149,8 +152,8 @@ rootTest('no route shows a secret to a read-only user', async (t) => {
   await plantInServices(swarm, daemon)
 
   const top = (psArgs: string): string => `/containers/web.1/top?ps_args=${encodeURI(psArgs)}`
-  const revealing = ['axeww', 'e -A', '-ef -o pid,args', '-exww'].map(top)
-  const paths = [...(await readerPaths(swarm, daemon)), ...revealing, top('aux')]
+  const revealingPaths = ['axeww', 'e -A', '-ef -o pid,args', '-exww'].map(top)
+  const paths = [...(await readerPaths(swarm, daemon)), ...revealingPaths, top('aux')]
   const seenByRoot = findSecrets(await getAs('root', daemon, paths)).join('\n')
   const planted = 'plain comma space upper percent ceph url health previous current local image'
   for (const name of planted.split(' ')) t.regex(seenByRoot, new RegExp(`${MARKER}${name} in`))
@@ -159,7 +162,7 @@ rootTest('no route shows a secret to a read-only user', async (t) => {
   const replies = await getAs('reader', daemon, paths)
   t.deepEqual(findSecrets(replies), [])
   const forbidden = replies.filter(([, status]) => status === 403).map(([path]) => path)
-  t.deepEqual(forbidden, revealing)
+  t.deepEqual(forbidden, revealingPaths)
   t.false(replies.some(([, , body]) => body.includes(btoa(`${MARKER}secret`))))
   // Task errors are stored in plaintext on every node.
   const errors = (await swarm.tasks(daemon)).map(({ Status }) => Status.Err).join('\n')

@@ -19,7 +19,10 @@ const PASSWORD = 'correct-horse-battery-staple'
 const REGISTRY = '127.96.0.1:5000'
 const NOBODY = ['--reuid', '65534', '--regid', '65534', '--clear-groups']
 
-/** A party in the table. Each method attempts an action and returns whether it succeeded. */
+/**
+ * A user, node or container that has a column in the table. Each method attempts an action and
+ * returns whether it succeeded.
+ */
 interface Actor {
   /** Searches for text through the CLI or on disk. */
   canRead(text: string): Promise<boolean>
@@ -200,16 +203,16 @@ testRequiring('root', 'namespaces').serial(
     for (const node of [second, demoted]) await swarm.join(node, 'manager')
     for (const node of [worker, removed]) await swarm.join(node, 'worker')
     await swarm.loadImage()
-    const on = (name: string): string[] => ['--constraint', `node.hostname==${name}`]
+    const onNode = (name: string): string[] => ['--constraint', `node.hostname==${name}`]
     const create = ['service', 'create', '--detach', '--name']
-    await skeinOk(first, ...create, 'own', ...on('n3'), '--env', 'A=1', IMAGE)
+    await skeinOk(first, ...create, 'own', ...onNode('n3'), '--env', 'A=1', IMAGE)
     await skeinOk(first, 'node', 'demote', 'n4')
     await skeinOk(first, 'node', 'rm', '--force', 'n5')
     await until('the removed node to leave', async () => {
       return (await skeinOk(removed, 'info')).includes('Swarm: inactive')
     })
     const secret = ['--label', `note=${LABEL}`, '--env', `PASSWORD=${PASSWORD}`]
-    await skeinOk(first, ...create, 'secretive', ...on('n1'), ...secret, IMAGE)
+    await skeinOk(first, ...create, 'secretive', ...onNode('n1'), ...secret, IMAGE)
     await swarm.untilRunning(first, 2)
     const [pid = 0] = swarm.containerPids([worker])
     for (const directory of [swarm.directory, first.dataDirectory]) chmodSync(directory, 0o755)

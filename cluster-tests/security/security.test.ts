@@ -64,7 +64,8 @@ test.serial("a service's passwords and secrets are never stored in plaintext", a
     }
   }
 
-  // A demoted manager has no key for later data, while the other nodes keep working.
+  // A demoted manager cannot decrypt data written after its demotion, and the other nodes keep
+  // working.
   await skeinOk(first, 'node', 'demote', 'n2')
   await until('the new data key', async () => {
     const { stderr } = await skein(second, 'service', 'inspect', 'web')
@@ -188,8 +189,8 @@ test.serial(
     t.regex((await unlock('SWMKEY-1-x')).stderr, /expected the form/)
     t.regex((await unlock(key.replace(/.{4}$/, 'AAAA'))).stderr, /invalid key provided/)
     t.is((await unlock(key)).code, 0)
-    // The other manager reads its key file as soon as it appears, whatever encoding the editor
-    // used.
+    // The other manager reads its key file as soon as the file appears, whatever text encoding it
+    // was saved in.
     writeFileSync(keyFile, Buffer.from(`\uFEFF${key}\r\n`, 'utf16le'))
     await swarm.untilReady(first, 2)
     await swarm.untilRunning(second, 2)

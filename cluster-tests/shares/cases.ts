@@ -147,5 +147,5 @@ const dyingServer: Case = {
   },
 }
 
-/** The last case stops the NFS server. */
+/** The order matters, because the last case stops the NFS server. */
 export const SHARE_CASES: readonly Case[] = [nfsVolume, cifsVolume, unresponsiveServer, dyingServer]

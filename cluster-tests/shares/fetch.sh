@@ -1,5 +1,5 @@
 #!/bin/sh
-# Unpacks the tools of the kernel's NFS server, and Samba, into a folder. Usage: fetch.sh FOLDER
+# Downloads the NFS server tools and Samba and unpacks them into a folder. Usage: fetch.sh FOLDER
 set -eu
 target=$1
 [ ! -e "$target/complete" ] || exit 0

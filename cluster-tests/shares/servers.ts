@@ -12,7 +12,7 @@ export const SERVERS_CACHE = join(import.meta.dirname, '../../node_modules/.cach
  * Returns the reason why the servers are unavailable, or undefined if they are ready. Fetches them
  * if necessary.
  */
-export function missingServers(): string | undefined {
+export function serversUnavailableReason(): string | undefined {
   try {
     execFileSync('sh', [join(import.meta.dirname, 'fetch.sh'), SERVERS_CACHE], {
       env: { ...toolEnvironment(), HOME: SERVERS_CACHE },

@@ -4,9 +4,9 @@ import { guestUnavailableReason } from '../guest/run-in-guest.ts'
 import { GUEST_TIMEOUT_MS, runCasesInGuest } from '../ipvs/in-guest.ts'
 import type { CaseResult } from '../ipvs/run.ts'
 import { SHARE_CASES } from './cases.ts'
-import { missingServers } from './servers.ts'
+import { serversUnavailableReason } from './servers.ts'
 
-const reason = guestUnavailableReason('uml') ?? missingServers()
+const reason = guestUnavailableReason('uml') ?? serversUnavailableReason()
 const shareTest = testUnless(reason === undefined ? undefined : { need: 'uml', reason }).serial
 
 let running: Promise<ReadonlyMap<string, CaseResult>> | undefined
