@@ -39,7 +39,7 @@ import { OciOperations } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
 import { resolveDevices } from './devices.ts'
 import { initMount } from './init.ts'
-import { allLimits } from './standalone-spec.ts'
+import { buildCgroupLimits } from './standalone-spec.ts'
 import { runtimeJson } from './host-limits.ts'
 import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import type { HostLimits } from './host-limits.ts'
@@ -54,7 +54,7 @@ import type { OciRuntime } from './runtime.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { containerLabels, relabel } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
-import { ociSpec } from './spec.ts'
+import { buildOciSpec } from './spec.ts'
 import type { SpecInputs } from './spec.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
 import { resolveUser } from '../shared/user.ts'
@@ -127,7 +127,9 @@ export class OciExecutor implements Executor {
       this.#buildSpecInputs(plan, labels),
       this.#attach(plan),
     )
-    const spec = ociSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace })
+    const spec = buildOciSpec(
+      networkNamespace === undefined ? inputs : { ...inputs, networkNamespace },
+    )
     await writeSensitiveFile(plan.directory, 'config.json', runtimeJson(spec))
     if (plan.readiness?.type === 'check') {
       await writeCheckProcess(plan.directory, spec, plan.readiness.check)
@@ -163,7 +165,7 @@ export class OciExecutor implements Executor {
 
   async updateLimits(directory: string, { resources, kernel }: TaskLimits): Promise<void> {
     const { runtime, cgroups } = this.#components
-    const { devices: _devices, ...limits } = allLimits(resources, kernel, cgroups)
+    const { devices: _devices, ...limits } = buildCgroupLimits(resources, kernel, cgroups)
     await updateContainerLimits(runtime, new TaskFiles(directory), limits)
   }
 

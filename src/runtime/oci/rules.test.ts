@@ -16,7 +16,7 @@ import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { seccompFilter } from './security/seccomp.ts'
 import { containerLabels, readSelinuxLabels } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
-import { ociSpec } from './spec.ts'
+import { buildOciSpec } from './spec.ts'
 import { resolveUser } from '../shared/user.ts'
 
 const ALL = new Set(ALL_CAPABILITIES)
@@ -104,7 +104,7 @@ test('the cgroup layout is recognised: version 2, version 1, hybrid, none', (t) 
   t.true(readCgroupInfo(v2.replace('rw', 'ro,nosuid')).isReadOnly, 'as in a container')
 })
 
-test('limits become quota, memory with swap, and pids; CPU reservations are not applied', (t) => {
+test('limits set the CPU quota, memory, swap and PID limits; CPU reservations are ignored', (t) => {
   const resources = {
     Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 20 },
     Reservations: { NanoCPUs: 2_000_000_000, MemoryBytes: 1024 },
@@ -138,7 +138,7 @@ test('the namespaces match the cgroup version, and a given network is joined', a
   const container = { ReadOnly: true, Sysctls, OomScoreAdj: 500 }
   const plan = await testPlan(context, { container })
   const build = (mode: 'v1' | 'v2', networkNamespace: string, taskPlan = plan): SpecShape =>
-    ociSpec({
+    buildOciSpec({
       devices: { nodes: [], rules: [] },
       plan: taskPlan,
       argv: ['sh'],
@@ -178,7 +178,9 @@ test('the namespaces match the cgroup version, and a given network is joined', a
   t.true(v2.linux.maskedPaths.includes('/hot'))
   const settings = { 'net.ipv4.ip_unprivileged_port_start': '0', ...Sysctls }
   t.deepEqual(v2.linux.sysctl, settings, 'the user’s sysctls take precedence')
-  const etc = v2.mounts.map(({ destination }) => destination).filter((at) => at.startsWith('/etc'))
+  const etc = v2.mounts
+    .map(({ destination }) => destination)
+    .filter((mountContext) => mountContext.startsWith('/etc'))
   t.deepEqual(etc, ['/etc', '/etc/hosts'], 'no mount hides another')
   t.deepEqual(v2.process.capabilities.ambient, [])
   t.false(types(build('v1', '/run/netns/n')).includes('cgroup'))
@@ -291,9 +293,10 @@ test('mounting Docker’s socket gives this node’s API if dockerd is not insta
   const context = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
   const resolveSource = async (
     Source: string,
-    at: Parameters<typeof resolveSpecMounts>[1] = context,
+    mountContext: Parameters<typeof resolveSpecMounts>[1] = context,
   ) => {
-    return (await resolveSpecMounts([{ Type: 'bind', Source, Target: '/x' }], at))[0]?.source
+    return (await resolveSpecMounts([{ Type: 'bind', Source, Target: '/x' }], mountContext))[0]
+      ?.source
   }
   for (const path of ['/var/run/docker.sock', '/run/docker.sock']) {
     t.is(await resolveSource(path), existsSync(path) ? path : '/run/skein/skein.sock')
@@ -314,22 +317,25 @@ test('an image’s volumes do not hide the service’s mounts', (t) => {
   )
 })
 
-function names(capabilities: readonly string[], architecture = 'x64'): ReadonlySet<string> {
+function allowedSyscalls(
+  capabilities: readonly string[],
+  architecture = 'x64',
+): ReadonlySet<string> {
   return new Set(seccompFilter(capabilities, architecture).syscalls[0]?.names)
 }
 
 test('the system call filter allows ordinary calls and widens only with capabilities', (t) => {
-  const defaults = names(DEFAULT_CAPABILITIES)
+  const defaults = allowedSyscalls(DEFAULT_CAPABILITIES)
   for (const name of ['read', 'openat', 'futex', 'epoll_wait', 'chroot', 'arch_prctl']) {
     t.true(defaults.has(name), name)
   }
   for (const name of ['mount', 'bpf', 'init_module', 'kexec_load', 'keyctl', 'reboot', 'unshare']) {
     t.false(defaults.has(name), name)
   }
-  t.true(names([...DEFAULT_CAPABILITIES, 'CAP_SYS_ADMIN']).has('mount'))
-  t.false(names([]).has('chroot'))
-  t.true(names([], 'arm64').has('cacheflush'))
-  t.true(names([], 'vax').has('read'), 'unknown architectures also get a filter')
+  t.true(allowedSyscalls([...DEFAULT_CAPABILITIES, 'CAP_SYS_ADMIN']).has('mount'))
+  t.false(allowedSyscalls([]).has('chroot'))
+  t.true(allowedSyscalls([], 'arm64').has('cacheflush'))
+  t.true(allowedSyscalls([], 'vax').has('read'), 'unknown architectures also get a filter')
 })
 
 test('without CAP_SYS_ADMIN, clone cannot create namespaces and clone3 returns ENOSYS', (t) => {

@@ -3,9 +3,9 @@
  * `/run`, because it describes processes and must not survive a reboot.
  *
  * crun 1.8 refuses to create containers on "hybrid" hosts, where cgroup v1 coexists with a v2 tree
- * that has controllers. Creating the container in a private mount namespace without that tree works
- * and does not affect the host. Only `create` and `run` need this; in tests, `start`, `kill` and
- * `delete` worked without it.
+ * that has controllers. The workaround is to create the container in a private mount namespace
+ * without that tree, which does not affect the host. Only `create` and `run` need it; in tests,
+ * `start`, `kill` and `delete` worked without it.
  */
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
@@ -25,10 +25,10 @@ export interface OciRuntime {
   readonly path: string
   /** The runtime's state directory, on tmpfs. */
   readonly stateRoot: string
-  /** Create containers in a mount namespace without the hybrid cgroup tree. */
+  /** Whether to create containers in a mount namespace without the hybrid host's cgroup v2 tree. */
   readonly hidesUnifiedTree: boolean
   /**
-   * The host is itself a container that can create namespaces, but cannot create cgroups or
+   * Whether the host is itself a container that can create namespaces, but cannot create cgroups or
    * keyrings or call pivot_root(2). Limits are not enforced in this mode, and only crun supports
    * it.
    */

@@ -49,7 +49,8 @@ export class ShOciMonitor implements Monitor {
   async #awaitPid(files: TaskFiles, errorLog: string): Promise<number> {
     const deadline = this.#clock.monotonicMs() + START_TIMEOUT_MS
     while (this.#clock.monotonicMs() < deadline) {
-      // The order matters: a short-lived task may write both files between the two reads.
+      // Read the exit file before the PID file. A short-lived task may write both between the two
+      // reads, and in the opposite order it would appear to have failed to start.
       const hasExited = (await files.readExit()) !== undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid

@@ -11,7 +11,7 @@ import { clampLimits } from './host-limits.ts'
 import type { HostLimits } from './host-limits.ts'
 import {
   restrictedPaths,
-  allLimits,
+  buildCgroupLimits,
   namespaceEntries,
   applyMountSettings,
 } from './standalone-spec.ts'
@@ -24,7 +24,10 @@ import type { SeccompFilter } from './security/seccomp.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import type { ContainerUser } from '../shared/user.ts'
 
-/** Kernel files that reveal or change too much about the host. */
+/**
+ * Kernel files that are hidden from containers, because they expose information about the host or
+ * control over it.
+ */
 const MASKED_PATHS: readonly string[] = [
   '/proc/acpi',
   '/proc/asound',
@@ -65,13 +68,13 @@ export interface SpecInputs {
   readonly cwd: string
   readonly user: ContainerUser
   readonly devices: ContainerDevices
-  /** Relative to the bundle, or absolute. */
+  /** Path of the root file system, either absolute or relative to the bundle. */
   readonly rootPath: string
   readonly mounts: readonly OciMount[]
   /** If undefined, the container gets a new namespace with only a loopback device. */
   readonly networkNamespace?: string
   readonly cgroupsPath: string
-  /** Standard input and output are a terminal. */
+  /** Whether standard input and output are a terminal. */
   readonly hasTerminal: boolean
   /** Default for `NoNewPrivileges`; the task's spec can override it. */
   readonly noNewPrivileges: boolean
@@ -96,7 +99,7 @@ export interface OciSpec {
  * Builds `config.json`.
  * @throws INVALID_ARGUMENT if a capability does not exist
  */
-export function ociSpec(inputs: SpecInputs): OciSpec {
+export function buildOciSpec(inputs: SpecInputs): OciSpec {
   const { plan, host } = inputs
   const container = plan.task.spec.ContainerSpec
   const { isPrivileged = false, annotations } = plan.local ?? {}
@@ -140,7 +143,8 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
     },
     rlimits: clampLimits(ulimits, inputs.host),
     noNewPrivileges: privileges?.NoNewPrivileges ?? inputs.noNewPrivileges,
-    // Do not inherit the daemon's negative score, which is meant to protect only the daemon.
+    // Do not inherit the daemon's negative OOM score adjustment, which is meant to protect only the
+    // daemon.
     oomScoreAdj: oomScoreAdj ?? Math.max(0, inputs.host.oomScoreAdj),
     apparmorProfile:
       isDisabled(privileges?.AppArmor) || plan.local?.isPrivileged === true
@@ -155,7 +159,10 @@ function isDisabled(module: { readonly Mode?: string } | undefined): boolean {
   return ['disabled', 'unconfined'].includes(module?.Mode?.toLowerCase() ?? '')
 }
 
-/** A task on the `host` network gets no namespace entry and so shares the daemon's. */
+/**
+ * Returns the entry for the network namespace. A task on the `host` network gets none, and so
+ * shares the daemon's namespace.
+ */
 function networkNamespace({ plan, networkNamespace: path }: SpecInputs): object[] {
   if (isOnHostNetwork(plan.task)) return []
   return [path === undefined ? { type: 'network' } : { type: 'network', path }]
@@ -187,7 +194,7 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
 function resourcesSection({ plan, cgroups, devices }: SpecInputs): object {
   const { Resources: resources } = plan.task.spec
   if (plan.local === undefined) return cgroupResources(resources, cgroups)
-  const all = allLimits(resources, plan.local.limits, cgroups)
+  const all = buildCgroupLimits(resources, plan.local.limits, cgroups)
   return { ...all, devices: [...all.devices, ...devices.rules] }
 }
 

@@ -6,7 +6,8 @@ import { cgroupResources } from './resources.ts'
 import type { CgroupInfo, CgroupResources } from './resources.ts'
 
 /**
- * Returns the entry for one namespace type: a new namespace, a shared one, or none (the host's).
+ * Returns the entries for one namespace type: one entry for a new or shared namespace, or none to
+ * use the host's.
  */
 export function namespaceEntries(
   type: Exclude<keyof SharedNamespaces, 'network'>,
@@ -24,14 +25,17 @@ export function applyMountSettings(
 ): OciMount[] {
   const { isPrivileged = false, shmBytes = 0 } = local
   return mounts.map((mount) => {
-    if (mount.destination === '/dev/shm') return sharedMemory(mount, namespaces.ipc, shmBytes)
+    if (mount.destination === '/dev/shm') return buildShmMount(mount, namespaces.ipc, shmBytes)
     if (!isPrivileged || !mount.destination.startsWith('/sys')) return mount
     return { ...mount, options: mount.options.map((option) => (option === 'ro' ? 'rw' : option)) }
   })
 }
 
-/** Builds the /dev/shm mount. With a shared IPC namespace, it binds the owner's /dev/shm. */
-function sharedMemory(base: OciMount, ipc: string | undefined, sizeBytes: number): OciMount {
+/**
+ * Builds the /dev/shm mount. If the container shares an IPC namespace, this is a bind mount of the
+ * /dev/shm of that namespace's owner.
+ */
+function buildShmMount(base: OciMount, ipc: string | undefined, sizeBytes: number): OciMount {
   if (ipc !== undefined) {
     const source = ipc === '' ? '/dev/shm' : ipc.replace(/ns\/ipc$/, 'root/dev/shm')
     return { destination: base.destination, type: 'bind', source, options: ['rbind', 'rprivate'] }
@@ -42,7 +46,7 @@ function sharedMemory(base: OciMount, ipc: string | undefined, sizeBytes: number
 }
 
 /** Builds `linux.resources` from a task's resources and the additional kernel limits. */
-export function allLimits(
+export function buildCgroupLimits(
   resources: TaskLimits['resources'],
   kernel: KernelLimits | undefined,
   cgroups: CgroupInfo,
@@ -52,7 +56,10 @@ export function allLimits(
   return { ...base, cpu: { ...base.cpu, ...cpu }, memory: { ...base.memory, ...memory }, blockIO }
 }
 
-/** Builds the sections of `linux.resources` that are merged over the task's own. */
+/**
+ * Converts kernel limits to sections of `linux.resources`. They override the values derived from
+ * the task's resources.
+ */
 function kernelLimits(
   limits: KernelLimits = {},
   cgroups: CgroupInfo,
@@ -61,13 +68,13 @@ function kernelLimits(
   const { cpus, memoryNodes: mems, swappiness, blockWeight: weight } = limits
   const swap = cgroups.limitsSwap ? limits.memoryAndSwap : undefined
   return {
-    cpu: defined({ shares, period, quota, cpus, mems }),
-    memory: cgroups.limitsMemory ? defined({ swap, swappiness }) : {},
-    blockIO: defined({ weight }),
+    cpu: omitUndefined({ shares, period, quota, cpus, mems }),
+    memory: cgroups.limitsMemory ? omitUndefined({ swap, swappiness }) : {},
+    blockIO: omitUndefined({ weight }),
   }
 }
 
-function defined(fields: Readonly<Record<string, unknown>>): object {
+function omitUndefined(fields: Readonly<Record<string, unknown>>): object {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined))
 }
 
