@@ -27,7 +27,8 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   [/^(?:for i in sk\+ sv\+; do )?ufw /, 'skip'],
   // An empty file takes the place of the package.
   [/^npm run executable -- --debian$/, (cluster, machine) => cluster.buildPackage(machine)],
-  // A local copy into the working directory of the node with that address.
+  // Instead of scp, copy the files locally into the working directory of the node with that
+  // address.
   [
     /^scp (.+) root@(\S+):$/,
     (cluster, machine, [, from = '', to = '']) => cluster.copy(machine, from, to),
@@ -57,7 +58,7 @@ class GuideCluster extends TestSwarm {
         name,
         directory: this.directory,
         listenAddress: '0.0.0.0:2377',
-        wrapper: this.#inside(name),
+        wrapper: this.#nsenterPrefix(name),
         program: { command: [SKEIN], flags: [] },
       })
     })
@@ -94,13 +95,13 @@ class GuideCluster extends TestSwarm {
   copy(machine: string, patterns: string, address: string): void {
     const target = MACHINES[this.#hosts.addresses.indexOf(address)]
     if (target === undefined) throw new Error(`no machine has the address ${address}`)
-    for (const file of patterns.split(' ').map((pattern) => this.#find(machine, pattern))) {
+    for (const file of patterns.split(' ').map((pattern) => this.#findFile(machine, pattern))) {
       copyFileSync(file, join(this.#home(target), basename(file)))
     }
   }
 
   async install(machine: string, pattern: string): Promise<void> {
-    this.#find(machine, pattern)
+    this.#findFile(machine, pattern)
     await this.daemon(machine).start()
   }
 
@@ -113,13 +114,16 @@ class GuideCluster extends TestSwarm {
     }
     const token = /--token (\S+)/.exec(this.outputs('join-token').at(-1) ?? '')?.[1] ?? ''
     const shell = ['bash', '-c', line.replace(' TOKEN ', ` ${token} `)]
-    const args = ['--chdir', this.#home(machine), ...this.#inside(machine), ...shell]
+    const args = ['--chdir', this.#home(machine), ...this.#nsenterPrefix(machine), ...shell]
     const { code, stdout, stderr } = await run('env', args, { env: this.#environment(machine) })
     if (code !== 0) throw new Error(`${machine}: ${line}: exit ${code}\n${stdout}${stderr}`)
     this.#transcript.push({ line, output: stdout })
   }
 
-  /** The nodes share a file system, so variables replace the default socket and data directory. */
+  /**
+   * Returns the environment for a machine's commands. The nodes share a file system, so each node
+   * gets variables that override the default socket and data directory.
+   */
   #environment(machine: string): Record<string, string> {
     const common = { no_proxy: '*', PATH: `${this.directory}/bin:${process.env['PATH'] ?? ''}` }
     if (machine === WORKSTATION) return common
@@ -127,7 +131,7 @@ class GuideCluster extends TestSwarm {
     return { ...common, SKEIN_HOST: `unix://${socket}`, SKEIN_DATA_DIR: dataDirectory }
   }
 
-  #find(machine: string, pattern: string): string {
+  #findFile(machine: string, pattern: string): string {
     const [file] = globSync(join(this.#home(machine), pattern))
     if (file === undefined) throw new Error(`${machine}: no file matches ${pattern}`)
     return file
@@ -137,7 +141,7 @@ class GuideCluster extends TestSwarm {
     return join(this.directory, 'home', machine)
   }
 
-  #inside(machine: string): readonly string[] {
+  #nsenterPrefix(machine: string): readonly string[] {
     return TestHosts.inside(this.#hosts.names[MACHINES.indexOf(machine)] ?? '')
   }
 }

@@ -1,5 +1,6 @@
 /**
- * Runs many clients against the speaker service and records which replica answered, which client
+ * Runs many clients against a service of speakers, which are test servers that reply with their
+ * host name and the client's address (see speaker.ts). Records which replica answered, which client
  * address the replica saw, and how many requests were lost.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -10,19 +11,19 @@ import { UdpClient, querySpeaker } from './speaker.ts'
 const FLOWS_PER_HOST = 12
 
 /** Response counts by host name, and the client addresses that the replicas saw. */
-interface Census {
+interface ResponseTally {
   readonly names: ReadonlyMap<string, number>
   readonly clientAddresses: readonly string[]
   readonly failed: number
 }
 
 /** Queries the speaker `times` times, using a new connection each time. */
-export async function census(
+export async function tallyResponses(
   from: TestHost,
   host: string,
   port: number,
   times: number,
-): Promise<Census> {
+): Promise<ResponseTally> {
   const names = new Map<string, number>()
   const clientAddresses = new Set<string>()
   let failed = 0

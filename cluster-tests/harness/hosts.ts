@@ -8,11 +8,14 @@ import { Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm } from './swarm.ts'
 import type { DaemonSettings } from './swarm.ts'
 
-/** npm puts an unrelated program named `nft` first on the PATH. */
+/**
+ * Use only the system directories, because npm puts an unrelated program named `nft` first on the
+ * PATH.
+ */
 const TOOL_ENVIRONMENT = { ...process.env, PATH: '/usr/sbin:/sbin:/usr/bin:/bin' }
 
 /** Where `ip netns` keeps namespaces. */
-const NAMESPACES = '/run/netns'
+const NETNS_DIRECTORY = '/run/netns'
 
 /**
  * Creates the namespaces `<prefix><pid>-0`, `<prefix><pid>-1`, … with the IPv4 addresses
@@ -57,7 +60,7 @@ export class TestHosts implements Disposable {
 
   /** Returns the command prefix that runs a command in the named namespace. */
   static inside(name: string): readonly string[] {
-    return ['nsenter', `--net=${NAMESPACES}/${name}`]
+    return ['nsenter', `--net=${NETNS_DIRECTORY}/${name}`]
   }
 
   /**
@@ -69,8 +72,8 @@ export class TestHosts implements Disposable {
   }
 
   /**
-   * Makes a namespace the NAT router for these hosts. It gets the address `<network>.254` and
-   * masquerades their traffic. The link to it is removed when the namespace is.
+   * Makes a namespace the NAT router for these hosts. The router gets the address `<network>.254`
+   * and masquerades the hosts' traffic. Its veth pair disappears when the namespace is deleted.
    */
   routeThrough(router: string): void {
     const veth = `${this.#bridge}r`
@@ -116,8 +119,8 @@ export class TestHosts implements Disposable {
    */
   limitMtu(index: number, bytes: number): void {
     ip('link', 'set', `${this.names[index]}-0`, 'mtu', String(bytes))
-    // Otherwise the kernel passes many packets as one GSO packet, whose size the bridge does not
-    // check.
+    // Disable GSO. Otherwise the kernel combines many packets into one GSO packet, whose size the
+    // bridge does not check.
     for (const name of this.names) ip('-n', name, 'link', 'set', 'eth0', 'gso_max_segs', '1')
   }
 
@@ -182,7 +185,7 @@ export function runInside(namespace: string, ...command: readonly string[]): str
 
 /** Removes the hosts of processes that no longer exist. */
 function removeAbandoned(prefix: string): void {
-  const names = existsSync(NAMESPACES) ? readdirSync(NAMESPACES) : []
+  const names = existsSync(NETNS_DIRECTORY) ? readdirSync(NETNS_DIRECTORY) : []
   const hostsByOwner = Map.groupBy(names, (name) => parseOwner(prefix, name))
   for (const [owner, hosts] of hostsByOwner) {
     if (owner === '' || existsSync(`/proc/${Number.parseInt(owner, 36)}`)) continue
@@ -190,7 +193,10 @@ function removeAbandoned(prefix: string): void {
   }
 }
 
-/** Extracts the process ID from a host name. Returns '' if the name lacks the prefix. */
+/**
+ * Extracts the owner's process ID, in base 36, from a host name. Returns '' if the name lacks the
+ * prefix.
+ */
 function parseOwner(prefix: string, name: string): string {
   if (!name.startsWith(prefix)) return ''
   return /^([0-9a-z]+)-\d+$/.exec(name.slice(prefix.length))?.[1] ?? ''

@@ -35,7 +35,8 @@ export function startLoad({ wrapper, host, port, options = {} }: LoadTarget): Lo
     if (text === '')
       throw new Error(`load generator for ${host}:${port} exited before sending a request`)
   })()
-  // A caller that does not await this gets the error from `stop`.
+  // Prevent an unhandled rejection. A caller that does not await `started` gets the error from
+  // `stop`.
   started.catch(() => {})
   return {
     started,

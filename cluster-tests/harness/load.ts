@@ -150,7 +150,8 @@ function requestOnce(target: {
       response.on('error', (error) => end(String(error), ''))
     })
     request.on('socket', (socket) => {
-      // By then the kernel has assigned the port, even if the server never responds.
+      // Read the port in a microtask. By then the kernel has assigned it, even if the server never
+      // responds.
       queueMicrotask(() => (clientPort = socket.localPort))
       socket.once('connect', () => {
         connectedAfterMs = nowMs() - startedMs

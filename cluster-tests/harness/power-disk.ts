@@ -37,8 +37,8 @@ export class PowerDisk implements Disposable {
 
   /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
   async cutPower(): Promise<void> {
-    // An earlier power cut may have failed halfway. The ioctl would then stop the host's file
-    // system.
+    // Check that the disk is mounted, because an earlier power cut may have failed halfway. On an
+    // unmounted path, the ioctl would shut down the host's file system.
     if (statSync(this.path).dev === statSync(this.#directory).dev) {
       throw new Error(`disk ${this.path}: not mounted, so its power cannot be cut`)
     }

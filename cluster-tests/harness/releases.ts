@@ -15,7 +15,7 @@ export const RELEASE_COMMITS = { '0.1.0': '3e7b31b', '0.2.0': '4849041' } as con
 
 export type Release = keyof typeof RELEASE_COMMITS
 
-const INSTALL = ['ci', '--ignore-scripts', '--omit=dev', '--prefer-offline', '--no-audit']
+const NPM_INSTALL_ARGS = ['ci', '--ignore-scripts', '--omit=dev', '--prefer-offline', '--no-audit']
 
 /** Returns the daemon program of a release, or the reason why it is unavailable. */
 export function earlierRelease(release: Release): Program | MissingPrerequisite {
@@ -32,7 +32,8 @@ export function earlierRelease(release: Release): Program | MissingPrerequisite 
   } catch (error) {
     return { need: 'release', reason: `its dependencies cannot be installed (${errorText(error)})` }
   }
-  // Use this checkout's Node. The release gets its own from an install script, which was skipped.
+  // Use this checkout's Node. The release would get its own Node from an install script, but
+  // install scripts were skipped.
   return { command: [process.execPath, join(directory, 'src/cli/main.ts')], flags: [] }
 }
 
@@ -42,14 +43,17 @@ function build(commit: string, directory: string): void {
   try {
     const archive = git('archive', commit)
     execFileSync('tar', ['-x', '-C', staging], { input: archive })
-    execFileSync('npm', INSTALL, { cwd: staging, stdio: 'pipe' })
+    execFileSync('npm', NPM_INSTALL_ARGS, { cwd: staging, stdio: 'pipe' })
     renameSync(staging, directory)
   } finally {
     rmSync(staging, { recursive: true, force: true })
   }
 }
 
-/** Builds the addon and the keeper unless they exist. Their headers are a development dependency. */
+/**
+ * Builds the addon and the keeper if they are missing. The Node-API headers are a development
+ * dependency, which was not installed, so they are copied from this checkout.
+ */
 function buildNative(directory: string): void {
   const headers = 'node_modules/node-api-headers'
   if (!existsSync(join(directory, headers))) {

@@ -1,7 +1,7 @@
 /**
- * Runs a command in a sandbox with its own processes, mounts, `/run` and network, whose only link
- * leads nowhere. Nothing that the command starts or changes affects the host, and everything is
- * torn down when the command exits.
+ * Runs a command in a sandbox with its own processes, mounts, `/run` and network. The network has
+ * no connection to the outside. Nothing that the command starts or changes affects the host, and
+ * everything is torn down when the command exits.
  */
 
 /** The shell keeps running as the init process, so that it reaps orphans. */

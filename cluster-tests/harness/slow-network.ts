@@ -53,11 +53,11 @@ export class SlowNetwork implements Disposable {
     const device = await this.#native.openTap(netns, 'eth0')
     this.#devices.add(device)
     this.#native.receive(device, (bytes) => {
-      const all = Buffer.from(bytes)
-      for (let at = 0; at < all.length;) {
-        const end = at + LENGTH_BYTES + all.readUInt32BE(at)
-        this.#forward(device, all.subarray(at + LENGTH_BYTES, end))
-        at = end
+      const frames = Buffer.from(bytes)
+      for (let position = 0; position < frames.length;) {
+        const end = position + LENGTH_BYTES + frames.readUInt32BE(position)
+        this.#forward(device, frames.subarray(position + LENGTH_BYTES, end))
+        position = end
       }
     })
   }

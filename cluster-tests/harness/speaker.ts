@@ -1,7 +1,7 @@
 /**
- * The speaker is a container that replies with its host name and the client's address, over TCP and
- * UDP on both IPv4 and IPv6. Its clients are sockets that this process opens in the namespaces of
- * hosts and containers.
+ * The speaker is a test server that runs in a container and replies with its host name and the
+ * client's address, over TCP and UDP on both IPv4 and IPv6. Its clients are sockets that this
+ * process opens in the namespaces of hosts and containers.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

@@ -9,7 +9,7 @@ import { makeDemoImage } from '../../scripts/make-image.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
-import { filesWith } from '../harness/disk-search.ts'
+import { findFilesContaining } from '../harness/disk-search.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
 const HOST = '127.97.0.9:5000'
@@ -143,7 +143,7 @@ testRequiring('docker', 'docker-registry').serial(
         t.false(PASSWORD_ENCODINGS.some((encoding) => text.includes(encoding)))
       }
       const filesWithPassword = (root: string) =>
-        PASSWORD_ENCODINGS.flatMap((encoding) => filesWith(encoding, root))
+        PASSWORD_ENCODINGS.flatMap((encoding) => findFilesContaining(encoding, root))
       t.deepEqual(filesWithPassword(swarm.directory), [])
       t.is(filesWithPassword(env.DOCKER_CONFIG).length, 1, 'only the client may store the password')
       await ok('docker', 'service', 'rm', 'web')

@@ -15,7 +15,7 @@ import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
-import { pollFlows, census, openFlows } from '../harness/census.ts'
+import { pollFlows, tallyResponses, openFlows } from '../harness/census.ts'
 import { UdpClient, loadSpeaker, querySpeaker, speakerCommand } from '../harness/speaker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'
@@ -114,11 +114,11 @@ kernelTest(
   async (t) => {
     const { hosts } = fixture()
     await until('all replicas to respond', async () => {
-      const { names } = await census(clientHost(), hosts.addresses6[0] ?? '', PORT.web, 24)
+      const { names } = await tallyResponses(clientHost(), hosts.addresses6[0] ?? '', PORT.web, 24)
       return names.size === REPLICAS
     })
     for (const host of hosts.addresses6.slice(0, NODES)) {
-      const { names, clientAddresses, failed } = await census(
+      const { names, clientAddresses, failed } = await tallyResponses(
         clientHost(),
         host,
         PORT.web,
@@ -133,7 +133,7 @@ kernelTest(
       )
       t.log(`${host}: ${[...names.values()].join(' ')}`)
       const self = netnsHost(`/run/netns/${hosts.names[0]}`, hosts.addresses6[0] ?? '')
-      t.is((await census(self, host, PORT.web, 18)).failed, 0, `from a host: ${host}`)
+      t.is((await tallyResponses(self, host, PORT.web, 18)).failed, 0, `from a host: ${host}`)
     }
   },
 )
@@ -148,7 +148,7 @@ kernelTest(
     t.regex(vip, /^fd/)
     t.deepEqual(otherAddresses, [])
     t.is(resolve(task, 'tasks.web', 'AAAA').length, REPLICAS)
-    const { names, clientAddresses, failed } = await census(source, vip, 80, REQUESTS)
+    const { names, clientAddresses, failed } = await tallyResponses(source, vip, 80, REQUESTS)
     t.deepEqual([failed, names.size], [0, REPLICAS])
     t.true(names.has(task.ID.slice(0, SHORT_ID_LENGTH)), 'the container must reach itself')
     t.true(
@@ -156,16 +156,16 @@ kernelTest(
       "other replicas must see the container's address",
     )
     for (const host of hosts.addresses6.slice(0, NODES)) {
-      t.is((await census(source, host, PORT.web, 18)).failed, 0, `${host} from a container`)
+      t.is((await tallyResponses(source, host, PORT.web, 18)).failed, 0, `${host} from a container`)
     }
     t.is(
-      (await census(source, vip, 2377, 1)).failed,
+      (await tallyResponses(source, vip, 2377, 1)).failed,
       1,
       'a port without a listener must not respond',
     )
     hosts.run(CLIENT, 'ip', '-6', 'route', 'replace', vip, 'via', hosts.addresses6[0] ?? '')
     t.is(
-      (await census(clientHost(), vip, 80, 1)).failed,
+      (await tallyResponses(clientHost(), vip, 80, 1)).failed,
       1,
       'the virtual address must be unreachable from outside',
     )
@@ -205,7 +205,7 @@ kernelTest('an IPv4-only program is reachable over IPv6 through every host', asy
   await skeinOk(swarm.node(0), ...create, ...flags, ...speakerCommand('ipv4'))
   for (const host of hosts.addresses6.slice(0, NODES)) {
     await until(`all replicas to respond through ${host}`, async () => {
-      const { names, failed } = await census(clientHost(), host, PORT.old, 12)
+      const { names, failed } = await tallyResponses(clientHost(), host, PORT.old, 12)
       return names.size === 3 && failed === 0
     })
     using client = await UdpClient.open(clientHost(), { host, port: 8_054 })
@@ -296,7 +296,7 @@ kernelTest('affinity sends a client to one replica through every host', async (t
       const client = clientHost(10 + index, family)
       const chosen = new Set<string>()
       for (const host of addresses) {
-        const { names, failed } = await census(client, host, PORT.sticky, 4)
+        const { names, failed } = await tallyResponses(client, host, PORT.sticky, 4)
         t.is(failed, 0)
         for (const name of names.keys()) chosen.add(name)
       }
@@ -402,7 +402,7 @@ kernelTest('UDP and affinity also work with the userspace balancer (long)', asyn
   for (const client of LOOPBACK_TOPOLOGY.neighbours) {
     const chosen = new Set<string>()
     for (const host of hosts) {
-      const { names, failed } = await census(client, host, PORT.sticky, 4)
+      const { names, failed } = await tallyResponses(client, host, PORT.sticky, 4)
       t.is(failed, 0)
       for (const name of names.keys()) chosen.add(name)
     }

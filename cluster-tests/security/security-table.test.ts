@@ -10,7 +10,7 @@ import { makeDemoImage } from '../../scripts/make-image.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { filesWith } from '../harness/disk-search.ts'
+import { findFilesContaining } from '../harness/disk-search.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const LABEL = 'label-of-a-service'
@@ -57,7 +57,7 @@ class NodeActor implements Actor {
 
   async canRead(text: string): Promise<boolean> {
     const { stdout } = await skein(this.#daemon, 'service', 'inspect', 'secretive')
-    return stdout.includes(text) || filesWith(text, this.#daemon.dataDirectory).length > 0
+    return stdout.includes(text) || findFilesContaining(text, this.#daemon.dataDirectory).length > 0
   }
 
   canReadJoinTokens(): Promise<boolean> {
@@ -149,7 +149,9 @@ class ContainerActor implements Actor {
   canRead(text: string): Promise<boolean> {
     const entries = readdirSync(this.#root).filter((name) => !['proc', 'sys', 'dev'].includes(name))
     const paths = entries.map((name) => join(this.#root, name))
-    return Promise.resolve(paths.some((directory) => filesWith(text, directory).length > 0))
+    return Promise.resolve(
+      paths.some((directory) => findFilesContaining(text, directory).length > 0),
+    )
   }
 
   canReadJoinTokens = (): Promise<boolean> => this.#hasSocket()
@@ -218,7 +220,9 @@ testRequiring('root', 'namespaces').serial(
     for (const directory of [swarm.directory, first.dataDirectory]) chmodSync(directory, 0o755)
     await until('all members to replicate the service', async () => {
       return Promise.resolve(
-        [worker, demoted].every((node) => filesWith(LABEL, node.dataDirectory).length > 0),
+        [worker, demoted].every(
+          (node) => findFilesContaining(LABEL, node.dataDirectory).length > 0,
+        ),
       )
     })
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import { filesWith } from '../harness/disk-search.ts'
+import { findFilesContaining } from '../harness/disk-search.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const PASSWORD = 'correct-horse-battery-staple'
@@ -59,7 +59,7 @@ test.serial("a service's passwords and secrets are never stored in plaintext", a
   for (const node of swarm.daemons) {
     const log = readFileSync(node.logPath, 'utf8')
     for (const text of [PASSWORD, SECRET, Buffer.from(SECRET).toString('base64')]) {
-      t.deepEqual(filesWith(text, node.dataDirectory), [], node.options.name)
+      t.deepEqual(findFilesContaining(text, node.dataDirectory), [], node.options.name)
       t.false(log.includes(text))
     }
   }
@@ -79,7 +79,7 @@ test.serial("a service's passwords and secrets are never stored in plaintext", a
   const inspected = await skeinOk(first, 'service', 'inspect', 'web')
   t.true(inspected.includes(`LATER=${PASSWORD}-2`) && inspected.includes(`PASSWORD=${PASSWORD}`))
   await until('the new task', isUpdatedTaskRunning)
-  t.deepEqual(filesWith(PASSWORD, second.dataDirectory), [])
+  t.deepEqual(findFilesContaining(PASSWORD, second.dataDirectory), [])
 
   // After a power cut, a worker can restart its tasks without a manager.
   await swarm.cutPower(third)

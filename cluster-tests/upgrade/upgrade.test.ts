@@ -10,7 +10,7 @@ import { testUnless } from '../../src/base/testing/needs.ts'
 import { LATEST_FORMAT, releaseOf } from '../../src/store/format.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { filesWith } from '../harness/disk-search.ts'
+import { findFilesContaining } from '../harness/disk-search.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
@@ -90,7 +90,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   await until('the plaintext to be purged', async () => {
     await Promise.resolve()
     return members.every(({ dataDirectory }) => {
-      return filesWith(PASSWORD, join(dataDirectory, 'swarm')).length === 0
+      return findFilesContaining(PASSWORD, join(dataDirectory, 'swarm')).length === 0
     })
   })
   t.true((await skeinOk(second, 'service', 'inspect', 'web')).includes(PASSWORD))

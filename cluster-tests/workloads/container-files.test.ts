@@ -3,7 +3,7 @@ import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { until } from '../../scripts/daemon-process.ts'
-import { filesWith } from '../harness/disk-search.ts'
+import { findFilesContaining } from '../harness/disk-search.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
@@ -82,7 +82,7 @@ testRequiring('docker', 'root').serial(
       t.throws(() => writeFileSync(secret, ''), { code: 'EROFS' })
     }
     for (const node of swarm.daemons) {
-      t.deepEqual(filesWith(PASSWORD, node.dataDirectory), [], node.options.name)
+      t.deepEqual(findFilesContaining(PASSWORD, node.dataDirectory), [], node.options.name)
       t.false(node.log().includes(PASSWORD))
     }
 
