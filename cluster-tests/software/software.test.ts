@@ -24,7 +24,7 @@ const HOSTS = 2
 const CLIENT = HOSTS
 const PORT = 8098
 const REPLICAS = 3
-/** The nginx replicas, three stateful services and the client. */
+/** Total number of tasks: the nginx replicas, three stateful services and the client. */
 const TASKS = REPLICAS + 4
 /** Enough for the images, both packed and unpacked, and the volumes. */
 const DISK_MIB = 4096
@@ -39,7 +39,7 @@ const missingImages =
 const kernelTest = testUnless(missingImages ?? firstMissing('namespaces', 'nftables')).serial
 
 /** Runs a program in the container of a single-task service and returns its output. */
-async function inside(daemon: Daemon, service: string, ...args: readonly string[]) {
+async function runInService(daemon: Daemon, service: string, ...args: readonly string[]) {
   const [task] = await runningTasks(daemon, service)
   const target = `--target=${task?.Status.ContainerStatus?.PID}`
   const namespaces = ['--mount', '--net', '--root', '--wdns=/']
@@ -51,7 +51,7 @@ async function inside(daemon: Daemon, service: string, ...args: readonly string[
 /** A service that stores numbers. */
 interface Store {
   readonly name: string
-  /** Fails until the service is ready. */
+  /** Prepares the store for writes. Fails until the service is ready. */
   readonly prepare: () => Promise<unknown>
   /** Stores a number. Adding it again has no effect. */
   readonly add: (number: number) => Promise<unknown>
@@ -116,12 +116,12 @@ class Writer {
 }
 
 /**
- * Returns the three stateful services. The databases are reached on their network, and the Java
- * program on its published port.
+ * Returns a `Store` for each of the three stateful services. The databases are reached over their
+ * network, and the Java program through its published port.
  */
 function createStores(daemon: Daemon, hosts: TestHosts): Store[] {
   const client = (...args: readonly string[]): Promise<string> =>
-    inside(daemon, 'client', 'timeout', '5', ...args)
+    runInService(daemon, 'client', 'timeout', '5', ...args)
   const password = readFileSync(join(SHOP, 'db-password.txt'), 'utf8')
   const sql = (line: string): Promise<string> => {
     const server = ['--host', 'db', '--username', 'postgres']

@@ -38,8 +38,8 @@ async function isOutdated(dataDirectory: string): Promise<boolean | undefined> {
   return link?.isOutdated
 }
 
-/** Opens the keeper in the order in which a daemon does. */
-async function open(directory: string): Promise<Keeper> {
+/** Opens the keeper, taking the same steps in the same order as a daemon. */
+async function openKeeper(directory: string): Promise<Keeper> {
   const link = await connectToKeeper(directory)
   await (await lockDataDirectory(directory)).release()
   const result = await Keeper.open({ load, log: silentLogger, link }, directory)
@@ -67,10 +67,10 @@ testUnless(missing).serial(
     await once(child.stderr.resume(), 'close')
     const socket = join(directory, 'api.sock')
     // Neither of the first two daemons meets all the conditions for replacing the keeper.
-    const first = await open(directory)
+    const first = await openKeeper(directory)
     const resolver = await loadNames(t, first, '127.0.0.55')
     await first.close()
-    const locked = await open(directory)
+    const locked = await openKeeper(directory)
     closeSync(await locked.listen(`unix ${socket}`))
     await locked.close()
     const lookUp = async (): Promise<unknown> =>
@@ -84,7 +84,7 @@ testUnless(missing).serial(
     const { ino: inode } = statSync(socket)
 
     await fillForwardingSlots(resolver)
-    const keeper = await open(directory)
+    const keeper = await openKeeper(directory)
     closeSync(await keeper.listen(`unix ${socket}`))
     await loadNames(t, keeper, resolver.host)
     await keeper.close()
@@ -139,7 +139,7 @@ kernelTest('a node outside a swarm replaces its keeper too', async (t) => {
   const daemon = swarm.node(0)
   await swarm.start()
   await swarm.loadImage()
-  // A running container keeps the keeper alive between the two daemons.
+  // A running container keeps the keeper alive while the daemon is being upgraded.
   const container = { Image: IMAGE, StopSignal: 'KILL', HostConfig: { NetworkMode: 'none' } }
   await api(daemon.socket, 'POST', '/containers/create?name=alone', container)
   await api(daemon.socket, 'POST', '/containers/alone/start')

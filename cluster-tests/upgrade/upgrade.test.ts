@@ -1,6 +1,6 @@
 /**
  * Upgrades running swarms from earlier releases. The 0.1.0 swarm has services that barely fit in a
- * log entry; that release accepted them and then stopped scheduling.
+ * log entry. Release 0.1.0 accepted such services and then stopped scheduling tasks.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -19,10 +19,12 @@ const upgradeTest = testUnless('need' in oldRelease ? oldRelease : undefined).se
 
 /** 900 KB of environment variables, each within the kernel's length limit. */
 const Env = Array.from({ length: 10 }, (_, index) => `V${index}=${'x'.repeat(90_000)}`)
-/** This service does not fit in one entry together with a task. */
+/** This service and one of its tasks do not fit together in one log entry. */
 const LARGE = { Name: 'large', TaskTemplate: { ContainerSpec: { Image: IMAGE, Env } } }
 
-/** This service just fits on its own, but not with the address that the leader adds. */
+/**
+ * This service only just fits in a log entry, and no longer fits once the leader adds its address.
+ */
 const HUGE = {
   Name: 'huge',
   Labels: { note: 'x'.repeat(1_571_900) },
@@ -190,7 +192,7 @@ testUnless('need' in previous ? previous : undefined).serial(
     await follower.upgrade()
     await swarm.leader()
     t.regex((await skein(follower, 'swarm', 'upgrade')).stderr, /n1 \(runs Skein 0\.2\.0\)/)
-    // To the old manager, the swarm already has the newest format.
+    // This succeeds, because the swarm already has the newest format that the old manager knows.
     await skeinOk(leader, 'swarm', 'upgrade')
     await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
     t.deepEqual([readFormat(leader), readFormat(follower)], [2, 2])

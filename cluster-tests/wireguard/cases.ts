@@ -15,7 +15,7 @@ import { within } from '../ipvs/case.ts'
 import type { Case } from '../ipvs/case.ts'
 import { WireguardFixture } from './fixture.ts'
 
-/** A task on each node. */
+/** Two tasks, one on each node. */
 interface Pair {
   readonly fixture: WireguardFixture
   readonly local: OverlayTask
@@ -43,7 +43,7 @@ function withPair(title: string, run: (pair: Pair) => Promise<void>): Case {
 }
 
 /** Returns the arguments for a command that downloads two megabytes and verifies them. */
-function download({ local, remote }: Pair): readonly [netns: string, command: string] {
+function downloadCommand({ local, remote }: Pair): readonly [netns: string, command: string] {
   return [local.netns, `curl -sf -m 120 http://${remote.address}:99/busybox | cmp - /bin/busybox`]
 }
 
@@ -56,7 +56,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const prefix = fixture.overlay.desired(local.node).ipv6Prefix ?? ''
     const dnat = `type nat hook prerouting priority dstnat; tcp dport 8080 dnat to ${remote.address}:80`
     within(local.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
-    // This process blocks during these commands, which simulates a daemon that is down.
+    // These commands block this process, which simulates a daemon that is down.
     for (const [netns, host, expectedSource] of [
       [local.netns, remote.address, local.address],
       [local.netns, `[${toIpv6Address(prefix, remote.address)}]`, ':a20:102'],
@@ -65,11 +65,11 @@ export const WIREGUARD_CASES: readonly Case[] = [
       const response = within(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)
       assert.ok(response.includes(expectedSource), response)
     }
-    within(...download(tasks))
+    within(...downloadCommand(tasks))
     assert.deepEqual([plaintext(), fragments()], [0, 0])
     assert.ok(encrypted() > 0)
     await fixture.start(local.node)
-    within(...download(tasks))
+    within(...downloadCommand(tasks))
   }),
 
   withPair('a node can send only as its own tasks, and only through WireGuard', async (tasks) => {
@@ -79,7 +79,8 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const { inWireguard } = kernelNames(node.id)
     const ping = (from: string): string =>
       `busybox ping -c 1 -W 1 -I ${from} ${remote.address} || true`
-    const mac = (id: string): string => `ip link set ${inWireguard} address ${nodeMac(id)}`
+    const setMacCommand = (id: string): string =>
+      `ip link set ${inWireguard} address ${nodeMac(id)}`
     const id = innerVxlanId(fixture.overlay.desired(node))
     const spoofedAddress = '10.32.2.77'
     within(
@@ -88,21 +89,21 @@ export const WIREGUARD_CASES: readonly Case[] = [
        ip addr add ${local.address} peer ${remote.address} dev v
        ip neigh add ${remote.address} lladdr ${nodeMac(remote.node.id)} dev v`,
     )
-    const forge = async (): Promise<void> => {
+    const sendForgedPackets = async (): Promise<void> => {
       within(fixture.overlay.client, ping(local.address))
       within(
         node.netns,
         `ip addr add ${spoofedAddress} dev lo; ${ping(spoofedAddress)}; ip addr del ${spoofedAddress}/32 dev lo`,
       )
       const neighbour = `ip neigh replace 10.32.2.0 lladdr ${nodeMac(remote.node.id)} dev ${inWireguard}`
-      within(node.netns, `${mac('another')}; ${neighbour}; ${ping(node.address)}`)
+      within(node.netns, `${setMacCommand('another')}; ${neighbour}; ${ping(node.address)}`)
       await fixture.start(node)
-      within(...download(tasks))
+      within(...downloadCommand(tasks))
     }
-    await forge()
+    await sendForgedPackets()
     assert.equal(received(), 0)
     within(remote.node.netns, `nft delete table inet ${wireguardTable(remote.node.id).name}`)
-    await forge()
+    await sendForgedPackets()
     assert.equal(received(), 3, 'all three forged packets must arrive without the rules')
     await fixture.start(remote.node)
   }),
@@ -112,10 +113,10 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const dropChain = 'chain c { type filter hook forward priority 0; udp dport 4790 drop; }'
     within(fixture.wire, `nft 'table bridge wall { ${dropChain}; }'`)
     await fixture.untilRoutedBy('encrypted')
-    await fixture.overlay.runAsync(...download(tasks))
+    await fixture.overlay.runAsync(...downloadCommand(tasks))
     within(fixture.wire, 'nft delete table bridge wall')
     await fixture.untilRoutedBy('inWireguard')
-    within(...download(tasks))
+    within(...downloadCommand(tasks))
   }),
 
   withPair('a port conflict is reported, and a new device gets a new key', async (tasks) => {
@@ -133,7 +134,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     await fixture.start(remote.node)
     assert.notEqual(plane.tunnels?.key, before)
     await fixture.untilRoutedBy('inWireguard')
-    await fixture.overlay.runAsync(...download(tasks))
+    await fixture.overlay.runAsync(...downloadCommand(tasks))
   }),
 
   withPair(

@@ -12,7 +12,7 @@ const TARGET = '/etc/new/app.conf'
 const PROGRAM = `trap 'echo "reloaded $(cat ${TARGET})"' HUP; while :; do sleep 0.05; done`
 
 /** Returns the host path of a file in the container of process `pid`. */
-function inside(pid: number, path: string): string {
+function hostPathOf(pid: number, path: string): string {
   return join(`/proc/${pid}/root`, path)
 }
 
@@ -31,7 +31,7 @@ testRequiring('docker', 'root').serial(
       t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
       return stdout
     }
-    const file = (content: string): string => {
+    const writeContentFile = (content: string): string => {
       const path = join(swarm.directory, 'content')
       writeFileSync(path, content)
       return path
@@ -46,11 +46,11 @@ testRequiring('docker', 'root').serial(
       )
     }
     const hasConfig = (word: string) => (pid: number) => {
-      return readFileSync(inside(pid, TARGET), 'utf8').startsWith(`${word} `)
+      return readFileSync(hostPathOf(pid, TARGET), 'utf8').startsWith(`${word} `)
     }
 
-    await dockerOk('secret', 'create', 'db-1', file(PASSWORD))
-    await dockerOk('secret', 'create', 'db-2', file(`${PASSWORD}-2`))
+    await dockerOk('secret', 'create', 'db-1', writeContentFile(PASSWORD))
+    await dockerOk('secret', 'create', 'db-2', writeContentFile(`${PASSWORD}-2`))
     for (const word of ['one', 'two', 'three']) {
       await dockerOk(
         'config',
@@ -58,7 +58,7 @@ testRequiring('docker', 'root').serial(
         '--template-driver',
         'golang',
         word,
-        file(`${word} {{.Task.Slot}}`),
+        writeContentFile(`${word} {{.Task.Slot}}`),
       )
     }
     await dockerOk(
@@ -70,12 +70,12 @@ testRequiring('docker', 'root').serial(
     )
     await swarm.untilRunning(first, 2)
     const before = pids()
-    t.deepEqual(before.map((pid) => readFileSync(inside(pid, TARGET), 'utf8')).toSorted(), [
+    t.deepEqual(before.map((pid) => readFileSync(hostPathOf(pid, TARGET), 'utf8')).toSorted(), [
       'one 1',
       'one 2',
     ])
     for (const pid of before) {
-      const secret = inside(pid, '/run/secrets/db')
+      const secret = hostPathOf(pid, '/run/secrets/db')
       const { mode, uid, gid } = statSync(secret)
       t.deepEqual([mode & 0o7777, uid, gid], [0o400, 5, 6])
       t.is(readFileSync(secret, 'utf8'), PASSWORD)
@@ -86,11 +86,11 @@ testRequiring('docker', 'root').serial(
       t.false(node.log().includes(PASSWORD))
     }
 
-    const change = (from: string, to: string): Promise<string> => {
+    const swapConfig = (from: string, to: string): Promise<string> => {
       const add = ['--config-add', `source=${to},target=${TARGET}`]
       return dockerOk('service', 'update', '--detach', '--config-rm', from, ...add, 'web')
     }
-    await change('one', 'two')
+    await swapConfig('one', 'two')
     await untilAll('the second config', hasConfig('two'))
     await until('both containers to be signalled', async () => {
       const log = await dockerOk('service', 'logs', 'web')
@@ -100,7 +100,7 @@ testRequiring('docker', 'root').serial(
       return (await dockerOk('service', 'inspect', 'web')).includes('"State": "completed"')
     })
     await second.kill('SIGKILL')
-    await change('two', 'three')
+    await swapConfig('two', 'three')
     await second.start()
     await untilAll('the third config', hasConfig('three'))
     await dockerOk('service', 'rollback', '--detach', 'web')
@@ -119,11 +119,12 @@ testRequiring('docker', 'root').serial(
     )
     await untilAll('the new secret', (pid) => {
       return (
-        !before.includes(pid) && readFileSync(inside(pid, '/run/secrets/db'), 'utf8').endsWith('-2')
+        !before.includes(pid) &&
+        readFileSync(hostPathOf(pid, '/run/secrets/db'), 'utf8').endsWith('-2')
       )
     })
-    // Wait until the tasks run. A container exists before the leader lets it start, and an isolated
-    // node would not start it.
+    // Wait until the tasks are running. A container is created before the leader allows it to
+    // start, and an isolated node would not start a container that is still waiting.
     await swarm.untilRunning(first, 2)
 
     await first.kill('SIGKILL')
@@ -137,6 +138,6 @@ testRequiring('docker', 'root').serial(
       )
     })
     t.true(hasConfig('two')(pid))
-    t.is(readFileSync(inside(pid, '/run/secrets/db'), 'utf8'), `${PASSWORD}-2`)
+    t.is(readFileSync(hostPathOf(pid, '/run/secrets/db'), 'utf8'), `${PASSWORD}-2`)
   },
 )
