@@ -180,7 +180,7 @@ test('the namespaces match the cgroup version, and a given network is joined', a
   t.deepEqual(v2.linux.sysctl, settings, 'the user’s sysctls take precedence')
   const etc = v2.mounts
     .map(({ destination }) => destination)
-    .filter((mountContext) => mountContext.startsWith('/etc'))
+    .filter((location) => location.startsWith('/etc'))
   t.deepEqual(etc, ['/etc', '/etc/hosts'], 'no mount hides another')
   t.deepEqual(v2.process.capabilities.ambient, [])
   t.false(types(build('v1', '/run/netns/n')).includes('cgroup'))
@@ -293,10 +293,9 @@ test('mounting Docker’s socket gives this node’s API if dockerd is not insta
   const context = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
   const resolveSource = async (
     Source: string,
-    mountContext: Parameters<typeof resolveSpecMounts>[1] = context,
+    location: Parameters<typeof resolveSpecMounts>[1] = context,
   ) => {
-    return (await resolveSpecMounts([{ Type: 'bind', Source, Target: '/x' }], mountContext))[0]
-      ?.source
+    return (await resolveSpecMounts([{ Type: 'bind', Source, Target: '/x' }], location))[0]?.source
   }
   for (const path of ['/var/run/docker.sock', '/run/docker.sock']) {
     t.is(await resolveSource(path), existsSync(path) ? path : '/run/skein/skein.sock')
