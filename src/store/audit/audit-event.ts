@@ -4,7 +4,10 @@ import { fields, identifier, listOf, natural, text } from '../transactions/shape
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
 
-/** Number of events that are kept before the oldest is dropped. They take about 300 KB per node. */
+/**
+ * Number of events that are kept before the oldest is dropped. Together they take up about 300 KB
+ * on each node.
+ */
 export const AUDIT_EVENTS_MAX = 1_000
 
 /** Maximum length of a user name or command, in characters. */
@@ -36,7 +39,7 @@ export interface AuditEvent extends Origin {
   /** The node's host name at the time. The node may have been removed since. */
   readonly nodeName: string
   readonly changes: readonly AuditedChange[]
-  /** Number of further changes that are not listed. */
+  /** Number of additional changes that are not listed in `changes`. */
   readonly more: number
 }
 
@@ -49,8 +52,8 @@ const requesterShape: Rule = fields({ user: shortText, command: shortText })
 export const origin: Rule = fields({ user: shortText, nodeId: identifier, command: shortText })
 
 /**
- * Parses the requester in a node's message. Returns undefined if it is malformed or missing, as it
- * is from older nodes.
+ * Parses the requester in a node's message. Returns undefined if it is malformed or missing. Older
+ * nodes do not send it.
  */
 export function parseRequester(body: unknown): Requester | undefined {
   if (requesterShape(body) !== undefined) return undefined

@@ -28,11 +28,11 @@ export function buildAuditEvent(
   },
   store: Pick<StoreView, 'get'>,
 ): AuditEvent | undefined {
-  // Attachments are removed together with their node.
+  // Network attachments are not listed, because they are removed together with their node.
   const relevant = entry.changes.filter(({ table }) => table !== 'attachments')
   const changes = [
     ...deduplicateImages(relevant.flatMap((change) => describeChange(change) ?? [])),
-    ...entry.actions.flatMap((action) => usedTask(action, store) ?? []),
+    ...entry.actions.flatMap((action) => describeTaskAccess(action, store) ?? []),
   ]
   if (changes.length === 0) return undefined
   const { user, nodeId, command } = origin
@@ -43,7 +43,10 @@ export function buildAuditEvent(
   return Object.freeze({ index, at, user, nodeId, nodeName, command, changes: listed, more })
 }
 
-function usedTask(action: Action, store: Pick<StoreView, 'get'>): AuditedChange | undefined {
+function describeTaskAccess(
+  action: Action,
+  store: Pick<StoreView, 'get'>,
+): AuditedChange | undefined {
   const task = action.type === 'useTask' ? store.get('tasks', action.id) : undefined
   if (task === undefined) return undefined
   const name = `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}`
@@ -61,24 +64,24 @@ function deduplicateImages(changes: readonly AuditedChange[]): readonly AuditedC
 }
 
 function describeChange({ table, id, before, after }: Change): AuditedChange | undefined {
-  // Tasks and keys are derived from services.
+  // Tasks and keys are not listed, because they are derived from services.
   if (table === 'tasks' || table === 'keys' || table === 'managerKeys') return undefined
   const name = nameOf(after ?? before)
   if (before === undefined) return { table, id, name, action: 'create', members: [] }
   if (after === undefined) return { table, id, name, action: 'remove', members: [] }
-  const members = [...new Set(differences(before, after))].slice(0, FIELDS_MAX)
+  const members = [...new Set(changedFieldNames(before, after))].slice(0, FIELDS_MAX)
   return members.length === 0 ? undefined : { table, id, name, action: 'update', members }
 }
 
 /** Fields that are derived from others or written automatically. */
-const DERIVED: ReadonlySet<string> = new Set(
+const DERIVED_FIELDS: ReadonlySet<string> = new Set(
   'meta specVersion previousSpec previousSpecVersion updateStatus raisedVersion generation '
     .concat('updatedFrom description addresses advertiseHost message certificate rootSuccessions')
     .split(' '),
 )
 
 /** The user-facing names of sealed fields. */
-const SEALED = new Map([
+const SEALED_FIELD_NAMES = new Map([
   ['SealedEnv', 'Env'],
   ['SealedAccount', 'RegistryAuth'],
 ])
@@ -87,13 +90,13 @@ const SEALED = new Map([
  * Returns the names of the innermost fields that differ. Label keys are user data and are not
  * listed.
  */
-function differences(before: object, after: object): string[] {
+function changedFieldNames(before: object, after: object): string[] {
   const [old, next] = [new Map(Object.entries(before)), new Map(Object.entries(after))]
   return [...new Set([...old.keys(), ...next.keys()])].flatMap((name) => {
     const [a, b]: readonly unknown[] = [old.get(name), next.get(name)]
-    if (DERIVED.has(name) || isDeepStrictEqual(a, b)) return []
-    if (isRecord(a) && isRecord(b) && name !== 'Labels') return differences(a, b)
-    return [SEALED.get(name) ?? name]
+    if (DERIVED_FIELDS.has(name) || isDeepStrictEqual(a, b)) return []
+    if (isRecord(a) && isRecord(b) && name !== 'Labels') return changedFieldNames(a, b)
+    return [SEALED_FIELD_NAMES.get(name) ?? name]
   })
 }
 

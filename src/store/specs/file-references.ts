@@ -10,7 +10,7 @@ export interface FileReference {
   readonly kind: 'secret' | 'config'
   readonly id: string
   readonly name: string
-  /** Undefined only in specs that an older release accepted. */
+  /** Can be undefined only in a spec that an older release accepted. */
   readonly target: FileTarget | undefined
 }
 

@@ -1,8 +1,8 @@
 /**
  * Generic resources are those that an operator declares for a node in addition to CPU and memory,
- * such as GPUs or radios. A kind is either a count or a set of named units. A service reserves a
- * number of a kind, and each task is granted that many and receives their names. Source: the
- * behaviour of swarmkit `api/genericresource`.
+ * such as GPUs or radios. Each kind of resource is either a count or a set of named units. A
+ * service reserves a number of units of a kind. Each of its tasks is granted that many units and
+ * receives their names. Source: the behaviour of swarmkit `api/genericresource`.
  */
 
 /** An amount of one kind of resource. */
@@ -28,14 +28,16 @@ export function parseNodeResources(
     if (kind === undefined || value === undefined) return undefined
     kinds.set(kind, [...(kinds.get(kind) ?? []), value])
   }
-  const found = [...kinds].map(([kind, values]): GenericResource | undefined => {
+  const resources = [...kinds].map(([kind, values]): GenericResource | undefined => {
     const [first = ''] = values
     if (values.length === 1 && isCount(first)) return { kind, count: Number(first) }
     if (values.some((value) => Number.isInteger(Number(value)))) return undefined
     const names = [...new Set(values)]
     return { kind, count: names.length, names }
   })
-  return found.includes(undefined) ? undefined : found.filter((entry) => entry !== undefined)
+  return resources.includes(undefined)
+    ? undefined
+    : resources.filter((entry) => entry !== undefined)
 }
 
 function isCount(value: string): boolean {

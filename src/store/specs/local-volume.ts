@@ -1,6 +1,6 @@
 /**
- * The interface to node-local volumes, and the options of Docker's `local` driver: the `type`,
- * `device` and `o` of a mount. The same rules apply to `volume create` and to a service's mounts.
+ * The interface to node-local volumes, and the options of Docker's `local` driver: `type`, `device`
+ * and `o` (mount options). The same rules apply to `volume create` and to a service's mounts.
  * Source: the behaviour of moby `volume/local/local_unix.go`.
  */
 import { parseBytes } from '../../formats/quantity.ts'
@@ -27,10 +27,13 @@ export interface VolumeRequest {
 
 export interface Volume {
   readonly name: string
-  /** RFC 3339 */
+  /** An RFC 3339 timestamp. */
   readonly createdAt: string
   readonly labels?: StringMap | undefined
-  /** If not empty, the files are stored externally and are mounted while a container needs them. */
+  /**
+   * The driver options. If there are any, the files are stored externally and are mounted while a
+   * container needs them.
+   */
   readonly options?: StringMap | undefined
   /** The path of the volume's files on this node. */
   readonly mountpoint: string
@@ -56,7 +59,10 @@ export interface NodeVolumes {
   create(request: VolumeRequest): Promise<Volume>
   /** Deletes a volume and all its files. @throws NOT_FOUND; FAILED_PRECONDITION if it is in use */
   remove(name: string): Promise<void>
-  /** Returns a lookup of the IDs of the containers that use a volume, including exited ones. */
+  /**
+   * Returns a function that maps a volume's name to the IDs of the containers that use it,
+   * including exited containers.
+   */
   users(): Promise<(name: string) => readonly string[]>
   /** Returns the size on disk in bytes, or -1 if it is unknown. */
   sizeOf(volume: Volume): Promise<number>
@@ -66,7 +72,10 @@ export interface NodeVolumes {
   onEvent(listener: (event: VolumeEvent) => void): () => void
 }
 
-/** The files of volumes as tar archives. Implemented by `containers/volume-archives.ts`. */
+/**
+ * Reads and replaces the files of volumes as tar archives. Implemented by
+ * `containers/volume-archives.ts`.
+ */
 export interface VolumeFiles {
   /**
    * Streams all files of a volume. With `pause`, the containers that use it are paused so that
@@ -85,7 +94,7 @@ export interface VolumeFiles {
 }
 
 /** Each option, with the other options that it requires. */
-const OPTIONS: Readonly<Record<string, readonly string[]>> = {
+const OPTION_DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   type: ['device'],
   device: ['type'],
   o: ['device', 'type'],
@@ -97,7 +106,7 @@ const OPTIONS: Readonly<Record<string, readonly string[]>> = {
  */
 export function volumeOptionProblem(options: StringMap = {}): string | undefined {
   const names = Object.keys(options)
-  const unknown = names.find((name) => !Object.hasOwn(OPTIONS, name))
+  const unknown = names.find((name) => !Object.hasOwn(OPTION_DEPENDENCIES, name))
   if (unknown !== undefined) return `invalid option: ${JSON.stringify(unknown)}`
   const { type = '', device = '', size } = options
   if (type === 'cifs' && /^(?:\w+:)?\/\/[^/]*:\d+(?:\/|$)/.test(device)) {
@@ -108,7 +117,9 @@ export function volumeOptionProblem(options: StringMap = {}): string | undefined
     if (Number.isNaN(bytes)) return `invalid size: '${size}'`
     if (bytes > 0) return 'quota size requested but no quota support'
   }
-  const missing = names.flatMap((name) => OPTIONS[name] ?? []).find((name) => !(name in options))
+  const missing = names
+    .flatMap((name) => OPTION_DEPENDENCIES[name] ?? [])
+    .find((name) => !(name in options))
   return missing === undefined ? undefined : `missing required option: ${JSON.stringify(missing)}`
 }
 

@@ -11,8 +11,8 @@ export function logDriverOf({ spec, logDriver }: Pick<Task, 'spec' | 'logDriver'
 }
 
 /**
- * The size limit of a task's log in bytes: `max-file` files of `max-size`.
- * Returns undefined if `max-size` is not set, and NaN if an option is not valid.
+ * The size limit of a task's log in bytes: `max-file` times `max-size`. Returns undefined if
+ * `max-size` is not set, and NaN if an option is not valid.
  */
 export function maxLogBytes(driver: LogDriver): number | undefined {
   const { 'max-size': size, 'max-file': files = '1' } = driver?.Options ?? {}

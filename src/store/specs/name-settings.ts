@@ -26,8 +26,9 @@ export function safeHostname(hostname: string): string {
 }
 
 /**
- * `before` is the spec that an update replaces. Its values are exempt, so that a service that an
- * earlier release accepted can still be scaled and updated.
+ * Validates a spec's host name, extra hosts and DNS settings. `before` is the spec that an update
+ * replaces. Values that it already has are exempt, so that a service accepted by an earlier release
+ * can still be scaled and updated.
  * @throws INVALID_ARGUMENT naming the first bad value
  */
 export function assertNameSettings(spec: ContainerSpec, before?: ContainerSpec): void {
@@ -52,7 +53,10 @@ function findProblems({ Hostname, Hosts, DNSConfig: dns }: ContainerSpec): strin
   )
 }
 
-/** The actions of a template (`{{ .Node.ID }}`) may contain spaces. */
+/**
+ * Whether `text` is a valid host name. Template expressions such as `{{ .Node.ID }}` are ignored,
+ * because they may contain spaces.
+ */
 function isHostname(text: string): boolean {
   const literal = text.replaceAll(/\{\{[^{}]*\}\}/g, '')
   return safeHostname(literal) === literal

@@ -14,7 +14,10 @@ const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
 const MTU_MIN = 576
 const MTU_MAX = 65_535
 
-/** The name is also the DNS suffix of the network's members. @throws INVALID_ARGUMENT */
+/**
+ * Validates a network's name, which is also the DNS suffix of the network's members.
+ * @throws INVALID_ARGUMENT
+ */
 export function assertNetworkName(name: string): void {
   if (NAME.test(name)) return
   const rule = 'use letters, digits, "_", "." and "-", and begin with a letter or digit'

@@ -1,10 +1,15 @@
 /** The node labels that Skein itself interprets. */
 import type { Node } from '../tables/nodes.ts'
 
-/** `metered` means that traffic to and from the node costs money, so idle traffic is reduced. */
+/**
+ * The value `metered` means that traffic to and from the node costs money, so idle traffic is
+ * reduced.
+ */
 const LINK_LABEL = 'skein.link'
 const METERED = 'metered'
-/** An arbitrary name. Metered workers with the same site share one link. */
+/**
+ * Names the node's site; the value is arbitrary. Metered workers at the same site share one link.
+ */
 export const SITE_LABEL = 'skein.site'
 
 /** Whether traffic to and from `node` costs money. */

@@ -11,7 +11,8 @@ export const genericResources = maybe(
 )
 
 /**
- * Returns the resources to reserve for a task. Specs that predate `genericResources` reserve none.
+ * Returns the resources to reserve for a task. Specs that predate the `genericResources` feature
+ * reserve none.
  */
 export function reservedResources(
   { spec, specVersion }: { readonly spec: TaskSpec; readonly specVersion: number },

@@ -1,10 +1,10 @@
 /**
- * The restart policy as pure functions. They are shared by a task's node, which restarts it
- * immediately without the leader, and by the leader, which replaces tasks that their node cannot
- * restart. Both derive the successor's ID from the predecessor's, so independent decisions refer to
- * the same task. If the node caused a task to end (it was shut down, rebooted or lost its disk),
- * the task neither failed nor completed. It is replaced whatever the policy says, and this does not
- * count as an attempt. Source for the conditions: swarmkit
+ * The restart policy as pure functions. They are shared by a task's node, which restarts the task
+ * immediately without involving the leader, and by the leader, which replaces tasks that their node
+ * cannot restart. Both derive the successor's ID from the predecessor's, so independent decisions
+ * refer to the same task. If a task ended because its node was shut down, rebooted or lost its
+ * disk, the task neither failed nor completed. It is replaced whatever the policy says, and this
+ * does not count as an attempt. Source for the conditions: swarmkit
  * `manager/orchestrator/restart/restart.go`.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -23,7 +23,7 @@ export function successorTaskId(taskId: string): string {
   return identifierFrom('restart', taskId)
 }
 
-/** Whether the node ended the task. A task that did not exit by itself ends in SHUTDOWN. */
+/** Whether the task was ended by its node. A task that did not exit by itself ends in SHUTDOWN. */
 export function isInterrupted({ status }: Pick<Task, 'status'>): boolean {
   return status.state === 'shutdown'
 }
@@ -49,7 +49,10 @@ export function buildSuccessor(task: Task, status: TaskStatus, available: Featur
   }
 }
 
-/** Maximum attempts in a restart window. Each task stores their timestamps. */
+/**
+ * Maximum number of attempts in a restart window. It is limited because each task stores the
+ * timestamps of those attempts.
+ */
 export const WINDOW_ATTEMPTS_MAX = 100
 /** Maximum length of a stored timestamp, which is arbitrary text from a node. */
 const TIMESTAMP_LENGTH_MAX = 35
@@ -99,9 +102,9 @@ export function shouldRestart(task: EndedTask): boolean {
 }
 
 /**
- * Without a restart window, every attempt counts; with one, only the attempts inside it count. The
- * timestamps come from the node that saw the tasks end, so a task may get a few extra attempts if
- * that node's clock changes.
+ * Whether the task has used up its restart attempts. Without a restart window, every attempt
+ * counts; with a window, only the attempts inside it count. The timestamps come from the node that
+ * saw the tasks end, so a task may get a few extra attempts if that node's clock changes.
  */
 function isOutOfAttempts(task: EndedTask): boolean {
   const { spec, status, attempt, interruptions = 0, restarts } = task

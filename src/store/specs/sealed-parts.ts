@@ -63,7 +63,7 @@ function optionsOf({ VolumeOptions }: MountSpec): Labels {
   return VolumeOptions?.DriverConfig?.Options ?? {}
 }
 
-/** Replaces the options of each mount that has options or their placeholder. */
+/** Replaces the driver options of each mount that has options or an empty placeholder for them. */
 function withOptions(
   container: ContainerSpec,
   optionsAt: (index: number) => Labels,
@@ -78,7 +78,7 @@ function withOptions(
   return { ...container, Mounts }
 }
 
-/** The parts that were stored in clear text before `sealedSpecs`. */
+/** The parts that were stored in clear text before the `sealedSpecs` feature. */
 export const FORMERLY_CLEAR_PARTS: readonly SealedPart[] = [ENVIRONMENT, VOLUME_OPTIONS]
 
 /** Whether the container has this part in clear text. */

@@ -4,18 +4,23 @@ import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
-/** `client-ip` sends a client to the same replica, whichever node it connects to. */
+/**
+ * With the value `client-ip`, a client is always sent to the same replica, whichever node it
+ * connects to.
+ */
 export const AFFINITY_LABEL = 'skein.affinity'
 
 /** How the kernel picks a replica, one of {@link SCHEDULERS}. */
 export const SCHEDULER_LABEL = 'skein.scheduler'
 
-/** `v2` makes published TCP ports start each connection with a PROXY protocol header. */
+/**
+ * With the value `v2`, each connection to a published TCP port starts with a PROXY protocol header.
+ */
 export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
 
 /**
- * With `signal:HUP`, an update that only changes the sources of configs keeps the containers. They
- * receive the new contents, and their main process receives the signal.
+ * With a value such as `signal:HUP`, an update that only changes the sources of configs keeps the
+ * existing containers. They receive the new contents, and their main process receives the signal.
  */
 export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 
@@ -23,7 +28,10 @@ export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 export const VOLUMES_LABEL = 'skein.volumes'
 export const PIN = 'pin'
 
-/** Backend selection algorithms, by their IPVS names. Other drivers use `wrr` for all but `mh`. */
+/**
+ * Backend selection algorithms, by their IPVS names. Load balancers other than IPVS treat all of
+ * them except `mh` as `wrr`.
+ */
 export const SCHEDULERS = [
   'rr',
   'wrr',

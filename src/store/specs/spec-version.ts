@@ -1,7 +1,7 @@
 /**
  * The object version that users see. It changes with the object's spec, but not when the swarm
- * writes derived or observed fields. A user who has read an object can therefore update it unless
- * another user did so first.
+ * writes derived or observed fields. A user who has read an object can therefore update it, unless
+ * another user has updated it in the meantime.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredObject } from '../table-definition.ts'
@@ -10,7 +10,10 @@ import { featuresAt } from '../features.ts'
 /** An object with a user-owned spec. */
 interface WithSpec extends StoredObject {
   readonly spec: unknown
-  /** Index of the last change to `spec`. Absent if it was last written without `specVersions`. */
+  /**
+   * Index of the last change to `spec`. Undefined if the object was last written without the
+   * `specVersions` feature.
+   */
   readonly specVersion?: number
 }
 
