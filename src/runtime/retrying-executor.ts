@@ -49,7 +49,7 @@ class RetryingExecutor implements Executor, AsyncDisposable {
   constructor(
     components: Components,
     {
-      first: initial,
+      first: firstExecutor,
       choose,
       timers: backoff,
     }: {
@@ -58,7 +58,7 @@ class RetryingExecutor implements Executor, AsyncDisposable {
       readonly timers: BackoffOptions
     },
   ) {
-    this.#delegate = initial
+    this.#delegate = firstExecutor
     this.#loop = new RetryLoop(components, backoff, {
       isNeeded: () => this.name === 'none',
       attempt: async () => {
