@@ -33,7 +33,7 @@ import {
 import type { AllocatedPort } from '../../src/store/tables/services.ts'
 import type { Task } from '../../src/store/tables/tasks.ts'
 import type { Action, Draft } from '../../src/store/transactions/transaction.ts'
-import { NO_MARKS, within } from '../../cluster-tests/ipvs/case.ts'
+import { NO_MARKS, shInNamespace } from '../../cluster-tests/ipvs/case.ts'
 import { NO_BATCHING_CLOCK, ApplyTimer } from './apply-timer.ts'
 
 /** The kernel to measure: this machine's with nftables, or a guest's with IPVS. */
@@ -103,7 +103,7 @@ export class PropagationFixture {
     const folder = mkdtempSync(join(tmpdir(), 'skein-bench-path-'))
     const netns = join(folder, 'node')
     await native.createNetns(netns)
-    within(netns, UNDERLAY_SETUP)
+    shInNamespace(netns, UNDERLAY_SETUP)
     const kernel = await openKernel(tier, native, netns)
     const log = silentLogger
     const userspace = UserspaceBalancer.create({

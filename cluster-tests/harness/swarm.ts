@@ -1,6 +1,6 @@
 /**
- * A swarm of real daemons on loopback addresses. Each test creates its own, and disposing of it
- * removes everything that it left behind.
+ * A swarm of real daemons on loopback addresses. Each test creates its own swarm. Disposing of the
+ * swarm removes everything that its daemons left behind.
  */
 import {
   existsSync,

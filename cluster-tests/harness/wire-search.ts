@@ -12,27 +12,32 @@ const SOL_SOCKET = 1
 const SO_RCVBUFFORCE = 33
 const SOL_PACKET = 263
 const PACKET_STATISTICS = 6
-/** Buffers the traffic that arrives while this process is busy. */
+/**
+ * Size of the socket's receive buffer, which holds the traffic that arrives while this process is
+ * busy.
+ */
 const BUFFER_BYTES = 256 * 1024 * 1024
 const FRAME_BYTES_MAX = 70_000
 const POLL_INTERVAL_MS = 5
 
-type Call = (...values: readonly (number | string | Uint8Array)[]) => number
+type LibcFunction = (...values: readonly (number | string | Uint8Array)[]) => number
 
 const library = koffi.load(null)
-const makeSocket = library.func('int socket(int family, int type, int protocol)') as Call
-const bind = library.func('int bind(int fd, const uint8_t *address, uint32_t size)') as Call
-const close = library.func('int close(int fd)') as Call
-const indexOfName = library.func('unsigned int if_nametoindex(const char *name)') as Call
+const makeSocket = library.func('int socket(int family, int type, int protocol)') as LibcFunction
+const bind = library.func('int bind(int fd, const uint8_t *address, uint32_t size)') as LibcFunction
+const close = library.func('int close(int fd)') as LibcFunction
+const interfaceIndexOf = library.func(
+  'unsigned int if_nametoindex(const char *name)',
+) as LibcFunction
 const receive = library.func(
   'long recv(int fd, _Out_ uint8_t *bytes, size_t count, int flags)',
-) as Call
+) as LibcFunction
 const setOption = library.func(
   'int setsockopt(int fd, int level, int name, const uint8_t *value, uint32_t size)',
-) as Call
+) as LibcFunction
 const getOption = library.func(
   'int getsockopt(int fd, int level, int name, _Out_ uint8_t *value, _Inout_ uint8_t *size)',
-) as Call
+) as LibcFunction
 
 /** Captures traffic until it is disposed of. */
 export class WireSearch implements Disposable {
@@ -52,7 +57,7 @@ export class WireSearch implements Disposable {
     const address = Buffer.alloc(20)
     address.writeUInt16LE(AF_PACKET, 0)
     address.writeUInt16LE(protocol, 2)
-    address.writeInt32LE(checked('if_nametoindex', indexOfName(device) || -1), 4)
+    address.writeInt32LE(checked('if_nametoindex', interfaceIndexOf(device) || -1), 4)
     checked('bind', bind(this.#fd, address, address.length))
     this.#timer = setInterval(() => this.#poll(), POLL_INTERVAL_MS)
   }

@@ -63,8 +63,8 @@ testRequiring('mounts').serial(
     const first = swarm.node(0)
     await swarm.start()
     await swarm.form(2)
-    // An eighth of the disk is reserved for the log, so 9 MiB of free space is too little for a 2
-    // MiB image.
+    // An eighth of the disk is reserved for the Raft log, so 9 MiB of free space is too little for
+    // a 2 MiB image.
     const { bavail, bsize } = statfsSync(disk.path)
     const ballast = join(disk.path, 'ballast')
     writeFileSync(ballast, Buffer.alloc(bavail * bsize - 9 * 1024 ** 2, 1))

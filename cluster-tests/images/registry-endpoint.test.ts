@@ -14,7 +14,7 @@ import { TestSwarm, demoImage } from '../harness/swarm.ts'
 
 const SUBNET = 99
 const ADDRESSES = [1, 2, 3].map((host) => `127.${SUBNET}.0.${host}:5000`)
-const [FIRST = '', SECOND = '', WORKER = ''] = ADDRESSES
+const [FIRST_REGISTRY = '', SECOND_REGISTRY = '', WORKER_REGISTRY = ''] = ADDRESSES
 
 /** Runs `skopeo copy` with an optional password for the destination. */
 function copy(from: string, to: string, password?: string): Promise<CommandResult> {
@@ -40,42 +40,44 @@ testRequiring('docker', 'skopeo').serial(
     }
 
     const archive = `docker-archive:${await demoImage()}`
-    const rejected = await copy(archive, `docker://${FIRST}/shop/app:1`)
+    const rejected = await copy(archive, `docker://${FIRST_REGISTRY}/shop/app:1`)
     t.regex(rejected.stderr, /pushing requires a password; log in: skein registry password/)
     const password = await skeinOk(first, 'registry', 'password')
-    await ok(copy(archive, `docker://${FIRST}/shop/app:1`, password))
+    await ok(copy(archive, `docker://${FIRST_REGISTRY}/shop/app:1`, password))
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
     await skeinOk(first, ...create, 'web', 'shop/app:1')
     await swarm.untilRunning(first, 3)
 
-    // The other nodes received the image's files, not the compressed layers that were pushed.
-    await ok(copy(`docker://${SECOND}/shop/app:1`, `oci:${directory}/layout:0`))
+    // Pull from another node, which received the image's files and not the compressed layers that
+    // were pushed.
+    await ok(copy(`docker://${SECOND_REGISTRY}/shop/app:1`, `oci:${directory}/layout:0`))
 
     // Only the first node has this image. The second manager fetches it, but the worker is not
     // allowed to.
     const other = join(directory, 'other.tar')
     writeFileSync(other, dockerArchive(['alone:1'], [buildTar([{ path: 'other', content: 'x' }])]))
     await skeinOk(first, 'image', 'load', '--input', other)
-    await ok(copy(`docker://${SECOND}/alone:1`, `oci:${directory}/layout:1`))
-    const denied = await copy(`docker://${WORKER}/alone:1`, `oci:${directory}/layout:2`)
+    await ok(copy(`docker://${SECOND_REGISTRY}/alone:1`, `oci:${directory}/layout:1`))
+    const denied = await copy(`docker://${WORKER_REGISTRY}/alone:1`, `oci:${directory}/layout:2`)
     t.regex(denied.stderr, /a worker may only fetch the images of its own tasks/)
 
     // Use the docker CLI to push from one node to another.
     await skeinOk(second, 'service', 'rm', 'web')
     const docker = (daemon: Daemon, ...args: string[]): Promise<CommandResult> =>
       run('docker', ['--config', directory, '--host', `unix://${daemon.socket}`, ...args])
-    const name = `${FIRST}/shop/other:2`
+    const name = `${FIRST_REGISTRY}/shop/other:2`
     await ok(docker(second, 'tag', 'shop/app:1', name))
     t.regex((await docker(second, 'push', name)).stderr, /pushing requires a password/)
-    await ok(docker(second, 'login', '--username', 'ann', '--password', password, FIRST))
+    await ok(docker(second, 'login', '--username', 'ann', '--password', password, FIRST_REGISTRY))
     t.regex(await ok(docker(second, 'push', name)), /2: digest: sha256:\w{64}/)
     await skeinOk(second, ...create, 'other', 'shop/other:2')
     await swarm.untilRunning(first, 3)
 
-    // An uploaded blob survives a kill, so an interrupted push can resume.
+    // An uploaded blob is still there after the daemon is killed, so an interrupted push can
+    // resume.
     const blob = Buffer.from('a layer of an image whose push was interrupted')
     const headers = { Authorization: `Bearer ${password}` }
-    const path = `http://${FIRST}/v2/late/blobs`
+    const path = `http://${FIRST_REGISTRY}/v2/late/blobs`
     const query = `digest=${sha256(blob)}`
     t.is(
       (await fetch(`${path}/uploads/?${query}`, { method: 'POST', headers, body: blob })).status,

@@ -23,8 +23,8 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 const directory = mkdtempSync(join(tmpdir(), 'skein-other-'))
 test.after.always(() => rmSync(directory, { recursive: true }))
 
-/** Loads a different image under the demo image's name. */
-async function loadOther(daemon: Daemon, name = IMAGE): Promise<string> {
+/** Loads an image that differs from the demo image. By default it gets the demo image's name. */
+async function loadOtherImage(daemon: Daemon, name = IMAGE): Promise<string> {
   const path = join(directory, 'other.tar')
   writeFileSync(path, dockerArchive([name], [buildTar([{ path: 'other', content: 'x' }])]))
   return await skeinOk(daemon, 'image', 'load', '--input', path)
@@ -53,7 +53,7 @@ testRequiring('docker').serial(
     const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     await swarm.start()
     await swarm.form(2)
-    t.is(await loadOther(worker), `Loaded image: ${IMAGE}`)
+    t.is(await loadOtherImage(worker), `Loaded image: ${IMAGE}`)
     const constraint = ['--constraint', 'node.role==nobody']
     for (const [name, command] of [
       ['a', skein],
@@ -69,7 +69,10 @@ testRequiring('docker').serial(
     }
 
     await swarm.loadImage(first)
-    t.regex(await loadOther(worker), /^hello:1: a manager has a different image with this name/)
+    t.regex(
+      await loadOtherImage(worker),
+      /^hello:1: a manager has a different image with this name/,
+    )
     const created = await docker(second, ...CREATE, 'web', IMAGE)
     t.is(created.stderr, '')
     t.is(await serviceImage(second, 'web'), `${IMAGE}@${await digestOn(first)}`)
@@ -87,7 +90,10 @@ testRequiring('docker').serial(
 )
 
 /** Opens an image store that connects to the swarm with the identity of a stopped daemon. */
-async function openAs(daemon: Daemon, cleanup: AsyncDisposableStack): Promise<ImageStore> {
+async function openImageStoreAs(
+  daemon: Daemon,
+  cleanup: AsyncDisposableStack,
+): Promise<ImageStore> {
   const swarmDirectory = join(daemon.dataDirectory, 'swarm')
   const record = await readMembership(swarmDirectory)
   if (record === undefined) throw new Error(`${swarmDirectory}: no membership`)
@@ -113,13 +119,13 @@ test.serial('a worker can fetch only the images of its own tasks', async (t) => 
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage(first)
-  await loadOther(first, 'secret:1')
+  await loadOtherImage(first, 'secret:1')
   await skeinOk(first, ...CREATE, 'web', IMAGE)
   await swarm.untilRunning(first, 2)
   await worker.kill('SIGTERM')
 
   await using cleanup = new AsyncDisposableStack()
-  const images = await openAs(worker, cleanup)
+  const images = await openImageStoreAs(worker, cleanup)
   const [web, secret] = [await digestOn(first), await digestOn(first, 'secret:1')]
   t.is((await images.ensure(`web@${web}`)).digest, web)
   t.regex(
@@ -129,7 +135,8 @@ test.serial('a worker can fetch only the images of its own tasks', async (t) => 
 })
 
 test.serial("image transfers respect the node's bandwidth limit", async (t) => {
-  // On loopback, the node that accepts a connection sees 127.0.0.1 as its source.
+  // Apply the limit to all of 127.0.0.0/8, because on loopback the node that accepts a connection
+  // sees 127.0.0.1 as the source address.
   const env = { SKEIN_IMAGE_RATE: '127.0.0.0/8=200k,registry=1M' }
   await using swarm = new TestSwarm(2, 94, [{}, { env }])
   const [first, worker] = [swarm.node(0), swarm.node(1)]

@@ -1,6 +1,6 @@
 #!/bin/bash
-# The part of run.sh that runs in private namespaces. It builds a machine from the minimal Debian
-# and runs try.sh in it, or boots it to run booted.sh.
+# The part of run.sh that runs in private namespaces. It builds a root file system on top of the
+# minimal Debian, and then either runs try.sh in it or boots it to run booted.sh.
 set -euo pipefail
 cache=$SKEIN_INSTALL_PLACE
 here=$(readlink -f "$(dirname "$0")")

@@ -68,8 +68,8 @@ node_modules/.bin/node scripts/make-image.ts "$cache/work/given/web.tar" web:1 >
 git clone -q --bare . "$cache/work/given/skein.git"
 case " ${methods[*]} " in *' npm '*) npm run -s package -- --pack-destination "$cache/work/given" >/dev/null ;; esac
 case " ${methods[*]} " in *' executable '* | *' debian '* | *' systemd '*)
-  # The last two lines of output are the paths of both files. Their folder may contain other
-  # builds.
+  # The last two lines of output are the paths of the executable and the Debian package. Use those
+  # paths, because the output folder may also contain other builds.
   built=$(npm run -s executable -- --debian | tail -n 2)
   cp "$(head -n 1 <<<"$built")" "$cache/work/given/skein"
   cp "$(tail -n 1 <<<"$built")" "$cache/work/given/skein.deb" ;;

@@ -1,5 +1,5 @@
-# Runs on the minimal Debian. It installs Skein by the method $1, uses it, removes it and lists any
-# leftover files.
+# Runs on the minimal Debian. It installs Skein using the method given as the first argument, runs
+# a service, uninstalls Skein and lists any leftover files.
 set -euo pipefail
 cd /root
 touch /installed

@@ -36,16 +36,16 @@ export function sh(command: string): string {
 }
 
 /** Number of namespaces created so far. They exist until the guest powers off. */
-let namespaces = 0
+let namespaceCount = 0
 export function freshNamespace(): string {
-  namespaces += 1
-  const name = `t${namespaces}`
+  namespaceCount += 1
+  const name = `t${namespaceCount}`
   sh(`ip netns add ${name} && ip netns exec ${name} ip link set lo up`)
   return `/run/netns/${name}`
 }
 
 /** Runs a shell command inside a namespace and returns its output. */
-export function within(netns: string, command: string): string {
+export function shInNamespace(netns: string, command: string): string {
   return execFileSync('nsenter', [`--net=${netns}`, 'sh', '-c', command], { encoding: 'utf8' })
 }
 

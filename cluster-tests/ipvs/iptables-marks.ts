@@ -4,7 +4,7 @@
  */
 import type { MarkChange, PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
 import type { PacketMark } from '../../src/network/ipvs/placement.ts'
-import { within } from './case.ts'
+import { shInNamespace } from './case.ts'
 
 /** Enables connection tracking from the start, as the nftables base ruleset does. */
 const ALWAYS_TRACKED = '-A PREROUTING -m conntrack --ctstate INVALID'
@@ -25,7 +25,7 @@ export class IptablesMarks implements PacketMarks {
         rules.map((rule) => `-A ${chain} ${rule}`),
       )
       const text = ['*mangle', ALWAYS_TRACKED, ...chains, 'COMMIT', ''].join('\n')
-      within(this.#netns, `${family}-restore <<'END'\n${text}END`)
+      shInNamespace(this.#netns, `${family}-restore <<'END'\n${text}END`)
     }
     return Promise.resolve()
   }

@@ -2,7 +2,7 @@
 import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
 import { endpointText } from '../../src/network/netlink/generic/ipvs.ts'
 import type { IpvsTable, TableDestination, TableService } from '../../src/network/ipvs/table.ts'
-import { within } from './case.ts'
+import { shInNamespace } from './case.ts'
 
 const PROTOCOL_OPTION = { tcp: '-t', udp: '-u', sctp: '--sctp-service' } as const
 const FORWARDING_OPTION = { masquerade: '-m', direct: '-g', tunnel: '-i', local: '-l' } as const
@@ -14,7 +14,7 @@ export function tableLines(table: IpvsTable): string[] {
 
 /** Returns the sorted lines that ipvsadm prints for a namespace. */
 export function ipvsadmLines(netns: string): string[] {
-  return within(netns, 'ipvsadm -Sn')
+  return shInNamespace(netns, 'ipvsadm -Sn')
     .split('\n')
     .map((line) => line.trim())
     .filter((line) => line !== '')
@@ -92,7 +92,7 @@ export function thresholdLines(table: IpvsTable): string[] {
 
 /** Returns the sorted thresholds that ipvsadm prints for a namespace. */
 export function ipvsadmThresholds(netns: string): string[] {
-  return within(netns, 'ipvsadm -Ln --thresholds')
+  return shInNamespace(netns, 'ipvsadm -Ln --thresholds')
     .split('\n')
     .filter((line) => /^ +-> [0-9[]/.test(line))
     .map((line) => line.trim().split(/ +/).slice(1, 4).join(' '))

@@ -16,7 +16,7 @@ import type { VirtualServer } from '../../src/network/ports.ts'
 import { nativeSettings } from '../../src/network/setting-access.ts'
 import { tableDifference, buildTable } from '../../src/network/ipvs/table.ts'
 import type { IpvsTable, TableService } from '../../src/network/ipvs/table.ts'
-import { freshNamespace, openBalancer, openTable, within } from './case.ts'
+import { freshNamespace, openBalancer, openTable, shInNamespace } from './case.ts'
 import type { Case, CaseContext } from './case.ts'
 import { ipvsadmLines, ipvsadmThresholds, tableLines, thresholdLines } from './ipvsadm-text.ts'
 import {
@@ -152,7 +152,7 @@ async function disturb(table: Awaited<ReturnType<typeof openTable>>, keep: numbe
 
 async function foreignServices({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
-  within(
+  shInNamespace(
     netns,
     `ipvsadm -A -t 192.0.2.1:80 -s lc; ipvsadm -a -t 192.0.2.1:80 -r 192.0.2.2 -m -w 3
      ipvsadm -A -f 7 -s sh; ipvsadm -a -f 7 -r 192.0.2.3:0 -g; ipvsadm -A -f 7 -6 -s rr`,
@@ -230,7 +230,7 @@ async function lostReplies({ native, note }: CaseContext): Promise<void> {
   assert.deepEqual(await balancer.apply(plainServers(40, 10)), [])
   assert.deepEqual(overruns, [])
   // Now every change fails, and the error replies overflow the buffer.
-  within(netns, 'ipvsadm -C')
+  shInNamespace(netns, 'ipvsadm -C')
   const desired = plainServers(40, 10, 9)
   assert.deepEqual(await balancer.apply(desired), [])
   assert.notEqual(overruns.length, 0, 'some replies must have been lost')
@@ -246,7 +246,8 @@ function isOverrun(error: unknown): boolean {
 async function settingsApplied({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const balancer = await openBalancer(native, netns)
-  const read = (name: string): string => within(netns, `cat /proc/sys/net/ipv4/vs/${name}`).trim()
+  const read = (name: string): string =>
+    shInNamespace(netns, `cat /proc/sys/net/ipv4/vs/${name}`).trim()
   for (const name of [
     'conntrack',
     'expire_nodest_conn',
@@ -256,16 +257,16 @@ async function settingsApplied({ native }: CaseContext): Promise<void> {
   ]) {
     assert.equal(read(name), '1', name)
   }
-  assert.match(within(netns, 'ipvsadm -L --timeout'), /8100 \d+ 60/)
+  assert.match(shInNamespace(netns, 'ipvsadm -L --timeout'), /8100 \d+ 60/)
   await balancer.close()
 }
 
 async function settingsRestored({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const state = (): string =>
-    within(netns, 'grep -H . /proc/sys/net/ipv4/vs/* 2>/dev/null; ipvsadm -L --timeout')
+    shInNamespace(netns, 'grep -H . /proc/sys/net/ipv4/vs/* 2>/dev/null; ipvsadm -L --timeout')
   // This loads the module.
-  within(netns, 'ipvsadm -Ln')
+  shInNamespace(netns, 'ipvsadm -Ln')
   const before = state()
   const hostSettings = new HostSettings(nativeSettings(native, netns))
   const balancer = await openBalancer(native, netns, { settings: hostSettings })
@@ -287,7 +288,7 @@ async function schedulerFallback({ native, note }: CaseContext): Promise<void> {
   const [server] = plainServers(1, 2)
   assert.ok(server !== undefined)
   assert.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
-  assert.match(within(netns, 'ipvsadm -Ln'), /^FWM +-?\d+ (?:sh|dh|wrr) /m)
+  assert.match(shInNamespace(netns, 'ipvsadm -Ln'), /^FWM +-?\d+ (?:sh|dh|wrr) /m)
   await balancer.close()
 }
 

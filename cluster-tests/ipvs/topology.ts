@@ -9,7 +9,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { toIpv6Address } from '../../src/store/ipv6.ts'
 import type { Backend, VirtualServer } from '../../src/network/ports.ts'
-import { freshNamespace, within } from './case.ts'
+import { freshNamespace, shInNamespace } from './case.ts'
 import type { PeerRequest } from './peer.ts'
 
 const IPV6_PREFIX = 'fd12:3456::'
@@ -92,17 +92,20 @@ export class Topology {
     this.replicas = ['a', 'b', 'c'].map((name) => {
       const netns = freshNamespace()
       connect(node, netns, `to-${name}`)
-      within(node, `ip link set to-${name} master br0`)
+      shInNamespace(node, `ip link set to-${name} master br0`)
       assignAddress(netns, replicaAddress(name), '10.32.0.1')
       return new Peer(netns)
     })
     const outside = freshNamespace()
     connect(node, outside, 'to-client')
-    within(
+    shInNamespace(
       node,
       `ip addr add 10.1.0.1/24 dev to-client; ip addr add ${v6('10.1.0.1')}/120 dev to-client nodad`,
     )
-    within(outside, CLIENT_ADDRESSES.map((each) => `ip addr add ${each}/24 dev eth0`).join('\n'))
+    shInNamespace(
+      outside,
+      CLIENT_ADDRESSES.map((each) => `ip addr add ${each}/24 dev eth0`).join('\n'),
+    )
     assignAddress(outside, '10.1.0.2', '10.1.0.1')
     this.client = new Peer(outside)
     this.self = new Peer(node)
@@ -132,7 +135,7 @@ function replicaAddress(name: string): string {
 }
 
 function configureNode(node: string): void {
-  within(
+  shInNamespace(
     node,
     `sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv4.conf.all.rp_filter=0 \
        net.ipv4.conf.default.rp_filter=0
@@ -146,18 +149,18 @@ function configureNode(node: string): void {
 /** Creates a veth pair from the node's device `name` to `eth0` in another namespace. */
 function connect(node: string, netns: string, name: string): void {
   const inside = netns.split('/').at(-1) ?? ''
-  within(
+  shInNamespace(
     node,
     `ip link add ${name} type veth peer name eth0 netns ${inside}
      sysctl -qw net.ipv6.conf.${name}.accept_dad=0
      ip link set ${name} up`,
   )
-  within(netns, 'sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up')
+  shInNamespace(netns, 'sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up')
 }
 
 /** Gives `eth0` an address and a default route for both IPv4 and IPv6. */
 function assignAddress(netns: string, address: string, gateway: string): void {
-  within(
+  shInNamespace(
     netns,
     `ip addr add ${address}/24 dev eth0 2>/dev/null; ip addr add ${v6(address)}/120 dev eth0 nodad
      ip route add default via ${gateway}; ip -6 route add default via ${v6(gateway)}`,

@@ -12,7 +12,7 @@ import { LayeredBalancer } from '../../src/network/layered-balancer.ts'
 import { UserspaceBalancer } from '../../src/network/userspace/balancer.ts'
 import type { Native } from '../../src/host/addon.ts'
 import type { Backend, VirtualServer } from '../../src/network/ports.ts'
-import { within } from './case.ts'
+import { shInNamespace } from './case.ts'
 import type { Case, CaseContext } from './case.ts'
 import { openMarks } from './marks.ts'
 import type { Peer } from './topology.ts'
@@ -145,7 +145,7 @@ async function checkStatistics({ node }: Topology, balancer: IpvsBalancer): Prom
     await setTimeout(200)
     statistics = await balancer.statistics()
   }
-  const output = within(node, 'ipvsadm -Ln --stats --exact')
+  const output = shInNamespace(node, 'ipvsadm -Ln --stats --exact')
   for (const { totals } of statistics) {
     const { connections, inPackets, outPackets, inBytes, outBytes } = totals
     const line = [connections, inPackets, outPackets, inBytes, outBytes].join(' +')
@@ -204,7 +204,7 @@ async function restartKeepsConnections({ native }: CaseContext): Promise<void> {
   assert.equal((await collectResponses(node.client, VIP, 8_080, 3)).length, 3)
   await second.remove()
   await second.close()
-  assert.equal(within(node.node, 'ipvsadm -Sn').trim(), '')
+  assert.equal(shInNamespace(node.node, 'ipvsadm -Sn').trim(), '')
 }
 
 async function datagramsMove(context: CaseContext): Promise<void> {

@@ -11,7 +11,7 @@ import type { OverlayTask } from '../../src/network/plane/testing/overlay.ts'
 import { innerVxlanId } from '../../src/network/wireguard/layout.ts'
 import { wireguardTable } from '../../src/network/wireguard/rules.ts'
 import { toIpv6Address } from '../../src/store/ipv6.ts'
-import { within } from '../ipvs/case.ts'
+import { shInNamespace } from '../ipvs/case.ts'
 import type { Case } from '../ipvs/case.ts'
 import { WireguardFixture } from './fixture.ts'
 
@@ -55,21 +55,21 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const encrypted = fixture.counter(fixture.wire, 'bridge forward', 'ip protocol udp')
     const prefix = fixture.overlay.desired(local.node).ipv6Prefix ?? ''
     const dnat = `type nat hook prerouting priority dstnat; tcp dport 8080 dnat to ${remote.address}:80`
-    within(local.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
+    shInNamespace(local.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
     // These commands block this process, which simulates a daemon that is down.
     for (const [netns, host, expectedSource] of [
       [local.netns, remote.address, local.address],
       [local.netns, `[${toIpv6Address(prefix, remote.address)}]`, ':a20:102'],
       [fixture.overlay.client, `${local.node.address}:8080`, CLIENT_ADDRESS],
     ] as const) {
-      const response = within(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)
+      const response = shInNamespace(netns, `curl -sfg -m 120 'http://${host}/cgi-bin/who'`)
       assert.ok(response.includes(expectedSource), response)
     }
-    within(...downloadCommand(tasks))
+    shInNamespace(...downloadCommand(tasks))
     assert.deepEqual([plaintext(), fragments()], [0, 0])
     assert.ok(encrypted() > 0)
     await fixture.start(local.node)
-    within(...downloadCommand(tasks))
+    shInNamespace(...downloadCommand(tasks))
   }),
 
   withPair('a node can send only as its own tasks, and only through WireGuard', async (tasks) => {
@@ -83,26 +83,26 @@ export const WIREGUARD_CASES: readonly Case[] = [
       `ip link set ${inWireguard} address ${nodeMac(id)}`
     const id = innerVxlanId(fixture.overlay.desired(node))
     const spoofedAddress = '10.32.2.77'
-    within(
+    shInNamespace(
       fixture.overlay.client,
       `ip link add v up address ${nodeMac(node.id)} type vxlan id ${id} dstport 4789 remote ${remote.node.address}
        ip addr add ${local.address} peer ${remote.address} dev v
        ip neigh add ${remote.address} lladdr ${nodeMac(remote.node.id)} dev v`,
     )
     const sendForgedPackets = async (): Promise<void> => {
-      within(fixture.overlay.client, ping(local.address))
-      within(
+      shInNamespace(fixture.overlay.client, ping(local.address))
+      shInNamespace(
         node.netns,
         `ip addr add ${spoofedAddress} dev lo; ${ping(spoofedAddress)}; ip addr del ${spoofedAddress}/32 dev lo`,
       )
       const neighbour = `ip neigh replace 10.32.2.0 lladdr ${nodeMac(remote.node.id)} dev ${inWireguard}`
-      within(node.netns, `${setMacCommand('another')}; ${neighbour}; ${ping(node.address)}`)
+      shInNamespace(node.netns, `${setMacCommand('another')}; ${neighbour}; ${ping(node.address)}`)
       await fixture.start(node)
-      within(...downloadCommand(tasks))
+      shInNamespace(...downloadCommand(tasks))
     }
     await sendForgedPackets()
     assert.equal(received(), 0)
-    within(remote.node.netns, `nft delete table inet ${wireguardTable(remote.node.id).name}`)
+    shInNamespace(remote.node.netns, `nft delete table inet ${wireguardTable(remote.node.id).name}`)
     await sendForgedPackets()
     assert.equal(received(), 3, 'all three forged packets must arrive without the rules')
     await fixture.start(remote.node)
@@ -111,12 +111,12 @@ export const WIREGUARD_CASES: readonly Case[] = [
   withPair('traffic falls back to the mesh while WireGuard is blocked', async (tasks) => {
     const { fixture } = tasks
     const dropChain = 'chain c { type filter hook forward priority 0; udp dport 4790 drop; }'
-    within(fixture.wire, `nft 'table bridge wall { ${dropChain}; }'`)
+    shInNamespace(fixture.wire, `nft 'table bridge wall { ${dropChain}; }'`)
     await fixture.untilRoutedBy('encrypted')
     await fixture.overlay.runAsync(...downloadCommand(tasks))
-    within(fixture.wire, 'nft delete table bridge wall')
+    shInNamespace(fixture.wire, 'nft delete table bridge wall')
     await fixture.untilRoutedBy('inWireguard')
-    within(...downloadCommand(tasks))
+    shInNamespace(...downloadCommand(tasks))
   }),
 
   withPair('a port conflict is reported, and a new device gets a new key', async (tasks) => {
@@ -124,13 +124,13 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const { id, netns, plane } = remote.node
     const before = plane.tunnels?.key
     const holder = 'ip link add holder up type vxlan id 1 dstport 4790'
-    within(netns, `ip link del ${kernelNames(id).wireguard}; ${holder}`)
+    shInNamespace(netns, `ip link del ${kernelNames(id).wireguard}; ${holder}`)
     plane.forget()
     assert.match(
       (await fixture.apply(remote.node)).join(),
       /^WireGuard on UDP port 4790 cannot be set up/,
     )
-    within(netns, 'ip link del holder')
+    shInNamespace(netns, 'ip link del holder')
     await fixture.start(remote.node)
     assert.notEqual(plane.tunnels?.key, before)
     await fixture.untilRoutedBy('inWireguard')
@@ -146,7 +146,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
       overlay.write({ type: 'remove', table: 'nodes', id: remote.node.id, version })
       await fixture.apply(local.node)
       for (const { netns } of overlay.nodes) {
-        assert.doesNotMatch(within(netns, 'ip link; nft list tables'), /sk[wx]|_wg/)
+        assert.doesNotMatch(shInNamespace(netns, 'ip link; nft list tables'), /sk[wx]|_wg/)
       }
     },
   ),

@@ -12,7 +12,7 @@ import { Overlay } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayNode } from '../../src/network/plane/testing/overlay.ts'
 import { openEchoSocket } from '../../src/network/paths/echo-socket.ts'
 import { WireguardPaths } from '../../src/network/wireguard/wireguard-paths.ts'
-import { freshNamespace, sh, within } from '../ipvs/case.ts'
+import { freshNamespace, sh, shInNamespace } from '../ipvs/case.ts'
 
 /** Two nodes on a switch. */
 export class WireguardFixture {
@@ -34,7 +34,7 @@ export class WireguardFixture {
     sh('modprobe tun')
     const netns = freshNamespace()
     const addNetns = (): Promise<string> => Promise.resolve(freshNamespace())
-    const run = (command: string): string => within(netns, command)
+    const run = (command: string): string => shInNamespace(netns, command)
     return new WireguardFixture(
       native,
       await Overlay.create({ native, netns, addNetns, run }, 2),
@@ -86,7 +86,7 @@ export class WireguardFixture {
     const [family, hook] = where.split(' ')
     const table = `table ${family} seen_${match.replaceAll(/\W/g, '')}`
     const chain = `chain c { type filter hook ${hook} priority 0; ${match} counter; }`
-    within(netns, `nft '${table} { ${chain}; }'`)
-    return () => Number(/packets (\d+)/.exec(within(netns, `nft list ${table}`))?.[1])
+    shInNamespace(netns, `nft '${table} { ${chain}; }'`)
+    return () => Number(/packets (\d+)/.exec(shInNamespace(netns, `nft list ${table}`))?.[1])
   }
 }
