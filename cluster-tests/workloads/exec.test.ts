@@ -56,7 +56,7 @@ testRequiring('docker', 'root').serial(
     await swarm.loadImage()
     const [manager, node] = [swarm.node(0), swarm.node(1)]
     const run = (...args: readonly string[]): Promise<CommandResult> => docker(node, ...args)
-    const ok = async (...args: readonly string[]): Promise<string> => {
+    const dockerOk = async (...args: readonly string[]): Promise<string> => {
       const { code, stdout, stderr } = await run(...args)
       t.is(code, 0, `docker ${args.join(' ')}\n${stdout}${stderr}`)
       return stdout.trim()
@@ -69,7 +69,7 @@ testRequiring('docker', 'root').serial(
     }
     await create('web', 'worker', '--entrypoint', 'sh', IMAGE, '-c', script)
     await swarm.untilRunning(manager, 1)
-    const web = await ok('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
+    const web = await dockerOk('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
 
     // exec: streams, exit codes, options.
     const result = await run(
@@ -89,7 +89,7 @@ testRequiring('docker', 'root').serial(
     const cat = spawnDocker(node, 'exec', '-i', web, 'cat')
     cat.stdin.end('typed\n')
     t.is(await text(cat.stdout), 'typed\n')
-    await ok('exec', '-d', web, 'touch', '/tmp/made')
+    await dockerOk('exec', '-d', web, 'touch', '/tmp/made')
     await until(
       'the detached process to create its file',
       async () => (await run('exec', web, 'test', '-e', '/tmp/made')).code === 0,
@@ -111,29 +111,29 @@ testRequiring('docker', 'root').serial(
     t.is(await exited, 9)
 
     // top, stats and diff.
-    t.regex(await ok('top', web), /PID[^]*sh -c/)
+    t.regex(await dockerOk('top', web), /PID[^]*sh -c/)
     t.regex(
-      await ok('stats', '--no-stream', '--format', '{{.Name}} {{.MemUsage}} {{.PIDs}}', web),
+      await dockerOk('stats', '--no-stream', '--format', '{{.Name}} {{.MemUsage}} {{.PIDs}}', web),
       /web\.1\S* [\d.]+\w*iB \/ .* [1-9]/,
     )
-    t.regex(await ok('diff', web), /^A \/tmp\/made$/m)
+    t.regex(await dockerOk('diff', web), /^A \/tmp\/made$/m)
 
     // Copy files in both directions.
     const source = join(swarm.directory, 'source')
     mkdirSync(join(source, 'deep'), { recursive: true })
     writeFileSync(join(source, 'deep/file'), 'content')
-    await ok('cp', source, `${web}:/tmp/copied`)
-    t.is(await ok('exec', web, 'cat', '/tmp/copied/deep/file'), 'content')
+    await dockerOk('cp', source, `${web}:/tmp/copied`)
+    t.is(await dockerOk('exec', web, 'cat', '/tmp/copied/deep/file'), 'content')
     const target = join(swarm.directory, 'target')
-    await ok('cp', `${web}:/tmp/copied`, target)
+    await dockerOk('cp', `${web}:/tmp/copied`, target)
     t.is(readFileSync(join(target, 'deep/file'), 'utf8'), 'content')
-    await ok('exec', web, 'ln', '-s', '/etc/hostname', '/tmp/link')
-    await ok('cp', '-L', `${web}:/tmp/link`, join(swarm.directory, 'name'))
+    await dockerOk('exec', web, 'ln', '-s', '/etc/hostname', '/tmp/link')
+    await dockerOk('cp', '-L', `${web}:/tmp/link`, join(swarm.directory, 'name'))
     t.not(
       readFileSync(join(swarm.directory, 'name'), 'utf8'),
       readFileSync('/etc/hostname', 'utf8'),
     )
-    await ok('export', '--output', join(swarm.directory, 'all.tar'), web)
+    await dockerOk('export', '--output', join(swarm.directory, 'all.tar'), web)
     t.true(existsSync(join(swarm.directory, 'all.tar')))
 
     // A manager reaches remote containers by task name, but a worker cannot.
@@ -159,20 +159,20 @@ testRequiring('docker', 'root').serial(
     t.regex((await run('exec', 'other.1', 'true')).stderr, /this node is a worker/)
 
     // Pause and kill the container. Its service starts another one.
-    await ok('pause', web)
+    await dockerOk('pause', web)
     t.regex((await run('exec', web, 'true')).stderr, /paused/)
-    t.is(await ok('inspect', '--format', '{{.State.Status}}', web), 'paused')
-    await ok('unpause', web)
+    t.is(await dockerOk('inspect', '--format', '{{.State.Status}}', web), 'paused')
+    await dockerOk('unpause', web)
     const waiting = run('wait', web)
-    await ok('kill', '--signal', 'TERM', web)
+    await dockerOk('kill', '--signal', 'TERM', web)
     t.is((await waiting).stdout.trim(), '0')
     const untilReplaced = async (before: string): Promise<string> =>
       until('the service to start a new container', async () => {
-        const current = await ok('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
+        const current = await dockerOk('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
         return current !== '' && current !== before && current
       })
     const second = await untilReplaced(web)
-    await ok('stop', '--time', '1', second)
+    await dockerOk('stop', '--time', '1', second)
     await untilReplaced(second)
 
     // A foreground run delivers all output and the exit code.
@@ -195,7 +195,17 @@ testRequiring('docker', 'root').serial(
     t.is(await foregroundExited, 4)
 
     // Attach, then detach with the key sequence. The container keeps running.
-    await ok('run', '-dit', '--name', 'shell', '--network', 'none', '--entrypoint', 'sh', IMAGE)
+    await dockerOk(
+      'run',
+      '-dit',
+      '--name',
+      'shell',
+      '--network',
+      'none',
+      '--entrypoint',
+      'sh',
+      IMAGE,
+    )
     const attached = spawnInTerminal(node, 'attach', 'shell')
     const view = new Screen(attached)
     const detached = untilExit(attached)
@@ -203,9 +213,9 @@ testRequiring('docker', 'root').serial(
     await view.until('here')
     attached.stdin.write('\u0010\u0011')
     await detached
-    t.is(await ok('inspect', '--format', '{{.State.Running}}', 'shell'), 'true')
-    await ok('pause', 'shell')
-    t.is(await ok('ps', '--filter', 'status=paused', '--format', '{{.Names}}'), 'shell')
-    await ok('rm', '--force', 'shell')
+    t.is(await dockerOk('inspect', '--format', '{{.State.Running}}', 'shell'), 'true')
+    await dockerOk('pause', 'shell')
+    t.is(await dockerOk('ps', '--filter', 'status=paused', '--format', '{{.Names}}'), 'shell')
+    await dockerOk('rm', '--force', 'shell')
   },
 )

@@ -22,19 +22,19 @@ const REPLICAS = 3
 const SLOW_SERVER_SCRIPT = `sleep 1.5; mkdir -p /tmp/w; echo "replica $(hostname)" > /tmp/w/index.html
 httpd -f -p 80 -h /tmp/w & trap 'sleep 2; exit 0' TERM; wait`
 /** Passes if the server responds and /tmp/unhealthy does not exist. It always fails if `BAD` is set. */
-const CHECK = 'test -z "$BAD" && test ! -e /tmp/unhealthy && wget -q -O /dev/null localhost'
+const HEALTH_CHECK = 'test -z "$BAD" && test ! -e /tmp/unhealthy && wget -q -O /dev/null localhost'
 
-/** A swarm and the location of its clients. */
+/** A swarm, and the details that clients need in order to reach it. */
 interface Fixture {
   readonly swarm: TestSwarm
-  /** The clients' command prefix. They send their requests to `addresses`. */
+  /** Command prefix for running the clients, which send their requests to `addresses`. */
   readonly wrapper: readonly string[]
   readonly addresses: readonly string[]
 }
 
-type Body = (t: ExecutionContext, fixture: Fixture) => Promise<void>
+type Scenario = (t: ExecutionContext, fixture: Fixture) => Promise<void>
 
-async function withKernelBalancer(t: ExecutionContext, body: Body): Promise<void> {
+async function withKernelBalancer(t: ExecutionContext, body: Scenario): Promise<void> {
   using hosts = new TestHosts('skt-h', '172.31.81', CLIENT + 1)
   await using swarm = new HostSwarm(hosts, CLIENT)
   await swarm.start()
@@ -43,7 +43,7 @@ async function withKernelBalancer(t: ExecutionContext, body: Body): Promise<void
   await body(t, { swarm, wrapper, addresses: hosts.addresses.slice(0, CLIENT) })
 }
 
-async function withUserspaceBalancer(t: ExecutionContext, body: Body): Promise<void> {
+async function withUserspaceBalancer(t: ExecutionContext, body: Scenario): Promise<void> {
   await using swarm = new TestSwarm(CLIENT, 81)
   await swarm.start()
   await swarm.form(CLIENT)
@@ -133,10 +133,17 @@ async function scaleAndRoll(t: ExecutionContext, fixture: Fixture): Promise<void
  * Makes one replica unhealthy while it still responds, then deploys a version that is never
  * healthy.
  */
-function becomeUnhealthy(action: 'pause' | 'rollback'): Body {
+function unhealthyScenario(action: 'pause' | 'rollback'): Scenario {
   return async (t, fixture) => {
     const { swarm } = fixture
-    const check = ['--health-cmd', CHECK, '--health-interval', '500ms', '--health-retries', '2']
+    const check = [
+      '--health-cmd',
+      HEALTH_CHECK,
+      '--health-interval',
+      '500ms',
+      '--health-retries',
+      '2',
+    ]
     const startupFlags = ['--health-start-period', '6s', '--health-start-interval', '200ms']
     const updateFlags = ['--update-monitor', '1s', '--update-failure-action', action]
     await createSlowService(fixture, ...check, ...startupFlags, ...updateFlags)
@@ -174,7 +181,7 @@ function becomeUnhealthy(action: 'pause' | 'rollback'): Body {
 
 interface BalancerKind {
   readonly name: string
-  readonly run: (t: ExecutionContext, body: Body) => Promise<void>
+  readonly run: (t: ExecutionContext, body: Scenario) => Promise<void>
   readonly test: ConditionalTest
   readonly action: 'pause' | 'rollback'
   /** Suffix for the test titles. */
@@ -203,7 +210,7 @@ for (const { name, run, test, action, tag } of KINDS) {
   test.serial(
     `${name}: an unhealthy replica is replaced and a bad update is stopped${tag}`,
     async (t) => {
-      await run(t, becomeUnhealthy(action))
+      await run(t, unhealthyScenario(action))
     },
   )
 }

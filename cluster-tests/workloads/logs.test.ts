@@ -16,7 +16,7 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
  * Prints `hello`, then `count 1`, `count 2`, … ten times a second. Every tenth count also writes a
  * line to standard error.
  */
-const COUNTER =
+const COUNTER_SCRIPT =
   'trap "exit 0" TERM; echo hello; i=0; while :; do i=$((i+1)); echo count $i; ' +
   '[ $((i % 10)) = 0 ] && echo problem $i >&2; sleep 0.1; done'
 
@@ -33,7 +33,7 @@ interface LogLine {
   readonly text: string
 }
 
-function lines(output: string): LogLine[] {
+function parseLines(output: string): LogLine[] {
   return output
     .split('\n')
     .filter((line) => line !== '')
@@ -44,21 +44,21 @@ function lines(output: string): LogLine[] {
 }
 
 function slots(output: string): string[] {
-  return [...new Set(lines(output).map((line) => line.slot))].toSorted()
+  return [...new Set(parseLines(output).map((line) => line.slot))].toSorted()
 }
 
 /** Returns the numbers that a slot printed, in the order received. */
 function counts(output: string, slot: string): number[] {
-  return lines(output)
+  return parseLines(output)
     .filter((line) => line.slot === slot && line.text.startsWith('count '))
     .map((line) => Number(line.text.slice('count '.length)))
 }
 
 /**
- * Returns the numbers that `logs --follow` received. Lines without timestamps repeat when it
- * resumes, so those are deduplicated.
+ * Returns the numbers that `logs --follow` received. If lines have no timestamps, they are repeated
+ * when the stream resumes, so duplicates are removed in that case.
  */
-function followed(output: string, slot: string): number[] {
+function followedCounts(output: string, slot: string): number[] {
   const numbers = counts(output, slot)
   return missingTimestamps === undefined ? numbers : [...new Set(numbers)]
 }
@@ -94,7 +94,7 @@ class LogFollower {
 async function startCounters(swarm: TestSwarm, replicas: number): Promise<void> {
   await swarm.loadImage()
   const name = ['--name', 'web', '--replicas', String(replicas), '--detach']
-  await skeinOk(swarm.node(0), 'service', 'create', ...name, IMAGE, 'sh', '-c', COUNTER)
+  await skeinOk(swarm.node(0), 'service', 'create', ...name, IMAGE, 'sh', '-c', COUNTER_SCRIPT)
   await swarm.untilRunning(swarm.node(0), replicas)
 }
 
@@ -114,13 +114,13 @@ test.serial("a manager returns the logs of a service's tasks on all nodes", asyn
   t.is(all.code, 0)
   for (const task of tasks) {
     const slot = String(task.Slot)
-    const taskLines = lines(all.stdout).filter((line) => line.slot === slot)
+    const taskLines = parseLines(all.stdout).filter((line) => line.slot === slot)
     t.true(taskLines.every((line) => task.ID.startsWith(line.task)))
     t.is(taskLines[0]?.text, 'hello')
     t.is(counts(all.stdout, slot)[0], 1)
     t.true(isConsecutive(counts(all.stdout, slot)))
     t.true(
-      lines(all.stderr).some((line) => line.slot === slot && line.text === 'problem 10'),
+      parseLines(all.stderr).some((line) => line.slot === slot && line.text === 'problem 10'),
       'standard error must stay separate',
     )
   }
@@ -129,8 +129,8 @@ test.serial("a manager returns the logs of a service's tasks on all nodes", asyn
   const remote = tasks.find((task) => task.NodeID === remoteNode?.ID)?.ID ?? 'none'
   const raw = await skeinOk(first, 'service', 'logs', '--raw', '--tail', '1', remote)
   t.regex(raw, /^count \d+$/)
-  const stamped = await skeinOk(first, 'service', 'logs', '-t', '--no-task-ids', 'web')
-  t.regex(stamped, /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+Z web\.\d@\S+ +\| /)
+  const timestamped = await skeinOk(first, 'service', 'logs', '-t', '--no-task-ids', 'web')
+  t.regex(timestamped, /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+Z web\.\d@\S+ +\| /)
 
   const rejected = await skein(second, 'service', 'logs', 'web')
   t.is(rejected.code, 1)
@@ -150,7 +150,11 @@ timestampTest('--tail and --since apply to each task (long)', async (t) => {
     return ['1', '2'].every((slot) => counts(stdout, slot).length >= 10)
   })
   const tail = await skein(first, 'service', 'logs', '--tail', '3', 'web')
-  t.is(lines(tail.stdout + tail.stderr).length, 6, 'expected the last three lines of each task')
+  t.is(
+    parseLines(tail.stdout + tail.stderr).length,
+    6,
+    'expected the last three lines of each task',
+  )
   const recent = await skeinOk(first, 'service', 'logs', '--since', '500ms', 'web')
   t.true(counts(recent, '1').length < 10 && !recent.includes('hello'))
 })
@@ -201,16 +205,16 @@ test.serial('--follow picks up new tasks and resumes after a node was down', asy
     return counts(follower.out, slot).length > countBeforeRestart + 10
   })
   t.true(
-    isConsecutive(followed(follower.out, slot)),
+    isConsecutive(followedCounts(follower.out, slot)),
     'no line may be lost while the daemon is down',
   )
-  t.true(isConsecutive(followed(follower.out, other)))
+  t.true(isConsecutive(followedCounts(follower.out, other)))
 
   await swarm.untilReady(first, 2)
   await skeinOk(first, 'service', 'scale', '--detach', 'web=3')
   await until('lines from the new task', async () => counts(follower.out, '3').length > 5)
   t.true(
-    lines(follower.out).some((line) => line.slot === '3' && line.text === 'hello'),
+    parseLines(follower.out).some((line) => line.slot === '3' && line.text === 'hello'),
     'a new task must be followed from its first line',
   )
   t.is(follower.exitCode, null)

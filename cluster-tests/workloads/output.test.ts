@@ -22,7 +22,7 @@ async function stalledClient(
   const child = spawn('docker', ['--host', `unix://${daemon.socket}`, ...args])
   const exited = once(child, 'exit')
   const errors = text(child.stderr)
-  // The programs never read this input.
+  // Send input that the programs never read.
   child.stdin.on('error', () => {}).write(Buffer.alloc(4_000_000))
   child.stdout.on('readable', () => {})
   await until('the first output', () =>
@@ -65,7 +65,7 @@ testRequiring('docker', 'root').serial('output is never truncated silently', asy
     t.is((await client.finish()).code, 137)
   }
 
-  // Logs are rotated, and an unterminated final line is preserved.
+  // The log is rotated, and a final line without a newline is preserved.
   await docker(manager, ...runArgs('rotated', SMALL_LOG, `${COUNT_SCRIPT}; printf end`))
   const { stdout: retained } = await docker(manager, 'logs', 'rotated')
   t.true(

@@ -1,6 +1,6 @@
 /**
- * Tests nodes without root or a container runtime, where tasks run as supervised processes and the
- * node reports this.
+ * Tests nodes without root or a container runtime. Such nodes run tasks as supervised processes and
+ * report that they do so.
  */
 import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
