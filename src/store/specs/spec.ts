@@ -45,7 +45,7 @@ export interface MountSpec {
   readonly TmpfsOptions?: {
     readonly SizeBytes?: number
     readonly Mode?: number
-    /** `['exec']`, `['name', 'value']` */
+    /** Mount options, each as a flag or a name and a value: `['exec']`, `['name', 'value']`. */
     readonly Options?: readonly (readonly string[])[]
   }
 }
@@ -125,8 +125,8 @@ export interface ConfigSpec {
 }
 
 /**
- * The key for clear-text registry credentials. Encoders skip symbol keys, so the credentials never
- * appear in API responses, daemon logs or the Raft log.
+ * The property key for clear-text registry credentials. Encoders skip symbol keys, so the
+ * credentials never appear in API responses, daemon logs or the Raft log.
  */
 export const CREDENTIALS = Symbol('registry account')
 
@@ -142,8 +142,9 @@ export interface ContainerSpec {
   readonly Isolation?: string
   readonly Env?: readonly string[]
   /**
-   * `Env` as the log stores it with `sealedSpecs` (`cluster/keys/sealed-specs.ts`): the ID of its
-   * key (`tables/keys.ts`), a dot, and the ciphertext in base64. Users neither write nor see it.
+   * The encrypted form of `Env` that the log stores with the `sealedSpecs` feature
+   * (`cluster/keys/sealed-specs.ts`): the ID of its key (`tables/keys.ts`), a dot, and the
+   * ciphertext in base64. Users neither write nor see it.
    */
   readonly SealedEnv?: string
   /** The credentials that nodes pull the image with, in `X-Registry-Auth` format. */
@@ -229,7 +230,7 @@ export interface RestartPolicy {
 
 /** Where tasks may run. */
 export interface Placement {
-  /** `node.role==manager`, `node.labels.disk!=hdd` … */
+  /** Constraint expressions, such as `node.role==manager` or `node.labels.disk!=hdd`. */
   readonly Constraints?: readonly string[]
   readonly Preferences?: readonly { readonly Spread?: { readonly SpreadDescriptor: string } }[]
   /** 0 = no limit. */
@@ -256,8 +257,8 @@ export interface TaskSpec {
   /** A counter. Changing it replaces all tasks. It is a string if a number would lose precision. */
   readonly ForceUpdate?: number | string
   /**
-   * The platforms that the image supports, if `Placement` lists none (needs `imagePlatforms`).
-   * Users neither write nor see it.
+   * The platforms that the image supports, if `Placement` lists none. Requires the `imagePlatforms`
+   * feature. Users neither write nor see it.
    */
   readonly ImagePlatforms?: Placement['Platforms']
   /** These fields are ignored, because tasks are always containers. */
