@@ -63,7 +63,7 @@ export async function compile({ source, target, entries }: Compilation): Promise
 
 async function rewriteProgramPaths(path: string): Promise<void> {
   const text = await readFile(path, 'utf8')
-  const renamed = text.replaceAll(PROGRAM_URL, (_, quote: string, name: string) => {
+  const rewritten = text.replaceAll(PROGRAM_URL, (_, quote: string, name: string) => {
     if (!existsSync(resolve(dirname(path), `${name}.js`))) {
       throw new Error(
         `${path}: starts ${name}.ts, which is not an entry point; add it to the entries`,
@@ -71,7 +71,7 @@ async function rewriteProgramPaths(path: string): Promise<void> {
     }
     return `new URL(${quote}${name}.js${quote}, import.meta.url)`
   })
-  if (renamed !== text) await writeFile(path, renamed)
+  if (rewritten !== text) await writeFile(path, rewritten)
 }
 
 interface Manifest {

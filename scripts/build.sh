@@ -1,7 +1,7 @@
 #!/bin/sh
-# Makes a checkout ready to run. On a fresh clone it first runs `npm ci`. That runs no install scripts, so this script
-# links the Node that npm installed (npm 10 removes the link when it leaves out the package for the other processor)
-# and builds the netlink addon.
+# Makes a checkout ready to run. On a fresh clone it first runs `npm ci`, without install scripts.
+# It then links the Node binary that npm installed (npm 10 removes the link when it omits the
+# package for the other CPU architecture) and builds the netlink addon.
 set -eu
 cd "$(dirname "$0")/.."
 

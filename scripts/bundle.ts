@@ -41,7 +41,10 @@ const nativeAddons: Plugin = {
 interface Bundle {
   /** The executable's entry point, an ES module. */
   readonly main: string
-  /** All of Skein, which `main` reads as an asset. It is CommonJS, which can run without a file. */
+  /**
+   * All of Skein's code, which `main` reads as an asset. It is CommonJS, because CommonJS code can
+   * be run without a file on disk.
+   */
   readonly program: string
 }
 
@@ -60,7 +63,8 @@ export async function bundle({ main, program }: Bundle): Promise<void> {
     legalComments: 'none',
     plugins: [nativeAddons],
     logLevel: 'warning',
-    // CommonJS packages expect these. `import.meta.url` is only read outside the executable.
+    // CommonJS packages expect `__filename` and `__dirname`. `import.meta.url` is only read when
+    // running outside the executable.
     define: { __filename: '"/skein"', __dirname: '"/"', 'import.meta.url': '"file:///"' },
   } satisfies BuildOptions
   await build({

@@ -18,7 +18,10 @@ export const SKEIN = process.env['SKEIN_TEST_PROGRAM'] ?? join(ROOT, 'skein')
 
 /** Slowdown factor of this machine. Everything takes longer under emulation. */
 const SLOWDOWN_FACTOR = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
-/** Timeouts are generous because a busy machine is several times slower, and only failures wait. */
+/**
+ * Timeouts are generous, because a busy machine is several times slower and only a failing test
+ * waits for the full timeout.
+ */
 const TIMEOUT_FACTOR = Math.max(3, SLOWDOWN_FACTOR)
 const START_TIMEOUT_MS = 120_000
 const COMMAND_TIMEOUT_MS = 60_000
@@ -96,7 +99,8 @@ export class Daemon {
     const argv = [...(this.options.wrapper ?? []), ...command, ...arguments_]
     const [file = '', ...args] = argv
     const log = openSync(this.logPath, 'a')
-    // Otherwise all daemons on this machine would compete for the same registry address.
+    // Disable the registry by default, or all daemons on this machine would compete for its
+    // address.
     const env = { SKEIN_REGISTRY_LISTEN: 'off', ...process.env, ...this.options.env }
     const child = spawn(file, args, {
       stdio: ['ignore', log, log],

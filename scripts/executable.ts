@@ -54,7 +54,7 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
     await bundle({ main: code, program })
     const node = join(scratch, 'node')
     copyFileSync(join(modules, `node-${platform}/bin/node`), node)
-    // Half of the binary is debug information.
+    // Strip the binary, because half of it is debug information.
     execFileSync(`${toolPrefix(processor)}strip`, [node])
     const level = `classic-level/prebuilds/${platform}/${LEVEL_ADDONS[processor]}`
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
@@ -91,7 +91,10 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
 }
 
 /** Packages the executable `program` as `skein_VERSION_ARCH.deb` and returns the path. */
-export async function makeDebian(program: string, buildTarget: BuildTarget): Promise<string> {
+export async function buildDebianPackage(
+  program: string,
+  buildTarget: BuildTarget,
+): Promise<string> {
   const version = packageVersion()
   const architecture = PROCESSORS[buildTarget.processor].debian
   const target = join(buildTarget.directory, `skein_${version}_${architecture}.deb`)
@@ -141,7 +144,7 @@ async function main(): Promise<void> {
   mkdirSync(buildTarget.directory, { recursive: true })
   const program = await buildExecutable(buildTarget)
   process.stdout.write(`${program}\n`)
-  if (debian) process.stdout.write(`${await makeDebian(program, buildTarget)}\n`)
+  if (debian) process.stdout.write(`${await buildDebianPackage(program, buildTarget)}\n`)
 }
 
 if (import.meta.main) await main()

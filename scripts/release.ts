@@ -9,7 +9,7 @@ import { homedir } from 'node:os'
 import { join, relative } from 'node:path'
 import { packageVersion } from '../src/host/program-files.ts'
 import { buildPackage } from './build-package.ts'
-import { makeDebian, buildExecutable } from './executable.ts'
+import { buildDebianPackage, buildExecutable } from './executable.ts'
 import { PROCESSORS, isProcessor } from './processors.ts'
 import { CHANGELOGS, changelogSection, git, releaseProblems } from './release-checks.ts'
 import { HELP, parseCommandLine, exitWithError } from './usage.ts'
@@ -47,7 +47,7 @@ async function buildArtifacts(directory: string, { version, commit, key }: Relea
   rmSync(join(ROOT, 'build/native'), { recursive: true, force: true })
   for (const processor of Object.keys(PROCESSORS).filter(isProcessor)) {
     const buildTarget = { processor, directory }
-    await makeDebian(await buildExecutable(buildTarget), buildTarget)
+    await buildDebianPackage(await buildExecutable(buildTarget), buildTarget)
   }
   const raft = join(ROOT, 'build/raft-ts')
   await buildPackage(join(ROOT, 'src/raft'), raft)

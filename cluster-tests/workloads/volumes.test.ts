@@ -78,7 +78,8 @@ volumeTest(
 )
 
 /**
- * Kills the daemon while a backup of the volume `db`, at `mountpoint`, has the task `db.1` paused.
+ * Kills the daemon at a moment when a backup of the volume `db` (at `mountpoint`) has paused the
+ * task `db.1`.
  */
 async function killDuringBackup(node: Daemon, mountpoint: string): Promise<void> {
   for (let index = 0; index < 300; index += 1) writeFileSync(join(mountpoint, `file-${index}`), 'x')
@@ -100,7 +101,8 @@ volumeTest('a volume backup is a consistent snapshot and can be restored', async
   await swarm.start()
   await skeinOk(node, 'swarm', 'init')
   await swarm.loadImage()
-  // The script writes the same number to both files, so they never differ by more than one.
+  // The script writes an increasing number to both files in turn, so they never differ by more than
+  // one.
   const write = (name: string): string => `echo $i >/data/new; mv /data/new /data/${name}`
   const script = `i=0; while :; do i=$((i+1)); ${write('one')}; ${write('two')}; done`
   const create = ['service', 'create', '--detach', '--name', 'db', '--mount', 'src=db,dst=/data']
