@@ -32,7 +32,8 @@ async function open(): Promise<IpvsBalancer> {
 }
 
 test.before(async () => {
-  // On some kernels IPv6 is a module, and nothing loads it before its settings are written.
+  // Load IPv6 first. On some kernels it is a module, and nothing else loads it before its sysctls
+  // are written.
   sh('modprobe -q ipv6 || true')
   topologies.push(await makeKernelTopology(native(), 2))
 })

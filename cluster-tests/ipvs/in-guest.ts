@@ -6,7 +6,10 @@ import type { GuestKind } from '../guest/guest-run.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'
 import type { CaseResult } from './run.ts'
 
-/** The random sequences take two minutes on an idle machine. */
+/**
+ * Timeout for running all cases. The cases with random sequences take two minutes on an idle
+ * machine.
+ */
 export const GUEST_TIMEOUT_MS = 900_000
 
 /** The cases to run and the guest to run them in. */

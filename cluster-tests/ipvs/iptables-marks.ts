@@ -30,8 +30,8 @@ export class IptablesMarks implements PacketMarks {
     return Promise.resolve()
   }
 
-  change({ added, removed: taken }: MarkChange): Promise<void> {
-    const removed = new Set(taken.map((mark) => JSON.stringify(mark)))
+  change({ added, removed: removedMarks }: MarkChange): Promise<void> {
+    const removed = new Set(removedMarks.map((mark) => JSON.stringify(mark)))
     const kept = this.#desired.filter((mark) => !removed.has(JSON.stringify(mark)))
     return this.apply([...kept, ...added])
   }

@@ -14,7 +14,7 @@ const PROJECT = join(import.meta.dirname, '../..')
 const AVA = join(PROJECT, 'node_modules/ava/entrypoints/cli.js')
 /** The suite takes two minutes on an idle machine. */
 const GUEST_TIMEOUT_MS = 900_000
-const TIERS: readonly GuestKind[] = ['uml', 'qemu']
+const GUEST_KINDS: readonly GuestKind[] = ['uml', 'qemu']
 
 /** The titles that `ipvs/conformance-suite.ts` registers. */
 const TITLES: readonly string[] = ['', ', in IPv6'].flatMap((suffix) =>
@@ -33,7 +33,7 @@ async function runSuite(tier: GuestKind): Promise<Results> {
     timeoutMs: GUEST_TIMEOUT_MS,
     environment: { SKEIN_GUEST_TIER: tier },
   })
-  const results = readTap(stdout)
+  const results = parseTap(stdout)
   // If the suite ended early, only its output can explain why.
   if (!TITLES.every((title) => results.has(title))) {
     throw new Error(`${tier} guest: status ${status}\n${stdout}\n${stderr}`)
@@ -42,7 +42,7 @@ async function runSuite(tier: GuestKind): Promise<Results> {
 }
 
 /** Parses TAP output into titles and the diagnostic lines of each failure. */
-function readTap(text: string): Results {
+function parseTap(text: string): Results {
   const results = new Map<string, string>()
   for (const part of text.split(/^(?=(?:not )?ok \d)/m)) {
     const [first = '', ...lines] = part.split('\n')
@@ -52,7 +52,7 @@ function readTap(text: string): Results {
   return results
 }
 
-for (const tier of TIERS) {
+for (const tier of GUEST_KINDS) {
   const tierTest = guestTest(tier)
   let running: Promise<Results> | undefined
   for (const title of TITLES) {

@@ -1,4 +1,4 @@
-/** Traffic through IPVS in QEMU, where nftables sets the packet marks. */
+/** Tests traffic through IPVS in QEMU, where nftables sets the packet marks. */
 import { testCasesInGuest } from './case-tests.ts'
 import { TRAFFIC_CASES } from './traffic-cases.ts'
 

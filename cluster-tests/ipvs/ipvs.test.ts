@@ -1,6 +1,6 @@
 /**
- * The IPVS driver's table and traffic in User Mode Linux. `ipvs-qemu.test.ts` repeats the traffic
- * with packet marks from nftables.
+ * Tests the IPVS driver's service table, and traffic through IPVS, in User Mode Linux.
+ * `ipvs-qemu.test.ts` repeats the traffic cases with packet marks from nftables.
  */
 import { join } from 'node:path'
 import { guestTest } from '../guest/guest-test.ts'

@@ -1,4 +1,4 @@
-/** Chooses how to mark packets in a guest: with nftables, or with iptables on the `uml` tier. */
+/** Chooses how to mark packets in a guest: with nftables, or with iptables in User Mode Linux. */
 import { NftMarks } from '../../src/network/ipvs/nft-marks.ts'
 import type { PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
 import type { Native } from '../../src/host/addon.ts'

@@ -1,6 +1,6 @@
 /**
  * A helper process that runs in its own namespace and takes commands from the suite over IPC. It
- * can serve HTTP and UDP under a name, and can act as a client.
+ * can act as a client, or as an HTTP and UDP server that replies with a given name.
  */
 import { createSocket } from 'node:dgram'
 import type { Socket } from 'node:dgram'

@@ -81,8 +81,8 @@ function randomOptions(random: Random, key: ServiceKey): ServiceOptions {
 }
 
 function randomDestination(random: Random, key: ServiceKey): TableDestination {
-  const last = 11 + random.integer(5)
-  const address = isIpv6(key) ? `fd00::a:${last.toString(16)}` : `10.32.0.${last}`
+  const lastOctet = 11 + random.integer(5)
+  const address = isIpv6(key) ? `fd00::a:${lastOctet.toString(16)}` : `10.32.0.${lastOctet}`
   const port = key.type === 'mark' ? pick(random, [0, 8_080]) : pick(random, [80, 8_080])
   const upperThreshold = chance(random, 3) ? 10 + random.integer(1_000) : 0
   const lowerThreshold = upperThreshold === 0 ? 0 : random.integer(10)
@@ -128,8 +128,8 @@ function randomServer(random: Random, index: number): VirtualServer {
 }
 
 /**
- * Returns the ipvsadm lines that the driver should produce. This is written from the rules,
- * independently of the driver's code.
+ * Returns the ipvsadm lines that the driver should produce. This deliberately reimplements the
+ * driver's rules without using its code.
  */
 export function expectedLines(servers: readonly VirtualServer[], hasIpv6: boolean): string[] {
   const families = hasIpv6 ? (['', ' -6'] as const) : ([''] as const)
@@ -145,8 +145,8 @@ function expectedService(server: VirtualServer, family: '' | ' -6'): string[] {
   const programmed = protocol === 'udp' && serving.length > 0 ? serving : backends
   const mark = `-f ${expectedMark(server, family)}${family}`
   const destinations = programmed.map(({ address, port, weight }) => {
-    const last = Number(address.split('.')[3]).toString(16)
-    const endpoint = family === '' ? `${address}:${port}` : `[fd12:3456::a20:${last}]:${port}`
+    const lastOctet = Number(address.split('.')[3]).toString(16)
+    const endpoint = family === '' ? `${address}:${port}` : `[fd12:3456::a20:${lastOctet}]:${port}`
     return `-a ${mark} -r ${endpoint} -m -w ${weight}`
   })
   return [`-A ${mark} -s ${scheduler}${flags}`, ...destinations]
@@ -155,8 +155,8 @@ function expectedService(server: VirtualServer, family: '' | ' -6'): string[] {
 /** Returns the mark as a signed number, which is how ipvsadm prints it. */
 function expectedMark({ protocol, address, port }: VirtualServer, family: '' | ' -6'): number {
   const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
-  const first = family === '' ? a : a + 128
-  if (protocol === 'any') return (first << 24) | (b << 16) | (c << 8) | d
+  const firstOctet = family === '' ? a : a + 128
+  if (protocol === 'any') return (firstOctet << 24) | (b << 16) | (c << 8) | d
   const base = family === '' ? 0xfe : 0xfc
   return (base << 24) | ({ tcp: 6, udp: 17, sctp: 132 }[protocol] << 16) | port
 }

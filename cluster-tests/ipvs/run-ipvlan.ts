@@ -18,7 +18,7 @@ function run(command: string): string {
   return execFileSync('sh', ['-ec', command], { encoding: 'utf8' })
 }
 
-async function taskOn(host: number): Promise<string> {
+async function createHostWithTask(host: number): Promise<string> {
   run(`ip netns add h${host}
     ip link add p${host} up master sw type veth peer name eth0 netns h${host}
     ip -n h${host} link set eth0 up
@@ -38,8 +38,8 @@ async function taskOn(host: number): Promise<string> {
 
 mkdirSync(DIRECTORY)
 run('mkdir -p /run/netns; ip link add sw up type bridge')
-const first = await taskOn(1)
-await taskOn(2)
+const first = await createHostWithTask(1)
+await createHostWithTask(2)
 const inside = `nsenter --net=${first}`
 const command = `${inside} busybox ping -c 3 -W 5 192.168.72.2; ${inside} ip -d link show eth1`
 writeSync(1, run(command))

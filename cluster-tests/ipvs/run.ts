@@ -53,7 +53,7 @@ export async function runCases(
     writeSync(1, `${JSON.stringify(line)}\n`)
     if (failFast && !line.isPassed) break
   }
-  // A failed case may have left something running.
+  // Exit explicitly, because a failed case may have left something running.
   process.exit()
 }
 

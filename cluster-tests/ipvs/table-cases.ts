@@ -37,14 +37,14 @@ const SEQUENCES_PER_IPVSADM = 250
 
 const matchAll = (): boolean => true
 
-/** Builds `count` servers with `width` backends each. */
-function plainServers(count: number, width: number, weight = 4): VirtualServer[] {
+/** Builds `count` servers with `backendCount` backends each. */
+function buildServers(count: number, backendCount: number, weight = 4): VirtualServer[] {
   return Array.from({ length: count }, (_, index) => ({
     id: `service${index}/tcp`,
     protocol: 'tcp',
     address: '0.0.0.0',
     port: 10_000 + index,
-    backends: Array.from({ length: width }, (_unused, n) => ({
+    backends: Array.from({ length: backendCount }, (_unused, n) => ({
       taskId: `t${index}.${n}`,
       nodeId: 'n',
       local: false,
@@ -123,7 +123,7 @@ async function randomServersThroughDriver({ native, note }: CaseContext): Promis
     const context = `seed ${TEST_SEED}, sequence ${round}`
     const servers = randomServers(random)
     const isDisturbed = chance(random, 20)
-    if (isDisturbed) await disturb(table, random.integer(3))
+    if (isDisturbed) await deleteServicesExternally(table, random.integer(3))
     if (chance(random, 200)) {
       await balancer.close()
       balancer = await openBalancer(native, netns)
@@ -144,7 +144,10 @@ async function randomServersThroughDriver({ native, note }: CaseContext): Promis
 }
 
 /** Deletes some of the kernel's services behind the driver's back. */
-async function disturb(table: Awaited<ReturnType<typeof openTable>>, keep: number): Promise<void> {
+async function deleteServicesExternally(
+  table: Awaited<ReturnType<typeof openTable>>,
+  keep: number,
+): Promise<void> {
   const actual = await table.read(matchAll)
   const remaining = new Map([...actual].slice(0, keep))
   assert.deepEqual(await table.write(tableDifference(actual, remaining)), [])
@@ -159,7 +162,7 @@ async function foreignServices({ native }: CaseContext): Promise<void> {
   )
   const foreign = ipvsadmLines(netns)
   const balancer = await openBalancer(native, netns)
-  const servers = plainServers(3, 2)
+  const servers = buildServers(3, 2)
   assert.deepEqual(await balancer.apply(servers), [])
   assert.deepEqual(ipvsadmLines(netns), [...foreign, ...expectedLines(servers, false)].toSorted())
   await balancer.check()
@@ -171,17 +174,17 @@ async function foreignServices({ native }: CaseContext): Promise<void> {
 async function adoptionAfterRestart({ native, note }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const first = await openBalancer(native, netns)
-  const servers = plainServers(20, 5)
+  const servers = buildServers(20, 5)
   await first.apply(servers)
   await first.close()
-  const desired = [...servers.slice(0, 10), ...plainServers(25, 3).slice(20)]
+  const desired = [...servers.slice(0, 10), ...buildServers(25, 3).slice(20)]
   const sent: number[] = []
   const second = await openBalancer(countingNative(native, sent), netns)
   const beforeApply = sent.length
   assert.deepEqual(await second.apply(desired), [])
   assert.deepEqual(ipvsadmLines(netns), expectedLines(desired, false))
-  // Unchanged services are not rewritten. Reading takes one exchange per service and one for the
-  // list.
+  // Unchanged services are not rewritten. Expect one netlink exchange to list the services, one to
+  // read each of the 20, and one to write the changes.
   const exchanges = sent.length - beforeApply
   assert.equal(exchanges, 1 + 20 + 1)
   await second.close()
@@ -191,7 +194,7 @@ async function adoptionAfterRestart({ native, note }: CaseContext): Promise<void
 async function partialFailure({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const balancer = await openBalancer(native, netns)
-  const [good, bad, other] = plainServers(3, 2)
+  const [good, bad, other] = buildServers(3, 2)
   assert.ok(good !== undefined && bad !== undefined && other !== undefined)
   const multicast = {
     ...bad,
@@ -227,11 +230,11 @@ async function lostReplies({ native, note }: CaseContext): Promise<void> {
     },
   }
   const balancer = await openBalancer(tinyBuffer, netns)
-  assert.deepEqual(await balancer.apply(plainServers(40, 10)), [])
+  assert.deepEqual(await balancer.apply(buildServers(40, 10)), [])
   assert.deepEqual(overruns, [])
-  // Now every change fails, and the error replies overflow the buffer.
+  // Clear the table, so that every change fails and the error replies overflow the buffer.
   shInNamespace(netns, 'ipvsadm -C')
-  const desired = plainServers(40, 10, 9)
+  const desired = buildServers(40, 10, 9)
   assert.deepEqual(await balancer.apply(desired), [])
   assert.notEqual(overruns.length, 0, 'some replies must have been lost')
   assert.deepEqual(ipvsadmLines(netns), expectedLines(desired, false))
@@ -265,7 +268,7 @@ async function settingsRestored({ native }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   const state = (): string =>
     shInNamespace(netns, 'grep -H . /proc/sys/net/ipv4/vs/* 2>/dev/null; ipvsadm -L --timeout')
-  // This loads the module.
+  // Run ipvsadm once to load the IPVS module.
   shInNamespace(netns, 'ipvsadm -Ln')
   const before = state()
   const hostSettings = new HostSettings(nativeSettings(native, netns))
@@ -285,7 +288,7 @@ async function schedulerFallback({ native, note }: CaseContext): Promise<void> {
   assert.equal(unavailable.at(-1), 'pigeon')
   const missing = SCHEDULERS.filter((name) => name === 'mh' || unavailable.includes(name))
   const balancer = await openBalancer(native, netns, { missingSchedulers: missing })
-  const [server] = plainServers(1, 2)
+  const [server] = buildServers(1, 2)
   assert.ok(server !== undefined)
   assert.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
   assert.match(shInNamespace(netns, 'ipvsadm -Ln'), /^FWM +-?\d+ (?:sh|dh|wrr) /m)

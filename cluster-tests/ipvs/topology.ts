@@ -42,7 +42,7 @@ export function bothFamilies(server: VirtualServer): VirtualServer[] {
 export class Peer {
   readonly netns: string
   readonly #process: ChildProcess
-  #requests = 0
+  #lastRequestId = 0
 
   constructor(netns: string) {
     this.netns = netns
@@ -62,8 +62,8 @@ export class Peer {
 
   /** Sends a command and returns the peer's reply. */
   request(request: PeerRequest): Promise<string> {
-    this.#requests += 1
-    const id = this.#requests
+    this.#lastRequestId += 1
+    const id = this.#lastRequestId
     return new Promise((resolve) => {
       const onMessage = (message: unknown): void => {
         const reply = message as { id: number; text: string }
