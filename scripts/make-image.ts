@@ -112,8 +112,8 @@ export async function makeDemoImage(options: {
   if (options.content !== undefined) {
     addMember(programs.files, { path: 'content' }, options.content)
   }
-  const layer = layerTar(programs.files)
-  const { tar, digest } = imageTar(layer, name, foreign?.platform ?? hostPlatform())
+  const layer = buildLayerTar(programs.files)
+  const { tar, digest } = buildImageTar(layer, name, foreign?.platform ?? hostPlatform())
   const output = resolve(options.output)
   await mkdir(dirname(output), { recursive: true })
   await writeFile(output, tar)
@@ -187,7 +187,7 @@ function addBaseFiles({ files, serve }: Programs): void {
 }
 
 /** Builds a reproducible layer: sorted, parents before children, with all timestamps zero. */
-function layerTar(files: Files): Buffer {
+function buildLayerTar(files: Files): Buffer {
   const all: Files = new Map(files)
   for (const path of files.keys()) {
     for (let end = path.indexOf('/'); end !== -1; end = path.indexOf('/', end + 1)) {
@@ -203,7 +203,7 @@ function layerTar(files: Files): Buffer {
   return Buffer.concat([...parts, tarEnd()])
 }
 
-function imageTar(
+function buildImageTar(
   layer: Buffer,
   name: string,
   platform: Platform,

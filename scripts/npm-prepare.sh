@@ -3,10 +3,12 @@
 set -eu
 cd "$(dirname "$0")/.."
 
-# To install from git, npm clones the repository, runs `npm install` in the clone (with _PACOTE_NO_PREPARE_ set), then
-# packs it, which runs this script again. npm 10 and 11 pass --global on to that inner install. Instead of installing
-# the dependencies, it replaces the directory that the package is about to be unpacked into with a link to the clone,
-# which is deleted afterwards. Put the directory back; build.sh installs the dependencies in the second run.
+# To install from git, npm clones the repository, runs `npm install` in the clone (with
+# _PACOTE_NO_PREPARE_ set), then packs the clone, which runs this script again. npm 10 and 11 pass
+# --global on to that inner install. As a result, the inner install does not install the
+# dependencies. Instead, it replaces the package's destination directory with a link to the clone,
+# and the clone is deleted afterwards. Restore the directory here; build.sh installs the
+# dependencies when this script runs the second time.
 target=${npm_config_global_prefix:-}/lib/node_modules/skein
 if [ -n "${_PACOTE_NO_PREPARE_:-}" ] && [ -L "$target" ] && [ "$target" -ef . ]; then
   rm "$target"

@@ -11,7 +11,8 @@
 set -eu
 cd "$(dirname "$0")/.."
 
-# npm puts node_modules/.bin first, and one package there has an unrelated tool named nft.
+# npm puts node_modules/.bin at the front of PATH, and one package there has an unrelated tool
+# named nft.
 PATH=$(printf '%s' "$PATH" | tr ':' '\n' | grep -v node_modules | tr '\n' ':')/usr/sbin:/sbin
 
 # A missing required package is an error. A missing optional package is only reported: whatever uses it is skipped or
@@ -49,8 +50,8 @@ case $required in
   *) recommend busybox busybox-static ;;
 esac
 
-# cluster-tests/guest uses the User-mode Linux package. It downloads and unpacks QEMU and its
-# kernel on its own.
+# The guest tests (cluster-tests/guest) need the User-mode Linux package. They download and unpack
+# QEMU and its kernel themselves.
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --bench ]; then
   recommend linux.uml user-mode-linux
   recommend ipvsadm ipvsadm

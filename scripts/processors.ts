@@ -18,7 +18,7 @@ export function isProcessor(name: string): name is Processor {
   return Object.hasOwn(PROCESSORS, name)
 }
 
-interface Lock {
+interface PackageLock {
   readonly packages: Readonly<
     Record<string, { readonly version: string; readonly integrity: string }>
   >
@@ -30,7 +30,7 @@ interface Lock {
  */
 export function modulesFor(processor: Processor): string {
   if (processor === process.arch) return join(ROOT, 'node_modules')
-  const lock = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')) as Lock
+  const lock = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')) as PackageLock
   const names = [`node-linux-${processor}`, `@koromix/koffi-linux-${processor}`]
   const locked = names.map((name) => {
     const path = `node_modules/${name}`

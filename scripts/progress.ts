@@ -15,11 +15,11 @@ export class Progress {
 
   /** Runs a step under a heading and prints how long it took. */
   async step<T>(title: string, work: () => Promise<T>): Promise<T> {
-    const seconds = this.#seconds(this.#started)
+    const seconds = this.#secondsSince(this.#started)
     this.#line(this.#paint('1;36', `\n== ${title}`) + this.#paint('2', `   (at ${seconds} s)`))
     const started = performance.now()
     const value = await work()
-    this.#line(this.#paint('32', `ok, ${this.#seconds(started)} s`))
+    this.#line(this.#paint('32', `ok, ${this.#secondsSince(started)} s`))
     return value
   }
 
@@ -51,7 +51,7 @@ export class Progress {
     return this.#colour ? `\u001B[${code}m${text}\u001B[0m` : text
   }
 
-  #seconds(since: number): string {
+  #secondsSince(since: number): string {
     return ((performance.now() - since) / 1000).toFixed(1)
   }
 }

@@ -10,10 +10,11 @@ if [ "$(uname -s)" != Linux ]; then
   exit 1
 fi
 
-# System packages come first, because the Node that npm installs needs one of them.
+# Install system packages first, because the Node binary that npm installs needs one of them.
 sh scripts/prepare.sh
 
-# npm writes .package-lock.json after each install, so a newer lock file means we must reinstall.
+# npm writes node_modules/.package-lock.json after each install. If package-lock.json is newer, we
+# must reinstall.
 if [ ! -x node_modules/.bin/node ] || [ package-lock.json -nt node_modules/.package-lock.json ]; then
   echo "skein: installing npm dependencies (including Node 26)"
   # Drop node_modules from PATH, or npm would run on the Node binary that it is about to replace.

@@ -191,10 +191,12 @@ interface TaskLine {
 }
 
 async function taskLines(daemon: Daemon): Promise<TaskLine[]> {
-  return jsonLines(await skeinOk(daemon, 'service', 'ps', '--no-trunc', '--format', 'json', 'web'))
+  return parseJsonLines(
+    await skeinOk(daemon, 'service', 'ps', '--no-trunc', '--format', 'json', 'web'),
+  )
 }
 
-async function requestThroughEach(daemons: readonly Daemon[], port: number): Promise<void> {
+async function requestThroughEachNode(daemons: readonly Daemon[], port: number): Promise<void> {
   for (const daemon of daemons) {
     const curl = `curl -s http://${daemon.host}:${port}/`
     progress.command(`for i in $(seq ${REQUESTS_PER_NODE}); do ${curl}; done`)
@@ -221,11 +223,11 @@ interface NodeLine {
 }
 
 async function nodeLines(daemon: Daemon): Promise<NodeLine[]> {
-  return jsonLines(await skeinOk(daemon, 'node', 'ls', '--format', 'json'))
+  return parseJsonLines(await skeinOk(daemon, 'node', 'ls', '--format', 'json'))
 }
 
 /** Parses the output of `--format json`, which is one object per line. */
-function jsonLines<T>(text: string): T[] {
+function parseJsonLines<T>(text: string): T[] {
   return text
     .split('\n')
     .filter(Boolean)
@@ -262,7 +264,7 @@ async function killLeader(daemons: readonly Daemon[], port: number): Promise<voi
   )
   await untilRunning(next, 3)
   progress.output(await runAndPrint(next, 'service', 'ps', 'web'))
-  await requestThroughEach(survivors, port)
+  await requestThroughEachNode(survivors, port)
 }
 
 async function printNextSteps(first: Daemon, port: number): Promise<void> {
@@ -319,7 +321,7 @@ async function main(): Promise<number> {
       createService(first, options.port),
     )
     await progress.step('Sending requests through each node', () =>
-      requestThroughEach(daemons, options.port),
+      requestThroughEachNode(daemons, options.port),
     )
     await progress.step('Killing the leader', () => killLeader(daemons, options.port))
     const dead = daemons.find((daemon) => !daemon.running)

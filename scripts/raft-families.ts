@@ -1,5 +1,5 @@
 /**
- * Checks that every bug family is covered by a test. The script injects each mutation from
+ * Checks that every family of Raft bugs is covered by a test. The script injects each mutation from
  * `src/raft/testing/families.ts` in turn and runs the test that should detect it.
  *
  *   node scripts/raft-families.ts [--only NAME,NAME] [--write]

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { replayScript, type CaseResult } from '../src/raft/testing/replay.ts'
 import { exitWithUsage, HELP, parseCommandLine } from './usage.ts'
 
-function report(file: string, { test, actual }: CaseResult): string {
+function formatFailure(file: string, { test, actual }: CaseResult): string {
   return [
     `${file}:${test.line}: ${test.command}`,
     '--- expected',
@@ -40,7 +40,7 @@ let failed = 0
 for (const file of files) {
   const results = replayScript(readFileSync(join(directory, file), 'utf8'))
   const failures = results.filter((result) => !result.passed)
-  for (const failure of failures) process.stdout.write(`${report(file, failure)}\n`)
+  for (const failure of failures) process.stdout.write(`${formatFailure(file, failure)}\n`)
   process.stdout.write(`${file}: ${results.length - failures.length} of ${results.length}\n`)
   passed += results.length - failures.length
   failed += failures.length
