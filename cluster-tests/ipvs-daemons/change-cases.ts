@@ -1,5 +1,6 @@
 /**
- * Changes that clients must not notice: replicas being added or removed, and daemons restarting.
+ * Cases for changes that clients must not notice: replicas being added or removed, and daemons
+ * restarting.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'

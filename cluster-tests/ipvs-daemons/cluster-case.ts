@@ -48,7 +48,8 @@ export function clientAddresses({ responses }: RequestResults): string[] {
 
 /**
  * Sends rounds of requests until one round is spread evenly over all replicas. No request may fail.
- * A round can be uneven when emulation stalls a host, which then correctly gets no new connections.
+ * A round can be uneven if the emulator stalls a host, because the balancer then correctly sends
+ * that host no new connections.
  */
 export async function requestUntilEven(
   namespace: string,
@@ -77,7 +78,7 @@ function isEven({ responses, sent }: RequestResults): boolean {
  * Waits until IPVS has counted at least `minimum` connections on one of a host's firewall-mark
  * services. IPVS updates its counters every two seconds.
  */
-export async function untilCounted(
+export async function untilConnectionsCounted(
   cluster: TestCluster,
   host: number,
   { minimum, family = 'ipv4' }: { readonly minimum: number; readonly family?: 'ipv4' | 'ipv6' },

@@ -1,4 +1,6 @@
-/** Faults that clients should barely notice: slow or broken links, and the loss of a host. */
+/**
+ * Cases for faults that clients should barely notice: slow or broken links, and the loss of a host.
+ */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Case } from '../ipvs/case.ts'
@@ -15,7 +17,10 @@ const LONG_TIMEOUT = { timeoutSeconds: 60 }
 /** The timeout of a client that would retry. */
 const SHORT_TIMEOUT = { timeoutSeconds: 5 }
 const LOADS_PER_HOST = 3
-/** A link is declared dead after 2 s, and a request in flight fails when its client times out. */
+/**
+ * Upper bound on how long requests may keep failing after a host dies. A link is declared dead
+ * after 2 s, and a request in flight fails when its client times out.
+ */
 const FAILOVER_MS_MAX = 20_000
 /** How long the load continues after a host dies. */
 const LOAD_AFTER_HOST_LOSS_MS = 30_000

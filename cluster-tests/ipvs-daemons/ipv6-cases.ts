@@ -8,7 +8,7 @@ import {
   clusterCase,
   replicaNames,
   clientAddresses,
-  untilCounted,
+  untilConnectionsCounted,
 } from './cluster-case.ts'
 import { sendRequests } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
@@ -37,7 +37,7 @@ export const IPV6_CASES: readonly Case[] = [
           [cluster.hosts.addresses6[CLIENT]],
           "replicas must see the client's address",
         )
-        await untilCounted(cluster, host, { minimum: REQUESTS_PER_HOST, family: 'ipv6' })
+        await untilConnectionsCounted(cluster, host, { minimum: REQUESTS_PER_HOST, family: 'ipv6' })
       }
       const [task] = await cluster.tasksOf('web')
       assert.ok(task)

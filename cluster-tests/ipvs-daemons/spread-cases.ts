@@ -12,7 +12,7 @@ import {
   replicaNames,
   clientAddresses,
   untilSpread,
-  untilCounted,
+  untilConnectionsCounted,
 } from './cluster-case.ts'
 import { sendRequests } from './requests.ts'
 import type { RequestResults } from './requests.ts'
@@ -72,7 +72,7 @@ export const BALANCING_CASES: readonly Case[] = [
             "replicas must see the client's address",
           )
         }
-        await untilCounted(cluster, host, { minimum: REQUESTS_PER_HOST })
+        await untilConnectionsCounted(cluster, host, { minimum: REQUESTS_PER_HOST })
       }
     },
   ),

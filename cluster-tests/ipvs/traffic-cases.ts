@@ -52,8 +52,10 @@ function publishedServer(
   return { id, protocol, address: '0.0.0.0', port: PUBLISHED_PORT, backends, ...overrides }
 }
 
-/** All replicas are local, so the dialer is never needed. */
-const USERSPACE = {
+/**
+ * Dependencies of the userspace balancer. All replicas are local, so the dialer is never needed.
+ */
+const USERSPACE_COMPONENTS = {
   clock: systemClock,
   random: systemRandom,
   log: silentLogger,
@@ -81,8 +83,8 @@ function repeatEach(count: number, responses: readonly string[]): string[] {
 }
 
 /**
- * The two nodes that all cases share, because building one takes longer than most cases. The first
- * is this process's namespace, so that the userspace balancer can run on it too.
+ * The two nodes that all cases share, because building a node takes longer than running most cases.
+ * The first node uses this process's namespace, so that the userspace balancer can run on it too.
  */
 const nodes: Promise<Topology>[] = []
 
@@ -90,7 +92,9 @@ function sharedNode(number: 0 | 1): Promise<Topology> {
   return (nodes[number] ??= Topology.start(number === 0 ? OWN_NAMESPACE : undefined))
 }
 
-/** Runs a case on a node that has no servers, and removes them afterwards. */
+/**
+ * Runs a case on a node that starts with no virtual servers, and removes any that the case added.
+ */
 async function withBalancer(
   { native }: CaseContext,
   run: (node: Topology, balancer: IpvsBalancer) => Promise<void>,
@@ -135,7 +139,8 @@ async function evenSpread(context: CaseContext): Promise<void> {
 }
 
 /**
- * The kernel updates its totals every two seconds. After that, the driver and ipvsadm must agree.
+ * Waits for the kernel to update its totals, which it does every two seconds, and checks that the
+ * driver and ipvsadm report the same values.
  */
 async function checkStatistics({ node }: Topology, balancer: IpvsBalancer): Promise<void> {
   const deadlineMs = performance.now() + 20_000
@@ -153,7 +158,10 @@ async function checkStatistics({ node }: Topology, balancer: IpvsBalancer): Prom
   }
 }
 
-/** Substitutes the client's first address, which the kernel picks as the source. */
+/**
+ * Replaces 10.1.0.2 in the responses with the client's first address, which the kernel picks as the
+ * source.
+ */
 function withClientSource(responses: readonly string[]): string[] {
   return responses.map((text) => text.replace('10.1.0.2', CLIENT_ADDRESSES[0] ?? ''))
 }
@@ -301,9 +309,9 @@ async function ipv6(context: CaseContext): Promise<void> {
   })
 }
 
-async function layers(context: CaseContext): Promise<void> {
+async function layeredBalancer(context: CaseContext): Promise<void> {
   await withBalancer(context, async (node, kernel) => {
-    const userspace = UserspaceBalancer.create(USERSPACE, { dialTimeoutMs: 500 })
+    const userspace = UserspaceBalancer.create(USERSPACE_COMPONENTS, { dialTimeoutMs: 500 })
     const layered = new LayeredBalancer({ kernel, userspace, log: silentLogger })
     const send = (peer: Peer, host: string): Promise<string> =>
       peer.request({ type: 'get', host, port: PUBLISHED_PORT })
@@ -357,6 +365,6 @@ export const TRAFFIC_CASES: readonly Case[] = [
   { title: 'virtual addresses and published ports work over IPv6', run: ipv6 },
   {
     title: 'userspace serves loopback and whatever the kernel rejects, and keeps its connections',
-    run: layers,
+    run: layeredBalancer,
   },
 ]
