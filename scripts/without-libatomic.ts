@@ -1,7 +1,7 @@
 /**
  * Removes the Node binary's dependency on libatomic, which few systems have installed. Node uses
- * only one of its functions, `__atomic_compare_exchange`, and always on 8 bytes. This module
- * patches an implementation into the unused end of the binary's last code page.
+ * only one libatomic function, `__atomic_compare_exchange`, and always on 8-byte values. This
+ * module patches an implementation into the unused end of the binary's last code page.
  */
 const [LOAD, DYNAMIC] = [1, 2]
 const EXECUTABLE = 1
@@ -93,13 +93,13 @@ export function removeLibatomic(elf: Buffer): void {
       entries.find((item) => item.tag === tag),
       `entry ${tag}`,
     ).value
-  const text = (offset: number): string => {
+  const stringAt = (offset: number): string => {
     const from = fileOffset(value(STRTAB)) + offset
     return elf.toString('latin1', from, elf.indexOf(0, from))
   }
-  const library = (name: string): (typeof entries)[number] =>
+  const findLibraryEntry = (name: string): (typeof entries)[number] =>
     required(
-      entries.find((item) => item.tag === NEEDED && text(item.value) === name),
+      entries.find((item) => item.tag === NEEDED && stringAt(item.value) === name),
       name,
     )
 
@@ -108,11 +108,11 @@ export function removeLibatomic(elf: Buffer): void {
     segments.find((item) => item.type === LOAD && (item.flags & EXECUTABLE) !== 0),
     'code',
   )
-  const free = Math.ceil((code.offset + code.size) / 16) * 16
-  const isFree = elf.subarray(free, free + body.length).every((byte) => byte === 0)
-  if (!isFree || (free % 4096) + body.length > 4096)
+  const freeOffset = Math.ceil((code.offset + code.size) / 16) * 16
+  const isFree = elf.subarray(freeOffset, freeOffset + body.length).every((byte) => byte === 0)
+  if (!isFree || (freeOffset % 4096) + body.length > 4096)
     throw new Error('no space for the function after the code segment')
-  body.copy(elf, free)
+  body.copy(elf, freeOffset)
 
   // Replace the symbol lookup with a relocation to the function's address.
   const first = fileOffset(value(JMPREL))
@@ -123,19 +123,19 @@ export function removeLibatomic(elf: Buffer): void {
   const call = required(
     relocations.find((at) => {
       const symbol = fileOffset(value(SYMTAB)) + elf.readUInt32LE(at + 12) * 24
-      return text(elf.readUInt32LE(symbol)) === '__atomic_compare_exchange'
+      return stringAt(elf.readUInt32LE(symbol)) === '__atomic_compare_exchange'
     }),
     '__atomic_compare_exchange',
   )
   elf.writeBigUInt64LE(relative, call + 8)
-  elf.writeBigUInt64LE(BigInt(free - code.offset + code.address), call + 16)
+  elf.writeBigUInt64LE(BigInt(freeOffset - code.offset + code.address), call + 16)
 
-  // Point the library entry and its version requirement at libc, which is needed anyway.
-  const atomic = library('libatomic.so.1')
-  elf.writeBigUInt64LE(BigInt(library('libc.so.6').value), atomic.at + 8)
+  // Redirect libatomic's entry and its version requirement to libc, which is needed anyway.
+  const atomic = findLibraryEntry('libatomic.so.1')
+  elf.writeBigUInt64LE(BigInt(findLibraryEntry('libc.so.6').value), atomic.at + 8)
   const findVersionNeed = (name: string): number => {
     let at = fileOffset(value(VERNEED))
-    while (text(elf.readUInt32LE(at + 4)) !== name) {
+    while (stringAt(elf.readUInt32LE(at + 4)) !== name) {
       const next = elf.readUInt32LE(at + 12)
       if (next === 0) throw new Error(`versions of ${name}: not found`)
       at += next

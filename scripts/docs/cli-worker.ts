@@ -6,7 +6,7 @@ let runs = 0
 let output = { stdout: '', stderr: '' }
 
 for (const name of ['stdout', 'stderr'] as const) {
-  // Every run adds its own error listener.
+  // Lift the listener limit, because every run adds its own error listener.
   process[name].setMaxListeners(0)
   process[name].write = (chunk: string | Uint8Array): boolean => {
     output[name] += Buffer.from(chunk).toString()
@@ -18,10 +18,11 @@ async function run(args: readonly string[]): Promise<void> {
   output = { stdout: '', stderr: '' }
   process.argv = [node, main, ...args]
   runs += 1
-  // The query makes Node evaluate the entry module again. The modules it imports stay loaded.
+  // The query string makes Node evaluate the entry module again. The modules that it imports stay
+  // loaded.
   await import(`${pathToFileURL(main).href}?run=${runs}`)
   process.send?.({ code: process.exitCode, ...output })
 }
 
-// A rejection ends the process, and the session reports it.
+// An unhandled rejection ends this process, and the session reports the exit.
 process.on('message', (args: readonly string[]) => void run(args))
