@@ -125,7 +125,7 @@ testRejection('the 257th one-time token', /the limit of 256 unused/, () =>
   exceedLimit(256, () => sendRaw(['POST /skein/swarm/join-tokens', { Role: 'worker' }])),
 )
 
-testRejection('the 1,001st blob without a manifest', /1000 blobs wait/, async () => {
+testRejection('the 1,001st blob without a manifest', /1000 blobs are waiting/, async () => {
   const headers = { Authorization: `Bearer ${await skeinOk(daemon, 'registry', 'password')}` }
   return exceedLimit(1_000, async (index) => {
     const body = json(index)
@@ -149,7 +149,7 @@ async function exec(options: object): Promise<string> {
 
 // The user is only looked up when the exec starts. An exec that fails at that point must not count
 // towards the limit.
-testRejection('the 1,001st exec process (long)', /1000 programs run/, async () => {
+testRejection('the 1,001st exec process (long)', /the limit of 1000 running exec processes/, async () => {
   const Cmd = ['sleep', '3600']
   const failed = await exec({ Cmd, User: 'unknown' })
   return failed.includes(' 200 ') ? failed : exceedLimit(1_000, () => exec({ Cmd }))

@@ -26,7 +26,7 @@ class AuditingReplica extends Replica {
 
   request(
     actions: readonly Action[],
-    { format = 2, requestId = `request-${(this.#requests += 1)}`, origin = ANN } = {},
+    { format = 2, requestId = `audited-${(this.#requests += 1)}`, origin = ANN } = {},
   ): TransactionResult {
     return this.feed(encodeTransaction({ requestId, at: AT, actions, origin }, { format }))
   }
