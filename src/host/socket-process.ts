@@ -1,6 +1,6 @@
 /** Finds the process that owns a socket by searching `/proc`. */
 import { readdir, readlink } from 'node:fs/promises'
-import { systemCode } from '../base/storage-error.ts'
+import { systemErrorCode } from '../base/storage-error.ts'
 
 /**
  * Returns the owner's PID, checking `likelyPid` first, or undefined if no visible process owns it.
@@ -28,7 +28,7 @@ export async function ignoreProcErrors<T>(reading: Promise<T>): Promise<T | unde
   try {
     return await reading
   } catch (error) {
-    if (systemCode(error) === undefined) throw error
+    if (systemErrorCode(error) === undefined) throw error
     return undefined
   }
 }

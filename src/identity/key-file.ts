@@ -1,14 +1,14 @@
 /** Reads small private files, such as keys. `base/durable-file.ts` writes them. */
 import { readFile } from 'node:fs/promises'
 import { SwarmError } from '../base/errors.ts'
-import { systemCode } from '../base/storage-error.ts'
+import { systemErrorCode } from '../base/storage-error.ts'
 
 /** Returns undefined if the file does not exist. @throws INTERNAL */
 export async function readPrivateFile(path: string): Promise<Uint8Array | undefined> {
   try {
     return new Uint8Array(await readFile(path))
   } catch (error) {
-    if (systemCode(error) === 'ENOENT') return undefined
+    if (systemErrorCode(error) === 'ENOENT') return undefined
     throw new SwarmError('INTERNAL', `cannot read file ${path}`, { cause: error })
   }
 }

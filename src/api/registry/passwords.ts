@@ -12,7 +12,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { asStorageError, systemCode } from '../../base/storage-error.ts'
+import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 
 const FILE_NAME = 'registry-passwords.json'
 const VERSION = 1
@@ -50,7 +50,7 @@ export class RegistryPasswords {
     try {
       text = await readFile(path, 'utf8')
     } catch (error) {
-      if (systemCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
+      if (systemErrorCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
       return new RegistryPasswords(random, path, new Map())
     }
     try {

@@ -8,7 +8,7 @@ import type { IncomingMessage } from 'node:http'
 import { AssertionError } from '../../base/assert.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
-import { systemCode } from '../../base/storage-error.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
 import { HttpServer } from '../http/http-server.ts'
 import type { RegistryEndpoint } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
@@ -125,7 +125,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       this.#components.log.info({ address: this.address }, 'registry is listening')
     } catch (error) {
       await server.close()
-      const isInUse = systemCode(error) === 'EADDRINUSE'
+      const isInUse = systemErrorCode(error) === 'EADDRINUSE'
       this.#reportProblem(isInUse ? 'the address is in use by another program' : errorText(error))
     }
   }

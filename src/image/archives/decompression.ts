@@ -11,7 +11,7 @@ import { pipeline } from 'node:stream/promises'
 import { constants, createGunzip, createZstdDecompress } from 'node:zlib'
 import type { Transform } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
-import { systemCode } from '../../base/storage-error.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
 import { decodeWithTool } from './tool-decoder.ts'
 import type { ToolFormat } from './tool-decoder.ts'
 
@@ -115,7 +115,7 @@ async function* decodeWithZlib(
     for await (const chunk of decoder) yield chunk as Uint8Array
     await piping
   } catch (error) {
-    const code = systemCode(error)
+    const code = systemErrorCode(error)
     if (code === undefined || !/^(Z_|ZSTD_)/.test(code)) throw error
     throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${format} data is damaged`, {
       cause: error,

@@ -19,7 +19,7 @@ import { DiskReserve } from './disk-reserve.ts'
 import { digestHex, digestFromHex, isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { syncPath } from '../../base/durable-file.ts'
-import { asStorageError, systemCode } from '../../base/storage-error.ts'
+import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { writeAt } from './write-at.ts'
 
 /** Largest blob that is read into memory: manifests, indexes, configs (Docker's limit is 4 MiB). */
@@ -202,7 +202,7 @@ export class ContentStore {
   }
 
   #readError(digest: Digest, error: unknown): SwarmError {
-    if (systemCode(error) !== 'ENOENT') return asStorageError(`blob ${digest}`, error)
+    if (systemErrorCode(error) !== 'ENOENT') return asStorageError(`blob ${digest}`, error)
     this.#sizes.delete(digest)
     return blobNotFound(digest)
   }

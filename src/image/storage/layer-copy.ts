@@ -12,7 +12,7 @@ import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, rm } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
 import { runCommand } from '../../host/run-command.ts'
-import { systemCode } from '../../base/storage-error.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
 import type { LayerCopier } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../unpack/whiteout-names.ts'
@@ -113,7 +113,7 @@ async function lstatIfExists(path: Buffer): Promise<Stats | undefined> {
   try {
     return await lstat(path)
   } catch (error) {
-    if (systemCode(error) === 'ENOENT') return undefined
+    if (systemErrorCode(error) === 'ENOENT') return undefined
     throw error
   }
 }

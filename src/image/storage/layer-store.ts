@@ -20,7 +20,7 @@ import type { Random } from '../../base/random.ts'
 import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
-import { asStorageError, systemCode } from '../../base/storage-error.ts'
+import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
 import { SingleFlight } from '../single-flight.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
@@ -227,7 +227,7 @@ export class LayerStore {
     try {
       await rename(`${this.#directory}/${digestHex(diffId)}`, trash)
     } catch (error) {
-      if (systemCode(error) === 'ENOENT') return
+      if (systemErrorCode(error) === 'ENOENT') return
       throw asStorageError(`layer ${diffId}`, error)
     }
     await rm(trash, { recursive: true, force: true })
@@ -257,7 +257,7 @@ export class LayerStore {
     try {
       text = await readFile(`${this.#directory}/${digestHex(diffId)}/${MARKER_NAME}`, 'utf8')
     } catch (error) {
-      if (systemCode(error) === 'ENOENT') return undefined
+      if (systemErrorCode(error) === 'ENOENT') return undefined
       throw asStorageError(`layer ${diffId}`, error)
     }
     const marker = markerSchema.safeParse(tryParseJson(text))
@@ -313,7 +313,7 @@ export class LayerStore {
       await rename(directory, `${this.#directory}/${digestHex(diffId)}`)
     } catch (error) {
       // An aborted unpack and its retry can race. Both produce the same layer.
-      const code = systemCode(error)
+      const code = systemErrorCode(error)
       if (code !== 'ENOTEMPTY' && code !== 'EEXIST') throw error
       if (!this.has(diffId)) throw new SwarmError('INTERNAL', `layer ${diffId}: unknown directory`)
     }

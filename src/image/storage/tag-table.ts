@@ -21,7 +21,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { asStorageError, systemCode } from '../../base/storage-error.ts'
+import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 
 /** An image, and the generation of the name that refers to it. */
 export interface TagTarget {
@@ -86,7 +86,7 @@ export class TagTable {
     try {
       text = await readFile(`${directory}/${FILE_NAME}`, 'utf8')
     } catch (error) {
-      if (systemCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
+      if (systemErrorCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
       return new TagTable(directory, { version: VERSION, images: [], tags: {} })
     }
     try {

@@ -9,7 +9,7 @@ import { flushCompileCache } from 'node:module'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
-import { asStorageError, systemCode } from '../../base/storage-error.ts'
+import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { changeRoot, syncFileSystem } from '../../host/system-calls.ts'
 import { hashUnpackedLayer } from '../chunks/index-builder.ts'
 import { encodeIndex, tarSizeBytes } from '../chunks/layer-index.ts'
@@ -88,7 +88,7 @@ function sync(root: string): void {
 
 function failureReport(error: unknown): UnpackReport {
   if (isSwarmError(error)) return { type: 'failed', code: error.code, message: error.message }
-  if (ARCHIVE_ERRORS.has(systemCode(error) ?? '')) {
+  if (ARCHIVE_ERRORS.has(systemErrorCode(error) ?? '')) {
     return { type: 'failed', code: 'INVALID_ARGUMENT', message: errorText(error) }
   }
   const storageError = asStorageError('layer', error)

@@ -5,7 +5,7 @@ import * as fc from 'fast-check'
 import { isSwarmError } from '../../base/errors.ts'
 import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
-import { systemCode } from '../../base/storage-error.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
 import type { TarEntry, TarEntryType } from '../../formats/tar/tar-header.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 import { LayerWriter } from './layer-writer.ts'
@@ -42,7 +42,7 @@ async function apply(
       if (item.type === 'file') await writer.write(Buffer.from('evil'))
       await writer.end()
     } catch (error) {
-      if (!isSwarmError(error) && systemCode(error) === undefined) throw error
+      if (!isSwarmError(error) && systemErrorCode(error) === undefined) throw error
     }
   }
   await writer.finish()

@@ -16,7 +16,7 @@ import { closeSync, constants, openSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
 import type { Directory, FileLocation } from '../../host/files/rooted-files.ts'
-import { systemCode } from '../../base/storage-error.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
 import { makeNode, setXattr } from '../../host/system-calls.ts'
 import { TreeWriter, findEntry, isWithin } from '../../host/files/tree-writer.ts'
 import type { FileWithContent } from '../chunks/index-builder.ts'
@@ -269,14 +269,14 @@ function assertPathLength(path: string): void {
 }
 
 function isUnsupported(error: unknown): boolean {
-  return ['ENOTSUP', 'EOPNOTSUPP', 'EPERM'].includes(systemCode(error) ?? '')
+  return ['ENOTSUP', 'EOPNOTSUPP', 'EPERM'].includes(systemErrorCode(error) ?? '')
 }
 
 /**
  * Whether an attribute did not fit. Many filesystems allow only a few KiB of attributes per file.
  */
 function isTooLarge(error: unknown): boolean {
-  return ['ENOSPC', 'E2BIG'].includes(systemCode(error) ?? '')
+  return ['ENOSPC', 'E2BIG'].includes(systemErrorCode(error) ?? '')
 }
 
 function isWhiteout(stat: Stats | undefined): boolean {

@@ -11,7 +11,7 @@
  */
 import { readdir, rm } from 'node:fs/promises'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
-import { systemCode } from '../../../base/storage-error.ts'
+import { systemErrorCode } from '../../../base/storage-error.ts'
 import { digestHex, digestFromHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
@@ -284,7 +284,7 @@ async function listDirectory(directory: string): Promise<readonly string[]> {
   try {
     return await readdir(directory)
   } catch (error) {
-    if (systemCode(error) === 'ENOENT') return []
+    if (systemErrorCode(error) === 'ENOENT') return []
     throw error
   }
 }

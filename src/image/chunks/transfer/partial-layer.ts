@@ -4,7 +4,7 @@
  */
 import { mkdir, readFile, rm } from 'node:fs/promises'
 import { writeFileDurably } from '../../../base/durable-file.ts'
-import { systemCode } from '../../../base/storage-error.ts'
+import { systemErrorCode } from '../../../base/storage-error.ts'
 import { sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
@@ -188,7 +188,7 @@ async function readStoredIndex(directory: string): Promise<Uint8Array | undefine
   try {
     return await readFile(`${directory}/index`)
   } catch (error) {
-    if (systemCode(error) === 'ENOENT') return undefined
+    if (systemErrorCode(error) === 'ENOENT') return undefined
     throw error
   }
 }
