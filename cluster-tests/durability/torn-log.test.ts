@@ -36,7 +36,7 @@ async function assertReportsCorruption(
   t.regex(info, /Swarm: error/)
   t.regex(info, /Error: .*corrupt; see docs\/guides\/troubleshooting\.md/)
   const rejected = await skein(victim, 'node', 'ls')
-  t.regex(rejected.stderr, /damaged|STORAGE_CORRUPT/)
+  t.regex(rejected.stderr, /stored data is corrupt/)
 }
 
 test.serial(
