@@ -149,11 +149,15 @@ async function exec(options: object): Promise<string> {
 
 // The user is only looked up when the exec starts. An exec that fails at that point must not count
 // towards the limit.
-testRejection('the 1,001st exec process (long)', /the limit of 1000 running exec processes/, async () => {
-  const Cmd = ['sleep', '3600']
-  const failed = await exec({ Cmd, User: 'unknown' })
-  return failed.includes(' 200 ') ? failed : exceedLimit(1_000, () => exec({ Cmd }))
-})
+testRejection(
+  'the 1,001st exec process (long)',
+  /the limit of 1000 running exec processes/,
+  async () => {
+    const Cmd = ['sleep', '3600']
+    const failed = await exec({ Cmd, User: 'unknown' })
+    return failed.includes(' 200 ') ? failed : exceedLimit(1_000, () => exec({ Cmd }))
+  },
+)
 
 test.serial('a --tail larger than the log returns every line', async (t) => {
   limitResources(FILL_CPU_SECONDS)

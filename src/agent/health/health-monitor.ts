@@ -246,7 +246,7 @@ function describeClosedPorts(ports: TaskStatus['ports'], missing: readonly Serve
     const target = ports?.find(({ hostPort }) => hostPort === port)?.targetPort
     return `port ${port} ($SKEIN_PORT_${target})`
   })
-  return `nothing listens on ${names.join(', ')}: tasks of this node share its network`
+  return `nothing listens on ${names.join(', ')}: tasks here share the host's network and must use that port`
 }
 
 /**

@@ -25,7 +25,7 @@ test('an SCTP port needs a kernel balancer, and userspace nodes produce a warnin
   })
   t.regex(error.message, /^port 9000\/sctp: no node/)
   t.deepEqual(sctpWarnings(createStore('nftables', 'userspace', 'ipvs'), SCTP), [
-    'port 9000/sctp: not served on host1, which use the userspace balancer',
+    'port 9000/sctp: not served on host1, where the userspace balancer is in use',
   ])
   t.regex(
     sctpWarnings(

@@ -33,6 +33,7 @@ export function sctpWarnings(store: StoreView, spec: ServiceSpec): readonly stri
     const names = userspaceNodes.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
     const more =
       userspaceNodes.length > NAMES_MAX ? ` and ${userspaceNodes.length - NAMES_MAX} more` : ''
-    return [`${port}: not served on ${names.join(', ')}${more}, which use the userspace balancer`]
+    const hosts = `${names.join(', ')}${more}`
+    return [`${port}: not served on ${hosts}, where the userspace balancer is in use`]
   })
 }

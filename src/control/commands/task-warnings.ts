@@ -69,7 +69,7 @@ function windowWarning(policy: TaskSpec['RestartPolicy'], available: Features): 
   const { MaxAttempts: attempts = 0, Window: window = 0 } = policy ?? {}
   if (attempts === 0 || window === 0 || initialRestarts(policy, available) !== undefined) return []
   const reason = available.restartWindow
-    ? `with more than ${WINDOW_ATTEMPTS_MAX} attempts`
+    ? `when more than ${WINDOW_ATTEMPTS_MAX} attempts are allowed`
     : untilUpgraded('restartWindow')
   return [`restart window: all restarts of a task count as attempts ${reason}`]
 }
@@ -85,7 +85,7 @@ export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   const unknown = Object.keys(options).filter((option) => !LOG_OPTIONS.has(option))
   return [
     ...unknown.map((option) => `log option ${option}: not supported`),
-    ...warnIf(Number.isNaN(maxLogBytes(driver)), 'log options max-size and max-file: not a size'),
+    ...warnIf(Number.isNaN(maxLogBytes(driver)), 'log option max-size or max-file is invalid'),
   ]
 }
 

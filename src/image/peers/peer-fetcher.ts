@@ -371,7 +371,7 @@ function unreachable(subject: string, failures: readonly unknown[]): SwarmError 
   const denial = failures.find((error) => isSwarmError(error, 'PERMISSION_DENIED'))
   const reason =
     denial === undefined
-      ? `not found, and ${failures.length} nodes did not respond`
+      ? `not found, and ${failures.length} of the nodes did not respond`
       : `denied by another node: ${errorText(denial)}`
   return new SwarmError('UNAVAILABLE', `${subject}: ${reason}`)
 }

@@ -274,9 +274,9 @@ function parseSummary(outcome: ChildOutcome, digest: Digest, isComplete: boolean
     throw new SwarmError(report.code, `layer ${digest}: ${report.message}`)
   }
   if (report !== undefined && isComplete) return report.summary
-  const args = outcome.errors.trim() === '' ? '' : `: ${outcome.errors.trim()}`
+  const detail = outcome.errors.trim() === '' ? '' : `: ${outcome.errors.trim()}`
   throw new SwarmError(
     'INTERNAL',
-    `layer ${digest}: unpacker exited (${outcome.exitStatus})${args}`,
+    `layer ${digest}: unpacker exited (${outcome.exitStatus})${detail}`,
   )
 }
