@@ -67,11 +67,11 @@ export const REQUESTS: LimitCases<ApiRequest> = {
   'a long service name': [() => service({ Name: text(64) }), /63 characters or fewer/],
   'a million replicas': [
     () => service({ Mode: { Replicated: { Replicas: 1e6 } } }),
-    /limit is 10000\b/,
+    /the limit of 10000\b/,
   ],
   'a million completions': [
     () => service({ Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1e6 } } }),
-    /limit is 10000\b/,
+    /the limit of 10000\b/,
   ],
   'a large secret': [() => secretOrConfig('secrets', 512_000), /less than 512000 bytes/],
   'a large config': [() => secretOrConfig('configs', 1_024_000), /less than 1024000 bytes/],
@@ -113,7 +113,7 @@ export const REQUESTS: LimitCases<ApiRequest> = {
   ],
   'an archive of 65 GiB': [
     () => load(Buffer.concat([extensionEntry('x', `20 size=${65 * 2 ** 30}\n`), LAYER])),
-    /more than 68719476736 bytes/,
+    /larger than 68719476736 bytes/,
   ],
   'directories 300 deep': [
     () => load(dockerArchive(['large:1'], [buildTar([{ path: `${'d/'.repeat(300)}f` }])])),
