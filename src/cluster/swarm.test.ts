@@ -17,7 +17,7 @@ import { pack } from '../store/codec.ts'
 import { LATEST_FORMAT } from '../store/format.ts'
 import { nodeDraft } from '../store/testing/fixtures.ts'
 import { Swarm } from './swarm.ts'
-import type { AttachedServices } from './swarm.ts'
+import type { AttachedServices } from './swarm-state.ts'
 
 const INIT = {
   listenAddress: '',

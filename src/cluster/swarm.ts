@@ -69,12 +69,7 @@ import {
   removeSwarmDirectory,
   writeRemovalReason,
 } from './swarm-directory.ts'
-
-/** The services that `daemon/` runs on a member, such as the agent and the network. */
-export interface AttachedServices {
-  /** `purge` is set when the node leaves: tasks are stopped and their data is removed. */
-  stop(options: { readonly purge: boolean }): Promise<void>
-}
+import type { ActiveMember, AttachedServices, Outage, State } from './swarm-state.ts'
 
 interface SwarmComponents<A extends AttachedServices> extends StartComponents {
   readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
@@ -94,30 +89,6 @@ interface SwarmOptions {
   /** A file that contains the unlock key. While it is missing, each retry checks for it again. */
   readonly unlockKeyFile?: string | undefined
 }
-
-interface ActiveMember<A extends AttachedServices> {
-  readonly member: SwarmMember
-  readonly attachment: A
-  readonly addresses: NodeAddresses
-}
-
-/** The state of a node that is a member but is not participating. */
-interface Outage<A extends AttachedServices> {
-  readonly nodeId: string
-  readonly failure: SwarmError
-  /**
-   * The failed member and its services. They keep running, cut off from the swarm, until they are
-   * replaced.
-   */
-  readonly stalled: ActiveMember<A> | undefined
-}
-
-type State<A extends AttachedServices> =
-  /** `reason` is set if the swarm removed this node. */
-  | { readonly type: 'inactive'; readonly reason?: string | undefined }
-  | { readonly type: 'pending' }
-  | ({ readonly type: 'active' } & ActiveMember<A>)
-  | ({ readonly type: 'error' } & Outage<A>)
 
 interface LeaveOptions {
   readonly force: boolean

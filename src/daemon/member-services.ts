@@ -16,7 +16,7 @@ import { freeBytes } from '../host/disk-space.ts'
 import { isIpv6Host } from '../host/host-addresses.ts'
 import type { NodeAddresses } from '../cluster/discovery/advertise.ts'
 import type { SwarmMember } from '../cluster/member.ts'
-import type { AttachedServices } from '../cluster/swarm.ts'
+import type { AttachedServices } from '../cluster/swarm-state.ts'
 import type { Images } from '../image/ports.ts'
 import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
 import { DrainBarrier } from '../network/drain/drain-barrier.ts'
@@ -89,6 +89,7 @@ export class MemberServices implements AttachedServices {
   ) {
     const { clock, random, log, executor, volumes, images, openPorts } = components
     const { nodeId, store, proposer, mesh } = member
+    const { dataDirectory } = options
     const shared = { store, proposer, clock, random, log }
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
@@ -109,17 +110,13 @@ export class MemberServices implements AttachedServices {
         decryptTaskSecret: (task, secret) => member.decryptTaskSecret(task, secret),
         credentialsOf: (task) => decodeRegistryAuth(member.credentialsOf(task) ?? ''),
       },
-      {
-        nodeId,
-        dataDirectory: options.dataDirectory,
-        resolver: async () => await this.#network?.resolver(),
-      },
+      { nodeId, dataDirectory, resolver: async () => await this.#network?.resolver() },
     )
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
     this.#imageReplicator = new ImageReplicator(
-      { ...shared, images, freeBytes: () => freeBytes(options.dataDirectory) },
+      { ...shared, images, freeBytes: () => freeBytes(dataDirectory) },
       nodeId,
     )
     const dialer = new StreamDialer((to, request, { signal }) =>

@@ -36,7 +36,7 @@ import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from '
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { readTcpStats, type TcpStats } from './transport/tcp-options.ts'
 import { type TunnelTransport, Tunnels } from './tunnel/tunnels.ts'
-import { peerSupports } from './links/peer-features.ts'
+import { shouldCompressFor } from './links/peer-features.ts'
 
 /** Size of the random value that distinguishes one start of a node from the next. */
 const INCARNATION_BYTES = 8
@@ -57,9 +57,6 @@ const PARALLEL_DIALS_MAX = 8
  * own backoff timer. Otherwise this node would do nothing but dial.
  */
 const EARLY_REDIAL_LINKS_MAX = 32
-
-/** Round-trip time above which compression is worth its CPU cost. */
-const COMPRESSION_RTT_MS = 50
 
 interface MeshComponents {
   readonly clock: Clock
@@ -504,14 +501,6 @@ class NodeMesh implements MeshHost {
     const reason = this.#links.has(nodeId) ? 'is currently unreachable' : 'is not a member'
     return new SwarmError('UNAVAILABLE', `node ${nodeId} ${reason}`)
   }
-}
-
-/**
- * Whether the member supports compression and is far enough away to benefit from it. Distant
- * members usually have low-bandwidth links. A link whose RTT is not known yet counts as distant.
- */
-function shouldCompressFor({ format, rttMs = COMPRESSION_RTT_MS }: Partial<Session> = {}): boolean {
-  return peerSupports(format, 'compressedFrames') && rttMs >= COMPRESSION_RTT_MS
 }
 
 function notMember(): SwarmError {

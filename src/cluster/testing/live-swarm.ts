@@ -18,7 +18,7 @@ import { nodeDraft } from '../../store/testing/fixtures.ts'
 import { currentCluster } from '../keys/cluster-keys.ts'
 import type { SwarmMember } from '../member.ts'
 import { Swarm } from '../swarm.ts'
-import type { AttachedServices } from '../swarm.ts'
+import type { AttachedServices } from '../swarm-state.ts'
 import { votersOf } from '../roles/votes.ts'
 
 const COMMON_OPTIONS = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const

@@ -47,9 +47,8 @@ export function assertValidIngress(store: StoreView, spec: NetworkSpec): void {
     throw new SwarmError('ALREADY_EXISTS', `ingress network (${existingId}) is already present`)
   }
   if (driverOf({ spec }) === 'overlay' && spec.Attachable !== true && spec.Internal !== true) return
-  const message =
-    `network ${spec.Name}: an ingress network must be an overlay, ` + 'not attachable or internal'
-  throw new SwarmError('INVALID_ARGUMENT', message)
+  const reason = 'an ingress network must be an overlay, not attachable or internal'
+  throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: ${reason}`)
 }
 
 /**

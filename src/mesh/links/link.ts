@@ -397,12 +397,8 @@ export class Link {
     const now = this.#components.clock.monotonicMs()
     for (const session of this.#sessions.values()) {
       const age = now - Math.max(session.upSinceMs, current.upSinceMs)
-      if (
-        session !== current &&
-        session.status === 'up' &&
-        session.idle &&
-        age > DUPLICATE_GRACE_MS
-      ) {
+      const isSuperseded = session !== current && session.status === 'up'
+      if (isSuperseded && session.idle && age > DUPLICATE_GRACE_MS) {
         session.close('closed', 'duplicate session')
       }
     }
@@ -434,10 +430,8 @@ export class Link {
     const now = this.#components.clock.monotonicMs()
     if (!this.#duplicates.record(incarnation, address, now)) return
     const places = this.#duplicates.duplicateAddresses(now)
-    this.#log.warn(
-      { places },
-      'two machines are running as this peer; its disk may have been cloned',
-    )
+    const message = 'two machines are running as this peer; its disk may have been cloned'
+    this.#log.warn({ places }, message)
     this.#events.onPathChange(this.state)
   }
 
@@ -467,11 +461,8 @@ export class Link {
     const reachable = now !== undefined
     const reachabilityChanged = reachable !== (before !== undefined)
     if (reachabilityChanged) this.#sinceMs = this.#components.clock.monotonicMs()
-    if (
-      reachabilityChanged ||
-      now?.via !== before?.via ||
-      now?.incarnation !== before?.incarnation
-    ) {
+    const pathChanged = now?.via !== before?.via || now?.incarnation !== before?.incarnation
+    if (reachabilityChanged || pathChanged) {
       this.#log.info({ reachable, via: now?.via, reason }, 'peer reachability changed')
       this.#events.onPathChange(this.state)
     }

@@ -12,10 +12,24 @@ const FIRST_FORMATS = {
   pacedHeartbeats: 2,
 } as const
 
+/** Round-trip time above which compression is worth its CPU cost. */
+const COMPRESSION_RTT_MS = 50
+
 /** A peer whose format is still unknown supports nothing. */
 export function peerSupports(
   format: number | undefined,
   feature: keyof typeof FIRST_FORMATS,
 ): boolean {
   return format !== undefined && format >= FIRST_FORMATS[feature]
+}
+
+/**
+ * Whether the member supports compression and is far enough away to benefit from it. Distant
+ * members usually have low-bandwidth links. A link whose RTT is not known yet counts as distant.
+ */
+export function shouldCompressFor({
+  format,
+  rttMs = COMPRESSION_RTT_MS,
+}: { readonly format?: number | undefined; readonly rttMs?: number | undefined } = {}): boolean {
+  return peerSupports(format, 'compressedFrames') && rttMs >= COMPRESSION_RTT_MS
 }

@@ -12,7 +12,6 @@ import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
-import { localKernelNames } from '../../host/kernel-names.ts'
 import { isSwarmEndpoint } from './local-network.ts'
 import type {
   AttachedContainer,
@@ -26,47 +25,27 @@ import type {
 } from './local-network.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { KnownNames } from '../dns/responder.ts'
-import type { NativeLoad } from '../../host/addon.ts'
-import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { chooseAddress } from './addresses.ts'
-import { LocalKernel, toUnavailable } from './local-kernel.ts'
-import type { LocalKernelComponents } from './local-kernel.ts'
+import { openDrivers } from './drivers.ts'
+import type { DriverComponents, Drivers, LocalNetworksOptions } from './drivers.ts'
+import { toUnavailable } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 import { NetworkRegistry, PREDEFINED_NETWORK } from './network-registry.ts'
 import { hostVethName, chooseDeviceName, withName } from './endpoints.ts'
 import type { OverlayDataPlane } from './endpoints.ts'
-import { PublishedPorts } from './published-ports.ts'
-import type { PublishedPortsComponents, PublishingContainer } from './published-ports.ts'
+import type { PublishingContainer } from './published-ports.ts'
 import { LocalResolvers } from './resolvers.ts'
 
 /** Interval between checks of the kernel state while there are containers. */
 const REPAIR_INTERVAL_MS = 60_000
 
-export interface LocalNetworksComponents
-  extends
-    Omit<PublishedPortsComponents, 'native'>,
-    Pick<LocalKernelComponents, 'enableForwarding'> {
-  readonly native: NativeLoad
+export interface LocalNetworksComponents extends DriverComponents {
   /** If omitted, containers cannot connect to swarm networks. */
   readonly overlays?: OverlayDataPlane
   /** Returns the swarm's address pools. */
   readonly swarmRanges: () => readonly string[]
-}
-
-interface LocalNetworksOptions {
-  readonly dataDirectory: string
-  /** Path of the host's network namespace. Defaults to this process's namespace. */
-  readonly netns?: string | undefined
-  /** Directory for namespace files. Defaults to `/run/netns`. */
-  readonly directory?: string | undefined
-}
-
-/** The components that program the kernel. */
-interface Drivers {
-  readonly kernel: LocalKernel
-  readonly ports: PublishedPorts
 }
 
 export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
@@ -465,23 +444,5 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       [...this.#containers.values()],
     )
     return swarm === undefined ? this.#names : withSwarmNames(this.#names, swarm, this.#containers)
-  }
-}
-
-async function openDrivers(
-  components: LocalNetworksComponents,
-  options: LocalNetworksOptions,
-): Promise<Drivers | string> {
-  const { native: load, ...shared } = components
-  if (load.type === 'absent') return load.reason
-  const { native } = load
-  const names = localKernelNames(options.dataDirectory)
-  try {
-    const kernel = await LocalKernel.open({ ...shared, native }, { ...options, names })
-    const portOptions = { table: names.balancerTable, netns: options.netns }
-    return { kernel, ports: new PublishedPorts({ ...shared, native }, portOptions) }
-  } catch (error) {
-    if (!isNetlinkError(error)) throw error
-    return errorText(error)
   }
 }

@@ -44,7 +44,7 @@ import type { Applied } from './log/proposals.ts'
 import { recover, type Recovered } from './recovery/recovery.ts'
 import { pickReloadable, applyReload, type ReloadableConfig } from './reloadable-config.ts'
 import { Restore, type RestoreOptions } from './recovery/restore.ts'
-import { notCaughtUpError, Staging } from './membership/staging.ts'
+import { notCaughtUpError, Staging, type AddVoterOptions } from './membership/staging.ts'
 import { prepareStart, type StartSettings } from './start.ts'
 import { submit, applyForwarded } from './log/submission.ts'
 import { hasNoReachableSuccessor, type MemberProgress } from './leadership/succession.ts'
@@ -73,17 +73,6 @@ export interface ReadOptions extends CallOptions {
   readonly consistency?: 'linearizable' | 'lease' | 'bounded' | 'stale'
   /** Maximum staleness of a `bounded` read. */
   readonly maxStalenessMs?: number
-}
-
-/** Options for `Raft.addVoter`. */
-export interface AddVoterOptions extends MembershipOptions {
-  /**
-   * Adds the server as a learner and promotes it once it has caught up. `observe` reports the
-   * progress.
-   */
-  readonly staging?: boolean
-  /** Adds the voter even if it is unreachable or far behind. It still counts towards the quorum. */
-  readonly force?: boolean
 }
 
 /** A member of a Raft cluster. `R` is the state machine's response type. */

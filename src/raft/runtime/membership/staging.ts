@@ -26,6 +26,17 @@ import type { CallOptions } from '../log/pending-calls.ts'
 import type { Configuration, ServerId } from '../ports.ts'
 import type { MemberProgress } from '../leadership/succession.ts'
 
+/** Options for `Raft.addVoter`. */
+export interface AddVoterOptions extends MembershipOptions {
+  /**
+   * Adds the server as a learner and promotes it once it has caught up. `observe` reports the
+   * progress.
+   */
+  readonly staging?: boolean
+  /** Adds the voter even if it is unreachable or far behind. It still counts towards the quorum. */
+  readonly force?: boolean
+}
+
 /** The subset of `Raft` that staging uses. */
 interface StagingMember {
   readonly role: Role

@@ -1,0 +1,47 @@
+/** Opens the components that program the kernel for node-local networks. */
+import { errorText } from '../../base/errors.ts'
+import type { NativeLoad } from '../../host/addon.ts'
+import { localKernelNames } from '../../host/kernel-names.ts'
+import { isNetlinkError } from '../netlink/netlink-error.ts'
+import { LocalKernel, type LocalKernelComponents } from './local-kernel.ts'
+import { PublishedPorts, type PublishedPortsComponents } from './published-ports.ts'
+
+export interface DriverComponents
+  extends
+    Omit<PublishedPortsComponents, 'native'>,
+    Pick<LocalKernelComponents, 'enableForwarding'> {
+  readonly native: NativeLoad
+}
+
+export interface LocalNetworksOptions {
+  readonly dataDirectory: string
+  /** Path of the host's network namespace. Defaults to this process's namespace. */
+  readonly netns?: string | undefined
+  /** Directory for namespace files. Defaults to `/run/netns`. */
+  readonly directory?: string | undefined
+}
+
+/** The components that program the kernel. */
+export interface Drivers {
+  readonly kernel: LocalKernel
+  readonly ports: PublishedPorts
+}
+
+/** Returns the drivers, or the reason why this node cannot create networks. */
+export async function openDrivers(
+  components: DriverComponents,
+  options: LocalNetworksOptions,
+): Promise<Drivers | string> {
+  const { native: load, ...shared } = components
+  if (load.type === 'absent') return load.reason
+  const { native } = load
+  const names = localKernelNames(options.dataDirectory)
+  try {
+    const kernel = await LocalKernel.open({ ...shared, native }, { ...options, names })
+    const portOptions = { table: names.balancerTable, netns: options.netns }
+    return { kernel, ports: new PublishedPorts({ ...shared, native }, portOptions) }
+  } catch (error) {
+    if (!isNetlinkError(error)) throw error
+    return errorText(error)
+  }
+}
