@@ -76,8 +76,12 @@ async function exchangeMarkers(t: ExecutionContext, swarm: HostSwarm, name: 'saf
   const [task, other] = await untilTaskPair(swarm, `on-${name}`)
   const [vip = ''] = resolve(task, `on-${name}`)
   t.is(resolve(task, `tasks.on-${name}`).length, 2)
-  for (let count = 0; count < REQUESTS; count += 1) t.true(sendText(task, vip, MARKERS[name]), vip)
-  t.true(sendText(other, addressOf(task), MARKERS[name]))
+  const address = addressOf(task)
+  for (let count = 0; count < REQUESTS; count += 1) {
+    t.true(sendText(task, vip, MARKERS[name]), vip)
+    // The balancer picks at random, so only direct requests are certain to cross between hosts.
+    t.true(sendText(other, address, MARKERS[name]), address)
+  }
   t.is(await sendDatagram(task, other, MARKERS[name]), MARKERS[name])
 }
 
