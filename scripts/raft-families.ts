@@ -13,8 +13,8 @@ import { fileURLToPath } from 'node:url'
 import {
   familiesPage,
   getMutant,
-  DETECTIONS,
-  type Detection,
+  MUTATION_CASES,
+  type MutationCase,
 } from '../src/raft/testing/families.ts'
 import { HELP, parseCommandLine } from './usage.ts'
 
@@ -23,7 +23,7 @@ const AVA = fileURLToPath(new URL('../node_modules/.bin/ava', import.meta.url))
 const PRELOAD = new URL('../src/raft/testing/preload-mutant.ts', import.meta.url).href
 const PAGE = new URL('../docs/internals/raft-bug-families.md', import.meta.url)
 
-/** Numbers of tests that passed and failed. */
+/** Counts of passed and failed tests. */
 interface Outcome {
   readonly passed: number
   readonly failed: number
@@ -47,8 +47,8 @@ function runTests(file: string, titles: readonly string[], mutant?: string): Out
 }
 
 /** Returns whether all the tests pass without any mutation. */
-function baselinePasses(detections: readonly Detection[]): boolean {
-  const byFile = Map.groupBy(detections, ({ file }) => file)
+function baselinePasses(cases: readonly MutationCase[]): boolean {
+  const byFile = Map.groupBy(cases, ({ file }) => file)
   for (const [file, tests] of byFile) {
     const titles = [...new Set(tests.map(({ title }) => title))]
     const { passed, failed } = runTests(file, titles)
@@ -59,19 +59,19 @@ function baselinePasses(detections: readonly Detection[]): boolean {
   return true
 }
 
-function isDetected(detection: Detection): boolean {
-  const { mutant, file, title } = detection
+function isDetected(testCase: MutationCase): boolean {
+  const { mutant, file, title } = testCase
   const { passed, failed } = runTests(file, [title], mutant)
   const detected = failed > 0 && passed === 0
   process.stdout.write(
-    `${getMutant(detection).family} ${mutant}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
+    `${getMutant(testCase).family} ${mutant}: ${detected ? 'detected' : 'NOT DETECTED'}\n`,
   )
   return detected
 }
 
 const names = values.only?.split(',')
-const detections = DETECTIONS.filter(({ mutant }) => names?.includes(mutant) ?? true)
-const detected = baselinePasses(detections) ? detections.filter(isDetected) : []
-process.stdout.write(`${detected.length} of ${detections.length} mutations detected\n`)
-if (detected.length < detections.length || detections.length === 0) process.exitCode = 1
+const cases = MUTATION_CASES.filter(({ mutant }) => names?.includes(mutant) ?? true)
+const detected = baselinePasses(cases) ? cases.filter(isDetected) : []
+process.stdout.write(`${detected.length} of ${cases.length} mutations detected\n`)
+if (detected.length < cases.length || cases.length === 0) process.exitCode = 1
 else if (values.write && names === undefined) writeFileSync(PAGE, familiesPage())

@@ -52,7 +52,7 @@ taskTest('an exit while the agent was down is reported with its code', async (t)
 })
 
 taskTest(
-  'after a reboot, an unobserved exit 0 completes a job but interrupts a service',
+  'after a reboot, a task that exited with 0 while the agent was down is complete if a job, otherwise shut down',
   async (t) => {
     const fixture = await suite.createFixture(t)
     const Command = ['sh', '-c', 'while [ ! -e /tmp/go ]; do sleep 0.05; done']
@@ -97,35 +97,38 @@ suite.containerTest(
   },
 )
 
-taskTest('chained restarts happen without a leader and are later reported in order', async (t) => {
-  const fixture = await suite.createFixture(t)
-  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
-  await fixture.cluster.untilState(id, 'running')
-  fixture.cluster.partitioned = true
-  let current = id
-  for (let round = 0; round < 3; round += 1) {
-    const directory = join(fixture.dataDirectory, 'tasks', current)
-    await until(() => existsSync(join(directory, 'started')), `attempt ${round} to start`)
+taskTest(
+  'a task is restarted repeatedly without a leader, and this is later reported in order',
+  async (t) => {
+    const fixture = await suite.createFixture(t)
+    const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
+    await fixture.cluster.untilState(id, 'running')
+    fixture.cluster.partitioned = true
+    let current = id
+    for (let round = 0; round < 3; round += 1) {
+      const directory = join(fixture.dataDirectory, 'tasks', current)
+      await until(() => existsSync(join(directory, 'started')), `attempt ${round} to start`)
+      await until(
+        () => fixture.agent.containerCounts().running === 1,
+        `attempt ${round} to be running`,
+      )
+      process.kill(Number(readFileSync(join(directory, 'pid'), 'utf8')), 'SIGKILL')
+      current = successorTaskId(current)
+    }
+    const last = join(fixture.dataDirectory, 'tasks', current, 'started')
+    await until(() => existsSync(last), 'the last successor to start')
+    t.is(fixture.cluster.store.list('tasks').length, 1)
+    fixture.cluster.partitioned = false
     await until(
-      () => fixture.agent.containerCounts().running === 1,
-      `attempt ${round} to be running`,
+      () => fixture.cluster.store.get('tasks', current) !== undefined,
+      'the restarts to be reported',
     )
-    process.kill(Number(readFileSync(join(directory, 'pid'), 'utf8')), 'SIGKILL')
-    current = successorTaskId(current)
-  }
-  const last = join(fixture.dataDirectory, 'tasks', current, 'started')
-  await until(() => existsSync(last), 'the last successor to start')
-  t.is(fixture.cluster.store.list('tasks').length, 1)
-  fixture.cluster.partitioned = false
-  await until(
-    () => fixture.cluster.store.get('tasks', current) !== undefined,
-    'the restarts to be reported',
-  )
-  const task = await fixture.cluster.untilState(current, 'running')
-  t.is(task.attempt, 3)
-  const states = fixture.cluster.store.list('tasks').map((entry) => entry.status.state)
-  t.deepEqual(states.toSorted(), ['failed', 'failed', 'failed', 'running'])
-})
+    const task = await fixture.cluster.untilState(current, 'running')
+    t.is(task.attempt, 3)
+    const states = fixture.cluster.store.list('tasks').map((entry) => entry.status.state)
+    t.deepEqual(states.toSorted(), ['failed', 'failed', 'failed', 'running'])
+  },
+)
 
 suite.containerTest(
   'a crash loop during a partition keeps only a few attempts on disk',
@@ -171,29 +174,32 @@ suite.containerTest(
   },
 )
 
-taskTest('a local successor survives a restart of the agent in a partition', async (t) => {
-  const fixture = await suite.createFixture(t)
-  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
-  const { status } = await fixture.cluster.untilState(id, 'running')
-  fixture.cluster.partitioned = true
-  process.kill(status.container?.pid ?? 0, 'SIGKILL')
-  const directory = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
-  await until(() => existsSync(join(directory, 'started')), 'successor')
-  await until(() => fixture.agent.containerCounts().running === 1, 'the successor to be running')
-  const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
-  await fixture.restart()
-  await until(() => fixture.agent.containerCounts().running === 1, 'adopted')
-  fixture.cluster.partitioned = false
-  await until(
-    () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
-    'the restart to be reported',
-  )
-  const task = await fixture.cluster.untilState(successorTaskId(id), 'running')
-  t.is(task.status.container?.pid, identity?.pid)
-  t.deepEqual(identifyProcess(identity?.pid ?? 0), identity)
-})
+taskTest(
+  'a locally started replacement task survives an agent restart during a partition',
+  async (t) => {
+    const fixture = await suite.createFixture(t)
+    const id = await fixture.run({ script: 'sleep 600', RestartPolicy: RESTART_IMMEDIATELY })
+    const { status } = await fixture.cluster.untilState(id, 'running')
+    fixture.cluster.partitioned = true
+    process.kill(status.container?.pid ?? 0, 'SIGKILL')
+    const directory = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
+    await until(() => existsSync(join(directory, 'started')), 'successor')
+    await until(() => fixture.agent.containerCounts().running === 1, 'the successor to be running')
+    const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
+    await fixture.restart()
+    await until(() => fixture.agent.containerCounts().running === 1, 'adopted')
+    fixture.cluster.partitioned = false
+    await until(
+      () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
+      'the restart to be reported',
+    )
+    const task = await fixture.cluster.untilState(successorTaskId(id), 'running')
+    t.is(task.status.container?.pid, identity?.pid)
+    t.deepEqual(identifyProcess(identity?.pid ?? 0), identity)
+  },
+)
 
-taskTest('a stale replica does not cause a task to be removed', async (t) => {
+taskTest('a stale copy of the store does not cause a task to be removed', async (t) => {
   const fixture = await suite.createFixture(t)
   const id = await fixture.run({ script: 'sleep 600' })
   const { status } = await fixture.cluster.untilState(id, 'running')
@@ -204,7 +210,7 @@ taskTest('a stale replica does not cause a task to be removed', async (t) => {
   const staleFixture = await suite.createFixture(t, staleCluster, fixture.dataDirectory)
   await until(() => staleFixture.agent.containerCounts().running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
-  // Once the replica has caught up with the task's record on disk and still lacks the task, the
+  // Once the stale store has caught up with the task's record on disk and still lacks the task, the
   // task is removed.
   while (staleCluster.store.index < fixture.cluster.store.index)
     staleCluster.store.skip(staleCluster.store.index + 1)

@@ -37,7 +37,7 @@ async function setUp(t: ExecutionContext) {
     executor: at(suite.executors, 0),
     containers: new AllContainers([taskContainers(() => fixture.agent.tasks())]),
     images: singleImageStore(buildTestImage(suite.rootfs)),
-    // Only standalone containers use the lifecycle.
+    // `lifecycle` is used only for standalone containers, so a stub is enough.
     lifecycle: {} as StandaloneContainers,
     seal: createOptionsCipher(COMPONENTS, directory),
   }
@@ -50,7 +50,7 @@ async function setUp(t: ExecutionContext) {
   const container = components.containers.find(id)
   /** Backs up the volume, and calls `whilePaused` while the backup has the container paused. */
   const backUp = async (whilePaused: () => Promise<unknown>): Promise<string> => {
-    const interrupted = {
+    const operationsWithHook = {
       isFrozen: operations.isFrozen.bind(operations),
       isPausedByUser: operations.isPausedByUser.bind(operations),
       async pauseTemporarily(): Promise<AsyncDisposable> {
@@ -60,7 +60,7 @@ async function setUp(t: ExecutionContext) {
       },
     }
     const files = new NodeVolumeFiles(
-      { ...components, volumes, operations: interrupted },
+      { ...components, volumes, operations: operationsWithHook },
       directory,
     )
     const { signal } = new AbortController()
@@ -88,7 +88,7 @@ test('overlapping backups keep the container paused until the last one ends', as
   t.false(await isFrozen())
 })
 
-test('a backup does not undo a user’s pause from before or during the backup', async (t) => {
+test('a container that a user paused before or during a backup stays paused', async (t) => {
   const { operations, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => t.true(await operations.setPaused(container, true)))
   t.true(await isFrozen())

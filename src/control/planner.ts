@@ -1,8 +1,8 @@
 /**
  * Runs all planners once over the dirty objects, in order: nodes, constraints, each service
  * (volumes, ports, tasks, update, history), and finally the scheduler for all pending tasks. A pass
- * is synchronous and deterministic: its actions depend only on the store, the observations and the
- * plan's context.
+ * is synchronous and deterministic: its actions depend only on the store, the leader's in-memory
+ * observed state (`Observations`) and the plan's context.
  */
 import type { Service } from '../store/tables/services.ts'
 import { enforceConstraints } from './scheduler/constraint-enforcer.ts'

@@ -11,8 +11,8 @@ import { runNft } from '../host/run-nft.ts'
 import type { Native } from '../host/addon.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { KernelRules } from './nft/kernel-rules.ts'
-import { removalScript, buildSetRules } from './nft/table-rules.ts'
-import type { SetRules } from './nft/table-rules.ts'
+import { removalScript, buildTypedRules } from './nft/table-rules.ts'
+import type { TypedRules } from './nft/table-rules.ts'
 import type { AddressFamily } from './ports.ts'
 
 /** The filter of one network namespace. Both methods throw UNAVAILABLE if `nft` is missing. */
@@ -58,7 +58,7 @@ export function forwardingFilter(native?: Native, netns?: string): ForwardingFil
   }
 }
 
-function buildRules(family: AddressFamily): SetRules<'routed'> {
+function buildRules(family: AddressFamily): TypedRules<'routed'> {
   const sets = { routed: { key: ['ifname'] } } as const
-  return buildSetRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
+  return buildTypedRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
 }

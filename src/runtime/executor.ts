@@ -127,7 +127,7 @@ export interface CheckResult {
 }
 
 /** A task's process as found on disk and in the kernel. */
-export type TaskPresence =
+export type ProcessState =
   | { readonly state: 'absent' }
   | { readonly state: 'created'; readonly pid: number }
   | { readonly state: 'running'; readonly pid: number; readonly ports?: TaskStatus['ports'] }
@@ -179,7 +179,7 @@ export interface Executor {
   /** Updates a running task's limits. Without this method, new limits apply from the next start. */
   updateLimits?(directory: string, limits: TaskLimits): Promise<void>
   /** Returns the task's current state. Used to adopt tasks after a daemon restart. */
-  inspect(directory: string): Promise<TaskPresence>
+  inspect(directory: string): Promise<ProcessState>
   /** Resolves when the task has exited. Supports concurrent callers. */
   wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit>
   /** Sends the stop signal, then SIGKILL after the grace period. Resolves once the task exits. */

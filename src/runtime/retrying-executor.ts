@@ -15,10 +15,10 @@ import type {
   TaskExit,
   TaskLimits,
   TaskPlan,
-  TaskPresence,
+  ProcessState,
 } from './executor.ts'
 
-/** Backoff between probes. A probe takes about a second on a small CPU. */
+/** Backoff between probes. A probe takes about a second on a slow CPU. */
 const PROBE_BACKOFF: BackoffOptions = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
 
 /** Probes the host and returns the best executor that works. */
@@ -124,7 +124,7 @@ class RetryingExecutor implements Executor, AsyncDisposable {
     await this.#delegate.updateLimits?.(directory, limits)
   }
 
-  inspect(directory: string): Promise<TaskPresence> {
+  inspect(directory: string): Promise<ProcessState> {
     return this.#delegate.inspect(directory)
   }
 

@@ -4,18 +4,18 @@
  * Changing either requires a new format. Each entry carries its format number and is always applied
  * by that format's rules, including in replays.
  *
- * A swarm starts with the newest format of the release that creates it. The format is raised by a
- * dedicated log entry (`raiseFormat`), and `cluster/upgrade/format-switch.ts` decides when to
- * propose that entry. Both that entry and the header of a snapshot name the oldest release that can
- * read what follows, so an older release can stop with a clear error. `features.ts` lists what each
- * format adds.
+ * A swarm starts with the newest format of the release that creates it. A dedicated log entry
+ * (`raiseFormat`) switches the swarm to a newer format, and `cluster/upgrade/format-switch.ts`
+ * decides when to propose that entry. Both that entry and the header of a snapshot name the oldest
+ * release that can read what follows, so an older release can stop with a clear error.
+ * `features.ts` lists what each format adds.
  */
 import { SwarmError } from '../base/errors.ts'
 
 /** The oldest release that reads each format, starting at format 1. */
 const RELEASES = ['0.1.0', '0.2.0', '0.3.0'] as const
 
-/** The format of a swarm that has never raised it. */
+/** The initial format version, which applies if the store does not record one. */
 export const FIRST_FORMAT = 1
 
 /** The newest format that this release reads and writes. */

@@ -9,22 +9,22 @@ import type { StoreView } from './view.ts'
  * The status of an image on a node, in ascending order of certainty: the node once had the image,
  * is fetching it, could not store it, or has it.
  */
-const HOLDINGS = ['former', 'fetching', 'rejected', 'present'] as const
+const IMAGE_STATUSES = ['former', 'fetching', 'rejected', 'present'] as const
 
-/** The status of an image on a node. See {@link HOLDINGS}. */
-export type Holding = (typeof HOLDINGS)[number]
+/** The status of an image on a node. See {@link IMAGE_STATUSES}. */
+export type ImageStatus = (typeof IMAGE_STATUSES)[number]
 
 /** Maps each image's {@link imageKey} to its status on each node, by node ID. */
-export type ImageHolders = ReadonlyMap<string, ReadonlyMap<string, Holding>>
+export type ImageHolders = ReadonlyMap<string, ReadonlyMap<string, ImageStatus>>
 
-const HOLDING_BY_COPY_STATE: Readonly<Record<CopyState, Holding>> = {
+const STATUS_BY_COPY_STATE: Readonly<Record<CopyState, ImageStatus>> = {
   wanted: 'fetching',
   present: 'present',
   full: 'rejected',
 }
 
 /** A task only becomes ready once its node has the image. */
-const HOLDING_BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
+const HOLDING_BY_TASK_STATE: Readonly<Partial<Record<TaskState, ImageStatus>>> = {
   assigned: 'fetching',
   accepted: 'fetching',
   preparing: 'fetching',
@@ -39,40 +39,40 @@ const HOLDING_BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
 
 /** Combines all sources: images that managers loaded, the images of tasks, and image copies. */
 export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolders {
-  const holders = new Map<string, Map<string, Holding>>()
+  const holders = new Map<string, Map<string, ImageStatus>>()
   /**
    * The same inner maps as in `holders`, cached by image reference because thousands of tasks may
    * share one reference.
    */
-  const byReference = new Map<string, Map<string, Holding>>()
-  const getOrCreateHoldings = (reference: string): Map<string, Holding> => {
+  const byReference = new Map<string, Map<string, ImageStatus>>()
+  const getOrCreateHoldings = (reference: string): Map<string, ImageStatus> => {
     const key = imageKey(reference)
-    const nodes = holders.get(key) ?? new Map<string, Holding>()
+    const nodes = holders.get(key) ?? new Map<string, ImageStatus>()
     holders.set(key, nodes)
     byReference.set(reference, nodes)
     return nodes
   }
-  const record = (reference: string, nodeId: string, holding: Holding): void => {
+  const record = (reference: string, nodeId: string, holding: ImageStatus): void => {
     if (store.get('nodes', nodeId) === undefined) return
     const nodes = byReference.get(reference) ?? getOrCreateHoldings(reference)
     const existing = nodes.get(nodeId)
     const isMoreCertain =
-      existing === undefined || HOLDINGS.indexOf(holding) > HOLDINGS.indexOf(existing)
+      existing === undefined || IMAGE_STATUSES.indexOf(holding) > IMAGE_STATUSES.indexOf(existing)
     if (isMoreCertain) nodes.set(nodeId, holding)
   }
   for (const { digest, nodeId } of store.list('imageNames')) record(digest, nodeId, 'present')
   for (const { image, nodeId, state } of store.list('imageCopies')) {
-    record(image, nodeId, HOLDING_BY_COPY_STATE[state])
+    record(image, nodeId, STATUS_BY_COPY_STATE[state])
   }
   for (const task of store.list('tasks')) {
-    const holding = holdingOf(task)
+    const holding = imageStatusOf(task)
     if (holding !== undefined) record(task.spec.ContainerSpec.Image, task.nodeId, holding)
   }
   return holders
 }
 
 /** Returns what a task's state implies about the image on its node. */
-function holdingOf({ status, desiredState }: Task): Holding | undefined {
+function imageStatusOf({ status, desiredState }: Task): ImageStatus | undefined {
   const holding = HOLDING_BY_TASK_STATE[status.state]
   const isAbandoned = holding === 'fetching' && compareTaskStates(desiredState, 'running') > 0
   return isAbandoned ? undefined : holding

@@ -1,7 +1,7 @@
 /**
  * Docker's JSON-lines progress streams for long operations. The HTTP status is sent only after the
- * first step, so an immediate failure gets an error status. A later failure is reported as a line
- * in the stream.
+ * first progress event, so an immediate failure gets an error status. A later failure is reported
+ * as a line in the stream.
  */
 import { PassThrough } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
@@ -18,19 +18,22 @@ export function errorLine(error: unknown): string {
   return jsonLine({ errorDetail: { message }, error: message })
 }
 
-/** Runs `operation` and streams its steps. @throws any error that occurs before the first step */
-export async function stepStream(
-  operation: (onStep: ProgressHandler) => Promise<void>,
+/**
+ * Runs `operation` and streams its progress events.
+ * @throws any error that occurs before the first event
+ */
+export async function progressStream(
+  operation: (onProgress: ProgressHandler) => Promise<void>,
 ): Promise<Reply> {
   const lines = new PassThrough()
   const started = Promise.withResolvers<void>()
-  const onStep: ProgressHandler = (step) => {
+  const onProgress: ProgressHandler = (event) => {
     started.resolve()
-    // Progress counts are only for display, so they can be dropped while a slow client catches up.
-    const isDroppable = step.progress !== undefined && lines.writableNeedDrain
-    if (!isDroppable && !lines.destroyed) lines.write(jsonLine(stepJson(step)))
+    // Byte counts are only for display, so they can be dropped while a slow client catches up.
+    const isDroppable = event.progress !== undefined && lines.writableNeedDrain
+    if (!isDroppable && !lines.destroyed) lines.write(jsonLine(eventJson(event)))
   }
-  const done = operation(onStep)
+  const done = operation(onProgress)
     .catch((error: unknown) => {
       started.reject(error)
       if (!lines.destroyed) lines.write(errorLine(error))
@@ -53,7 +56,7 @@ async function* linesUntilDone(
   await done
 }
 
-function stepJson({ status, id, progress, pushed }: TransferProgress): object {
+function eventJson({ status, id, progress, pushed }: TransferProgress): object {
   if (pushed !== undefined) {
     const { tag: Tag, digest: Digest, size: Size } = pushed
     return { progressDetail: {}, aux: { Tag, Digest, Size } }

@@ -17,7 +17,7 @@ import { flag, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { errorLine, jsonLine, stepStream } from '../http/progress-stream.ts'
+import { errorLine, jsonLine, progressStream } from '../http/progress-stream.ts'
 import type { ImageCommands, ImageDetails, ImageSummary } from '../../image/ports.ts'
 
 type RemovalResult = Awaited<ReturnType<ApiComponents['images']['remove']>>
@@ -196,7 +196,7 @@ export async function importImage(components: ApiComponents, request: ApiRequest
     )
   }
   const tar = request.body
-  return await stepStream(async (onStep) => {
+  return await progressStream(async (onStep) => {
     const { id, notes } = await requireImageCommands(components).import(tar, {
       name: targetName(request) || undefined,
       message: query.get('message') || undefined,

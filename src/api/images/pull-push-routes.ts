@@ -9,7 +9,7 @@ import { jsonBody, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { stepStream } from '../http/progress-stream.ts'
+import { progressStream } from '../http/progress-stream.ts'
 import { importImage } from './image-routes.ts'
 
 export function registryRoutes(components: ApiComponents): readonly Route[] {
@@ -31,7 +31,7 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
   const credentials = decodeRegistryAuth(request.registryAuth)
   const platform = query.get('platform') || undefined
   const registries = requireRegistries(components)
-  return await stepStream(async (onStep) => {
+  return await progressStream(async (onStep) => {
     const options = { onStep, signal, requester, credentials, platform }
     for (const status of await registries.pull(reference, options)) onStep({ status })
   })
@@ -51,7 +51,7 @@ async function push(components: ApiComponents, request: ApiRequest): Promise<Rep
   const reference = withTag(parameter(request, 'name'), query.get('tag') ?? '')
   const credentials = decodeRegistryAuth(request.registryAuth)
   const registries = requireRegistries(components)
-  return await stepStream((onStep) =>
+  return await progressStream((onStep) =>
     registries.push(reference, { onStep, signal, requester, credentials }),
   )
 }

@@ -3,16 +3,17 @@
  * a service permanently. Each image that a service needs is kept on {@link COPIES_MIN} nodes,
  * including {@link MANAGERS_MIN} managers, provided that enough nodes have space.
  *
- * Images that managers loaded or tasks fetched count as copies. The leader requests any missing
- * copies through rows in `imageCopies`, so nothing is written while there are enough copies.
- * Managers are preferred, because they are allowed to have every image anyway. Next come workers
- * that could run the service's tasks. Workers that the service's constraints exclude get an image
- * only if it would otherwise exist on a single node. Ties are broken by a hash of node and image
- * (rendezvous hashing), which spreads images evenly and makes every leader choose the same nodes.
+ * An image that was loaded on a manager or fetched for a task counts as a copy. The leader requests
+ * any missing copies through rows in `imageCopies`, so nothing is written while there are enough
+ * copies. Managers are preferred, because they are allowed to have every image anyway. Next come
+ * workers that could run the service's tasks. Workers that the service's constraints exclude get an
+ * image only if it would otherwise exist on a single node. Ties are broken by a hash of node and
+ * image (rendezvous hashing), which spreads images evenly and makes every leader choose the same
+ * nodes.
  */
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { imageHolders } from '../../store/image-holders.ts'
-import type { Holding, ImageHolders } from '../../store/image-holders.ts'
+import type { ImageStatus, ImageHolders } from '../../store/image-holders.ts'
 import { imageCopyId, imageKey } from '../../store/tables/image-copies.ts'
 import type { ImageCopy } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -37,7 +38,7 @@ export const REJECTIONS_MAX = 20
 
 /** The planner's inputs other than the store. */
 interface CopyContext {
-  /** Wall-clock time, because prefetched images expire on a date. */
+  /** Wall-clock time, because prefetched images have an absolute expiry time. */
   readonly wallMs: number
   /** Whether a node has been down for so long that its copies do not count. */
   readonly isLost: (nodeId: string) => boolean
@@ -78,8 +79,8 @@ function createAction(nodeId: string, image: string): Action {
 }
 
 /**
- * Returns the images of services, their rollback specs and tasks that should run, keyed by
- * {@link imageKey}.
+ * Returns the images used by services, by their rollback specs, or by tasks that should be running,
+ * keyed by {@link imageKey}.
  */
 function neededImages(store: Pick<StoreView, 'list'>): ReadonlyMap<string, NeededImage> {
   const needed = new Map<string, { readonly image: string; readonly templates: TaskSpec[] }>()
@@ -113,20 +114,20 @@ interface PlanningState {
 /** Chooses the additional nodes that should get a copy. */
 function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[] {
   const { nodes, holders } = state
-  const holdings = holders.get(imageKey(needed.image)) ?? new Map<string, Holding>()
-  const counted = countedNodes(state, holdings)
+  const byNode = holders.get(imageKey(needed.image)) ?? new Map<string, ImageStatus>()
+  const counted = countedNodes(state, byNode)
   const missing = COPIES_MIN - counted.length
   const missingManagers = MANAGERS_MIN - counted.filter(isManager).length
-  const hasSource = nodes.some((node) => isUp(node) && holdings.get(node.id) === 'present')
+  const hasSource = nodes.some((node) => isUp(node) && byNode.get(node.id) === 'present')
   if ((missing <= 0 && missingManagers <= 0) || !hasSource) return []
-  const rejections = [...holdings.values()].filter((holding) => holding === 'rejected').length
+  const rejections = [...byNode.values()].filter((status) => status === 'rejected').length
   if (rejections >= REJECTIONS_MAX) return []
   const candidates = nodes
     .filter(
-      (node) => (missing > 0 || isManager(node)) && isUp(node) && !hasOrIsFetching(holdings, node),
+      (node) => (missing > 0 || isManager(node)) && isUp(node) && !hasOrIsFetching(byNode, node),
     )
     .filter((node) => canReceive(state, node, needed))
-    .map((node) => ({ node, rank: sortKey(node, needed, holdings) }))
+    .map((node) => ({ node, rank: sortKey(node, needed, byNode) }))
     .toSorted((a, b) => (a.rank < b.rank ? -1 : 1))
     .map(({ node }) => node)
   const chosen = candidates.filter(isManager).slice(0, Math.max(0, missingManagers))
@@ -145,9 +146,9 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
  */
 function countedNodes(
   { nodes, context }: PlanningState,
-  holdings: ReadonlyMap<string, Holding>,
+  byNode: ReadonlyMap<string, ImageStatus>,
 ): readonly Node[] {
-  const all = nodes.filter((node) => hasOrIsFetching(holdings, node))
+  const all = nodes.filter((node) => hasOrIsFetching(byNode, node))
   const up = all.filter(isUp)
   return up.length < REDUNDANT_COPIES_MIN
     ? up
@@ -168,11 +169,15 @@ function canReceive(
 }
 
 /** Returns a sort key. Lower keys are preferred. */
-function sortKey(node: Node, needed: NeededImage, holdings: ReadonlyMap<string, Holding>): string {
+function sortKey(
+  node: Node,
+  needed: NeededImage,
+  byNode: ReadonlyMap<string, ImageStatus>,
+): string {
   const penalties = [
     !isManager(node) && !couldRun(node, needed),
-    holdings.get(node.id) === 'rejected',
-    holdings.get(node.id) !== 'former',
+    byNode.get(node.id) === 'rejected',
+    byNode.get(node.id) !== 'former',
     !isManager(node),
   ]
   return `${penalties.map(Number).join('')} ${imageCopyId(node.id, needed.image)}`
@@ -183,9 +188,9 @@ function couldRun(node: Node, { templates }: NeededImage): boolean {
   return templates.some(({ Placement }) => meetsConstraintExpressions(Placement?.Constraints, node))
 }
 
-function hasOrIsFetching(holdings: ReadonlyMap<string, Holding>, { id }: Node): boolean {
-  const holding = holdings.get(id)
-  return holding === 'present' || holding === 'fetching'
+function hasOrIsFetching(byNode: ReadonlyMap<string, ImageStatus>, { id }: Node): boolean {
+  const status = byNode.get(id)
+  return status === 'present' || status === 'fetching'
 }
 
 function isUp({ status }: Node): boolean {

@@ -9,7 +9,7 @@ import { AllContainers, taskContainers } from '../../containers/all-containers.t
 import { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
-import { createCallers, openToGroups } from '../adapters/access/callers.ts'
+import { createCallerIdentifier, grantSocketAccess } from '../adapters/access/callers.ts'
 import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
 import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
@@ -29,7 +29,7 @@ interface NodeComponents extends Cluster {
 export async function openApi(startup: Startup, node: NodeComponents): Promise<void> {
   const { options, base, started, refs } = startup
   const { host, engine, relayListener } = node
-  const callers = createCallers(host.native, options.socketPath)
+  const callers = createCallerIdentifier(host.native, options.socketPath)
   const shared = { ...buildApiComponents(startup, node), callers, keeper: host.keeperStatus }
 
   const registryEndpoint = await openRegistry(shared, options, node)
@@ -42,7 +42,7 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   started.use(relayListener)
 
   started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
-  if (callers !== undefined) await openToGroups(options.socketPath)
+  if (callers !== undefined) await grantSocketAccess(options.socketPath)
   if (options.dockerSocket === true) await openDockerSocket(base.log, options)
   engine.apiSocket.onListening()
 }

@@ -1,7 +1,7 @@
 /**
- * Tests that a store killed at any point of a load or fetch stays consistent and resumes its work.
- * `SKEIN_ROUNDS` sets the number of kills. The seed makes a run reproducible, apart from
- * differences in the machine's timing.
+ * Tests that the image store stays consistent and resumes its work if its process is killed at any
+ * point during a load or fetch. `SKEIN_ROUNDS` sets the number of kills. The seed makes a run
+ * reproducible, apart from differences in the machine's timing.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -28,7 +28,8 @@ const LIFETIME_GROWTH = 1.25
 const PROGRAM = fileURLToPath(new URL('../testing/run-until-killed.ts', import.meta.url))
 
 /**
- * Kills the program `lifetimeMs` after it is ready. Returns the bytes fetched if it finished first.
+ * Kills the program `lifetimeMs` after it is ready. Returns the number of bytes fetched if the
+ * program finished before it was killed.
  */
 async function runAndKill(
   args: readonly string[],
@@ -67,8 +68,8 @@ for (const action of ['load', 'fetch']) {
       )
       writeFileSync(`${path}/image.tar`, archive)
       {
-        await using seed = await open(`${path}/seed`)
-        await load(seed, archive)
+        await using source = await open(`${path}/seed`)
+        await load(source, archive)
       }
       let finished = 0
       let resumed = 0

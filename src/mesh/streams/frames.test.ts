@@ -64,7 +64,7 @@ test('frames round-trip however the bytes are split', (t) => {
   )
 })
 
-test('an oversized frame is rejected by its header, before its body arrives', (t) => {
+test('an oversized frame is rejected based on its header, before its body arrives', (t) => {
   const reader = new FrameReader(10)
   t.deepEqual(reader.push(encodeFrame(new Uint8Array(10))).length, 1)
   t.throws(() => reader.push(Uint8Array.of(0, 0, 0, 11)), { code: 'RESOURCE_EXHAUSTED' })
@@ -104,7 +104,7 @@ test('frames written in one turn are coalesced into one send', async (t) => {
   t.is(new FrameReader(10).push(fake.sent[0] ?? new Uint8Array(0)).length, 5)
 })
 
-test('a congested stream sends nothing, and sends the latest heartbeat first once it drains', async (t) => {
+test('nothing is sent while a stream is congested; once it drains, the latest heartbeat goes first', async (t) => {
   const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 100 })
   fake.writableNeedsDrain = true
@@ -126,7 +126,7 @@ test('a congested stream sends nothing, and sends the latest heartbeat first onc
   t.is(writer.queuedBytes, 0)
 })
 
-test('a long body is sent in parts, and a heartbeat can pass between them', async (t) => {
+test('a large message is sent in parts, and a heartbeat can be sent between them', async (t) => {
   const { fake, stream } = congestedStream()
   const writer = new FrameWriter(stream, { queueBytesMax: 10 * SEND_BYTES_MAX })
   const body = systemRandom.bytes(4 * SEND_BYTES_MAX)
@@ -149,7 +149,7 @@ test('a long body is sent in parts, and a heartbeat can pass between them', asyn
   t.is(reader.bufferedBytes, 0)
 })
 
-test('an oversized long body is rejected before it is complete', (t) => {
+test('an oversized multi-part message is rejected before it is complete', (t) => {
   const parts = encodeParts(new Uint8Array(3 * SEND_BYTES_MAX))
   const reader = new FrameReader(2 * SEND_BYTES_MAX)
   t.throws(() => parts.flatMap((part) => reader.push(part)), { code: 'RESOURCE_EXHAUSTED' })

@@ -1,7 +1,7 @@
 /**
- * The `network.programmed` method, which asks a node whether it has applied a store index to its
- * data plane. The request is `{ index }`. The node responds with its current index once it has
- * reached the requested one, or fails after a timeout. Any member may call the method. The mesh
+ * The `network.programmed` method, which asks a node whether its data plane has caught up to a
+ * given store index. The request is `{ index }`. The node responds with its current index once it
+ * has reached the requested one, or fails after a timeout. Any member may call the method. The mesh
  * authenticates the caller, but this module does not depend on the mesh.
  */
 import type { Clock } from '../../base/clock.ts'
@@ -12,7 +12,7 @@ import { deadline } from '../../base/deadline.ts'
 /** Name of the mesh method. */
 export const PROGRAMMED_METHOD = 'network.programmed'
 
-/** How long a request may wait for this node's replica and kernel. */
+/** How long a request may wait for this node to apply the entry and program the kernel. */
 export const RESPONSE_TIMEOUT_MS = 3_000
 
 /**
@@ -41,7 +41,10 @@ export class ProgressServer {
   readonly #localProgress: () => AppliedProgress | undefined
   #pendingRequests = 0
 
-  /** @param components `own` returns undefined until this node's network has started */
+  /**
+   * @param components `own` returns this node's progress, or undefined until its network has
+   * started
+   */
   constructor(components: {
     readonly clock: Clock
     readonly own: () => AppliedProgress | undefined
@@ -53,9 +56,9 @@ export class ProgressServer {
   /** @throws INVALID_ARGUMENT, UNAVAILABLE, RESOURCE_EXHAUSTED, TIMED_OUT, SHUTTING_DOWN */
   async handle(body: unknown): Promise<ProgressMessage> {
     const { index } = decodeProgressMessage(body)
-    const own = this.#localProgress()
-    if (own === undefined) throw new SwarmError('UNAVAILABLE', 'network: not started yet')
-    if (own.index >= index) return { index: own.index }
+    const progress = this.#localProgress()
+    if (progress === undefined) throw new SwarmError('UNAVAILABLE', 'network: not started yet')
+    if (progress.index >= index) return { index: progress.index }
     if (this.#pendingRequests >= PENDING_REQUESTS_MAX) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
@@ -69,8 +72,8 @@ export class ProgressServer {
       `network: applying entry ${index} to the balancers`,
     )
     try {
-      await own.waitForIndex(index, limit)
-      return { index: own.index }
+      await progress.waitForIndex(index, limit)
+      return { index: progress.index }
     } finally {
       this.#pendingRequests -= 1
     }

@@ -9,13 +9,13 @@
 import { isDeepStrictEqual } from 'node:util'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
-import type { DroppedTarget } from '../nftables/difference.ts'
+import type { FlushTarget } from '../nftables/difference.ts'
 import type { BalancerFailure, Scheduler, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../time-slices.ts'
-import { droppedFlows } from './dropped-flows.ts'
+import { flowsToFlush } from './dropped-flows.ts'
 import { buildPlacement, samePlacement } from './placement.ts'
-import type { Placement } from './placement.ts'
+import type { IpvsConfig } from './placement.ts'
 import type { TableService } from './table.ts'
 
 /** The effects of a change. */
@@ -25,14 +25,14 @@ export interface PlacementChange {
   /** Marks that were added or removed, or that now match different packets. */
   readonly marks: ReadonlySet<number>
   /** Flows to backends that were removed. */
-  readonly dropped: readonly DroppedTarget[]
+  readonly dropped: readonly FlushTarget[]
 }
 
 /** A {@link PlacementChange} under construction. */
 interface MutablePlacementChange extends PlacementChange {
   readonly services: Set<string>
   readonly marks: Set<number>
-  readonly dropped: DroppedTarget[]
+  readonly dropped: FlushTarget[]
 }
 
 /** The desired state of the kernel's IPVS table. */
@@ -41,11 +41,11 @@ export class DesiredPlacements {
   readonly #missingSchedulers: readonly Scheduler[]
   readonly #servers = new Map<string, VirtualServer>()
   /** The requested placement of each valid server, by ID. */
-  readonly #requested = new Map<string, Placement>()
+  readonly #requested = new Map<string, IpvsConfig>()
   /** IDs of the servers that claim each mark. More than one means a conflict. */
   readonly #claims = new Map<number, Set<string>>()
   /** The placement that owns each mark. */
-  readonly #owners = new Map<number, Placement>()
+  readonly #owners = new Map<number, IpvsConfig>()
   /** The services of the placements in `#owners`, by `serviceText`, each with its server's ID. */
   readonly #services = new Map<string, { readonly id: string; readonly service: TableService }>()
   /** Error messages for the servers that cannot be placed, by ID. */
@@ -63,7 +63,7 @@ export class DesiredPlacements {
   }
 
   /** Returns the placement that owns a mark. */
-  owner(mark: number): Placement | undefined {
+  owner(mark: number): IpvsConfig | undefined {
     return this.#owners.get(mark)
   }
 
@@ -124,7 +124,7 @@ export class DesiredPlacements {
     return affected
   }
 
-  #tryPlacement(server: VirtualServer): Placement | undefined {
+  #tryPlacement(server: VirtualServer): IpvsConfig | undefined {
     try {
       return buildPlacement(server, this.#missingSchedulers)
     } catch (error) {
@@ -134,7 +134,7 @@ export class DesiredPlacements {
     }
   }
 
-  #claim(placement: Placement, id: string): number {
+  #claim(placement: IpvsConfig, id: string): number {
     const { mark } = placement
     this.#requested.set(id, placement)
     const ids = this.#claims.get(mark)
@@ -162,13 +162,13 @@ export class DesiredPlacements {
     if (after === undefined) this.#owners.delete(mark)
     else this.#owners.set(mark, after)
     if (!isDeepStrictEqual(before?.marks ?? [], after?.marks ?? [])) affected.marks.add(mark)
-    if (before !== undefined) affected.dropped.push(...droppedFlows(before, after))
+    if (before !== undefined) affected.dropped.push(...flowsToFlush(before, after))
     this.#replaceService(before, after, affected)
   }
 
   #replaceService(
-    before: Placement | undefined,
-    after: Placement | undefined,
+    before: IpvsConfig | undefined,
+    after: IpvsConfig | undefined,
     { services }: MutablePlacementChange,
   ): void {
     if (before !== undefined) {

@@ -1,51 +1,51 @@
 /**
- * Pure functions that find the flows to flush: those to a removed backend, and connections that
- * were never answered by a lost backend (one whose node is unreachable).
+ * Pure functions that find the flows to flush: flows to a removed backend, and unanswered
+ * connections to a lost backend (one whose node is unreachable).
  *
- * IPVS reschedules a packet whose destination has been removed, but only if connection tracking no
- * longer knows the flow. Otherwise the packet is dropped, so the conntrack entry must be flushed.
+ * IPVS reschedules a packet whose destination has been removed, but only if connection tracking has
+ * no entry for the flow. Otherwise the packet is dropped, so the conntrack entry must be flushed.
  * TCP does not need this when a backend is removed, because its clients get a reset.
  *
  * When a client retransmits its first packet, IPVS reschedules the connection if its destination
- * has weight 0 (`expire_nodest_conn` with `conn_reuse_mode`, Linux 5.9). While conntrack knows the
- * connection, however, that packet is dropped and only the next retransmission is served, two or
- * four seconds later. Connections that were answered are left alone. UDP flows to a virtual address
- * stay with a lost destination until its node is marked down, because they have no packet that
- * starts a new connection. Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`,
+ * has weight 0 (`expire_nodest_conn` with `conn_reuse_mode`, Linux 5.9). While the conntrack entry
+ * exists, however, that packet is dropped and only the next retransmission is served, two or four
+ * seconds later. Connections that were answered are left alone. UDP flows to a virtual address stay
+ * with a lost destination until its node is marked down, because they have no packet that starts a
+ * new connection. Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`,
  * `ip_vs_conn_uses_old_conntrack`.
  */
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
-import type { DroppedTarget } from '../nftables/difference.ts'
+import type { FlushTarget } from '../nftables/difference.ts'
 import type { Frontend } from '../nftables/placement.ts'
 import { addressFamily } from '../ports.ts'
 import type { VirtualServer } from '../ports.ts'
-import type { Placement } from './placement.ts'
-import { destinationText } from './table.ts'
+import type { IpvsConfig } from './placement.ts'
+import { destinationId } from './table.ts'
 import type { TableDestination } from './table.ts'
 
-/** Returns the flows to flush when a server's placement changes. */
-export function droppedFlows(before: Placement, after: Placement | undefined): DroppedTarget[] {
+/** Returns the flows to flush when a virtual server's IPVS configuration changes. */
+export function flowsToFlush(before: IpvsConfig, after: IpvsConfig | undefined): FlushTarget[] {
   const frontend = toFrontend(before.server)
-  const dropped: DroppedTarget[] = []
+  const targets: FlushTarget[] = []
   const lostBefore = lostTargets(before)
   const lost = lostTargets(after)
-  for (const [text, { key }] of before.service.destinations) {
+  for (const [id, { key }] of before.service.destinations) {
     // Use the same address format as conntrack.
     const target = { ...key, address: canonicalAddress(key.address) }
-    const isKept = after?.service.destinations.has(text) === true
+    const isKept = after?.service.destinations.has(id) === true
     // For a removed backend, only UDP flows need flushing; see above.
-    if (!isKept && carriesUdp(frontend)) dropped.push({ frontend, target, reason: 'draining' })
-    if (lost.has(text) && !lostBefore.has(text)) dropped.push({ frontend, target, reason: 'lost' })
+    if (!isKept && carriesUdp(frontend)) targets.push({ frontend, target, reason: 'draining' })
+    if (lost.has(id) && !lostBefore.has(id)) targets.push({ frontend, target, reason: 'lost' })
   }
-  return dropped
+  return targets
 }
 
 /** Returns the destinations that get no new connections because their nodes are unreachable. */
-function lostTargets(placement: Placement | undefined): ReadonlySet<string> {
+function lostTargets(placement: IpvsConfig | undefined): ReadonlySet<string> {
   const backends = placement?.server.backends.filter(({ lost }) => lost === true) ?? []
-  const lost = new Set(backends.map(({ address, port }) => destinationText({ address, port })))
+  const lost = new Set(backends.map(({ address, port }) => destinationId({ address, port })))
   const draining = [...(placement?.service.destinations ?? [])].filter(isDraining)
-  return new Set(draining.flatMap(([text]) => (lost.has(text) ? [text] : [])))
+  return new Set(draining.flatMap(([id]) => (lost.has(id) ? [id] : [])))
 }
 
 function isDraining([, { options }]: readonly [string, TableDestination]): boolean {

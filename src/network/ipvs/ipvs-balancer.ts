@@ -24,7 +24,7 @@ import type { Native } from '../../host/addon.ts'
 import type { ServiceKey } from '../netlink/generic/ipvs.ts'
 import { serviceText } from '../netlink/generic/ipvs.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import type { DroppedTarget } from '../nftables/difference.ts'
+import type { FlushTarget } from '../nftables/difference.ts'
 import { flushFlows } from '../nftables/flows.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
 import type { Scheduler } from '../ports.ts'
@@ -96,7 +96,7 @@ export class IpvsBalancer implements LoadBalancer {
   /** Netlink socket for connection tracking. */
   readonly #conntrack: NetlinkSocket
   /** Flows waiting to be flushed. */
-  readonly #flowsToFlush: DroppedTarget[] = []
+  readonly #flowsToFlush: FlushTarget[] = []
   /** Whether `apply` has been called. Until then, the table holds an earlier run's state. */
   #hasApplied = false
 

@@ -12,8 +12,8 @@
  */
 import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
-import { buildSetRules } from '../nft/table-rules.ts'
-import type { SetRules } from '../nft/table-rules.ts'
+import { buildTypedRules } from '../nft/table-rules.ts'
+import type { TypedRules } from '../nft/table-rules.ts'
 import type { PacketMark } from './placement.ts'
 
 /**
@@ -66,8 +66,8 @@ ${rules}
   .join('\n')
 
 /** Returns the rules for a table with the given name. */
-export function markRules(name: string): SetRules<MarkMap> {
-  return buildSetRules({ family: 'inet', name }, { sets: MARK_MAPS, chains: CHAINS })
+export function markRules(name: string): TypedRules<MarkMap> {
+  return buildTypedRules({ family: 'inet', name }, { sets: MARK_MAPS, chains: CHAINS })
 }
 
 /** Returns the map and set elements that install a mark. */

@@ -50,7 +50,7 @@ export interface PacketMark {
 }
 
 /** The kernel state for one virtual server. */
-export interface Placement {
+export interface IpvsConfig {
   readonly server: VirtualServer
   readonly mark: number
   readonly service: TableService
@@ -67,7 +67,7 @@ type ServerFamily = 'ipv4' | 'ipv6'
 export function buildPlacement(
   server: VirtualServer,
   missing: readonly Scheduler[] = [],
-): Placement {
+): IpvsConfig {
   for (const backend of server.backends) checkBackend(server, backend)
   const mark = computeMark(server)
   const key = { type: 'mark', mark, family: serverFamily(server) } as const

@@ -1,6 +1,6 @@
 /**
  * Finds out which schedulers a kernel has, and picks substitutes for missing ones. Each scheduler
- * is a separate module, and kernels for small machines omit some. A substitute of the same kind
+ * is a separate module, and kernels for embedded devices omit some. A substitute of the same kind
  * (address hashing, least connections or round robin) is preferred, and then any other.
  */
 import { resolveFamily } from '../netlink/generic/generic.ts'
@@ -18,7 +18,10 @@ const KINDS: readonly (readonly Scheduler[])[] = [
   ['mh', 'sh', 'dh'],
 ]
 
-/** Mark of the probe services, which are created in a private namespace. */
+/**
+ * Firewall mark (fwmark) of the temporary IPVS services that are used to probe for schedulers.
+ * These services are created in a private namespace.
+ */
 const PROBE_MARK = 1
 
 /**

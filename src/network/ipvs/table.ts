@@ -26,7 +26,7 @@ export interface TableDestination {
   readonly options: DestinationOptions
 }
 
-/** A service with its destinations, keyed by {@link destinationText}. */
+/** A service with its destinations, keyed by {@link destinationId}. */
 export interface TableService {
   readonly key: ServiceKey
   readonly options: ServiceOptions
@@ -51,7 +51,7 @@ export function tableService(
   options: ServiceOptions,
   destinations: readonly TableDestination[],
 ): TableService {
-  const byText = new Map(destinations.map((each) => [destinationText(each.key), each]))
+  const byText = new Map(destinations.map((each) => [destinationId(each.key), each]))
   return { key, options, destinations: byText }
 }
 
@@ -60,7 +60,7 @@ export function buildTable(services: readonly TableService[]): Map<string, Table
 }
 
 /** Returns a unique string for a destination key, such as `10.32.1.7:8080`. */
-export function destinationText(key: DestinationKey): string {
+export function destinationId(key: DestinationKey): string {
   return endpointText(key.address, key.port)
 }
 

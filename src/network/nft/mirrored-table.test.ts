@@ -2,7 +2,7 @@
 import { kernelTest, openSocketIn } from '../netlink/testing/sandbox.ts'
 import { MirroredTable } from './mirrored-table.ts'
 import type { SetType } from './set-element.ts'
-import { buildSetRules } from './table-rules.ts'
+import { buildTypedRules } from './table-rules.ts'
 
 const SETS = {
   ranges: { key: ['address'], isInterval: true },
@@ -18,7 +18,7 @@ const CHAINS = `  chain filter {
 
 const TABLE = { family: 'ipv4', name: 'skein_test' } as const
 const rulesWith = (chains = CHAINS) =>
-  buildSetRules(TABLE, { sets: SETS, chains, addressType: 'ipv4_addr' })
+  buildTypedRules(TABLE, { sets: SETS, chains, addressType: 'ipv4_addr' })
 
 const range = (text: string) => ({ key: [text] })
 const member = (last: number) => ({ key: ['7', `10.0.0.${last}`] })

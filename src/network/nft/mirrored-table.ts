@@ -18,7 +18,7 @@ import { KernelRules } from './kernel-rules.ts'
 import type { NftTarget } from './kernel-rules.ts'
 import { formatElement, encodeElement } from './set-element.ts'
 import type { SetElement, SetType } from './set-element.ts'
-import type { SetRules } from './table-rules.ts'
+import type { TypedRules } from './table-rules.ts'
 
 /** Elements to compare or encode before yielding; one or two milliseconds of work. */
 const ELEMENTS_PER_SLICE = 150
@@ -50,14 +50,14 @@ interface SetDifference<Name extends string, T> {
 
 export class MirroredTable<Name extends string> {
   readonly #kernel: KernelRules
-  readonly #rules: SetRules<Name>
+  readonly #rules: TypedRules<Name>
   readonly #slices = new StepSlices(ELEMENTS_PER_SLICE)
   /** The desired elements of each set, keyed by their text. */
   readonly #desired: Map<Name, Map<string, SetElement>>
   /** Whether the kernel is believed to have the desired elements. */
   #isInSync = false
 
-  constructor(target: NftTarget, rules: SetRules<Name>) {
+  constructor(target: NftTarget, rules: TypedRules<Name>) {
     this.#kernel = new KernelRules(target, rules)
     this.#rules = rules
     this.#desired = new Map((Object.keys(rules.sets) as Name[]).map((name) => [name, new Map()]))

@@ -32,8 +32,8 @@ export interface TableRules {
   readonly ruleCount: number
 }
 
-/** Rules whose sets have known types. */
-export interface SetRules<Name extends string> extends TableRules {
+/** A table's rules, with the types of the sets that they use. */
+export interface TypedRules<Name extends string> extends TableRules {
   readonly sets: Readonly<Record<Name, SetType>>
   /**
    * Returns the script that replaces the table. `elements` supplies the text of each set's
@@ -43,7 +43,7 @@ export interface SetRules<Name extends string> extends TableRules {
 }
 
 /** Builds a table's rules from its sets and the text of its chains, which has one rule per line. */
-export function buildSetRules<Name extends string>(
+export function buildTypedRules<Name extends string>(
   table: ManagedTable,
   definition: {
     readonly sets: Readonly<Record<Name, SetType>>
@@ -51,7 +51,7 @@ export function buildSetRules<Name extends string>(
     /** The nft type of `address` fields. Only needed if a set has such a field. */
     readonly addressType?: string
   },
-): SetRules<Name> {
+): TypedRules<Name> {
   const { sets, chains, addressType = '' } = definition
   const names = Object.keys(sets) as Name[]
   const formatSet = (name: Name, elements = ''): string =>
@@ -85,7 +85,7 @@ export function rulesDigest(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, DIGEST_LENGTH)
 }
 
-/** Counts the rules in the text of sets and chains. */
+/** Counts the rules in nft source, ignoring set and chain declarations. */
 export function countRules(text: string): number {
   const statements = text
     .split(/[\n;]/)

@@ -35,7 +35,7 @@ import type {
 import { diffServers } from '../servers/server-change.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { diffPlacements, remainingFlush } from './difference.ts'
-import type { Change, DroppedTarget } from './difference.ts'
+import type { Change, FlushTarget } from './difference.ts'
 import { flushFlows } from './flows.ts'
 import { KernelTable } from './kernel-table.ts'
 import type { Placements, ReadPlacement } from './kernel-table.ts'
@@ -86,7 +86,7 @@ export class NftablesBalancer implements LoadBalancer {
   /** The kernel's current placements, if known. */
   #kernelPlacements: Placements | undefined
   /** Backends whose connections still have to be flushed, by key. */
-  readonly #pendingFlushes = new Map<string, DroppedTarget>()
+  readonly #pendingFlushes = new Map<string, FlushTarget>()
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
   #isClosed = false
@@ -312,7 +312,7 @@ export class NftablesBalancer implements LoadBalancer {
   }
 }
 
-function droppedKey({ frontend, target }: DroppedTarget): string {
+function droppedKey({ frontend, target }: FlushTarget): string {
   return `${formatFrontend(frontend)} ${formatTarget(target)}`
 }
 

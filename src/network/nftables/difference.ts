@@ -27,7 +27,7 @@ export type Element =
  * connections to flush: all of them for `removed`, UDP flows for `draining`, and UDP flows plus
  * unanswered connections for `lost`.
  */
-export interface DroppedTarget {
+export interface FlushTarget {
   readonly frontend: Frontend
   readonly target: Target
   readonly reason: 'removed' | 'draining' | 'lost'
@@ -38,7 +38,7 @@ export interface Change {
   readonly family: AddressFamily
   readonly removed: readonly Element[]
   readonly added: readonly Element[]
-  readonly dropped: readonly DroppedTarget[]
+  readonly dropped: readonly FlushTarget[]
 }
 
 /**
@@ -63,9 +63,9 @@ export function diffPlacements(
  * Returns the part of a pending flush that still applies, given the frontend's desired placement.
  */
 export function remainingFlush(
-  dropped: DroppedTarget,
+  dropped: FlushTarget,
   desired: Placement | undefined,
-): DroppedTarget | undefined {
+): FlushTarget | undefined {
   const text = formatTarget(dropped.target)
   const slots = [...(desired?.slots ?? [])].filter(([, target]) => formatTarget(target) === text)
   if (slots.some(([slot]) => slot < FIRST_DRAINING_SLOT)) return undefined
@@ -93,7 +93,7 @@ function isSameTarget(a: Target, b: Target): boolean {
   return a.port === b.port && a.address === b.address
 }
 
-function findDropped(before: Placement, after: Placement | undefined): DroppedTarget[] {
+function findDropped(before: Placement, after: Placement | undefined): FlushTarget[] {
   const { frontend } = before
   const context = {
     before,
@@ -102,7 +102,7 @@ function findDropped(before: Placement, after: Placement | undefined): DroppedTa
     serving: servingTargetKeys(after),
     lost: after?.lost ?? new Set(),
   }
-  const dropped = new Map<string, DroppedTarget>()
+  const dropped = new Map<string, FlushTarget>()
   for (const [slot, target] of before.slots) {
     const reason = flushReason({ slot, text: formatTarget(target) }, context)
     if (reason !== undefined) dropped.set(formatTarget(target), { frontend, target, reason })
@@ -120,7 +120,7 @@ function flushReason(
     readonly serving: ReadonlySet<string>
     readonly lost: ReadonlySet<string>
   },
-): DroppedTarget['reason'] | undefined {
+): FlushTarget['reason'] | undefined {
   const { before, wasServed, kept, serving, lost } = context
   if (serving.has(text)) return undefined
   if (!kept.has(text)) return 'removed'

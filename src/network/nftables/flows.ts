@@ -16,7 +16,7 @@ import {
 import type { Connection, ConnectionFilter } from '../netlink/netfilter/conntrack.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { AddressFamily } from '../ports.ts'
-import type { DroppedTarget } from './difference.ts'
+import type { FlushTarget } from './difference.ts'
 import { frontendFamily } from './placement.ts'
 
 /**
@@ -34,7 +34,7 @@ const CONNECTIONS_PER_SLICE = 200
  */
 export async function flushFlows(
   socket: NetlinkSocket,
-  dropped: readonly DroppedTarget[],
+  dropped: readonly FlushTarget[],
 ): Promise<number> {
   let count = 0
   const families = Map.groupBy(dropped, ({ frontend }) => frontendFamily(frontend))
@@ -45,7 +45,7 @@ export async function flushFlows(
 async function flushFamily(
   socket: NetlinkSocket,
   family: AddressFamily,
-  dropped: readonly DroppedTarget[],
+  dropped: readonly FlushTarget[],
 ): Promise<number> {
   const byAddress = Map.groupBy(dropped, ({ target }) => target.address)
   const isUnwanted = (connection: Connection): boolean =>
@@ -89,7 +89,7 @@ async function unwantedConnections(
  */
 function matchesDroppedTarget(
   connection: Connection,
-  { frontend, target, reason }: DroppedTarget,
+  { frontend, target, reason }: FlushTarget,
 ): boolean {
   const { original, reply, protocol } = connection
   if (reply.source !== target.address || !shouldFlush(connection, reason)) return false
@@ -106,8 +106,8 @@ function matchesDroppedTarget(
   )
 }
 
-/** Whether a connection must be flushed for this reason; see {@link DroppedTarget}. */
-function shouldFlush(connection: Connection, reason: DroppedTarget['reason']): boolean {
+/** Whether a connection must be flushed for this reason; see {@link FlushTarget}. */
+function shouldFlush(connection: Connection, reason: FlushTarget['reason']): boolean {
   switch (reason) {
     case 'removed':
       return true

@@ -6,7 +6,7 @@ import { array, assert as check, integer, property } from 'fast-check'
 import { at } from '../../base/assert.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 import { diffPlacements, remainingFlush } from './difference.ts'
-import type { DroppedTarget } from './difference.ts'
+import type { FlushTarget } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
 import { concatFields } from '../netlink/netfilter/nft-field.ts'
 import { maglevTable } from '../servers/maglev.ts'
@@ -164,10 +164,10 @@ test('a lost backend is flushed once, and only while another backend serves', (t
 test('a pending flush is cancelled when its target is added back', (t) => {
   const placement = (...backends: Backend[]) => compileServer(server({ backends })).placement
   const frontend = { kind: 'port', family: 'ipv4', protocol: 'tcp', port: 80 } as const
-  const dropped = (reason: DroppedTarget['reason']): DroppedTarget => {
+  const dropped = (reason: FlushTarget['reason']): FlushTarget => {
     return { frontend, target: { address: '10.32.0.1', port: 80 }, reason }
   }
-  const remaining = (reason: DroppedTarget['reason'], ...backends: Backend[]): string | undefined =>
+  const remaining = (reason: FlushTarget['reason'], ...backends: Backend[]): string | undefined =>
     remainingFlush(dropped(reason), placement(backend(0), ...backends))?.reason
   const draining = backend(1, { weight: 0 })
   for (const reason of ['removed', 'draining', 'lost'] as const) {

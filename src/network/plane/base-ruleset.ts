@@ -51,8 +51,8 @@
  */
 import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
-import { buildSetRules } from '../nft/table-rules.ts'
-import type { SetRules } from '../nft/table-rules.ts'
+import { buildTypedRules } from '../nft/table-rules.ts'
+import type { TypedRules } from '../nft/table-rules.ts'
 import { DATA_PLANE_SETS } from './plane-elements.ts'
 import type { IpFamily, SetName } from './plane-elements.ts'
 
@@ -63,10 +63,10 @@ import type { IpFamily, SetName } from './plane-elements.ts'
 const PEER_MAC_SUFFIX = '@ll,80,16'
 
 /** Builds the base ruleset of a node's table for one address family. */
-export function buildBaseRuleset(names: KernelNames, family: IpFamily): SetRules<SetName> {
+export function buildBaseRuleset(names: KernelNames, family: IpFamily): TypedRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
   const chains = buildChains(names, FAMILY_SYNTAX[family])
-  return buildSetRules(
+  return buildTypedRules(
     { family, name: names.table },
     { sets: DATA_PLANE_SETS, chains, addressType },
   )

@@ -1,6 +1,7 @@
 /**
- * Network namespaces for testing kernel drivers. A node forwards between clients and tasks, as the
- * data plane would. Replies pass through the node, so no masquerading is needed.
+ * Network namespaces for testing the in-kernel load-balancing drivers. A node forwards between
+ * clients and tasks, as the data plane would. Replies pass through the node, so no masquerading is
+ * needed.
  *
  *     client 10.9.0.2 ── 10.9.0.1 node 10.32.<n>.1 ── 10.32.<n>.2 task n
  *         fd09::2         fd09::1      fd32:<n>::1     fd32:<n>::2
@@ -66,14 +67,14 @@ export async function makeKernelTopology(native: Native, tasks: number): Promise
     driver: 'kernel',
     listenAddress: '0.0.0.0',
     clients: { ...netnsHost(client, '10.9.0.2'), dialAddress: NODE_ADDRESS },
-    neighbours: addNeighbours(client, '10.9.0.N/24', NODE_ADDRESS),
+    neighbours: addClientAddresses(client, '10.9.0.N/24', NODE_ADDRESS),
     backends,
     silentAddress: BLACK_HOLE.ipv4,
     ipv6: {
       driver: 'kernel',
       listenAddress: '::',
       clients: { ...netnsHost(client, 'fd09::2'), dialAddress: NODE_ADDRESS_6 },
-      neighbours: addNeighbours(client, 'fd09::N/64', NODE_ADDRESS_6),
+      neighbours: addClientAddresses(client, 'fd09::N/64', NODE_ADDRESS_6),
       backends: backends6,
       silentAddress: BLACK_HOLE.ipv6,
     },
@@ -125,7 +126,7 @@ class Namespaces {
 }
 
 /** Adds more addresses to the client, replacing the `N` in `prefix` with successive numbers. */
-function addNeighbours(client: string, prefix: string, dialAddress: string): ClientHost[] {
+function addClientAddresses(client: string, prefix: string, dialAddress: string): ClientHost[] {
   const nodad = prefix.includes(':') ? 'nodad' : ''
   return Array.from({ length: NEIGHBOURS }, (_, index) => {
     const cidr = prefix.replace('N', String(20 + index))

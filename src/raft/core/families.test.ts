@@ -6,7 +6,7 @@ import test from 'ava'
 import { seededRandom } from '../base/random.ts'
 import { ofType } from '../testing/core-messages.ts'
 import { EMPTY_SNAPSHOT, MemoryLog } from '../testing/memory-log.ts'
-import { normal, SAFE, TestGroup, TestMember, TEST_TICKS } from '../testing/test-member.ts'
+import { normalEntry, SAFE, TestGroup, TestMember, TEST_TICKS } from '../testing/test-member.ts'
 import type { PeerId, Snapshot, Term } from './log/entry.ts'
 import type { Message } from './message.ts'
 import { RaftCore } from './raft-core.ts'
@@ -53,7 +53,7 @@ test('a member stuck in a higher term recovers by responding to the stale leader
   group.heal()
   group.tick(4 * TEST_TICKS.electionTicks)
   t.is(group.leaders().length, 1)
-  leader.core.propose([normal()])
+  leader.core.propose([normalEntry()])
   group.settle()
   t.is(stuck.commit, group.member(group.leaders()[0] ?? 0).commit)
 })
@@ -74,7 +74,7 @@ test('a leader with one follower steps down so that the others can form a quorum
   const [leader] = group.leaders().filter((id) => id !== 1)
   t.truthy(leader)
   const { core, commit } = group.member(leader ?? 0)
-  core.propose([normal('on')])
+  core.propose([normalEntry('on')])
   group.settle()
   t.true(group.member(leader ?? 0).commit > commit)
 })
@@ -121,7 +121,7 @@ test('after a change enlarges the quorum, the old quorum can no longer commit', 
   leader.drain()
   t.deepEqual(leader.core.status().conf.voters, [1, 2, 3])
   const { commit } = leader
-  leader.core.propose([normal('alone')])
+  leader.core.propose([normalEntry('alone')])
   leader.drain()
   t.is(leader.commit, commit)
   group.heal()

@@ -1,7 +1,7 @@
 /** Timeouts on slow, lossy and metered links. */
 import test from 'ava'
 import { seededRandom } from '../base/random.ts'
-import { peerIds, normal, SAFE, TestGroup, TestMember } from '../testing/test-member.ts'
+import { peerIds, normalEntry, SAFE, TestGroup, TestMember } from '../testing/test-member.ts'
 import type { PeerId } from './log/entry.ts'
 import type { Message } from './message.ts'
 import type { PeerTiming } from './peer-timing.ts'
@@ -64,7 +64,7 @@ function runTenMinutes(extendTimeouts: boolean): {
   while (cluster.leader === undefined && cluster.now < 3_000) cluster.tick()
   const term = cluster.leader?.term ?? 0
   for (let second = 0; second < 600; second += 1) {
-    if (second % 20 === 0) cluster.leader?.core.propose([normal(`write ${second}`)])
+    if (second % 20 === 0) cluster.leader?.core.propose([normalEntry(`write ${second}`)])
     for (let tick = 0; tick < TICKS_PER_SECOND; tick += 1) cluster.tick()
   }
   const lastTerm = Math.max(...cluster.members.map((member) => member.term))
@@ -94,7 +94,7 @@ test('on a metered link, idle heartbeats are rare but writes are sent immediatel
   t.is(heartbeats.filter((to) => to === 3).length, 10)
   t.is(heartbeats.filter((to) => to === 2).length, 600)
   t.deepEqual(group.leaders(), [1], 'the silence should not trigger an election')
-  leader.core.propose([normal('now')])
+  leader.core.propose([normalEntry('now')])
   group.settle()
   t.is(group.member(3).applied.length, 2)
 })
@@ -152,7 +152,7 @@ test('on monitored links, an idle leader and its followers skip most ticks', (t)
   t.is(heartbeats, 2 * 3, 'each follower should still get a heartbeat every 20 seconds')
   t.true(wakeups < (3 * 600) / 8, `they woke up ${wakeups} times in 600 ticks`)
   t.deepEqual(group.leaders(), [1])
-  leader.core.propose([normal('now')])
+  leader.core.propose([normalEntry('now')])
   group.settle()
   t.is(group.member(3).applied.length, 2)
 })

@@ -5,7 +5,7 @@ import {
   LEASE,
   SAFE,
   entry,
-  normal,
+  normalEntry,
   TestGroup,
   TestMember,
   TEST_TICKS,
@@ -36,9 +36,9 @@ test('a leader that reaches only a bridge node yields to the connected majority'
   const [leader] = group.leaders().filter((id) => id !== 1)
   t.truthy(leader)
   const member = group.member(leader ?? 0)
-  member.core.propose([normal('on')])
+  member.core.propose([normalEntry('on')])
   group.settle()
-  t.deepEqual(member.applied.at(-1)?.data, normal('on').data)
+  t.deepEqual(member.applied.at(-1)?.data, normalEntry('on').data)
 })
 
 test('a leader without a quorum steps down', (t) => {
@@ -78,7 +78,7 @@ test('in-flight appends to a follower are limited by count and by bytes', (t) =>
   ] as const) {
     const group = TestGroup.of(3, options)
     const leader = group.elect(1)
-    for (let i = 0; i < 10; i += 1) leader.core.propose([normal('x'.repeat(30))])
+    for (let i = 0; i < 10; i += 1) leader.core.propose([normalEntry('x'.repeat(30))])
     const first = ofType(leader.drain(), 'app').filter(({ to }) => to === 2)
     t.is(first.length, sent)
     t.true(leader.core.progress().get(2)?.paused)
@@ -92,7 +92,7 @@ test('a follower whose in-flight appends were lost catches up after a heartbeat'
   const group = TestGroup.of(3, { maxInflightMessages: 2 })
   const leader = group.elect(1)
   group.isolate(3)
-  for (let i = 0; i < 5; i += 1) leader.core.propose([normal()])
+  for (let i = 0; i < 5; i += 1) leader.core.propose([normalEntry()])
   group.settle()
   group.heal()
   group.tick(2)
@@ -102,10 +102,10 @@ test('a follower whose in-flight appends were lost catches up after a heartbeat'
 test('proposals are dropped while too many bytes are uncommitted', (t) => {
   const group = TestGroup.of(3, { maxUncommittedBytes: 100 })
   const leader = group.elect(1)
-  const big = [normal('x'.repeat(200))]
+  const big = [normalEntry('x'.repeat(200))]
   t.is(leader.core.propose(big), 'ok')
   t.is(leader.core.propose(big), 'dropped')
-  t.is(leader.core.propose([normal()]), 'ok')
+  t.is(leader.core.propose([normalEntry()]), 'ok')
   group.settle()
   t.is(leader.core.propose(big), 'ok')
 })
@@ -134,7 +134,7 @@ test('entries that are temporarily unavailable are sent after the next heartbeat
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   group.isolate(2, 3)
-  leader.core.propose([normal('late')])
+  leader.core.propose([normalEntry('late')])
   group.settle()
   const entries = leader.log.entries.bind(leader.log)
   leader.core.reportUnreachable(2)
@@ -152,7 +152,7 @@ test('the same seed and input produce the same output', (t) => {
   const run = (): unknown => {
     const group = TestGroup.of(5, SAFE)
     group.tick(30)
-    for (const { core } of group.members.values()) core.propose([normal('x')])
+    for (const { core } of group.members.values()) core.propose([normalEntry('x')])
     return [group.settle(), [...group.members.values()].map(({ core }) => core.status())]
   }
   t.deepEqual(run(), run())
@@ -162,7 +162,7 @@ test('a follower forwards proposals unless forwarding is disabled', (t) => {
   for (const disableProposalForwarding of [false, true]) {
     const group = TestGroup.of(3, { disableProposalForwarding })
     const leader = group.elect(1)
-    const result = group.member(2).core.propose([normal('x')])
+    const result = group.member(2).core.propose([normalEntry('x')])
     group.settle()
     t.is(result, disableProposalForwarding ? 'dropped' : 'ok')
     t.is(leader.applied.length, disableProposalForwarding ? 1 : 2)

@@ -66,7 +66,8 @@ function adoptTerm(raft: Raft, message: Message): boolean {
   if (type === 'vote' || type === 'preVote') {
     if (ignoresVote(raft, message)) return false
   }
-  // A pre-vote and its grant carry a future term that no member has entered yet.
+  // Pre-vote requests and granted pre-vote responses carry a future term that no member has entered
+  // yet.
   if (type === 'preVote' || (type === 'preVoteResp' && !message.reject)) return true
   raft.emit({
     type: 'higherTerm',

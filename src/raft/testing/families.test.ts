@@ -3,12 +3,12 @@ import test from 'ava'
 import { BUG_FAMILIES, type BugFamily } from '../sim/mutants/bug-families.ts'
 import { identifiersIn, renameIdentifiers } from '../sim/mutants/code-location.ts'
 import { applyPatch } from '../sim/mutants/mutation-loader.ts'
-import { familiesPage, getMutant, ALL_MUTANTS, DETECTIONS } from './families.ts'
+import { familiesPage, getMutant, ALL_MUTANTS, MUTATION_CASES } from './families.ts'
 
 const read = (file: string): string => readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
 
 test('every bug family has a mutant and a test that detects it', (t) => {
-  const covered = new Set(DETECTIONS.map((detection) => getMutant(detection).family))
+  const covered = new Set(MUTATION_CASES.map((detection) => getMutant(detection).family))
   for (const family of Object.keys(BUG_FAMILIES)) t.true(covered.has(family as BugFamily), family)
 })
 
@@ -54,7 +54,7 @@ test('a replacement uses only identifiers that its pattern contains', (t) => {
 
 test('every test that is listed for a mutant exists', (t) => {
   const etcdScriptsTitle = "etcd's 383 cases in testdata pass byte for byte"
-  for (const { file, title } of DETECTIONS) {
+  for (const { file, title } of MUTATION_CASES) {
     const scriptName = title.replace(/^additional script: /, '').replaceAll(' ', '_')
     const isKnownTitle = read(file).includes(title) || title === etcdScriptsTitle
     t.true(

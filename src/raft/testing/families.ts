@@ -11,7 +11,7 @@ import { familyMutants } from './family-mutants.ts'
 import type { Mutant } from '../sim/mutants/mutant.ts'
 
 /** A mutant and the test that detects it. */
-export interface Detection {
+export interface MutationCase {
   readonly mutant: string
   /** The test file, relative to `src/raft`. */
   readonly file: string
@@ -211,7 +211,7 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
 }
 
 /** Every mutant with its test, sorted by family. */
-export const DETECTIONS: readonly Detection[] = Object.entries(DETECTED_BY)
+export const MUTATION_CASES: readonly MutationCase[] = Object.entries(DETECTED_BY)
   .flatMap(([file, titles]) =>
     Object.entries(titles).flatMap(([title, mutants]) =>
       mutants.map((mutant) => ({ mutant, file, title })),
@@ -220,13 +220,13 @@ export const DETECTIONS: readonly Detection[] = Object.entries(DETECTED_BY)
   .toSorted((a, b) => byFamily(getMutant(a), getMutant(b)))
 
 /** Returns the mutant of a detection. */
-export function getMutant({ mutant }: Detection): Mutant {
+export function getMutant({ mutant }: MutationCase): Mutant {
   return defined(findAnyMutant(mutant), `the mutant "${mutant}"`)
 }
 
 /** Generates `docs/internals/raft-bug-families.md`. */
 export function familiesPage(): string {
-  const rows = DETECTIONS.map((detection) => {
+  const rows = MUTATION_CASES.map((detection) => {
     const { family, name, description } = getMutant(detection)
     return `| \`${family}\` | \`${name}\`: ${description} | \`${detection.file}\`: ${detection.title} |`
   })

@@ -35,13 +35,13 @@ export const LEASE = { ...SAFE, readOnly: 'lease' } as const
 const MAX_ROUNDS = 1000
 
 /** Builds a normal entry to propose. */
-export function normal(text = ''): ProposedEntry {
+export function normalEntry(text = ''): ProposedEntry {
   return { type: 'normal', data: new TextEncoder().encode(text) }
 }
 
 /** Builds a normal entry with an index and term. */
 export function entry(index: number, term: Term, text = ''): Entry {
-  return { index, term, ...normal(text) }
+  return { index, term, ...normalEntry(text) }
 }
 
 /** Returns the IDs 1 to `size`. */

@@ -26,7 +26,7 @@ import type {
   TaskLimits,
   TaskNetworks,
   TaskPlan,
-  TaskPresence,
+  ProcessState,
 } from '../executor.ts'
 import { canReplaceMounts } from '../shared/replace-mount.ts'
 import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
@@ -169,7 +169,7 @@ export class OciExecutor implements Executor {
     await updateContainerLimits(runtime, new TaskFiles(directory), limits)
   }
 
-  async inspect(directory: string): Promise<TaskPresence> {
+  async inspect(directory: string): Promise<ProcessState> {
     const files = new TaskFiles(directory)
     const exit = await files.readExit()
     if (exit !== undefined) return { state: 'exited', exit }
@@ -345,7 +345,7 @@ export class OciExecutor implements Executor {
     return identity
   }
 
-  async #exitedPresence(files: TaskFiles): Promise<TaskPresence> {
+  async #exitedPresence(files: TaskFiles): Promise<ProcessState> {
     const exit = await readExitIfDead(files, this.#components.clock)
     return { state: 'exited', exit: exit ?? { exitCode: undefined, outOfMemory: false } }
   }

@@ -1,9 +1,9 @@
 /**
  * Keeps an image's environment from influencing the host's programs. nsenter, setsid and proot must
- * pass the task's environment into its root, but they run on the host's file system with the
- * daemon's privileges. Variables that make a program load or write files are therefore withheld
- * from these tools, and are set by the image's own `env` program inside the root. No host shell
- * sees the environment. Source: ld.so(8), "Secure-execution mode".
+ * pass the environment on to the task, but they run on the host's file system with the daemon's
+ * privileges. Variables that make a program load or write files are therefore withheld from these
+ * tools, and are set by the image's own `env` program inside the task's root file system. No host
+ * shell sees the environment. Source: ld.so(8), "Secure-execution mode".
  */
 import { SwarmError } from '../../base/errors.ts'
 import { findInRoot, ignoreUnresolved } from '../../host/files/rooted-files.ts'
@@ -26,8 +26,8 @@ interface GuestCommand {
 /** Rewrites a command so that its environment is safe to pass through the host's programs. */
 export function withSafeEnvironment({ argv, env }: GuestCommand): GuestCommand {
   if (!env.some(isWithheld)) return { argv, env }
-  // `env` may not be on the task's own PATH, so it is looked up on the default PATH, and the task's
-  // PATH is set inside the root along with the withheld variables.
+  // `env` may not be on the task's own PATH, so it is looked up on the default PATH. It then sets
+  // the task's PATH along with the withheld variables.
   const setInsideRoot = env.filter((entry) => isWithheld(entry) || entry.startsWith('PATH='))
   const safe = env.filter((entry) => !isWithheld(entry))
   return {

@@ -31,7 +31,7 @@ import { sortMounts, resolveSpecMounts } from '../shared/mounts.ts'
 import type { MountContext, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
-import type { CheckResult, Executor, TaskExit, TaskPlan, TaskPresence } from '../executor.ts'
+import type { CheckResult, Executor, TaskExit, TaskPlan, ProcessState } from '../executor.ts'
 import {
   isAlive,
   killOrphans,
@@ -190,7 +190,7 @@ export class ProcessExecutor implements Executor {
     )
   }
 
-  async inspect(directory: string): Promise<TaskPresence> {
+  async inspect(directory: string): Promise<ProcessState> {
     const files = new TaskFiles(directory)
     const exit = await files.readExit()
     if (exit !== undefined) return { state: 'exited', exit }

@@ -15,13 +15,13 @@ import { send } from '../../../api/testing/client.ts'
 import { startManagerFixture } from '../../../api/testing/manager-steps.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
-import { createCallers, openToGroups } from './callers.ts'
+import { createCallerIdentifier, grantSocketAccess } from './callers.ts'
 
 const native = loadNative()
 const missingAddon = native.type === 'absent' ? { need: 'addon', reason: native.reason } : undefined
 const rootTest = testUnless(firstMissing('root') ?? missingAddon)
 
-const [SKEIN, READERS, OLD, ANN] = [12_001, 12_002, 12_003, 12_010]
+const [SKEIN, READERS, SOCKET_GROUP, ANN] = [12_001, 12_002, 12_003, 12_010]
 const MARKER = 'correct-horse'
 
 /** A client script that sends one request and prints the status and body. */
@@ -51,7 +51,7 @@ async function createFixture(t: ExecutionContext): Promise<Fixture> {
   await writeFile(files.group, `skein:x:${SKEIN}:\nskein-readers:x:${READERS}:\n`)
   await chmod(directory, 0o755)
   const socketPath = join(directory, 'skein.sock')
-  const callers = createCallers(native, socketPath, files)
+  const callers = createCallerIdentifier(native, socketPath, files)
   const server = await createApiServer({ ...node.components, callers }, { socketPath })
   t.teardown(async () => {
     await server.close()
@@ -59,7 +59,7 @@ async function createFixture(t: ExecutionContext): Promise<Fixture> {
     await rm(directory, { recursive: true })
   })
   t.is((await stat(socketPath)).mode & 0o777, 0o660)
-  await openToGroups(socketPath, files)
+  await grantSocketAccess(socketPath, files)
   t.is((await stat(socketPath)).mode & 0o777, 0o666)
   const ContainerSpec = { Image: 'web:1', Env: [`PASSWORD=${MARKER}`, 'PLAIN'] }
   const body = { Name: 'web', TaskTemplate: { ContainerSpec } }
@@ -114,9 +114,9 @@ rootTest('members of skein and of the group that owns the socket can make change
   t.regex(await as([SKEIN], 'POST', '/networks/create', network), /^201 /)
   t.true((await as([SKEIN], 'GET', '/services/web')).includes(MARKER))
   const other = { Name: 'front' }
-  t.regex(await as([OLD], 'POST', '/networks/create', other), /^403 /)
-  await chown(socketPath, 0, OLD)
-  t.regex(await as([OLD], 'POST', '/networks/create', other), /^201 /)
+  t.regex(await as([SOCKET_GROUP], 'POST', '/networks/create', other), /^403 /)
+  await chown(socketPath, 0, SOCKET_GROUP)
+  t.regex(await as([SOCKET_GROUP], 'POST', '/networks/create', other), /^201 /)
 })
 
 rootTest(
@@ -135,6 +135,6 @@ rootTest(
 rootTest('the socket mode is unchanged if the groups do not exist', async (t) => {
   const { socketPath } = await createFixture(t)
   const none = join(dirname(socketPath), 'none')
-  await openToGroups(socketPath, { passwd: none, group: none })
+  await grantSocketAccess(socketPath, { passwd: none, group: none })
   t.is((await stat(socketPath)).mode & 0o777, 0o660)
 })

@@ -32,7 +32,7 @@ const HOST_FILES: UserFiles = { passwd: '/etc/passwd', group: '/etc/group' }
  * Returns an object that identifies socket clients, or undefined if the native addon is
  * unavailable.
  */
-export function createCallers(
+export function createCallerIdentifier(
   load: NativeLoad,
   socketPath: string,
   files: UserFiles = HOST_FILES,
@@ -47,7 +47,7 @@ export function createCallers(
  * exists, or callers cannot be identified, the file mode continues to control access. The socket of
  * a rootless daemon stays private to its user.
  */
-export async function openToGroups(
+export async function grantSocketAccess(
   socketPath: string,
   files: UserFiles = HOST_FILES,
 ): Promise<void> {

@@ -20,8 +20,8 @@ import { toIpv6Address } from '../../../store/ipv6.ts'
 import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
-import { buildSetRules } from '../../nft/table-rules.ts'
-import type { SetRules } from '../../nft/table-rules.ts'
+import { buildTypedRules } from '../../nft/table-rules.ts'
+import type { TypedRules } from '../../nft/table-rules.ts'
 import type { DesiredDataPlane } from '../desired-plane.ts'
 
 const GUARD_SETS = {
@@ -109,8 +109,8 @@ export class PortGuard {
 }
 
 /** Builds the base ruleset of a node's port guard. */
-export function buildGuardRuleset(names: KernelNames): SetRules<GuardSet> {
-  return buildSetRules(
+export function buildGuardRuleset(names: KernelNames): TypedRules<GuardSet> {
+  return buildTypedRules(
     { family: 'bridge', name: names.table },
     { sets: GUARD_SETS, chains: CHAINS },
   )

@@ -6,7 +6,7 @@ import { EMPTY_SNAPSHOT } from '../../testing/memory-log.ts'
 import {
   bareCore,
   entry,
-  normal,
+  normalEntry,
   TestGroup,
   TestMember,
   TEST_TICKS,
@@ -148,7 +148,7 @@ test('a lagging follower gets a snapshot, resent if lost, and then the rest', (t
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   group.isolate(3)
-  for (let i = 0; i < 5; i += 1) leader.core.propose([normal()])
+  for (let i = 0; i < 5; i += 1) leader.core.propose([normalEntry()])
   group.settle()
   leader.log.compactTo(leader.snapshot)
   group.heal()
@@ -163,10 +163,10 @@ test('a lagging follower gets a snapshot, resent if lost, and then the rest', (t
   group.tick(5)
   leader.core.reportSnapshot(3, true)
   t.is(group.member(3).commit, leader.commit)
-  leader.core.propose([normal('rest')])
+  leader.core.propose([normalEntry('rest')])
   group.settle()
   t.is(leader.core.progress().get(3)?.mode, 'replicate')
-  t.deepEqual(group.member(3).applied.at(-1)?.data, normal('rest').data)
+  t.deepEqual(group.member(3).applied.at(-1)?.data, normalEntry('rest').data)
 })
 
 test('a restarted member resumes after the applied index', (t) => {

@@ -5,7 +5,7 @@ import {
   SAFE,
   bareCore,
   peerIds,
-  normal,
+  normalEntry,
   TestGroup,
   TestMember,
   TEST_TICKS,
@@ -94,7 +94,7 @@ test('a joint configuration needs both majorities to commit and to elect', (t) =
     [4, 5],
   ]) {
     group.isolate(...isolated)
-    leader.core.propose([normal()])
+    leader.core.propose([normalEntry()])
     const { commit } = leader
     group.settle()
     t.is(leader.commit, commit)
@@ -136,7 +136,7 @@ test('a removed leader drops proposals, and steps down if configured to', (t) =>
     leader.core.proposeConfChange(change('r1'))
     group.settle()
     t.is(leader.role, stepDownOnRemoval ? 'follower' : 'leader')
-    t.is(leader.core.propose([normal()]), 'dropped')
+    t.is(leader.core.propose([normalEntry()]), 'dropped')
     // The only voter is another member, so the removed leader cannot confirm a read alone.
     group.isolate(1)
     leader.core.readIndex(1)
@@ -150,7 +150,7 @@ test('a learner replicates the log but neither counts towards quorum nor campaig
   const group = new TestGroup([1, 2].map((id) => new TestMember(id, start)))
   const leader = group.elect(1)
   group.isolate(2)
-  leader.core.propose([normal('x')])
+  leader.core.propose([normalEntry('x')])
   group.settle()
   t.is(leader.commit, 2)
   group.tick(5 * electionTicks)

@@ -7,7 +7,7 @@ import { append, ofType, vote } from '../../testing/core-messages.ts'
 import {
   SAFE,
   LEASE,
-  normal,
+  normalEntry,
   TestGroup,
   TestMember,
   TEST_TICKS,
@@ -18,7 +18,7 @@ const { electionTicks } = TEST_TICKS
 test('a read returns the commit index at request time, after a heartbeat round', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
-  leader.core.propose([normal()])
+  leader.core.propose([normalEntry()])
   group.settle()
   leader.core.readIndex(7)
   t.deepEqual(leader.reads, [])
@@ -65,7 +65,7 @@ test('a late response for one read does not confirm a later one', (t) => {
     .member(2)
     .receive(ofType(leader.drain(), 'heartbeat')[0] ?? append({ term: 0 }))
   t.is(late?.type, 'heartbeatResp')
-  leader.core.propose([normal()])
+  leader.core.propose([normalEntry()])
   leader.core.readIndex(2)
   leader.drain()
   if (late !== undefined) leader.receive(late)

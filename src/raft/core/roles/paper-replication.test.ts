@@ -2,13 +2,13 @@
 import test from 'ava'
 import { appendAck, append, ofType, voteRequest } from '../../testing/core-messages.ts'
 import { winElection, commitEverything, createLeader } from '../../testing/scripted-group.ts'
-import { entry, normal, TestGroup, TestMember } from '../../testing/test-member.ts'
+import { entry, normalEntry, TestGroup, TestMember } from '../../testing/test-member.ts'
 import type { Entry, Index } from '../log/entry.ts'
 
 test('§5.3: a leader appends a proposal and sends it with the previous index and term', (t) => {
   const leader = createLeader(3)
   const last = leader.log.lastIndex()
-  leader.core.propose([normal('data')])
+  leader.core.propose([normalEntry('data')])
   const ready = leader.core.ready()
   t.deepEqual(ready.entries, [entry(last + 1, 1, 'data')])
   const sent = ofType(ready.messages, 'app')
@@ -26,7 +26,7 @@ test('§5.3: a leader appends a proposal and sends it with the previous index an
 test('§5.3: a leader applies a committed entry and broadcasts the commit index', (t) => {
   const leader = createLeader(3)
   const last = leader.log.lastIndex()
-  leader.core.propose([normal('data')])
+  leader.core.propose([normalEntry('data')])
   leader.drain()
   const sent = ofType(leader.receive(appendAck(2, 1, last + 1)), 'app')
   t.is(leader.commit, last + 1)
@@ -54,7 +54,7 @@ test('§5.3: an entry is committed once a majority has it', (t) => {
   ]
   for (const { size, others, committed } of rows) {
     const leader = createLeader(size)
-    leader.core.propose([normal('data')])
+    leader.core.propose([normalEntry('data')])
     leader.drain()
     const last = leader.log.lastIndex()
     for (const id of others) leader.receive(appendAck(id, 1, last))
@@ -66,7 +66,7 @@ test('§5.3: committing an entry also commits preceding entries from earlier ter
   for (const terms of [[], [2], [1, 2], [1]]) {
     const leader = new TestMember(1, { voters: [1, 2, 3], terms, hard: { term: 2 } })
     winElection(leader, 3)
-    leader.core.propose([normal('data')])
+    leader.core.propose([normalEntry('data')])
     leader.drain()
     commitEverything(leader, 3)
     t.deepEqual(
@@ -142,7 +142,7 @@ test("§5.3, figure 7: a new leader makes every follower's log match its own", (
     const third = new TestMember(3, { voters, hard: { term: 8 } })
     const group = new TestGroup([leader, follower, third])
     group.elect(1)
-    leader.core.propose([normal()])
+    leader.core.propose([normalEntry()])
     group.settle()
     t.deepEqual(follower.terms, [...leaderTerms, 9, 9])
     t.deepEqual(third.terms, follower.terms)
@@ -199,7 +199,7 @@ test('§5.4.2: a leader commits by counting replicas only for entries of its ter
     const leader = new TestMember(1, start)
     winElection(leader, 2)
     t.is(leader.term, 3)
-    leader.core.propose([normal()])
+    leader.core.propose([normalEntry()])
     leader.drain()
     leader.receive(appendAck(2, 3, index))
     t.is(leader.commit, commit)

@@ -1,7 +1,7 @@
 /** Leadership transfer. */
 import test from 'ava'
 import { appendAck, change } from '../../testing/core-messages.ts'
-import { SAFE, normal, TestGroup, TestMember, TEST_TICKS } from '../../testing/test-member.ts'
+import { SAFE, normalEntry, TestGroup, TestMember, TEST_TICKS } from '../../testing/test-member.ts'
 
 const { electionTicks } = TEST_TICKS
 
@@ -9,7 +9,7 @@ test('leadership is transferred immediately and the old leader becomes a followe
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   leader.core.transferLeader(3)
-  t.is(leader.core.propose([normal()]), 'dropped')
+  t.is(leader.core.propose([normalEntry()]), 'dropped')
   group.settle()
   t.deepEqual(group.leaders(), [3])
   t.is(leader.core.status().lead, 3)
@@ -20,7 +20,7 @@ test('the target catches up first, even when a follower requests the transfer', 
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   group.isolate(3)
-  leader.core.propose([normal('x')])
+  leader.core.propose([normalEntry('x')])
   group.settle()
   group.heal()
   group.member(2).core.transferLeader(3)
@@ -35,9 +35,9 @@ test('a failed transfer is aborted after an election timeout', (t) => {
   group.isolate(3)
   leader.core.transferLeader(3)
   group.settle()
-  t.is(leader.core.propose([normal()]), 'dropped')
+  t.is(leader.core.propose([normalEntry()]), 'dropped')
   leader.tick(electionTicks)
-  t.is(leader.core.propose([normal()]), 'ok')
+  t.is(leader.core.propose([normalEntry()]), 'ok')
   t.is(leader.term, 1)
 })
 
@@ -48,7 +48,7 @@ test('a transfer to a learner, a non-member or the leader itself is ignored', (t
   for (const to of [1, 3, 9]) leader.core.transferLeader(to)
   group.settle()
   t.is(leader.core.status().transferee, 0)
-  t.is(leader.core.propose([normal()]), 'ok')
+  t.is(leader.core.propose([normalEntry()]), 'ok')
 })
 
 test('a transfer ends when its target is removed', (t) => {

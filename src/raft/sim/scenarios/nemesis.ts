@@ -3,7 +3,7 @@ import { at } from '../../base/assert.ts'
 import type { Clients } from './clients.ts'
 import type { Cluster } from '../cluster.ts'
 import type { MembershipAdmin } from './membership-admin.ts'
-import { isOperation } from './operations.ts'
+import { isOperatorAction } from './operations.ts'
 import type { Operators } from './operators.ts'
 import { buildBlockRule } from './partitions.ts'
 import type { SimNode } from '../environment/sim-node.ts'
@@ -43,7 +43,7 @@ export class Nemesis {
   perform(action: Action): void {
     const { cluster, clients, admin, operators, verdict } = this.#components
     verdict.mix(action.type.length)
-    if (isOperation(action)) {
+    if (isOperatorAction(action)) {
       operators.perform(action)
       return
     }

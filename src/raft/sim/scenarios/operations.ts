@@ -25,7 +25,7 @@ const OPERATIONS: ReadonlySet<string> = new Set([
 ] satisfies Operation['type'][])
 
 /** Whether `action` is executed by `Operators`. */
-export function isOperation(action: Action): action is Operation {
+export function isOperatorAction(action: Action): action is Operation {
   return OPERATIONS.has(action.type)
 }
 
