@@ -24,7 +24,7 @@ const STATUS_BY_COPY_STATE: Readonly<Record<CopyState, ImageStatus>> = {
 }
 
 /** A task only becomes ready once its node has the image. */
-const HOLDING_BY_TASK_STATE: Readonly<Partial<Record<TaskState, ImageStatus>>> = {
+const STATUS_BY_TASK_STATE: Readonly<Partial<Record<TaskState, ImageStatus>>> = {
   assigned: 'fetching',
   accepted: 'fetching',
   preparing: 'fetching',
@@ -45,35 +45,36 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
    * share one reference.
    */
   const byReference = new Map<string, Map<string, ImageStatus>>()
-  const getOrCreateHoldings = (reference: string): Map<string, ImageStatus> => {
+  const getOrCreateStatuses = (reference: string): Map<string, ImageStatus> => {
     const key = imageKey(reference)
     const nodes = holders.get(key) ?? new Map<string, ImageStatus>()
     holders.set(key, nodes)
     byReference.set(reference, nodes)
     return nodes
   }
-  const record = (reference: string, nodeId: string, holding: ImageStatus): void => {
+  const record = (reference: string, nodeId: string, imageStatus: ImageStatus): void => {
     if (store.get('nodes', nodeId) === undefined) return
-    const nodes = byReference.get(reference) ?? getOrCreateHoldings(reference)
+    const nodes = byReference.get(reference) ?? getOrCreateStatuses(reference)
     const existing = nodes.get(nodeId)
     const isMoreCertain =
-      existing === undefined || IMAGE_STATUSES.indexOf(holding) > IMAGE_STATUSES.indexOf(existing)
-    if (isMoreCertain) nodes.set(nodeId, holding)
+      existing === undefined ||
+      IMAGE_STATUSES.indexOf(imageStatus) > IMAGE_STATUSES.indexOf(existing)
+    if (isMoreCertain) nodes.set(nodeId, imageStatus)
   }
   for (const { digest, nodeId } of store.list('imageNames')) record(digest, nodeId, 'present')
   for (const { image, nodeId, state } of store.list('imageCopies')) {
     record(image, nodeId, STATUS_BY_COPY_STATE[state])
   }
   for (const task of store.list('tasks')) {
-    const holding = imageStatusOf(task)
-    if (holding !== undefined) record(task.spec.ContainerSpec.Image, task.nodeId, holding)
+    const imageStatus = imageStatusOf(task)
+    if (imageStatus !== undefined) record(task.spec.ContainerSpec.Image, task.nodeId, imageStatus)
   }
   return holders
 }
 
 /** Returns what a task's state implies about the image on its node. */
 function imageStatusOf({ status, desiredState }: Task): ImageStatus | undefined {
-  const holding = HOLDING_BY_TASK_STATE[status.state]
-  const isAbandoned = holding === 'fetching' && compareTaskStates(desiredState, 'running') > 0
-  return isAbandoned ? undefined : holding
+  const imageStatus = STATUS_BY_TASK_STATE[status.state]
+  const isAbandoned = imageStatus === 'fetching' && compareTaskStates(desiredState, 'running') > 0
+  return isAbandoned ? undefined : imageStatus
 }

@@ -41,10 +41,10 @@ export function flowsToFlush(before: IpvsConfig, after: IpvsConfig | undefined):
 }
 
 /** Returns the destinations that get no new connections because their nodes are unreachable. */
-function lostTargets(placement: IpvsConfig | undefined): ReadonlySet<string> {
-  const backends = placement?.server.backends.filter(({ lost }) => lost === true) ?? []
+function lostTargets(config: IpvsConfig | undefined): ReadonlySet<string> {
+  const backends = config?.server.backends.filter(({ lost }) => lost === true) ?? []
   const lost = new Set(backends.map(({ address, port }) => destinationId({ address, port })))
-  const draining = [...(placement?.service.destinations ?? [])].filter(isDraining)
+  const draining = [...(config?.service.destinations ?? [])].filter(isDraining)
   return new Set(draining.flatMap(([id]) => (lost.has(id) ? [id] : [])))
 }
 
