@@ -174,7 +174,7 @@ kernelTest(
       'front',
       IMAGE,
     )
-    t.regex(created.stderr, /networks: tasks on n2, .*front/)
+    t.regex(created.stderr, /networks: tasks on n2 .* cannot join front/)
     await untilTasks(first, 'web', 1)
     for (const address of hosts.addresses) {
       const url = `http://${address}:7171/`
