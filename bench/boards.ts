@@ -72,8 +72,8 @@ class Board implements Disposable {
     return found ?? exitWithError(`cgroup: ${file} not found`)
   }
 
-  #write(file: string, readCounter: number): void {
-    writeFileSync(this.#path(file), String(readCounter))
+  #write(file: string, value: number): void {
+    writeFileSync(this.#path(file), String(value))
   }
 
   #read(file: string): string {
