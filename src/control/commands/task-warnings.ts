@@ -85,7 +85,10 @@ export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   const unknown = Object.keys(options).filter((option) => !LOG_OPTIONS.has(option))
   return [
     ...unknown.map((option) => `log option ${option}: not supported`),
-    ...warnIf(Number.isNaN(maxLogBytes(driver)), 'log option max-size or max-file is invalid'),
+    ...warnIf(
+      Number.isNaN(maxLogBytes(driver)),
+      'log options max-size and max-file: not a valid size and count',
+    ),
   ]
 }
 
