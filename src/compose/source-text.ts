@@ -22,7 +22,7 @@ export function readBytes(path: string): Buffer {
   try {
     bytes = readAtMost(path, FILE_BYTES_MAX + 1)
   } catch (error) {
-    throw fileError(path, describeError(error as NodeJS.ErrnoException))
+    throw fileError(path, describeFileError(error as NodeJS.ErrnoException))
   }
   if (bytes.length <= FILE_BYTES_MAX) return bytes
   throw fileError(path, `file is too large (the limit is ${FILE_BYTES_MAX} bytes)`)
@@ -44,7 +44,8 @@ function readAtMost(path: string, maxBytes: number): Buffer {
   }
 }
 
-function describeError(error: NodeJS.ErrnoException): string {
+/** Describes a file error without repeating the path. */
+export function describeFileError(error: NodeJS.ErrnoException): string {
   if (error.code === 'ENOENT') return 'no such file or directory'
   if (error.code === 'EISDIR') return 'is a directory'
   if (error.code === 'EACCES') return 'permission denied'

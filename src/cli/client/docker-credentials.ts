@@ -49,13 +49,40 @@ export function serviceAuthHeader(
   return args.flag('with-registry-auth') ? registryAuthHeader(image, environment) : {}
 }
 
+/**
+ * Returns the `X-Registry-Config` header of a build, which has the credentials for every registry
+ * that the user has logged in to. Most builds need none of them, so a credential helper that does
+ * not work is only a warning.
+ * @throws CommandError
+ */
+export function registryConfigHeader(
+  environment: Readonly<Record<string, string | undefined>>,
+  onWarning: (message: string) => void,
+): Readonly<Record<string, string>> {
+  const { auths, credHelpers } = readConfig(configPath(environment))
+  const found: Record<string, object> = {}
+  for (const key of Object.keys({ ...auths, ...credHelpers })) {
+    try {
+      found[key] = findCredentials(key, environment)
+    } catch (error) {
+      if (!(error instanceof CommandError)) throw error
+      onWarning(`cannot read the credentials for ${key}: ${error.message}`)
+    }
+  }
+  return { 'X-Registry-Config': Buffer.from(JSON.stringify(found)).toString('base64url') }
+}
+
+function configPath(environment: Readonly<Record<string, string | undefined>>): string {
+  const directory =
+    environment['DOCKER_CONFIG'] ?? join(environment['HOME'] ?? homedir(), '.docker')
+  return join(directory, 'config.json')
+}
+
 function findCredentials(
   key: string,
   environment: Readonly<Record<string, string | undefined>>,
 ): object {
-  const directory =
-    environment['DOCKER_CONFIG'] ?? join(environment['HOME'] ?? homedir(), '.docker')
-  const config = readConfig(join(directory, 'config.json'))
+  const config = readConfig(configPath(environment))
   const helper = config.credHelpers?.[key] ?? config.credsStore
   if (helper !== undefined && helper !== '') return queryHelper(helper, key, environment)
   return { ...config.auths?.[key], serveraddress: key }

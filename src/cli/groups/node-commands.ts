@@ -1,9 +1,23 @@
 /** Command groups for a node's resources and for the CLI's own settings. */
 import type { Group } from '../parser/entry.ts'
 
+export const builder: Group = {
+  short: 'Manage builds',
+  entries: {
+    prune: {
+      short: 'Remove the build cache of this node',
+      load: async () => (await import('../commands/builder.ts')).prune,
+    },
+  },
+}
+
 export const image: Group = {
   short: 'Manage images',
   entries: {
+    build: {
+      short: 'Build an image from a Dockerfile',
+      load: async () => (await import('../commands/image/image-build.ts')).build,
+    },
     history: {
       short: 'Show the history of an image',
       load: async () => (await import('../commands/image/image-inspect.ts')).history,
@@ -170,6 +184,10 @@ export const context: Group = {
 export const system: Group = {
   short: 'Manage Skein',
   entries: {
+    df: {
+      short: 'Show the disk usage of this node',
+      load: async () => (await import('../commands/system/disk-usage.ts')).diskUsage,
+    },
     'dial-stdio': {
       short: "Proxy standard input and output to the daemon's API",
       load: async () => (await import('../commands/system/dial.ts')).dialStdio,

@@ -4,7 +4,7 @@
  * environment.
  */
 import { existsSync } from 'node:fs'
-import { isAbsolute, join } from 'node:path'
+import { isAbsolute, join, resolve } from 'node:path'
 import type { Variables } from '../interpolate.ts'
 import { PathError } from '../errors.ts'
 import type { Service, StackFile } from '../schema.ts'
@@ -39,6 +39,30 @@ export function absolutePath(path: string, { directory, variables }: PathScope):
   const home = variables['HOME']
   const found = path.startsWith('~') && home !== undefined ? path.replace('~', home) : path
   return isAbsolute(found) ? found : join(directory, found)
+}
+
+/** Returns the absolute path of a build context. A remote address is returned unchanged. */
+export function contextPath(context: string, scope: PathScope): string {
+  return isRemoteContext(context) ? context : resolve(absolutePath(context, scope))
+}
+
+/** Whether a build context is the address of a Git repository or an archive instead of a path. */
+export function isRemoteContext(context: string): boolean {
+  return /^(?:[a-z][a-z\d+.-]*:\/\/|git@)/i.test(context)
+}
+
+/**
+ * Resolves the build contexts of included files. Other contexts stay as they were written, which
+ * is how `docker stack config` prints them.
+ */
+export function resolveBuildContexts(content: StackFile, scope: PathScope): StackFile {
+  const services = mapValues(content.services ?? {}, (service) => {
+    if (service.build === undefined) return service
+    const context = service.build['context'] ?? '.'
+    if (typeof context !== 'string') return service
+    return { ...service, build: { ...service.build, context: contextPath(context, scope) } }
+  })
+  return { ...content, services }
 }
 
 function resolveService(service: Service, name: string, scope: ResolveScope): Service {

@@ -39,10 +39,9 @@ export class TreeReader {
    */
   async *read(location: FileLocation, path: string): AsyncGenerator<TreeItem> {
     const { stats } = location
-    const type = stats && entryType(stats)
-    if (stats === undefined || type === undefined) return
-    const entry = toEntry(type, path, stats)
-    if (type !== 'directory') {
+    const entry = stats && toTreeEntry(path, stats)
+    if (stats === undefined || entry === undefined) return
+    if (entry.type !== 'directory') {
       yield* this.#readLeaf(entry, location)
       return
     }
@@ -118,7 +117,10 @@ function entryType(stats: Stats): TreeEntry['type'] | undefined {
   return stats.isBlockDevice() ? 'blockDevice' : undefined
 }
 
-function toEntry(type: TreeEntry['type'], path: string, stats: Stats): TreeEntry {
+/** Describes a file, apart from its size and link target. Returns undefined for a socket. */
+export function toTreeEntry(path: string, stats: Stats): TreeEntry | undefined {
+  const type = entryType(stats)
+  if (type === undefined) return undefined
   const { uid, gid, mode, mtimeMs, rdev } = stats
   return {
     type,

@@ -94,7 +94,7 @@ async function transfer(
  * Shows one line per layer, redrawn in place on a terminal. Without a terminal it prints each
  * status change but no byte counts.
  */
-class TransferScreen {
+export class TransferScreen {
   readonly #console: Console
   readonly #canvas: Canvas
   readonly #layers = new Map<string, string>()
