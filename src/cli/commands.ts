@@ -1,6 +1,14 @@
 /** The command tree. Each entry loads its module only when the command is run. */
 import type { Entry, Group } from './parser/entry.ts'
-import { builder, context, image, network, registry, system, volume } from './groups/node-commands.ts'
+import {
+  builder,
+  context,
+  image,
+  network,
+  registry,
+  system,
+  volume,
+} from './groups/node-commands.ts'
 import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
 
 /** Command groups, such as `skein service`. */
@@ -35,10 +43,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Show the audit log of changes to the swarm',
     load: async () => (await import('./commands/swarm/audit.ts')).audit,
   },
-    build: {
-      short: 'Build an image from a Dockerfile',
-      load: async () => (await import('./commands/image/image-build.ts')).build,
-    },
+  build: {
+    short: 'Build an image from a Dockerfile',
+    load: async () => (await import('./commands/image/image-build.ts')).build,
+  },
   completion: {
     short: 'Generate a shell completion script',
     load: async () => (await import('./commands/system/completion.ts')).completion,

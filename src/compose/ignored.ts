@@ -18,7 +18,6 @@ const UNSUPPORTED: readonly string[] = [
   'annotations',
   'attach',
   'blkio_config',
-  'build',
   'cgroup',
   'cgroup_parent',
   'cgroupns_mode',

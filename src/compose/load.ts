@@ -9,7 +9,7 @@ import { toTypedData } from './document.ts'
 import { ignoredOptionNotices } from './ignored.ts'
 import type { Variables } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
-import { absolutePath, resolveContent } from './specs/resolve-content.ts'
+import { absolutePath, resolveBuildContexts, resolveContent } from './specs/resolve-content.ts'
 import { PathError } from './errors.ts'
 import type { Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
@@ -26,6 +26,8 @@ export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {
 /** A stack, with notices for the user and helpers for reporting errors. */
 export interface LoadedStack {
   readonly stack: Stack
+  /** The directory of the first file, against which build contexts are resolved. */
+  readonly directory: string
   /** The CLI's environment, plus the variables from `.env`. */
   readonly variables: Variables
   /** Notices for the user, such as which options are ignored. */
@@ -70,6 +72,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
   const stack = loader.withLocation(load)
   return {
     stack,
+    directory,
     variables,
     notices: [...loader.notices, ...ignoredOptionNotices(stack.services)],
     withLocation: (action) => loader.withLocation(action),
@@ -149,7 +152,8 @@ class Loader {
           (outer, path) => withDotEnv(path, outer, this.#notice),
           scope.variables,
         ) ?? this.loadVariables(directory, scope.variables)
-      return mergeFiles(merged, this.load(files, { directory, variables, depth: depth + 1 }), [])
+      const inner = { directory, variables, depth: depth + 1 }
+      return mergeFiles(merged, resolveBuildContexts(this.load(files, inner), inner), [])
     }, {})
   }
 

@@ -13,7 +13,7 @@ type Mapping = Readonly<Record<string, unknown>>
 /** Service lists that a later file replaces. */
 const REPLACED_LISTS: ReadonlySet<string> = new Set(['command', 'entrypoint', 'healthcheck.test'])
 /** Service mappings that a later file replaces. */
-const REPLACED_MAPPINGS = /^ulimits\.|^build$/
+const REPLACED_MAPPINGS = /^ulimits\./
 
 /** Service lists in which an entry replaces earlier entries with the same key. */
 const ENTRY_KEYS: Readonly<Record<string, (entry: unknown) => string | undefined>> = {

@@ -131,7 +131,7 @@ const mount: z.ZodType<Mount> = mapping({
 })
 
 /** `extra_hosts`, as either a mapping or a list of `name:address` or `name=address` entries. */
-const hosts = z.preprocess(
+export const extraHosts = z.preprocess(
   (value) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
     const entries = Object.entries(value).flatMap(([name, address]) =>
@@ -155,10 +155,22 @@ const environmentFiles = z.preprocess(
   field.listOf<EnvironmentFile>((path) => [path], mapping({ path: text, required: flag })),
 )
 
-const build = z.preprocess(
-  (value) => (typeof value === 'string' ? { context: value } : value),
-  z.record(z.string(), z.unknown()),
-)
+/**
+ * A `build` section, which `builds.ts` validates. Lists of `NAME=VALUE` become mappings here, so
+ * that files are merged by name.
+ */
+const build = z
+  .preprocess(
+    (value) => (typeof value === 'string' ? { context: value } : value),
+    z.record(z.string(), z.unknown()),
+  )
+  .transform((section) => {
+    const mappings = ['args', 'labels'].flatMap((name) => {
+      const { data } = field.variables.safeParse(section[name])
+      return data === undefined ? [] : [[name, data] as const]
+    })
+    return { ...section, ...Object.fromEntries(mappings) }
+  })
 
 /**
  * An option that has no effect in a swarm (see `ignored.ts`). It is parsed only so that `stack
@@ -188,7 +200,7 @@ export const service = mapping({
   env_file: environmentFiles,
   expose: ignored,
   external_links: ignored,
-  extra_hosts: hosts,
+  extra_hosts: extraHosts,
   group_add: stringList,
   hostname: text,
   healthcheck,

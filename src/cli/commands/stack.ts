@@ -1,4 +1,5 @@
 /** `skein stack config`, `deploy`, `ls`, `ps`, `rm` and `services` */
+import { withBuiltImageNames } from '../../compose/builds.ts'
 import { loadStack } from '../../compose/load.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
@@ -16,11 +17,13 @@ import type { Command, CommandContext, Flag } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
+import type { StackBuilds } from '../stack/builds.ts'
 import { Deployment } from '../stack/deployment.ts'
 import type { DeployOptions } from '../stack/deployment.ts'
 import { checkStackName, stackFilters } from '../stack/objects.ts'
 import { waitForServices } from '../stack/progress.ts'
 import { removeStack } from '../stack/removal.ts'
+import { checkUnbuiltImages } from '../stack/unbuilt-images.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
@@ -63,6 +66,11 @@ export const deploy: Command = {
   minimum: 1,
   maximum: 1,
   flags: [
+    {
+      name: 'build',
+      kind: 'boolean',
+      help: 'Build the images of the services that have a "build" section before deploying',
+    },
     FILE_FLAG,
     {
       name: 'detach',
@@ -86,13 +94,26 @@ export const deploy: Command = {
   ],
   async run(context, args) {
     const options = parseDeployOptions(args)
-    const ids = await new Deployment(context, loadStackFiles(context, args), options).run()
+    const loaded = loadStackFiles(context, args)
+    const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
+    const builds = args.flag('build') ? await prepareBuilds(context, named, args) : undefined
+    if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
+    const ids = await new Deployment(context, named, { ...options, builds }).run()
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
       quiet: args.flag('quiet'),
       timeoutMs: progressTimeoutMs(args),
     })
   },
+}
+
+async function prepareBuilds(
+  context: CommandContext,
+  loaded: LoadedStack,
+  args: Arguments,
+): Promise<StackBuilds> {
+  const builds = await import('../stack/builds.ts')
+  return new builds.StackBuilds(context, loaded, { quiet: args.flag('quiet') })
 }
 
 /** @throws CommandError */

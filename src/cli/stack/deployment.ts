@@ -1,7 +1,7 @@
 /**
  * Deploys a stack: first the networks, secrets and configs, then the services in dependency order.
- * Nothing is changed until the whole stack has been converted to requests, so an error in a file
- * leaves the swarm untouched.
+ * Nothing is changed until the whole stack has been converted to requests and its images have been
+ * built, so an error in a file or a failed build leaves the running stack untouched.
  */
 import { indentedMessage } from '../../base/printable.ts'
 import type { StackContext } from '../../compose/file-references.ts'
@@ -16,6 +16,7 @@ import { ApiError } from '../client/connection.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { ServiceJson } from '../client/swarm-api.ts'
+import type { StackBuilds } from './builds.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
 import { StackSecretsAndConfigs } from './secrets-and-configs.ts'
 import { fetchStackObjects } from './objects.ts'
@@ -33,6 +34,8 @@ export interface DeployOptions {
   readonly withRegistryAuth: boolean
   /** Whether to skip waiting for dependencies. */
   readonly detach: boolean
+  /** The images to build first. They are deployed whatever `resolveImage` says. */
+  readonly builds?: StackBuilds | undefined
 }
 
 /** Maximum number of attempts at an update that conflicts with a concurrent change. */
@@ -76,6 +79,7 @@ export class Deployment {
     // Build every spec first to surface errors early. The IDs of objects that do not exist yet are
     // not needed for that.
     for (const service of Object.keys(stack.services)) this.#buildSpec(service, planned)
+    await this.#options.builds?.run()
     if (this.#options.prune) await this.#prune(existing)
     await this.#createNetworks(existing)
     const secretAndConfigIds = await this.#secretsAndConfigs.createOrUpdate(bodies)
@@ -176,6 +180,7 @@ export class Deployment {
     spec: ServiceSpec,
     current: ServiceJson | undefined,
   ): Promise<string> {
+    await this.#options.builds?.checkUnchanged(spec.TaskTemplate.ContainerSpec.Image)
     try {
       const { id, warnings } =
         current === undefined ? await this.#create(spec) : await this.#update(spec, current)
@@ -221,7 +226,8 @@ export class Deployment {
   #withPreservedFields(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
     const template = { ...spec.TaskTemplate, ForceUpdate: current.TaskTemplate.ForceUpdate ?? 0 }
     const isSameImage = spec.Labels?.[IMAGE_LABEL] === current.Labels?.[IMAGE_LABEL]
-    if (this.#options.resolveImage === 'always' || !isSameImage)
+    const isBuilt = this.#options.builds?.hasBuilt(template.ContainerSpec.Image) === true
+    if (this.#options.resolveImage === 'always' || !isSameImage || isBuilt)
       return { ...spec, TaskTemplate: template }
     const { ContainerSpec: container, Placement: placement } = current.TaskTemplate
     const platforms = placement?.Platforms

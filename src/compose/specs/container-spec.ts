@@ -68,7 +68,7 @@ function simpleSettings(
 }
 
 /** Adds the `latest` tag to an image that has no tag or digest. */
-function taggedImage(image: string): string {
+export function taggedImage(image: string): string {
   const isQualified = image.includes('@') || /:[^/]*$/.test(image) || /^[0-9a-f]{64}$/.test(image)
   return isQualified ? image : `${image}:latest`
 }

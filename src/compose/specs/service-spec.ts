@@ -30,10 +30,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   const path = ['services', name]
   const { image = '', deploy = {}, logging } = service
   if (image === '') {
-    throw new PathError(
-      path,
-      'no image specified: build one, load it with skein image load or push it to a registry, and set "image"',
-    )
+    throw new PathError(path, 'no image specified: set "image", or set "build" and pass --build')
   }
   return {
     Name: nameInSwarm(context.name, name),

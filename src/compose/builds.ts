@@ -1,0 +1,145 @@
+/**
+ * Converts the `build` sections of a stack to builds. A section is validated only when it is about
+ * to be built, so a stack whose images come from another builder may use any option of that
+ * builder. Source: compose-spec `build.md`.
+ */
+import { z } from 'zod'
+import { PathError } from './errors.ts'
+import type { Path } from './errors.ts'
+import * as field from './fields.ts'
+import type { LoadedStack, Stack } from './load.ts'
+import { extraHosts } from './service-schema.ts'
+import { absolutePath, contextPath } from './specs/resolve-content.ts'
+
+/** How to build the image of one service. */
+export interface ServiceBuild {
+  readonly service: string
+  /** The name under which the service is deployed. */
+  readonly image: string
+  /** Further names for the image. */
+  readonly tags: readonly string[]
+  /** Two services with equal recipes share one build. */
+  readonly recipe: Recipe
+  /** Options that are set but have no effect. */
+  readonly ignored: readonly string[]
+}
+
+interface Recipe {
+  /** An absolute path. */
+  readonly context: string
+  /** An absolute path, inline content, or undefined for the default. */
+  readonly dockerfile: string | Uint8Array | undefined
+  readonly args: Readonly<Record<string, string>>
+  readonly labels: Readonly<Record<string, string>>
+  readonly platforms: readonly string[]
+  readonly extraHosts: readonly string[]
+  readonly target: string | undefined
+  readonly network: string | undefined
+  readonly noCache: boolean
+  readonly pull: boolean
+}
+
+/** Options that do not affect the content of the image. */
+const IGNORED = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom', 'shm_size', 'ulimits']
+
+/** Options without which the build would fail or produce a different image. */
+const REJECTED = ['additional_contexts', 'entitlements', 'privileged', 'secrets', 'ssh']
+
+const buildSection = field.mapping({
+  context: field.text,
+  dockerfile: field.text,
+  dockerfile_inline: field.text,
+  args: field.variables,
+  labels: field.labels,
+  platforms: field.stringList,
+  tags: field.stringList,
+  extra_hosts: extraHosts,
+  target: field.text,
+  network: field.text,
+  no_cache: field.flag,
+  pull: field.flag,
+  ...Object.fromEntries([...IGNORED, ...REJECTED].map((name) => [name, z.unknown()])),
+})
+
+/** Names the image of each service that has `build` but no `image`, as Compose does. */
+export function withBuiltImageNames(stack: Stack, stackName: string): Stack {
+  const services = Object.entries(stack.services).map(([name, service]) => {
+    if (service.build === undefined || (service.image ?? '') !== '') return [name, service] as const
+    // An image name is in lower case, and has its separators only between letters and digits.
+    const image = `${stackName}-${name}`
+      .toLowerCase()
+      .replaceAll(/[._-]{2,}/g, '-')
+      .replace(/[._-]$/, '')
+    return [name, { ...service, image }] as const
+  })
+  return { ...stack, services: Object.fromEntries(services) }
+}
+
+/**
+ * Returns the builds of a stack whose images have been named.
+ * @throws PathError
+ */
+export function serviceBuilds(loaded: LoadedStack): ServiceBuild[] {
+  return Object.entries(loaded.stack.services).flatMap(([service, { build, image = '' }]) => {
+    if (build === undefined) return []
+    const path = ['services', service, 'build']
+    if (image.includes('@')) {
+      const message = 'the name of an image that is built cannot include a digest'
+      throw new PathError(['services', service, 'image'], message)
+    }
+    const section = parseSection(build, path)
+    const ignored = IGNORED.filter((option) => isSet(build[option]))
+    const recipe = toRecipe(section, loaded)
+    return [{ service, image, tags: section.tags ?? [], recipe, ignored }]
+  })
+}
+
+type BuildSection = z.output<typeof buildSection>
+
+/** @throws PathError */
+function parseSection(build: Readonly<Record<string, unknown>>, path: Path): BuildSection {
+  const rejected = REJECTED.find((option) => isSet(build[option]))
+  if (rejected !== undefined) {
+    const advice = 'build this image with docker buildx and deploy without --build'
+    throw new PathError([...path, rejected], `not supported: ${advice}`)
+  }
+  const result = buildSection.safeParse(build)
+  if (!result.success) {
+    const [issue] = result.error.issues
+    const message = issue === undefined ? 'invalid' : field.describeIssue(issue)
+    throw new PathError([...path, ...((issue?.path ?? []) as Path)], message)
+  }
+  if (result.data.dockerfile !== undefined && result.data.dockerfile_inline !== undefined) {
+    const message = 'conflicts with "dockerfile"; remove one of them'
+    throw new PathError([...path, 'dockerfile_inline'], message)
+  }
+  return result.data
+}
+
+function isSet(value: unknown): boolean {
+  if (typeof value === 'object' && value !== null) return Object.keys(value).length > 0
+  return typeof value === 'string' && value !== '' && field.flag.safeParse(value).data !== false
+}
+
+function toRecipe(section: BuildSection, { directory, variables }: LoadedStack): Recipe {
+  const { dockerfile, dockerfile_inline: inline } = section
+  const context = contextPath(section.context ?? '.', { directory, variables })
+  const file = dockerfile && absolutePath(dockerfile, { directory: context, variables })
+  // An argument without a value takes it from the environment, or else from the Dockerfile.
+  const args = Object.entries(section.args ?? {}).flatMap(([name, declared]) => {
+    const value = declared ?? variables[name]
+    return value === undefined ? [] : [[name, value] as const]
+  })
+  return {
+    context,
+    dockerfile: inline === undefined ? file || undefined : Buffer.from(inline),
+    args: Object.fromEntries(args),
+    labels: section.labels ?? {},
+    platforms: section.platforms ?? [],
+    extraHosts: section.extra_hosts ?? [],
+    target: section.target,
+    network: section.network,
+    noCache: section.no_cache ?? false,
+    pull: section.pull ?? false,
+  }
+}
