@@ -20,7 +20,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   raft: [],
   base: ['raft/base'],
   formats: ['base'],
-  host: ['base'],
+  host: ['base', 'formats/tar'],
   identity: ['base'],
   store: ['raft', 'base', 'formats', 'identity/requester.ts'],
   mesh: ['raft', 'base', 'host', 'identity'],

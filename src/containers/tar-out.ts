@@ -10,8 +10,7 @@ import {
 } from '../host/files/rooted-files.ts'
 import type { OpenLocation, FileLocation } from '../host/files/rooted-files.ts'
 import { TreeReader, readLinkTarget } from '../host/files/tree-reader.ts'
-import type { TreeItem } from '../host/files/tree-reader.ts'
-import { tarEnd, tarHeader, tarPadding } from '../formats/tar/tar-writer.ts'
+import { archiveTree } from '../host/files/tree-archive.ts'
 
 /** @throws NOT_FOUND */
 export async function statInRoot(root: string, path: string): Promise<ContainerFile> {
@@ -45,7 +44,7 @@ export async function* packPath(root: string, path: string): AsyncGenerator<Uint
   if (location.stats === undefined) throw notFoundError(path)
   // `DIRECTORY/.` selects the directory's contents.
   const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(location)
-  yield* archive(new TreeReader().read(location, name))
+  yield* archiveTree(new TreeReader().read(location, name))
 }
 
 /**
@@ -55,18 +54,7 @@ export async function* packPath(root: string, path: string): AsyncGenerator<Uint
 export async function* packRoot(root: string): AsyncGenerator<Uint8Array> {
   await using directory = await Directory.openRoot(root)
   const { stats } = await directory.entry('.')
-  yield* archive(new TreeReader(stats?.dev).readAll(directory, ''))
-}
-
-async function* archive(items: AsyncIterable<TreeItem>): AsyncGenerator<Uint8Array> {
-  for await (const { entry, content } of items) {
-    const modifiedSeconds = Math.floor(entry.modifiedSeconds)
-    yield tarHeader({ ...entry, modifiedSeconds, xattrs: {}, nameEncoding: 'latin1' })
-    if (content === undefined) continue
-    yield* content
-    yield tarPadding(entry.sizeBytes)
-  }
-  yield tarEnd()
+  yield* archiveTree(new TreeReader(stats?.dev).readAll(directory, ''))
 }
 
 /** A symbolic link in the last component is followed only if the path ends with a slash. */
