@@ -42,6 +42,11 @@ export interface CallOptions {
   readonly body?: unknown
   readonly signal?: AbortSignal | undefined
   readonly headers?: Readonly<Record<string, string>>
+  /**
+   * Opens a new connection instead of reusing an idle one. Over SSH, Ctrl-C closes a command's
+   * first connection, so requests that must survive it cannot use that one.
+   */
+  readonly hasOwnConnection?: boolean
 }
 
 /** A client for one daemon. */
@@ -104,6 +109,23 @@ export class ApiClient {
     } catch (error) {
       throw this.toConnectionError(error as NodeJS.ErrnoException)
     }
+  }
+
+  /**
+   * Makes a request on a connection of its own, and resolves as soon as the response headers
+   * arrive. If reading `source` fails, the request is aborted.
+   * @throws ApiError, ConnectionError
+   */
+  open(
+    method: string,
+    path: string,
+    options: CallOptions & { readonly source?: Readable } = {},
+  ): Promise<IncomingMessage> {
+    const { source } = options
+    return this.#send(method, path, { ...options, hasOwnConnection: true }, (request) => {
+      if (source === undefined) request.end()
+      else source.once('error', (error) => request.destroy(error)).pipe(request)
+    })
   }
 
   /**
@@ -174,6 +196,7 @@ export class ApiClient {
       path: `/v${API_VERSION}${path}${queryText(options.query ?? {})}`,
       headers,
       signal: options.signal,
+      agent: options.hasOwnConnection === true ? false : undefined,
     }
   }
 
@@ -203,7 +226,8 @@ export class ApiClient {
   }
 }
 
-async function* readJsonLines(message: IncomingMessage): AsyncGenerator {
+/** @yields each line of a response as parsed JSON */
+export async function* readJsonLines(message: IncomingMessage): AsyncGenerator {
   let partialLine = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) {
     const lines = (partialLine + chunk).split('\n')

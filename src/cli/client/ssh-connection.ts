@@ -49,7 +49,7 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
     client.on('error', () => client.destroy())
     loggedIn =
       loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, args, isLoggedIn)) ??
-      forward(client, args)
+      forward(client, args, { mayPrompt: true })
   })
   const socketPath = join(directory, 'api.sock')
   await new Promise<void>((resolve) => server.listen(socketPath, resolve))
@@ -79,7 +79,7 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
  * of trying to log in again.
  */
 function forwardAfterLogin(client: Socket, args: readonly string[], isLoggedIn: boolean): boolean {
-  if (isLoggedIn && !client.destroyed) void forward(client, args)
+  if (isLoggedIn && !client.destroyed) void forward(client, args, { mayPrompt: false })
   else client.destroy()
   return isLoggedIn
 }
@@ -87,9 +87,16 @@ function forwardAfterLogin(client: Socket, args: readonly string[], isLoggedIn: 
 /**
  * Forwards one connection through `ssh`, whose messages go to the user's terminal. Resolves as soon
  * as the first response arrives or `ssh` exits. The result is false if `ssh` failed.
+ *
+ * Only the `ssh` that logs in needs the terminal. The others run in their own sessions, so that a
+ * Ctrl-C that is meant for a container does not end them.
  */
-function forward(client: Socket, args: readonly string[]): Promise<boolean> {
-  const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', 'inherit'] })
+function forward(
+  client: Socket,
+  args: readonly string[],
+  { mayPrompt }: { readonly mayPrompt: boolean },
+): Promise<boolean> {
+  const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', 'inherit'], detached: !mayPrompt })
   remote.once('error', (error) => {
     process.stderr.write(`ssh: ${error.message}\n`)
     client.destroy()

@@ -77,7 +77,7 @@ interface ProgressJson {
 }
 
 /** Asks the daemon to pull or push an image and shows the progress. */
-async function transfer(
+export async function transfer(
   { client, console, environment }: CommandContext,
   { path, query, reference, quiet }: TransferOptions,
 ): Promise<void> {
