@@ -70,6 +70,13 @@ const FIRST_FORMATS = {
   specVersions: 2,
   /** Volumes can have driver options. Older nodes would write to a plain directory instead. */
   volumeOptions: 2,
+  /**
+   * Services can take images with short names from Docker Hub, and the store records which names
+   * are the swarm's own.
+   */
+  hubNames: 3,
+  /** The swarm can be set offline. Older nodes would still pull images. */
+  offlineSetting: 3,
   /** A restored service can wait for its volumes. Older leaders would start it immediately. */
   restoreHold: 3,
   /** The store records which node has each slot's volumes, and tasks can be pinned to that node. */

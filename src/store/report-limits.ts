@@ -18,6 +18,9 @@ export const STATUS_BYTES_MAX = 16 * 1024
 /** Additional allowance for each port in a task's status. */
 export const STATUS_PORT_BYTES_MAX = 64
 
+/** Maximum number of repositories in one report. That many fit in {@link STATUS_BYTES_MAX}. */
+export const REPORTED_REPOSITORIES_MAX = 256
+
 /** Truncates `text` to the length that a report allows. */
 export function truncateReportText(text: string): string {
   return text.length <= REPORT_TEXT_MAX ? text : `${text.slice(0, REPORT_TEXT_MAX - 1)}…`

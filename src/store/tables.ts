@@ -18,6 +18,7 @@ import { configs } from './tables/configs.ts'
 import { imageCopies } from './tables/image-copies.ts'
 import { imageNames } from './tables/image-names.ts'
 import { keys } from './tables/keys.ts'
+import { localRepositories } from './tables/local-repositories.ts'
 import { managerKeys } from './tables/manager-keys.ts'
 import { networks } from './tables/networks.ts'
 import { nodes } from './tables/nodes.ts'
@@ -40,6 +41,7 @@ export const TABLES = {
   configs,
   attachments,
   slotVolumes,
+  localRepositories,
 }
 
 export type TableName = keyof typeof TABLES

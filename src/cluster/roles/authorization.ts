@@ -67,6 +67,9 @@ function assertSize(store: StoreView, action: Action): void {
   if (action.type === 'attachContainer') {
     assertBytes(`node ${action.nodeId}: a container's attachment`, action, STATUS_BYTES_MAX)
   }
+  if (action.type === 'recordRepositories') {
+    assertBytes('the list of image repositories', action, STATUS_BYTES_MAX)
+  }
   if (action.type === 'observeTask') assertStatus(store, action.id, action.status)
   if (action.type !== 'restartTask') return
   assertStatus(store, action.predecessor, action.status)
@@ -98,6 +101,9 @@ function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean 
       return action.nodeId === nodeId && isOwn(store.get('imageCopies', action.id), nodeId)
     case 'attachContainer':
       return action.nodeId === nodeId
+    case 'recordRepositories':
+      // This only stops the swarm from looking up names outside; it cannot choose an image.
+      return true
     default:
       // All other actions, including future ones, are assumed to affect other nodes.
       return false

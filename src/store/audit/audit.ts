@@ -29,7 +29,10 @@ export function buildAuditEvent(
   store: Pick<StoreView, 'get'>,
 ): AuditEvent | undefined {
   // Network attachments are not listed, because they are removed together with their node.
-  const relevant = entry.changes.filter(({ table }) => table !== 'attachments')
+  // Repositories are not listed either, because the image names that they come from are.
+  const relevant = entry.changes.filter(
+    ({ table }) => table !== 'attachments' && table !== 'localRepositories',
+  )
   const changes = [
     ...deduplicateImages(relevant.flatMap((change) => describeChange(change) ?? [])),
     ...entry.actions.flatMap((action) => describeTaskAccess(action, store) ?? []),

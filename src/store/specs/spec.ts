@@ -261,6 +261,12 @@ export interface TaskSpec {
    * feature. Users neither write nor see it.
    */
   readonly ImagePlatforms?: Placement['Platforms']
+  /**
+   * Where an image with a short name may come from if no node has it: Docker Hub and its mirrors,
+   * or nowhere outside the swarm. Absent if the image was chosen without the `hubNames` feature, in
+   * which case only mirrors are asked. Users neither write nor see it.
+   */
+  readonly ImageLookup?: 'hub' | 'swarm'
   /** These fields are ignored, because tasks are always containers. */
   readonly Runtime?: string
   readonly PluginSpec?: object
@@ -360,4 +366,9 @@ export interface ClusterSpec {
   }
   readonly TaskDefaults?: { readonly LogDriver?: TaskSpec['LogDriver'] }
   readonly EncryptionConfig?: { readonly AutoLockManagers?: boolean }
+  /**
+   * A Skein extension that stops every node from asking registries on its own. Requires the
+   * `offlineSetting` feature.
+   */
+  readonly Offline?: boolean
 }

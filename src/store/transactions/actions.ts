@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
+import { LOCAL_REPOSITORIES_MAX } from '../tables/local-repositories.ts'
 import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../tables/tasks.ts'
 import { assertNotAttached, attachContainer, detachNode } from './attach-container.ts'
 import { featuresAt } from '../features.ts'
@@ -19,6 +20,7 @@ import type {
   ObserveNodeAction,
   ObserveTaskAction,
   RaiseFormatAction,
+  RecordRepositoriesAction,
   ReloadTaskAction,
   RestartTaskAction,
 } from './transaction.ts'
@@ -48,6 +50,9 @@ export function performAction(staging: Staging, action: Action): void {
       return
     case 'observeCopy':
       observeCopy(staging, action)
+      return
+    case 'recordRepositories':
+      recordRepositories(staging, action)
       return
     case 'restartTask':
       restartTask(staging, action)
@@ -120,6 +125,14 @@ function observeCopy(staging: Staging, { id, nodeId, state, message }: ObserveCo
     throw new SwarmError('PERMISSION_DENIED', `image copy ${id}: is not that of node ${nodeId}`)
   }
   staging.write('imageCopies', { ...copy, state, message }, copy.meta)
+}
+
+function recordRepositories(staging: Staging, { ids }: RecordRepositoriesAction): void {
+  const capacity = Math.max(0, LOCAL_REPOSITORIES_MAX - staging.count('localRepositories'))
+  const missing = [...new Set(ids)].filter(
+    (id) => staging.get('localRepositories', id) === undefined,
+  )
+  for (const id of missing.slice(0, capacity)) staging.create('localRepositories', { id })
 }
 
 function restartTask(staging: Staging, action: RestartTaskAction): void {

@@ -84,6 +84,15 @@ export class Staging {
     return this.#source.find(table, by, key)
   }
 
+  /** Returns the number of objects in `table`, including staged writes. */
+  count(table: TableName): number {
+    let count = this.#source.list(table).length
+    for (const [id, object] of this.#staged.of(table)) {
+      count += Number(object !== undefined) - Number(this.#source.get(table, id) !== undefined)
+    }
+    return count
+  }
+
   /** @throws NOT_FOUND, OUT_OF_SEQUENCE */
   remove(table: TableName, id: string, version: number | undefined): void {
     this.expect(table, id, version)

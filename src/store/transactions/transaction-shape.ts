@@ -32,6 +32,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
     state: oneOf(COPY_STATES),
     message: text,
   }),
+  recordRepositories: fields({ ids: listOf(identifier) }),
   restartTask: fields({
     predecessor: identifier,
     nodeId: identifier,
@@ -63,6 +64,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   reloadTask: 2,
   useTask: 2,
   attachContainer: 2,
+  recordRepositories: 3,
 }
 
 const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))

@@ -83,6 +83,15 @@ export interface ObserveCopyAction {
 }
 
 /**
+ * A node's report of the repositories in which it has named images (`local-repositories.ts`). It
+ * skips those that are already recorded, and those that do not fit in the table.
+ */
+export interface RecordRepositoriesAction {
+  readonly type: 'recordRepositories'
+  readonly ids: readonly string[]
+}
+
+/**
  * Records a restart that a node performed locally: `predecessor` ended with `status`, and the node
  * created its successor from the same spec, in the same slot. The successor's ID is
  * `successorTaskId(predecessor)` (`restart-policy.ts`). The action sets the predecessor's desired
@@ -188,6 +197,7 @@ export type Action =
   | RestartTaskAction
   | ObserveNodeAction
   | ObserveCopyAction
+  | RecordRepositoriesAction
   | RaiseFormatAction
   | SealAction
   | ReloadTaskAction
