@@ -28,6 +28,7 @@ export async function startSkein(parent: string): Promise<Peer> {
       'chroot',
       '--registry-listen',
       'off',
+      '--offline',
     ],
   })
   return startManager({ name: 'skein', directory, daemon, listenAddress })

@@ -100,8 +100,10 @@ export class Daemon {
     const [file = '', ...args] = argv
     const log = openSync(this.logPath, 'a')
     // Disable the registry by default, or all daemons on this machine would compete for its
-    // address.
-    const env = { SKEIN_REGISTRY_LISTEN: 'off', ...process.env, ...this.options.env }
+    // address. Run offline so that a missing image is never looked up on Docker Hub. These are
+    // variables because earlier releases would reject the flags.
+    const defaults = { SKEIN_REGISTRY_LISTEN: 'off', SKEIN_OFFLINE: 'true' }
+    const env = { ...defaults, ...process.env, ...this.options.env }
     const child = spawn(file, args, {
       stdio: ['ignore', log, log],
       detached: true,

@@ -119,7 +119,7 @@ async function startNodes(): Promise<Daemon[]> {
   )
   for (const daemon of daemons) {
     progress.command(
-      `./skein daemon --data-dir ${daemon.dataDirectory} --listen-addr ${daemon.options.listenAddress} --hostname ${daemon.options.name} --isolation copy &`,
+      `./skein daemon --data-dir ${daemon.dataDirectory} --listen-addr ${daemon.options.listenAddress} --hostname ${daemon.options.name} --isolation copy --offline &`,
     )
   }
   await Promise.all(daemons.map((daemon) => daemon.start()))

@@ -14,6 +14,7 @@ import { TestSwarm } from '../harness/swarm.ts'
 
 const HOST = '127.97.0.9:5000'
 const IMAGE = `${HOST}/shop/hello:1`
+const ONLINE = { env: { SKEIN_OFFLINE: 'false' } }
 const USER = 'ann'
 /** This password and its bcrypt hash are a crypt_blowfish test vector. */
 const PASSWORD = '0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789'
@@ -105,7 +106,7 @@ testRequiring('docker', 'docker-registry').serial(
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
     t.teardown(() => rmSync(directory, { recursive: true }))
-    await using swarm = new TestSwarm(2, 97)
+    await using swarm = new TestSwarm(2, 97, [ONLINE, ONLINE])
     const [manager, worker] = [swarm.node(0), swarm.node(1)]
     await swarm.start()
     await swarm.form(1)

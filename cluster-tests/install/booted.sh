@@ -17,7 +17,7 @@ trap 'status=$?; [ $status = 0 ] || journalctl --no-pager --unit skein | tail -4
 # The boot has already started the unit. This waits until it is ready.
 systemctl start skein
 log "ready: $(skein --version)"
-skein swarm init >/dev/null
+skein swarm init --offline >/dev/null
 skein image load --input /given/web.tar
 skein service create --name web --replicas 2 --publish 8080:80 web:1 >/dev/null
 first=$(processes)

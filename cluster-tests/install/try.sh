@@ -39,7 +39,7 @@ PATH=/opt/skein/bin:$PATH
 echo "installed in $(($(date +%s) - started)) s"
 skein --version
 
-skein daemon >/root/daemon.log 2>&1 &
+skein daemon --offline >/root/daemon.log 2>&1 &
 daemon=$!
 trap 'status=$?; [ $status = 0 ] || tail -20 /root/daemon.log >&2; kill $daemon 2>/dev/null || true; exit $status' EXIT
 timeout 60 sh -c 'until curl -sf --unix-socket /run/skein/skein.sock http://skein/_ping >/dev/null; do sleep 0.2; done'

@@ -20,7 +20,7 @@ try() {
   at "$(uname -srm)"
   skein --version
   at daemon
-  skein daemon >/root/daemon.log 2>&1 &
+  skein daemon --offline >/root/daemon.log 2>&1 &
   timeout 300 sh -c 'until curl -sf --unix-socket /run/skein/skein.sock http://skein/_ping >/dev/null; do sleep 1; done'
   at info
   skein info | grep -E 'Version|Balancer|Executor'

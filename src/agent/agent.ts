@@ -418,7 +418,8 @@ export class Agent {
     const { store, images, executor } = this.#components
     const { task } = record
     const credentials = this.#components.credentialsOf?.(task)
-    const image = await images.ensure(task.spec.ContainerSpec.Image, { signal, credentials })
+    const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
+    const image = await images.ensure(container.Image, { signal, credentials, lookup })
     const node = store.get('nodes', this.#options.nodeId)
     const resolver = await this.#options.resolver?.()
     const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}

@@ -8,7 +8,7 @@ import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
-import type { ImageCommands, Images, RegistryImages } from '../image/ports.ts'
+import type { ImageCommands, Images, RegistryImages, ImagePullPolicy } from '../image/ports.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { ContainerLifecycle, StopOptions } from '../runtime/standalone-container.ts'
@@ -322,6 +322,10 @@ export interface ApiComponents {
   readonly imageRates?: readonly string[]
   /** URLs of the registry mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
+  /** Whether the daemon runs with `--offline`. */
+  readonly isOffline?: boolean
+  /** If omitted, no image name counts as local to the swarm. */
+  readonly pullPolicy?: ImagePullPolicy
   /**
    * Identifies the user behind a connection. If omitted, anyone who can connect has full access.
    */

@@ -156,6 +156,11 @@ export const daemon: Command = {
       help: 'Registry mirror to try before Docker Hub, including for service images',
     },
     {
+      name: 'offline',
+      kind: 'boolean',
+      help: 'Never contact a registry or mirror except for an explicit pull, push or login',
+    },
+    {
       name: 'registry-listen',
       kind: 'string',
       value: 'address',
@@ -250,13 +255,14 @@ export function daemonOptions(
     balancer: oneOf('balancer', option('balancer') ?? 'auto', BALANCERS),
     isolation:
       isolation === undefined ? undefined : oneOf('isolation', isolation, ISOLATION_LEVELS),
-    noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges') ?? 'false'),
+    noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges')),
     genericResources: parseGenericResourceFlags(options('node-generic-resource')),
     unlockKeyFile: option('unlock-key-file'),
     insecureRegistries: options('insecure-registry').map((text) =>
       validateHostAndPort('insecure-registry', text),
     ),
     registryMirrors: options('registry-mirror').map(parseMirrorUrl),
+    offline: parseBoolean('offline', option('offline')),
     registryListen: parseRegistryListen(option('registry-listen')),
     imageRates: options('image-rate').map(parseImageRate),
     logLevel: oneOf('log-level', option('log-level') ?? 'info', LOG_LEVELS),
@@ -353,7 +359,7 @@ function isOn(name: string, text: string | undefined, fallback = 'on'): boolean 
   return oneOf(name, text ?? fallback, ['on', 'off'] as const) === 'on'
 }
 
-function parseBoolean(name: string, text: string): boolean {
+function parseBoolean(name: string, text = 'false'): boolean {
   return /^(1|t|true)$/i.test(text) || oneOf(name, text.toLowerCase(), ['true', 'false']) === 'true'
 }
 

@@ -74,6 +74,8 @@ export interface DaemonOptions {
   readonly insecureRegistries?: readonly string[]
   /** URLs of mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
+  /** Stops the node from asking registries and mirrors on its own. */
+  readonly offline?: boolean
   /** Loopback address at which other engines can push and pull images. Disabled if undefined. */
   readonly registryListen?: { readonly host: string; readonly port: number } | undefined
   /** Bandwidth limits for image transfers. */

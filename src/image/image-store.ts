@@ -18,6 +18,7 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
+import { withoutUndefined } from '../base/without-undefined.ts'
 import { CollectionLock } from './gc/collection-lock.ts'
 import { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
@@ -26,38 +27,33 @@ import { PendingBlobs } from './endpoint/pending-blobs.ts'
 import { ImageCollector } from './gc/image-collector.ts'
 import { LocalImageCommands } from './image-commands.ts'
 import type { CommandComponents } from './image-commands.ts'
-import { notFound } from './image-fetch.ts'
-import { loadArchive, unpackImage } from './archives/image-loader.ts'
+import { ImagePreparer } from './image-preparer.ts'
+import { loadArchive } from './archives/image-loader.ts'
 import type { LoadOptions } from './archives/image-loader.ts'
-import { imageForHost, noMatchingPlatform } from './oci/image-tree.ts'
-import type { PlatformImage } from './oci/image-tree.ts'
 import { LayerStore } from './storage/layer-store.ts'
 import { LocalImages } from './storage/local-images.ts'
 import type { ImageStorage } from './storage/local-images.ts'
 import { NameLookup } from './name-lookup.ts'
-import type { PeerFetcher } from './peers/peer-fetcher.ts'
 import { PeerTransfer } from './peers/peer-transfer.ts'
 import { availablePlatforms } from './peers/peer-server.ts'
 import { hostPlatform, parsePlatform } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
 import type { ImagePeers, ImagePlatform, ImageSummary, Images, ReadyImage } from './ports.ts'
 import type { RegistryImages, RegistryOptions, ResolvedImage, TransferOptions } from './ports.ts'
+import type { LookupOptions } from './ports.ts'
+import { PullPolicy } from './pull-policy.ts'
 import { publishNames } from './publish-names.ts'
-import { canonicalTag, tryParseReference } from './oci/reference.ts'
 import type { RegistrySettings } from './registry/endpoints.ts'
 import { pullImage } from './registry/pull.ts'
 import { pushImage } from './registry/push.ts'
 import { Registries } from './registry/registries.ts'
 import type { Fetcher } from './registry/registry-client.ts'
-import { ServiceImages } from './registry/service-images.ts'
-import type { ServiceFetch } from './registry/service-images.ts'
 import { Retention } from './gc/retention.ts'
 import type { RequiredReferences } from './gc/retention.ts'
-import { SingleFlight } from './single-flight.ts'
-import { NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
-import type { ImageAccess, SwarmNames } from './swarm-ports.ts'
+import { NO_PULL_RULES, NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
+import type { ImageAccess, SwarmNames, SwarmPullRules } from './swarm-ports.ts'
 import { TagTable } from './storage/tag-table.ts'
-import type { Tag, TagTarget } from './storage/tag-table.ts'
+import type { Tag } from './storage/tag-table.ts'
 import { DEFAULT_UNPACK_LIMITS } from './unpack/layer-unpacker.ts'
 import type { UnpackLimits } from './unpack/layer-unpacker.ts'
 import { UnfinishedImages } from './storage/unfinished-images.ts'
@@ -77,6 +73,8 @@ export interface ImageComponents {
   readonly wanted?: RequiredReferences
   /** The swarm-wide image names. If omitted, names are resolved from this node and its peers. */
   readonly names?: SwarmNames
+  /** The swarm's restrictions on automatic pulls. If omitted, there are none. */
+  readonly pullRules?: SwarmPullRules
   /** Controls which images other nodes may fetch. If omitted, they may fetch every image. */
   readonly access?: ImageAccess
   /** HTTP client for registries. Defaults to Node's `fetch`. */
@@ -93,28 +91,24 @@ interface ImageOptions {
   readonly limits?: UnpackLimits
   /** If undefined, the store never contacts a registry. */
   readonly registries?: RegistrySettings | undefined
+  /** If true, registries are only contacted for an explicit pull, push or login. */
+  readonly isOffline?: boolean | undefined
 }
-
-/** The abort signal and registry credentials for a fetch. */
-type FetchOptions = Pick<ServiceFetch, 'signal' | 'credentials'>
 
 export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly commands: LocalImageCommands
   /** Serves this node's images as a registry. */
   readonly endpoint: ImageEndpoint
+  readonly pullPolicy: PullPolicy
   readonly #log: Logger
   readonly #clock: Clock
   readonly #storage: ImageStorage
   readonly #local: LocalImages
-  readonly #fetcher: PeerFetcher | undefined
   readonly #names: SwarmNames
   readonly #lookup: NameLookup
   readonly #registries: Registries | undefined
-  readonly #services: ServiceImages
+  readonly #preparer: ImagePreparer
   readonly #lock = new CollectionLock()
-  readonly #preparations = new SingleFlight<ReadyImage>()
-  /** Cache of ready images. Every garbage collection clears it. */
-  readonly #ready = new Map<Digest, ReadyImage>()
   readonly #closing = new AbortController()
   readonly #retention: Retention
   readonly #collector: ImageCollector
@@ -135,21 +129,10 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#names = names
     const { directory, registries } = options
     const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
-    this.#fetcher = transfer?.fetcher
-    this.#lookup = new NameLookup({ local, names, fetcher: this.#fetcher })
-    const { fetch = globalThis.fetch } = components
+    this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
+    const { fetch = globalThis.fetch, pullRules = NO_PULL_RULES } = components
     this.#registries = registries && new Registries({ clock, log, fetch }, registries)
-    this.#services = new ServiceImages({
-      ...components,
-      peers,
-      fetcher: this.#fetcher,
-      lookup: this.#lookup,
-      registries: this.#registries,
-    })
-    const required = async (): ReturnType<RequiredReferences> => {
-      const references = await components.wanted?.()
-      return references && this.#lookup.withDigests(references)
-    }
+    const required = requiredWithDigests(components.wanted, this.#lookup)
     const { tags } = parts
     this.#retention = new Retention({ clock, log, tags, local, wanted: required, directory })
     const common = { clock, log, parts, local, lock: this.#lock, retention: this.#retention }
@@ -158,7 +141,18 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       access,
       partialLayers: transfer?.exchange,
       unfinished: opened.unfinished,
-      onCollection: () => this.#ready.clear(),
+      onCollection: () => this.#preparer.clearCache(),
+    })
+    this.pullPolicy = new PullPolicy({ tags, rules: pullRules }, options)
+    this.#preparer = new ImagePreparer({
+      ...common,
+      random: components.random,
+      peers,
+      fetcher: transfer?.fetcher,
+      lookup: this.#lookup,
+      registries: this.#registries,
+      policy: this.pullPolicy,
+      collector: this.#collector,
     })
     const shared: CommandComponents = {
       ...common,
@@ -209,40 +203,25 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return store
   }
 
-  async ensure(reference: string, options: RegistryOptions = {}): Promise<ReadyImage> {
+  async ensure(reference: string, options: LookupOptions = {}): Promise<ReadyImage> {
     this.#checkOpen()
-    const { credentials } = options
-    const target = await this.#services.resolveTarget(reference, options)
-    this.#retention.onUse(target.digest)
-    const ready = this.#ready.get(target.digest)
-    if (ready !== undefined) return ready
-    const prepare = (signal: AbortSignal): Promise<ReadyImage> =>
-      this.#lock.shared(() => this.#prepare(reference, target, { signal, credentials }))
-    const run = (): Promise<ReadyImage> => this.#prepareOnce(target.digest, prepare, options)
-    return await this.#retryIfDiskFull(run)
+    return await this.#retryIfDiskFull(() => this.#preparer.ensure(reference, options))
   }
 
   /**
-   * Shares one preparation among concurrent callers. If the registry denies access to the first
-   * caller, every other caller that has credentials retries with its own.
+   * Stores and unpacks an image for any platform, such as the base image of a build. It comes from
+   * this node, a peer or a registry, under the same rules as the image of a new service.
+   * @returns the digest of the index or manifest
+   * @throws the same errors as {@link ensure}
    */
-  async #prepareOnce(
-    digest: Digest,
-    prepare: (signal: AbortSignal) => Promise<ReadyImage>,
-    { signal, credentials }: RegistryOptions,
-  ): Promise<ReadyImage> {
-    for (;;) {
-      let usedOwnCredentials = credentials === undefined
-      const work = (shared: AbortSignal): Promise<ReadyImage> => {
-        usedOwnCredentials = true
-        return prepare(shared)
-      }
-      try {
-        return await this.#preparations.run(`image ${digest}`, work, signal)
-      } catch (error) {
-        if (usedOwnCredentials || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
-      }
-    }
+  async obtain(
+    reference: string,
+    { platform, ...rest }: RegistryOptions & { readonly platform?: string | undefined } = {},
+  ): Promise<Digest> {
+    this.#checkOpen()
+    const host = platform === undefined ? this.#storage.host : parsePlatform(platform)
+    const options = { ...rest, host, lookup: 'hub' } as const
+    return await this.#retryIfDiskFull(() => this.#preparer.obtain(reference, options))
   }
 
   async find(reference: string): Promise<ImageSummary | undefined> {
@@ -252,16 +231,16 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   async resolve(
     reference: string,
-    options: RegistryOptions = {},
+    options: LookupOptions = {},
   ): Promise<ResolvedImage | undefined> {
     this.#checkOpen()
-    const resolution = await this.#services.resolve(reference, options)
+    const resolution = await this.#preparer.resolve(reference, options)
     if (resolution === undefined) return undefined
-    const { digest, origin, manifest } = resolution
+    const { digest, origin, manifest, source } = resolution
     this.#retention.onUse(digest)
     const platforms =
       resolution.platforms ?? availablePlatforms(await this.#local.tree(resolution.digest))
-    return { digest, platforms, ...(origin && { origin }), ...(manifest && { manifest }) }
+    return { digest, platforms, ...withoutUndefined({ origin, manifest, source }) }
   }
 
   async list(): Promise<ImageSummary[]> {
@@ -331,7 +310,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   /** Stops all operations and leaves the content on disk. A running load stops at its next read. */
   async close(): Promise<void> {
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', 'images: the store is closed'))
-    await this.#preparations.close()
+    await this.#preparer.close()
     await this.endpoint.uploads.close()
     await this.#storage.layers.close()
     await this.#collectorLoop
@@ -348,6 +327,10 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
    */
   assignedTags(): ReadonlyMap<string, Tag> {
     return new Map([...this.#storage.tags.tags()].filter(([, tag]) => !tag.isLearned))
+  }
+
+  localRepositories(): ReadonlySet<string> {
+    return this.#storage.tags.localRepositories()
   }
 
   /** Returns the platforms of a local image, or an empty list if the image is damaged. */
@@ -398,81 +381,19 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     throw new SwarmError('UNIMPLEMENTED', 'images: registry access is not enabled for this store')
   }
 
-  async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
-    const { digest } = target
-    const wasFetched = await this.#fetchIfMissing(reference, digest, options)
-    const image = imageForHost(await this.#local.tree(digest), this.#storage.host)
-    if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, this.#storage.host)
-    await this.#unpack(reference, image, options)
-    if (wasFetched) {
-      await this.#registerFetched(reference, target)
-      await this.#collector.unfinished.end(digest)
-      await this.#collector.dropRedundantBlobs()
-    }
-    const ready = this.#local.toReadyImage(image)
-    this.#ready.set(digest, ready)
-    return ready
-  }
-
-  /** Fetches the content that this host is missing. Returns whether anything was missing. */
-  async #fetchIfMissing(
-    reference: string,
-    digest: Digest,
-    options: FetchOptions,
-  ): Promise<boolean> {
-    const subject = `image "${reference}"`
-    const { content, host } = this.#storage
-    const tree = content.has(digest) ? await this.#local.maybeTree(digest) : undefined
-    const isPresent = tree !== undefined && imageForHost(tree, host) !== undefined
-    const isKnown = (await this.#local.lookup(digest)) !== undefined
-    if (isPresent) return !isKnown
-    if (this.#fetcher === undefined) {
-      throw tree === undefined ? notFound(subject) : noMatchingPlatform(subject, host)
-    }
-    await this.#collector.unfinished.begin(digest)
-    await this.#services.fetch(reference, digest, { content, host, subject, ...options })
-    this.#local.clearCache()
-    return true
-  }
-
-  /** Unpacks an image. If a blob is corrupted on disk, fetches it again and retries once. */
-  async #unpack(reference: string, image: PlatformImage, options: FetchOptions): Promise<void> {
-    const { content, host } = this.#storage
-    try {
-      await unpackImage(this.#storage, image, { signal: options.signal })
-    } catch (error) {
-      if (!isSwarmError(error, 'STORAGE_CORRUPT') || this.#fetcher === undefined) throw error
-      this.#log.warn({ image: image.digest, err: error }, 'refetching damaged layer')
-      for (const layer of image.manifest.layers) {
-        const diffId = image.config.rootfs.diff_ids[image.manifest.layers.indexOf(layer)]
-        if (diffId !== undefined && this.#storage.layers.has(diffId)) continue
-        await content.delete(layer.digest)
-      }
-      const subject = `image "${reference}"`
-      await this.#services.fetch(reference, image.digest, { content, host, subject, ...options })
-      await unpackImage(this.#storage, image, { signal: options.signal })
-    }
-  }
-
-  /**
-   * Adds a fetched image to the tag table. Also records the name that it was fetched under, unless
-   * that name was assigned on this node.
-   */
-  async #registerFetched(reference: string, { digest, generation }: TagTarget): Promise<void> {
-    const parsed = tryParseReference(reference)
-    const isNamed =
-      parsed !== undefined && (parsed.tag !== undefined || parsed.digest === undefined)
-    const name = isNamed ? canonicalTag(parsed) : undefined
-    await this.#storage.tags.write((table) => {
-      const isAssigned = name !== undefined && table.tags().get(name)?.isLearned === false
-      if (name === undefined || isAssigned) return { addImages: [digest] }
-      const tag = { digest, generation, isLearned: true }
-      return { addImages: [digest], setTags: new Map([[name, tag]]) }
-    })
-  }
-
   #checkOpen(): void {
     if (this.#closing.signal.aborted)
       throw new SwarmError('SHUTTING_DOWN', 'images: the store is closed')
+  }
+}
+
+/** Extends the required references with the digests of the managers' images. */
+function requiredWithDigests(
+  wanted: RequiredReferences | undefined,
+  lookup: NameLookup,
+): RequiredReferences {
+  return async () => {
+    const references = await wanted?.()
+    return references && lookup.withDigests(references)
   }
 }

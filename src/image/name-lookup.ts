@@ -35,6 +35,8 @@ export interface Resolution {
   readonly isLearned?: boolean
   /** Set if a registry resolved the reference. */
   readonly manifest?: RemoteDescriptor
+  /** The registry that resolved a short name. */
+  readonly source?: string
 }
 
 const NEVER_ABORTED = new AbortController().signal

@@ -6,6 +6,9 @@
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
+import type { ShortNameLookup } from './policy-ports.ts'
+
+export type { ImagePullPolicy, ShortNameLookup } from './policy-ports.ts'
 
 /** An image's HEALTHCHECK, unmodified and in Docker's format. Durations are in nanoseconds. */
 interface ImageHealthcheck {
@@ -108,6 +111,8 @@ export interface ResolvedImage {
   readonly origin?: { readonly nodeId?: string }
   /** Set if a registry resolved the reference. */
   readonly manifest?: RemoteDescriptor
+  /** The registry that resolved a short name: `Docker Hub` or `the mirror HOST`. */
+  readonly source?: string
 }
 
 export interface RegistryCredentials {
@@ -144,6 +149,12 @@ export type ProgressHandler = (step: TransferProgress) => void
 export interface RegistryOptions {
   readonly signal?: AbortSignal
   readonly credentials?: RegistryCredentials | undefined
+}
+
+/** Options for finding an image that may have to be pulled. */
+export interface LookupOptions extends RegistryOptions {
+  /** By default, only mirrors are asked, and only if the repository is not local to the swarm. */
+  readonly lookup?: ShortNameLookup | undefined
 }
 
 /** Options for a pull or push. */
@@ -287,11 +298,11 @@ export interface Images {
    * @throws NOT_FOUND (no reachable node has it), PERMISSION_DENIED, UNAVAILABLE,
    *   STORAGE_FULL, INVALID_ARGUMENT
    */
-  ensure(reference: string, options?: RegistryOptions): Promise<ReadyImage>
+  ensure(reference: string, options?: LookupOptions): Promise<ReadyImage>
   /** Returns a summary of the image that `reference` refers to, if this node has that image. */
   find(reference: string): Promise<ImageSummary | undefined>
   /** Like `find`, but also queries peers and then a registry. The content need not be local. */
-  resolve(reference: string, options?: RegistryOptions): Promise<ResolvedImage | undefined>
+  resolve(reference: string, options?: LookupOptions): Promise<ResolvedImage | undefined>
   list(): Promise<ImageSummary[]>
   /**
    * Reads a docker-archive or OCI layout tar (plain, gzip, zstd, xz or bzip2). Yields one line per

@@ -23,9 +23,9 @@ export interface SwarmNames {
   /** @throws RESOURCE_EXHAUSTED if assigning these names would exceed the swarm's limit */
   assertCapacity(names: Iterable<string>): void
   /**
-   * Publishes this node's image names if it is a manager. Returns false if the swarm could not be
-   * updated, in which case the names are published as soon as possible. `requester` identifies the
-   * user who added or removed names.
+   * Publishes this node's local repositories and, on a manager, its image names. Returns false if
+   * the swarm could not be updated, in which case they are published as soon as possible.
+   * `requester` identifies the user who added or removed names.
    */
   publish(requester?: Requester): Promise<boolean>
   /**
@@ -43,6 +43,28 @@ export const NO_SWARM_NAMES: SwarmNames = {
   assertCapacity: () => undefined,
   publish: () => Promise.resolve(true),
   clear: () => Promise.resolve(false),
+}
+
+/** The swarm's part in deciding whether a node may pull an image (`pull-policy.ts`). */
+export interface SwarmPullRules {
+  readonly isOffline: boolean
+  /** Whether the swarm cannot record any more local repositories, so that all count as local. */
+  readonly isFull: boolean
+  /** Whether any node has ever named an image in a repository, such as `docker.io/library/web`. */
+  isLocal(repository: string): boolean
+  /**
+   * Returns a service that uses the canonical `name` and may not take it from Docker Hub. If the
+   * image were pulled for another purpose, that service would find it on a node and run it.
+   */
+  serviceReserving(name: string): string | undefined
+}
+
+/** The implementation for a node outside a swarm. */
+export const NO_PULL_RULES: SwarmPullRules = {
+  isOffline: false,
+  isFull: false,
+  isLocal: () => false,
+  serviceReserving: () => undefined,
 }
 
 /** Decides which images other nodes may fetch from this one. */

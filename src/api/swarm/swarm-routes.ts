@@ -5,8 +5,9 @@ import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { assertSpecSize } from '../../control/commands/entry-size.ts'
 import { assertValidPools } from '../../control/allocator/network-range.ts'
+import { features, requiredFormat } from '../../store/features.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
-import { requireManager } from '../access/manager.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents, InitRequest } from '../ports.ts'
 import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -75,6 +76,10 @@ async function init(components: ApiComponents, request: ApiRequest): Promise<Rep
   const body = decodeInit(await jsonBody(request))
   assertDataPath(body)
   assertBuiltInCa(body.Spec ?? {}, {})
+  if (body.ForceNewCluster && body.Spec?.Offline !== undefined) {
+    const problem = '--force-new-cluster keeps the settings of the swarm'
+    throw new SwarmError('INVALID_ARGUMENT', `${problem}; run skein swarm update --offline later`)
+  }
   const options = initRequest(body)
   assertValidPools(options.addressPools, options.subnetSize)
   assertSpecSize('swarm', body.Spec ?? {})
@@ -159,12 +164,20 @@ async function leave(components: ApiComponents, request: ApiRequest): Promise<Re
 async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const version = versionParameter(request, 'swarm')
-  const spec = withDefaults(decodeClusterSpec(await jsonBody(request)))
+  const requested = withDefaults(decodeClusterSpec(await jsonBody(request)))
   const cluster = store.cluster()
   if (cluster === undefined)
     throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
+  // Docker's clients do not know the `Offline` field and leave it out, which must not reset it.
+  const { Offline: isOffline = cluster.spec.Offline, ...dockerSettings } = requested
+  const spec = { ...dockerSettings, ...(isOffline === true && { Offline: true }) }
   assertSpecSize('swarm', spec, cluster.spec)
   assertBuiltInCa(spec, cluster.spec)
+  if (isOffline === true && !features(store).offlineSetting) {
+    // This proposal is rejected with an error that names the nodes to upgrade.
+    const minimumFormat = requiredFormat('offlineSetting')
+    await requireWriter(components, request, { minimumFormat }).propose([])
+  }
   await components.swarm.management.update({ spec, version }, request.requester)
   if (forceRotateCounter(spec) > forceRotateCounter(cluster.spec)) {
     await components.swarm.management.rotateRoot(request.requester)

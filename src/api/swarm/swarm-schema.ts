@@ -52,6 +52,7 @@ export const clusterSpec = z
     CAConfig: caConfig,
     TaskDefaults: z.looseObject({ LogDriver: driver }).exactPartial(),
     EncryptionConfig: z.looseObject({ AutoLockManagers: z.boolean() }).exactPartial(),
+    Offline: z.boolean(),
   })
   .exactPartial()
 

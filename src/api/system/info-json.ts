@@ -40,6 +40,7 @@ export function infoJson(
       ...keeperStatus(components),
       ...registryStatus(components),
       ...imageRates(components),
+      ...offlineStatus(components),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
     ],
     Plugins: { ...PLUGINS, Authorization: null },
@@ -78,6 +79,14 @@ function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly
 
 function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[][] {
   return rates.length === 0 ? [] : [['Image Rate', rates.join(', ')]]
+}
+
+function offlineStatus(components: ApiComponents): readonly string[][] {
+  const scopes = [
+    ...(components.isOffline === true ? ['this node'] : []),
+    ...(components.context()?.store.cluster()?.spec.Offline === true ? ['the swarm'] : []),
+  ]
+  return scopes.length === 0 ? [] : [['Offline', scopes.join(' and ')]]
 }
 
 const NO_ACCESS_CONTROL_TEXT =

@@ -83,6 +83,8 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),
     registryMirrors: options.registryMirrors ?? [],
+    isOffline: options.offline === true,
+    pullPolicy: images.pullPolicy,
     localNetworks,
     networkProblems: () => [
       ...new Set([

@@ -15,6 +15,7 @@ import { VolumeStore } from '../../volumes/volume-store.ts'
 import { SwarmImageNames } from '../adapters/image/image-names.ts'
 import { ImageRates } from '../adapters/image/image-rates.ts'
 import { MeshImagePeers } from '../adapters/image/mesh-image-peers.ts'
+import { StorePullRules } from '../adapters/image/pull-rules.ts'
 import { RequiredImages } from '../adapters/image/required-images.ts'
 import { NodeAttachableNetworks } from '../adapters/network/attachable-networks.ts'
 import { openLocalNetworks } from '../adapters/network/local-networks.ts'
@@ -94,14 +95,27 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
   const rates = new ImageRates(base.clock, options.imageRates ?? [])
   const peers = new MeshImagePeers(rates)
   const names = new SwarmImageNames(base)
+  const pullRules = new StorePullRules(() => names.store)
   const access = new RequiredImages({
     clock: base.clock,
     swarm: refs.swarm.get,
     standaloneContainers: refs.standaloneContainers.get,
   })
   const images = await ImageStore.open(
-    { ...base, peers, names, access, wanted: access.read, fetch: rates.throttle(globalThis.fetch) },
-    { directory: join(options.dataDirectory, 'images'), registries: { insecure, mirrors } },
+    {
+      ...base,
+      peers,
+      names,
+      pullRules,
+      access,
+      wanted: access.read,
+      fetch: rates.throttle(globalThis.fetch),
+    },
+    {
+      directory: join(options.dataDirectory, 'images'),
+      registries: { insecure, mirrors },
+      isOffline: options.offline,
+    },
   )
   return { images, imagePeers: peers, imageNames: names }
 }

@@ -43,6 +43,8 @@ export interface LoadOptions {
   readonly validateNames: (names: Iterable<string>) => void
   /** Called with each image's digest before its names are assigned. */
   readonly onUse: (digest: Digest) => void
+  /** Set if the names come from a registry, so that they do not become local to the swarm. */
+  readonly isPull?: boolean
   readonly signal?: AbortSignal
 }
 
@@ -170,7 +172,7 @@ export async function nameImages(
   storage: ImageStorage,
   local: LocalImages,
   images: readonly ArchiveImage[],
-  { resolveLatest, validateNames }: LoadOptions,
+  { resolveLatest, validateNames, isPull = false }: LoadOptions,
 ): Promise<LoadResult> {
   const names = new Map<string, Digest>()
   for (const { tree, tags } of images) for (const tag of tags) names.set(tag, tree.digest)
@@ -183,6 +185,7 @@ export async function nameImages(
   await storage.tags.write((table) => ({
     addImages: images.map(({ tree }) => tree.digest),
     addNameless: images.filter(({ tags }) => tags.length === 0).map(({ tree }) => tree.digest),
+    addLocal: isPull ? [] : [...names.keys()],
     setTags: new Map(
       [...names].map(([name, digest]): [string, Tag] => {
         const known = [latest.get(name), table.tags().get(name)]

@@ -5,9 +5,7 @@
  * (`--insecure-registry`, or a mirror with `http://`). Otherwise an attacker on the network could
  * read passwords and control which image a tag resolves to.
  */
-import { registryHost } from '../../formats/image-registry.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import { parseReference } from '../oci/reference.ts'
 
 /** The daemon's registry options, which match those of dockerd. */
 export interface RegistrySettings {
@@ -75,21 +73,6 @@ export function splitName(name: string): { readonly host: string; readonly path:
 export function endpointsFor(host: string, { mirrors }: RegistrySettings): readonly Endpoint[] {
   if (host !== HUB_NAME) return [{ host, allowsCredentials: true }]
   return [...mirrors.map(parseMirror), HUB]
-}
-
-/**
- * Returns the endpoints from which a node may automatically pull a service's image. A short name
- * such as `web:1` may refer to an image that a user is about to load, and an unrelated Docker Hub
- * image with that name must not run in its place. Short names are therefore only looked up on
- * configured mirrors. A registry is contacted only if the name has a host
- * (`docker.io/library/web:1`).
- */
-export function endpointsForService(
-  reference: string,
-  options: RegistrySettings,
-): readonly Endpoint[] {
-  if (registryHost(reference) === undefined) return options.mirrors.map(parseMirror)
-  return endpointsFor(splitName(parseReference(reference).name).host, options)
 }
 
 /** Whether `host` (`name` or `name:port`) may be contacted over plain HTTP. */

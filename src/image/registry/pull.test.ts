@@ -325,7 +325,6 @@ test('a node that claims to be pulling forever does not block the others', async
   const clock = new SimulatedClock()
   const pulled = { atMs: 0 }
   const registries = {
-    canAutoPull: () => true,
     findForService: () => {
       pulled.atMs = clock.monotonicMs()
       return Promise.reject(new SwarmError('PERMISSION_DENIED', 'denied'))
@@ -341,6 +340,7 @@ test('a node that claims to be pulling forever does not block the others', async
       ServiceImageComponents,
       'registries' | 'fetcher'
     >),
+    policy: { decide: () => ({ sources: 'all' }) },
     lookup: {} as ServiceImageComponents['lookup'],
   })
   const fetch = {

@@ -68,7 +68,7 @@ export async function pullImage(
   }
   await unpackImage(parts, image, { signal, onUnpacked })
   options.onUse(digest)
-  await nameImages(parts, local, [{ tree, tags: names }], options)
+  await nameImages(parts, local, [{ tree, tags: names }], { ...options, isPull: true })
 
   onStep({ status: `Digest: ${digest}` })
   const displayName = parsed.digest === undefined ? names.map(familiarName).join() : reference

@@ -7,13 +7,7 @@ import { isImagePlatform, normalisePlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, parseReference } from '../oci/reference.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import {
-  parseServerAddress,
-  endpointsForService,
-  endpointsFor,
-  maySendCredentials,
-  splitName,
-} from './endpoints.ts'
+import { parseServerAddress, endpointsFor, maySendCredentials, splitName } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
 import { Repository } from './registry-client.ts'
 import type { ClientComponents, RemoteManifest } from './registry-client.ts'
@@ -49,19 +43,17 @@ export class Registries {
     return this.#findFirst(endpointsFor(host, this.#options), reference, options)
   }
 
-  /** Whether this node would automatically pull `reference` from a registry for a service. */
-  canAutoPull(reference: string): boolean {
-    return endpointsForService(reference, this.#options).length > 0
-  }
-
   /** Like {@link find}, for a pull that the node starts on behalf of a service. */
-  async findForService(reference: string, options: RequestOptions): Promise<RemoteImage> {
+  async findForService(
+    reference: string,
+    options: RequestOptions & { readonly isMirrorOnly: boolean },
+  ): Promise<RemoteImage> {
+    const { host } = splitName(parseReference(reference).name)
+    const endpoints = endpointsFor(host, this.#options).filter(
+      (endpoint) => !options.isMirrorOnly || !endpoint.allowsCredentials,
+    )
     try {
-      return await this.#findFirst(
-        endpointsForService(reference, this.#options),
-        reference,
-        options,
-      )
+      return await this.#findFirst(endpoints, reference, options)
     } catch (error) {
       if (!isSwarmError(error, 'PERMISSION_DENIED')) throw error
       const advice = 'then create or update the service with --with-registry-auth'

@@ -4,26 +4,31 @@
  *
  * To elect the puller, each node that needs the image draws a random ticket and queries the others.
  * A node that is already pulling wins; otherwise the lowest ticket does. Two nodes may both pull if
- * links are down or a pull outlasts the others' timeout, which only wastes bandwidth.
+ * links are down or a pull outlasts the others' timeout, which only wastes bandwidth. A node
+ * that may not pull (`pull-policy.ts`) draws no ticket.
  */
+import assert from 'node:assert/strict'
 import { backoffMs } from '../../base/backoff.ts'
 import { deadline } from '../../base/deadline.ts'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import type { Digest } from '../oci/digest.ts'
 import { fetchImage, notFound } from '../image-fetch.ts'
 import type { FetchContext } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
-import type { ImagePeers, RegistryCredentials, RegistryOptions } from '../ports.ts'
+import type { ImagePullPolicy, PullDecision } from '../policy-ports.ts'
+import type { ImagePeers, LookupOptions } from '../ports.ts'
 import { parseReference } from '../oci/reference.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
+import { HUB_HOST } from './endpoints.ts'
 import { remotePlatforms } from './registries.ts'
-import type { Registries } from './registries.ts'
+import type { Registries, RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 
 /** Backoff while another node is pulling the image. */
@@ -45,14 +50,13 @@ export interface ServiceImageComponents {
   readonly peers: ImagePeers | undefined
   readonly fetcher: PeerFetcher | undefined
   readonly lookup: NameLookup
+  readonly policy: Pick<ImagePullPolicy, 'decide'>
   /** Undefined if the node never contacts a registry. */
   readonly registries: Registries | undefined
 }
 
 /** The context for fetching a service's image, including its registry credentials. */
-export interface ServiceFetch extends Omit<FetchContext, 'source'> {
-  readonly credentials: RegistryCredentials | undefined
-}
+export type ServiceFetch = Omit<FetchContext, 'source'> & Omit<LookupOptions, 'signal'>
 
 interface Ticket {
   readonly number: number
@@ -77,16 +81,15 @@ export class ServiceImages {
   /**
    * Like `NameLookup.resolveTarget`, but falls back to a registry if no node knows the reference.
    */
-  async resolveTarget(
-    reference: string,
-    { signal = NEVER_ABORTED, credentials }: RegistryOptions = {},
-  ): Promise<TagTarget> {
-    const { lookup, registries } = this.#components
+  async resolveTarget(reference: string, options: LookupOptions = {}): Promise<TagTarget> {
+    const { lookup, policy } = this.#components
     try {
-      return await lookup.resolveTarget(reference, signal)
+      return await lookup.resolveTarget(reference, options.signal)
     } catch (error) {
-      if (!isMissing(error) || registries?.canAutoPull(reference) !== true) throw error
-      const { manifest } = await registries.findForService(reference, { signal, credentials })
+      if (!isMissing(error)) throw error
+      const decision = policy.decide(reference, options.lookup)
+      if (!this.#mayPull(decision)) throw withReason(error, decision)
+      const { manifest } = await this.#find(reference, decision, options)
       return { digest: manifest.digest, generation: 0 }
     }
   }
@@ -96,22 +99,24 @@ export class ServiceImages {
    * so if the name was never assigned on a node, but only learned by fetching the image.
    * @throws the registry's error if no node has an answer
    */
-  async resolve(
-    reference: string,
-    { signal = NEVER_ABORTED, credentials }: RegistryOptions,
-  ): Promise<Resolution | undefined> {
-    const { lookup, registries, clock, log } = this.#components
-    const canPull = registries?.canAutoPull(reference) === true
+  async resolve(reference: string, options: LookupOptions): Promise<Resolution | undefined> {
+    const { lookup, policy, clock, log } = this.#components
+    const { signal = NEVER_ABORTED } = options
+    const decision = policy.decide(reference, options.lookup)
+    const mayPull = this.#mayPull(decision)
     const swarmResult = await lookup.resolve(reference, signal).catch((error: unknown) => {
-      if (canPull && isMissing(error)) return undefined
+      if (mayPull && isMissing(error)) return undefined
       throw error
     })
-    if (!canPull || swarmResult?.isLearned === false) return swarmResult
+    if (!mayPull || swarmResult?.isLearned === false) return swarmResult
     if (swarmResult === undefined)
-      return await this.#resolveInRegistry(reference, { signal, credentials })
+      return await this.#resolveInRegistry(reference, decision, options)
     using timeout = deadline(clock, REFRESH_TIMEOUT_MS, `image "${reference}"`, signal)
     try {
-      return await this.#resolveInRegistry(reference, { signal: timeout.signal, credentials })
+      return await this.#resolveInRegistry(reference, decision, {
+        ...options,
+        signal: timeout.signal,
+      })
     } catch (error) {
       if (!isSwarmError(error) || signal.aborted) throw error
       log.debug({ image: reference, err: errorText(error) }, 'failed to refresh name from registry')
@@ -121,45 +126,80 @@ export class ServiceImages {
 
   /** Fetches the image for `fetch.host` from a node that has it, or else from a registry. */
   async fetch(reference: string, digest: Digest, fetch: ServiceFetch): Promise<void> {
-    const { clock, fetcher, registries } = this.#components
+    const { clock, fetcher, policy } = this.#components
+    const { signal } = fetch
     const deadlineMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
-    const fetchFromPeers = async (): Promise<void> => {
-      if (fetcher === undefined) throw notFound(fetch.subject)
-      await fetchImage({ ...fetch, source: fetcher }, digest)
-    }
     for (let round = 0; ; round += 1) {
-      try {
-        return await fetchFromPeers()
-      } catch (error) {
-        if (!isMissing(error) || registries?.canAutoPull(reference) !== true) throw error
-      }
+      const failure = await this.#tryPeers(digest, fetch)
+      if (failure === undefined) return
+      const decision = policy.decide(reference, fetch.lookup)
       const mayWait = clock.monotonicMs() < deadlineMs
-      if (await this.#drawTicket(digest, { signal: fetch.signal, mayWait })) {
+      if (!this.#mayPull(decision)) {
+        // The highest ticket never makes a peer yield.
+        const request = { digest, ticket: TICKET_RANGE }
+        const canWait = mayWait && decision.peersMayPull === true
+        const isComing = canWait && (await fetcher?.isPulledElsewhere(request, signal)) === true
+        if (!isComing) throw withReason(failure, decision)
+      } else if (await this.#drawTicket(digest, { signal, mayWait })) {
         try {
           // A peer may have finished its pull since it was asked for the image.
-          return await fetchFromPeers()
-        } catch (error) {
-          if (!isMissing(error)) throw error
-          return await this.#pull(registries, reference, { digest, fetch })
+          if ((await this.#tryPeers(digest, fetch)) === undefined) return
+          return await this.#pull(reference, decision, { digest, fetch })
         } finally {
           this.#tickets.delete(digest)
         }
       }
       const delayMs = backoffMs(round, { minMs: MIN_BACKOFF_MS, maxMs: MAX_BACKOFF_MS })
-      await delay(clock, delayMs, fetch.signal)
+      await delay(clock, delayMs, signal)
+    }
+  }
+
+  /** Fetches an image from peers. Returns the error if they do not have all of it. */
+  async #tryPeers(digest: Digest, fetch: ServiceFetch): Promise<SwarmError | undefined> {
+    const { fetcher } = this.#components
+    if (fetcher === undefined) return notFound(fetch.subject)
+    try {
+      await fetchImage({ ...fetch, source: fetcher }, digest)
+      return undefined
+    } catch (error) {
+      if (isMissing(error)) return error
+      throw error
+    }
+  }
+
+  #mayPull({ sources }: PullDecision): boolean {
+    return sources !== 'none' && this.#components.registries !== undefined
+  }
+
+  async #find(
+    reference: string,
+    decision: PullDecision,
+    { signal = NEVER_ABORTED, credentials }: LookupOptions,
+  ): Promise<RemoteImage> {
+    const { registries } = this.#components
+    assert(registries !== undefined, 'the caller has checked that this node may pull')
+    const isMirrorOnly = decision.sources === 'mirrors'
+    try {
+      return await registries.findForService(reference, { signal, credentials, isMirrorOnly })
+    } catch (error) {
+      const isHub = !isMirrorOnly && registryHost(reference) === undefined
+      if (!isHub || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
+      // Docker Hub also denies access to repositories that do not exist. The image may yet be
+      // loaded, so tasks must wait for it as they do for any missing image.
+      const message = `${error.message}; or load or build the image on a manager`
+      throw new SwarmError('NOT_FOUND', message, { cause: error })
     }
   }
 
   async #pull(
-    registries: Registries,
     reference: string,
+    decision: PullDecision,
     { digest, fetch }: { readonly digest: Digest; readonly fetch: ServiceFetch },
   ): Promise<void> {
-    const { signal, content, credentials } = fetch
     const isPinned = parseReference(reference).digest !== undefined
     const pinned = isPinned ? reference : `${reference}@${digest}`
-    const { repository } = await registries.findForService(pinned, { signal, credentials })
-    const source = new RegistrySource({ ...this.#components, content, repository })
+    const { repository } = await this.#find(pinned, decision, fetch)
+    const source = new RegistrySource({ ...this.#components, content: fetch.content, repository })
     await fetchImage({ ...fetch, source }, digest)
     this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
   }
@@ -197,17 +237,31 @@ export class ServiceImages {
 
   async #resolveInRegistry(
     reference: string,
-    options: RegistryOptions & { readonly signal: AbortSignal },
-  ): Promise<Resolution | undefined> {
-    const found = await this.#components.registries?.findForService(reference, options)
-    if (found === undefined) return undefined
+    decision: PullDecision,
+    options: LookupOptions,
+  ): Promise<Resolution> {
+    const found = await this.#find(reference, decision, options)
     const { digest, mediaType, bytes } = found.manifest
-    const platforms = await remotePlatforms(found, options.signal)
-    return { digest, platforms, isLearned: true, manifest: { mediaType, size: bytes.length } }
+    const platforms = await remotePlatforms(found, options.signal ?? NEVER_ABORTED)
+    const { host } = found.repository
+    const source = host === HUB_HOST ? 'Docker Hub' : `the mirror ${host}`
+    return {
+      digest,
+      platforms,
+      isLearned: true,
+      manifest: { mediaType, size: bytes.length },
+      ...(registryHost(reference) === undefined && { source }),
+    }
   }
 }
 
 /** Whether the error means that no responding node has the image. */
-function isMissing(error: unknown): boolean {
+export function isMissing(error: unknown): error is SwarmError {
   return isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'UNAVAILABLE')
+}
+
+/** Adds the reason why no registry was asked to the error for a missing image. */
+function withReason(error: SwarmError, { reason }: PullDecision): SwarmError {
+  if (reason === undefined) return error
+  return new SwarmError(error.code, `${error.message}; ${reason}`, { cause: error })
 }

@@ -14,6 +14,10 @@
  * `served` lists the images that other container engines pushed to or pulled from this node
  * (`endpoint/`). Those engines request layers by compressed digest, and a compressed blob cannot be
  * reproduced from unpacked files.
+ *
+ * `local` lists the Docker Hub repositories in which a name was ever assigned here other than by a
+ * pull (`pull-policy.ts`). An older file does not say which names were pulled, so the repositories
+ * of all its assigned names count as local.
  */
 import { readFile } from 'node:fs/promises'
 import { z } from 'zod'
@@ -42,6 +46,8 @@ interface TagChange {
   readonly addNameless?: readonly Digest[]
   /** Local images that other engines have pulled or pushed. */
   readonly addServed?: readonly Digest[]
+  /** Canonical names whose repositories become local. */
+  readonly addLocal?: readonly string[]
   readonly removeImages?: readonly Digest[]
   readonly setTags?: ReadonlyMap<string, Tag>
   readonly removeTags?: readonly string[]
@@ -49,12 +55,18 @@ interface TagChange {
 
 const FILE_NAME = 'images.json'
 const VERSION = 1
+/**
+ * Maximum number of local repositories. Further ones are dropped, which is safe because that many
+ * also fill the swarm's record, and every repository then counts as local.
+ */
+const LOCAL_MAX = 5_000
 const digestSchema = z.custom<Digest>(isDigest, 'must be a sha256 digest')
 const fileSchema = z.object({
   version: z.literal(VERSION),
   images: z.array(digestSchema),
   nameless: z.array(digestSchema).optional(),
   served: z.array(digestSchema).optional(),
+  local: z.array(z.string()).optional(),
   tags: z.record(
     z.string(),
     z.object({ digest: digestSchema, generation: z.int().nonnegative(), isLearned: z.boolean() }),
@@ -67,6 +79,7 @@ export class TagTable {
   #images: ReadonlySet<Digest>
   #nameless: ReadonlySet<Digest>
   #served: ReadonlySet<Digest>
+  #local: ReadonlySet<string>
   #tags: ReadonlyMap<string, Tag>
   /** The previous write, which the next one waits for. */
   #lastWrite: Promise<void> = Promise.resolve()
@@ -76,6 +89,8 @@ export class TagTable {
     this.#images = new Set(file.images)
     this.#served = new Set(file.served)
     this.#tags = new Map(Object.entries(file.tags))
+    const assigned = [...this.#tags].filter(([, tag]) => !tag.isLearned).map(([name]) => name)
+    this.#local = new Set(file.local ?? hubRepositories(assigned))
     const isNamed = (digest: Digest): boolean => this.namesOf(digest).length > 0
     this.#nameless = new Set(file.nameless ?? file.images.filter((digest) => !isNamed(digest)))
   }
@@ -104,6 +119,11 @@ export class TagTable {
   /** Canonical name → tag. */
   tags(): ReadonlyMap<string, Tag> {
     return this.#tags
+  }
+
+  /** Canonical repositories, such as `docker.io/library/web`. They outlive their images. */
+  localRepositories(): ReadonlySet<string> {
+    return this.#local
   }
 
   /** Canonical names of one image, sorted. */
@@ -142,6 +162,8 @@ export class TagTable {
       nameless.delete(digest)
       served.delete(digest)
     }
+    const allLocal = new Set([...this.#local, ...hubRepositories(change.addLocal ?? [])])
+    const local = [...allLocal].slice(0, LOCAL_MAX)
     const tags = new Map(this.#tags)
     for (const [name, tag] of change.setTags ?? []) tags.set(name, tag)
     for (const name of change.removeTags ?? []) tags.delete(name)
@@ -150,12 +172,21 @@ export class TagTable {
       images: [...images],
       nameless: [...nameless],
       served: [...served],
+      local,
       tags: Object.fromEntries(tags),
     }
     await writeFileDurably(`${this.#directory}/${FILE_NAME}`, Buffer.from(JSON.stringify(file)))
     this.#images = images
     this.#nameless = nameless
     this.#served = served
+    this.#local = new Set(local)
     this.#tags = tags
   }
+}
+
+/** Returns the repositories of those canonical names that a short name can refer to. */
+function hubRepositories(names: readonly string[]): readonly string[] {
+  return names
+    .filter((name) => name.startsWith('docker.io/'))
+    .map((name) => name.slice(0, name.lastIndexOf(':')))
 }

@@ -22,6 +22,11 @@ export const SETTING_FLAGS: readonly Flag[] = [
     help: 'Number of log entries between Raft snapshots',
   },
   {
+    name: 'offline',
+    kind: 'boolean',
+    help: 'Stop all nodes from asking registries and mirrors for images automatically',
+  },
+  {
     name: 'max-snapshots',
     kind: 'uint',
     help: 'Ignored, for Docker compatibility (one old Raft snapshot is always kept)',
@@ -63,6 +68,7 @@ export function applySettingFlags(
       KeepOldSnapshots: number('max-snapshots', 'uint'),
     }),
     CAConfig: mergeSection(current.CAConfig, { NodeCertExpiry: number('cert-expiry', 'duration') }),
+    Offline: args.has('offline') ? args.flag('offline') : undefined,
   })
 }
 

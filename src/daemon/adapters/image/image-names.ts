@@ -2,7 +2,8 @@
  * Gives the image store, which opens before this node is in a swarm, access to the swarm's image
  * names. A manager publishes every name assigned locally, including names assigned before the swarm
  * was created, by an older release, or while there was no leader. On a worker, the managers' names
- * take precedence over local names, and keep doing so if the node is later promoted.
+ * take precedence over local names, and keep doing so if the node is later promoted. Every
+ * node also reports its local repositories (`pull-rules.ts`).
  *
  * The replicated table is derived from the image store, so nothing is written while the two agree.
  */
@@ -27,7 +28,8 @@ import {
 import type { ImageName } from '../../../store/tables/image-names.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../../store/transactions/transaction.ts'
-import type { Commit } from '../../../store/view.ts'
+import type { Commit, StoreView } from '../../../store/view.ts'
+import { repositoryReports } from './pull-rules.ts'
 
 /** The part of a membership that image names depend on. */
 type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
@@ -36,7 +38,10 @@ type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
 }
 
 /** The part of the image store that holds this node's own image names. */
-export type NamedImages = Pick<ImageStore, 'assignedTags' | 'platformsOf' | 'resetGenerations'>
+export type NamedImages = Pick<
+  ImageStore,
+  'assignedTags' | 'localRepositories' | 'platformsOf' | 'resetGenerations'
+>
 
 /** How long a user waits for a name to be published. Publishing continues after the timeout. */
 const PUBLISH_TIMEOUT_MS = 5_000
@@ -95,6 +100,11 @@ export class SwarmImageNames implements SwarmNames {
     this.#member = undefined
     this.#detached.abort()
     await this.#task.settled()
+  }
+
+  /** The replica of this node's current swarm. */
+  get store(): StoreView | undefined {
+    return this.#member?.store
   }
 
   get isEnabled(): boolean {
@@ -168,9 +178,9 @@ export class SwarmImageNames implements SwarmNames {
       const member = this.#member
       if (actions.length === 0 || signal.aborted || member === undefined) break
       try {
-        await onBehalfOf(member.proposer, this.#requester, member.nodeId).propose(actions, {
-          signal,
-        })
+        // Only managers may act on behalf of users.
+        const user = this.#publishedEntries() === undefined ? undefined : this.#requester
+        await onBehalfOf(member.proposer, user, member.nodeId).propose(actions, { signal })
       } catch (error) {
         if (!isSwarmError(error)) throw error
         this.#log.debug({ err: errorText(error) }, 'cannot publish image names yet')
@@ -181,8 +191,15 @@ export class SwarmImageNames implements SwarmNames {
     if (this.#requester === requester) this.#requester = undefined
   }
 
-  /** Returns the actions that bring the swarm up to date with this manager's names. */
+  /** Returns the next actions that bring the swarm up to date with this node. */
   async #pendingActions(): Promise<readonly Action[]> {
+    const names = await this.#nameActions()
+    if (this.#member === undefined || this.#images === undefined) return []
+    const reports = repositoryReports(this.#member.store, this.#images.localRepositories())
+    return [...reports, ...names].slice(0, TRANSACTION_ACTIONS_MAX)
+  }
+
+  async #nameActions(): Promise<readonly Action[]> {
     const images = this.#images
     const published = this.#publishedEntries()
     const member = this.#member
@@ -205,10 +222,7 @@ export class SwarmImageNames implements SwarmNames {
           : { type: 'update', table, object, version: existing.meta.version },
       )
     }
-    return [...[...published.values()].map(removeAction), ...actions].slice(
-      0,
-      TRANSACTION_ACTIONS_MAX,
-    )
+    return [...[...published.values()].map(removeAction), ...actions]
   }
 
   async #yieldToManagers(): Promise<void> {

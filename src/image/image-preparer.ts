@@ -1,0 +1,177 @@
+/** Makes images ready on this node: resolves the name, fetches what is missing and unpacks it. */
+import { isSwarmError } from '../base/errors.ts'
+import { unpackImage } from './archives/image-loader.ts'
+import type { CollectionLock } from './gc/collection-lock.ts'
+import type { ImageCollector } from './gc/image-collector.ts'
+import type { Retention } from './gc/retention.ts'
+import { notFound } from './image-fetch.ts'
+import type { Resolution } from './name-lookup.ts'
+import type { Digest } from './oci/digest.ts'
+import { imageForHost, noMatchingPlatform } from './oci/image-tree.ts'
+import type { PlatformImage } from './oci/image-tree.ts'
+import type { Platform } from './oci/platform.ts'
+import { canonicalTag, tryParseReference } from './oci/reference.ts'
+import type { LookupOptions, ReadyImage } from './ports.ts'
+import { ServiceImages, isMissing } from './registry/service-images.ts'
+import type { ServiceFetch, ServiceImageComponents } from './registry/service-images.ts'
+import { SingleFlight } from './single-flight.ts'
+import type { ImageStorage, LocalImages } from './storage/local-images.ts'
+import type { TagTarget } from './storage/tag-table.ts'
+
+interface PreparerComponents extends ServiceImageComponents {
+  readonly parts: ImageStorage
+  readonly local: LocalImages
+  readonly lock: CollectionLock
+  readonly retention: Retention
+  readonly collector: ImageCollector
+}
+
+/** `host` is the platform to prepare the image for. */
+type PlatformOptions = LookupOptions & { readonly host: Platform }
+
+type FetchOptions = Omit<ServiceFetch, 'content' | 'subject'>
+
+export class ImagePreparer {
+  readonly #components: PreparerComponents
+  readonly #services: ServiceImages
+  readonly #preparations = new SingleFlight<ReadyImage>()
+  /** The images that are ready for this node's platform. */
+  readonly #ready = new Map<Digest, ReadyImage>()
+
+  constructor(components: PreparerComponents) {
+    this.#components = components
+    this.#services = new ServiceImages(components)
+  }
+
+  resolve(reference: string, options: LookupOptions): Promise<Resolution | undefined> {
+    return this.#services.resolve(reference, options)
+  }
+
+  /** Prepares an image for this node's platform. */
+  async ensure(reference: string, options: LookupOptions): Promise<ReadyImage> {
+    const { parts, retention } = this.#components
+    const target = await this.#services.resolveTarget(reference, options)
+    retention.onUse(target.digest)
+    const ready = this.#ready.get(target.digest)
+    return ready ?? (await this.#prepareOnce(reference, target, { ...options, host: parts.host }))
+  }
+
+  /** Prepares an image for any platform, and returns the digest of its index or manifest. */
+  async obtain(reference: string, options: PlatformOptions): Promise<Digest> {
+    const target = await this.#services.resolveTarget(reference, options)
+    this.#components.retention.onUse(target.digest)
+    await this.#prepareOnce(reference, target, options)
+    return target.digest
+  }
+
+  /** Must be called on every garbage collection. */
+  clearCache(): void {
+    this.#ready.clear()
+  }
+
+  close(): Promise<void> {
+    return this.#preparations.close()
+  }
+
+  /**
+   * Shares one preparation among concurrent callers. If the first caller cannot get the image,
+   * every other caller that has credentials or may ask Docker Hub retries with its own options.
+   */
+  async #prepareOnce(
+    reference: string,
+    target: TagTarget,
+    options: PlatformOptions,
+  ): Promise<ReadyImage> {
+    const { lock, parts } = this.#components
+    const { signal, credentials, lookup, host } = options
+    const suffix = host === parts.host ? '' : ` for ${Object.values(host).join('/')}`
+    for (;;) {
+      let mayRetry = credentials !== undefined || lookup === 'hub'
+      const work = (shared: AbortSignal): Promise<ReadyImage> => {
+        mayRetry = false
+        return lock.shared(() => this.#prepare(reference, target, { ...options, signal: shared }))
+      }
+      try {
+        return await this.#preparations.run(`image ${target.digest}${suffix}`, work, signal)
+      } catch (error) {
+        if (!mayRetry || !(isMissing(error) || isSwarmError(error, 'PERMISSION_DENIED')))
+          throw error
+      }
+    }
+  }
+
+  async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
+    const { digest } = target
+    const wasFetched = await this.#fetchIfMissing(reference, digest, options)
+    const image = imageForHost(await this.#components.local.tree(digest), options.host)
+    if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, options.host)
+    await this.#unpack(reference, image, options)
+    if (wasFetched) {
+      await this.#registerFetched(reference, target)
+      await this.#components.collector.unfinished.end(digest)
+      await this.#components.collector.dropRedundantBlobs()
+    }
+    const ready = this.#components.local.toReadyImage(image)
+    if (options.host === this.#components.parts.host) this.#ready.set(digest, ready)
+    return ready
+  }
+
+  /** Fetches the content that this host is missing. Returns whether anything was missing. */
+  async #fetchIfMissing(
+    reference: string,
+    digest: Digest,
+    options: FetchOptions,
+  ): Promise<boolean> {
+    const subject = `image "${reference}"`
+    const { content } = this.#components.parts
+    const { host } = options
+    const tree = content.has(digest) ? await this.#components.local.maybeTree(digest) : undefined
+    const isPresent = tree !== undefined && imageForHost(tree, host) !== undefined
+    const isKnown = (await this.#components.local.lookup(digest)) !== undefined
+    if (isPresent) return !isKnown
+    if (this.#components.fetcher === undefined) {
+      throw tree === undefined ? notFound(subject) : noMatchingPlatform(subject, host)
+    }
+    await this.#components.collector.unfinished.begin(digest)
+    await this.#services.fetch(reference, digest, { content, subject, ...options })
+    this.#components.local.clearCache()
+    return true
+  }
+
+  /** Unpacks an image. If a blob is corrupted on disk, fetches it again and retries once. */
+  async #unpack(reference: string, image: PlatformImage, options: FetchOptions): Promise<void> {
+    const { content } = this.#components.parts
+    try {
+      await unpackImage(this.#components.parts, image, { signal: options.signal })
+    } catch (error) {
+      if (!isSwarmError(error, 'STORAGE_CORRUPT') || this.#components.fetcher === undefined)
+        throw error
+      this.#components.log.warn({ image: image.digest, err: error }, 'refetching damaged layer')
+      for (const layer of image.manifest.layers) {
+        const diffId = image.config.rootfs.diff_ids[image.manifest.layers.indexOf(layer)]
+        if (diffId !== undefined && this.#components.parts.layers.has(diffId)) continue
+        await content.delete(layer.digest)
+      }
+      const subject = `image "${reference}"`
+      await this.#services.fetch(reference, image.digest, { content, subject, ...options })
+      await unpackImage(this.#components.parts, image, { signal: options.signal })
+    }
+  }
+
+  /**
+   * Adds a fetched image to the tag table. Also records the name that it was fetched under, unless
+   * that name was assigned on this node.
+   */
+  async #registerFetched(reference: string, { digest, generation }: TagTarget): Promise<void> {
+    const parsed = tryParseReference(reference)
+    const isNamed =
+      parsed !== undefined && (parsed.tag !== undefined || parsed.digest === undefined)
+    const name = isNamed ? canonicalTag(parsed) : undefined
+    await this.#components.parts.tags.write((table) => {
+      const isAssigned = name !== undefined && table.tags().get(name)?.isLearned === false
+      if (name === undefined || isAssigned) return { addImages: [digest] }
+      const tag = { digest, generation, isLearned: true }
+      return { addImages: [digest], setTags: new Map([[name, tag]]) }
+    })
+  }
+}

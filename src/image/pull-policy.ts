@@ -1,0 +1,76 @@
+/**
+ * Decides whether this node may ask a registry for an image on its own. An explicit pull, push or
+ * login is always allowed.
+ *
+ * A short name such as `shop/app:2` is ambiguous: it may be an image on Docker Hub, or one that the
+ * user is about to build. Someone else's image must never run in place of the user's, so a
+ * repository that was ever named in the swarm is not looked up outside, whatever the tag.
+ */
+import { registryHost } from '../formats/image-registry.ts'
+import { canonicalTag, familiarName, tryParseReference } from './oci/reference.ts'
+import type { ImagePullPolicy, PullDecision, ShortNameLookup } from './policy-ports.ts'
+import type { TagTable } from './storage/tag-table.ts'
+import type { SwarmPullRules } from './swarm-ports.ts'
+
+interface PolicyComponents {
+  readonly tags: Pick<TagTable, 'localRepositories'>
+  readonly rules: SwarmPullRules
+}
+
+interface PolicyOptions {
+  readonly isOffline?: boolean | undefined
+  readonly registries?: { readonly mirrors: readonly string[] } | undefined
+}
+
+export class PullPolicy implements ImagePullPolicy {
+  readonly #components: PolicyComponents
+  readonly #options: PolicyOptions
+
+  constructor(components: PolicyComponents, options: PolicyOptions) {
+    this.#components = components
+    this.#options = options
+  }
+
+  decide(reference: string, lookup: ShortNameLookup | undefined): PullDecision {
+    const decision = this.#decideByName(reference, lookup)
+    if (decision.sources === 'none') return decision
+    if (this.#components.rules.isOffline) {
+      const reason = 'the swarm is offline (skein swarm update --offline=false)'
+      return { sources: 'none', reason: `no registry is asked because ${reason}` }
+    }
+    if (this.#options.isOffline !== true) return decision
+    const reason = 'no registry is asked because this node runs with --offline'
+    return { sources: 'none', reason, peersMayPull: true }
+  }
+
+  isLocal(reference: string): boolean {
+    const { tags, rules } = this.#components
+    const name = tryParseReference(reference)?.name
+    return name !== undefined && (tags.localRepositories().has(name) || rules.isLocal(name))
+  }
+
+  #decideByName(reference: string, lookup: ShortNameLookup | undefined): PullDecision {
+    const parsed = tryParseReference(reference)
+    // An image ID parses as the tag of a repository named `sha256`.
+    if (parsed === undefined || reference.startsWith('sha256:')) return { sources: 'none' }
+    if (registryHost(reference) !== undefined) return { sources: 'all' }
+    const { mirrors = [] } = this.#options.registries ?? {}
+    const sources = mirrors.length > 0 ? 'mirrors' : 'none'
+    if (lookup === 'legacy') return { sources }
+    const name = canonicalTag(parsed)
+    const refusal = (cause: string): string =>
+      `Docker Hub is not asked because ${cause}; to use its image, run on a manager: ` +
+      `skein image pull ${name}`
+    const { rules } = this.#components
+    if (lookup === 'swarm' || this.isLocal(reference)) {
+      const cause = rules.isFull
+        ? 'the swarm has too many image names of its own to keep track of'
+        : `an image named ${familiarName(parsed.name)} was loaded, built or tagged in this swarm`
+      return { sources: 'none', reason: refusal(cause) }
+    }
+    if (lookup === undefined) return { sources }
+    const service = rules.serviceReserving(name)
+    if (service === undefined) return { sources: 'all' }
+    return { sources, reason: refusal(`service ${service} expects this image from the swarm`) }
+  }
+}
