@@ -89,7 +89,7 @@ export const deploy: Command = {
     {
       name: 'with-registry-auth',
       kind: 'boolean',
-      help: "Send registry credentials (from docker login) to the swarm's nodes",
+      help: "Send registry credentials (from skein login) to the swarm's nodes",
     },
   ],
   async run(context, args) {

@@ -205,7 +205,7 @@ export const SERVICE_FLAGS: readonly Flag[] = [
   {
     name: 'with-registry-auth',
     kind: 'boolean',
-    help: "Send registry credentials (from docker login) to the swarm's nodes",
+    help: "Send registry credentials (from skein login) to the swarm's nodes",
   },
   {
     name: 'detach',

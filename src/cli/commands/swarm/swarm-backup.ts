@@ -9,7 +9,7 @@ import { SwarmApi } from '../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
 import { openErrorText } from '../image/image.ts'
 import { writeAtomically } from '../../client/save-archive.ts'
-import { readKey } from './swarm-lock.ts'
+import { readKey } from '../../client/prompt.ts'
 
 interface BackupJson {
   readonly Key: string

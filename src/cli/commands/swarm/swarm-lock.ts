@@ -1,12 +1,10 @@
 /** `skein swarm update | unlock | unlock-key` */
-import { text as readAll } from 'node:stream/consumers'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import type { ClusterSpec } from '../../../store/specs/spec.ts'
+import { readKey } from '../../client/prompt.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
-
-const CTRL_C = '\u0003'
 
 export const update: Command = {
   usage: '[OPTIONS]',
@@ -98,31 +96,4 @@ function autolockDisabledError(): CommandError {
   return new CommandError(
     'no unlock key is set: enable autolock with `skein swarm update --autolock`',
   )
-}
-
-/** Reads a key from a terminal prompt or from piped input. */
-export async function readKey(context: CommandContext, prompt: string): Promise<string> {
-  const { stdin } = process
-  return (stdin.isTTY ? await promptHidden(context, prompt) : await readAll(stdin)).trim()
-}
-
-/** Reads a line from the terminal without echoing it. */
-async function promptHidden({ console }: CommandContext, prompt: string): Promise<string> {
-  const { stdin } = process
-  console.writeError(prompt)
-  stdin.setRawMode(true)
-  try {
-    let line = ''
-    for await (const chunk of stdin as AsyncIterable<Buffer>) {
-      for (const character of chunk.toString()) {
-        if (character === '\r' || character === '\n') return line
-        if (character === CTRL_C) throw new CommandError('interrupted', { exitCode: 130 })
-        line = character === '\u007F' ? line.slice(0, -1) : line + character
-      }
-    }
-    return line
-  } finally {
-    stdin.setRawMode(false)
-    console.writeError('\n')
-  }
 }
