@@ -51,6 +51,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Generate a shell completion script',
     load: async () => (await import('./commands/system/completion.ts')).completion,
   },
+  cp: {
+    short: 'Copy files between a container and this machine',
+    load: async () => (await import('./commands/container/copy.ts')).copy,
+  },
   daemon: {
     short: 'Run the Skein daemon',
     load: async () => (await import('./daemon.ts')).daemon,
@@ -58,6 +62,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   doctor: {
     short: 'Check this host for problems',
     load: async () => (await import('./commands/system/doctor.ts')).doctor,
+  },
+  events: {
+    short: 'Stream events from the swarm and this node',
+    load: async () => (await import('./commands/system/events.ts')).events,
   },
   exec: {
     short: 'Execute a command in a running container on any node',
@@ -75,9 +83,21 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Display system-wide information',
     load: async () => (await import('./commands/system/info.ts')).info,
   },
+  inspect: {
+    short: 'Display detailed information on containers or other objects',
+    load: async () => (await import('./commands/system/inspect-any.ts')).inspect,
+  },
   load: {
     short: 'Load an image from a tar archive or STDIN',
     load: async () => (await import('./commands/image/image.ts')).load,
+  },
+  login: {
+    short: 'Log in to a registry',
+    load: async () => (await import('./commands/system/login.ts')).login,
+  },
+  logout: {
+    short: 'Log out from a registry',
+    load: async () => (await import('./commands/system/login.ts')).logout,
   },
   logs: {
     short: 'Fetch the logs of a service, task or container',
@@ -95,17 +115,37 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Upload an image to a registry',
     load: async () => (await import('./commands/image/image-transfer.ts')).push,
   },
+  rm: {
+    short: 'Remove one or more containers',
+    load: async () => (await import('./commands/container/lifecycle.ts')).remove,
+  },
   rmi: {
     short: 'Remove one or more images',
     load: async () => (await import('./commands/image/image.ts')).remove,
+  },
+  run: {
+    short: 'Create and run a container on this node',
+    load: async () => (await import('./commands/container/run.ts')).run,
   },
   save: {
     short: 'Save one or more images to a tar archive (streamed to STDOUT by default)',
     load: async () => (await import('./commands/image/image-save.ts')).save,
   },
+  start: {
+    short: 'Start one or more stopped containers',
+    load: async () => (await import('./commands/container/lifecycle.ts')).start,
+  },
   status: {
     short: 'Show the health of the swarm, with suggested fixes for any problems',
     load: async () => (await import('./commands/system/status.ts')).status,
+  },
+  stop: {
+    short: 'Stop one or more running containers',
+    load: async () => (await import('./commands/container/lifecycle.ts')).stop,
+  },
+  tag: {
+    short: 'Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE',
+    load: async () => (await import('./commands/image/image-inspect.ts')).tag,
   },
   version: {
     short: 'Show the Skein version information',

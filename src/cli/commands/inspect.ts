@@ -14,6 +14,7 @@ import { writeTemplateResult } from '../output/safe-console.ts'
 export const INSPECT_FLAGS: readonly Flag[] = [
   {
     ...OBJECT_FORMAT_FLAG,
+    short: 'f',
     help: "Format output: 'json' (on a single line) or a Go template such as '{{.ID}}'",
   },
 ]

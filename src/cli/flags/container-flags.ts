@@ -179,7 +179,7 @@ function fromHostsLine(line: string): string {
  * Parses a ulimit such as `nofile=1024:2048`.
  * @throws CommandError
  */
-function parseUlimit(text: string): NonNullable<ContainerSpec['Ulimits']>[number] {
+export function parseUlimit(text: string): NonNullable<ContainerSpec['Ulimits']>[number] {
   const [, Name = '', soft = '', hard = soft] = /^(\w+)=(-?\d+)(?::(-?\d+))?$/.exec(text) ?? []
   if (Name === '') throw invalidFlag('ulimit', text, 'must have the form name=soft[:hard]')
   return { Name, Soft: Number(soft), Hard: Number(hard) }
@@ -189,14 +189,15 @@ function ulimitText({ Name, Soft, Hard }: NonNullable<ContainerSpec['Ulimits']>[
   return `${Name}=${Soft}:${Hard}`
 }
 
-function parseOomScore(text: string | undefined): number | undefined {
+export function parseOomScore(text: string | undefined): number | undefined {
   if (text === undefined) return undefined
   const score = /^-?\d+$/.test(text) ? Number(text) : Infinity
   if (Math.abs(score) <= 1000) return score
   throw invalidFlag('oom-score-adj', text, 'must be an integer from -1000 to 1000')
 }
 
-function invalidFlag(flag: string, text: string, reason: string): CommandError {
+/** Returns Docker's error for a flag with an invalid value. */
+export function invalidFlag(flag: string, text: string, reason: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "--${flag}" flag: ${reason}`, {
     exitCode: EXIT_INVALID_FLAG,
     showUsage: true,

@@ -2,6 +2,7 @@
  * Parses `--publish`: `80`, `8080:80`, `8080:80/udp`, `8000-8002:80-82`, or
  * `published=8080,target=80,protocol=tcp,mode=host`. The behaviour follows Docker's `opts.PortOpt`.
  */
+import { isIP } from 'node:net'
 import { hostAddressError } from '../../formats/published-address.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { PortConfig } from '../../store/specs/spec.ts'
@@ -12,6 +13,40 @@ const PORT_MAX = 65_535
 /** @throws CommandError */
 export function parsePublish(text: string): readonly PortConfig[] {
   return text.includes('=') ? [parseLongForm(text)] : parseShortForm(text)
+}
+
+/** A port that a standalone container publishes on its own host. */
+export interface PortBinding {
+  /** The container's port, such as `80/tcp`. */
+  readonly port: string
+  /** Empty for all addresses. */
+  readonly HostIp: string
+  /** A port, a range from which the daemon picks one, or empty for any free port. */
+  readonly HostPort: string
+}
+
+/**
+ * Parses `--publish` for a standalone container. Unlike a service, it may name a host address
+ * (`127.0.0.1:8080:80`, `127.0.0.1::80`) or a range of host ports to pick from (`8000-8010:80`).
+ * @throws CommandError
+ */
+export function parsePortBindings(text: string): readonly PortBinding[] {
+  if (text.includes('=')) {
+    const { TargetPort, Protocol, PublishedPort = '' } = parseLongForm(text)
+    return [{ port: `${TargetPort}/${Protocol}`, HostIp: '', HostPort: String(PublishedPort) }]
+  }
+  const { address, hostPorts = '', targets, protocol } = splitShortForm(text)
+  const HostIp = address.replace(/^\[(.*)\]$/, '$1')
+  if (HostIp !== '' && isIP(HostIp) === 0)
+    throw invalidPublish(text, `invalid address "${address}"`)
+  const published = hostPorts === '' || hostPorts === '0' ? [] : parsePortRange(hostPorts, text)
+  const isPaired = published.length > 0 && targets.length > 1
+  if (isPaired) checkRangeLengths(published, targets, text)
+  return targets.map((target, index) => ({
+    port: `${target}/${protocol}`,
+    HostIp,
+    HostPort: isPaired ? String(published[index]) : hostPorts,
+  }))
 }
 
 function parseLongForm(text: string): PortConfig {
@@ -58,23 +93,46 @@ function parseLongForm(text: string): PortConfig {
   }
 }
 
-function parseShortForm(text: string): PortConfig[] {
+/** The parts of `[[ADDRESS:]HOST_PORTS:]PORTS[/PROTOCOL]`. */
+interface ShortForm {
+  readonly address: string
+  readonly hostPorts: string | undefined
+  readonly targets: readonly number[]
+  readonly protocol: NonNullable<PortConfig['Protocol']>
+}
+
+function splitShortForm(text: string): ShortForm {
   const [ports = '', protocolText = 'tcp', extra] = text.split('/')
   if (extra !== undefined) throw invalidPublish(text, 'more than one protocol')
-  const protocol = parseProtocol(protocolText, text)
   const parts = ports.split(':')
-  checkHostAddress(parts.slice(0, -2).join(':'), text)
-  const targets = parsePortRange(parts.at(-1) ?? '', text)
-  const published = parts.length >= 2 ? parsePortRange(parts.at(-2) ?? '', text) : undefined
-  if (published !== undefined && published.length !== targets.length) {
-    throw invalidPublish(text, 'the port ranges must have the same length')
+  return {
+    protocol: parseProtocol(protocolText.toLowerCase(), text),
+    address: parts.slice(0, -2).join(':'),
+    hostPorts: parts.at(-2),
+    targets: parsePortRange(parts.at(-1) ?? '', text),
   }
+}
+
+function parseShortForm(text: string): PortConfig[] {
+  const { address, hostPorts, targets, protocol } = splitShortForm(text)
+  checkHostAddress(address, text)
+  const published = hostPorts === undefined ? undefined : parsePortRange(hostPorts, text)
+  if (published !== undefined) checkRangeLengths(published, targets, text)
   return targets.map((target, index) => ({
     Protocol: protocol,
     TargetPort: target,
     ...withoutUndefined({ PublishedPort: published?.[index] }),
     PublishMode: 'ingress',
   }))
+}
+
+function checkRangeLengths(
+  published: readonly number[],
+  targets: readonly number[],
+  argument: string,
+): void {
+  if (published.length === targets.length) return
+  throw invalidPublish(argument, 'the port ranges must have the same length')
 }
 
 function checkHostAddress(address: string, argument: string): void {

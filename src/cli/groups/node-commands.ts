@@ -192,6 +192,10 @@ export const system: Group = {
       short: "Proxy standard input and output to the daemon's API",
       load: async () => (await import('../commands/system/dial.ts')).dialStdio,
     },
+    events: {
+      short: 'Stream events from the swarm and this node',
+      load: async () => (await import('../commands/system/events.ts')).events,
+    },
     info: {
       short: 'Display system-wide information',
       load: async () => (await import('../commands/system/info.ts')).info,

@@ -1,0 +1,104 @@
+/**
+ * Creates the container for `skein run`. The daemon fetches the image from another node if one has
+ * it, so a registry is contacted only after the daemon has reported that the image is missing.
+ */
+import { indentedMessage } from '../../../base/printable.ts'
+import { ApiError } from '../../client/connection.ts'
+import { ContainerApi } from '../../client/container-api.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import { invalidFlag } from '../../flags/container-flags.ts'
+import type { RunBody } from '../../flags/run-body.ts'
+import { discardedPortsWarning } from '../../flags/run-network.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { CommandContext } from '../../parser/command.ts'
+import { transfer } from '../image/image-transfer.ts'
+
+/** The kernel's names for architectures, which `--platform` also accepts. */
+const ARCHITECTURE_ALIASES: Readonly<Record<string, string>> = {
+  aarch64: 'arm64',
+  armhf: 'arm',
+  i386: '386',
+  x86_64: 'amd64',
+}
+
+interface CreatedJson {
+  readonly Id: string
+  readonly Warnings: readonly string[] | null
+}
+
+/** Resolves to the container's ID. @throws CommandError, ApiError */
+export async function createContainer(
+  context: CommandContext,
+  args: Arguments,
+  body: RunBody,
+): Promise<string> {
+  const { client, console } = context
+  const policy = args.text('pull') ?? 'missing'
+  if (!['always', 'missing', 'never'].includes(policy)) {
+    throw invalidFlag('pull', policy, 'must be always, missing or never')
+  }
+  const platform = args.text('platform')
+  const query = { name: args.text('name'), platform }
+  const create = async (): Promise<CreatedJson> =>
+    (await client.call('POST', '/containers/create', { query, body })) as CreatedJson
+  const reference = /[:@][^/]*$/.test(body.Image) ? body.Image : `${body.Image}:latest`
+  if (policy === 'always') await pull(context, args, reference)
+  const { Id: id, Warnings: warnings } = await create().catch(async (error: unknown) => {
+    if (policy !== 'missing' || !isMissingImage(error)) throw error
+    if (!args.flag('quiet')) console.writeError(`Unable to find image '${reference}' locally\n`)
+    await pull(context, args, reference)
+    return create()
+  })
+  if (platform) await checkPlatform(context, { id, reference, platform })
+  for (const warning of [...(warnings ?? []), discardedPortsWarning(body.HostConfig)]) {
+    if (warning !== undefined) console.writeError(`WARNING: ${indentedMessage(warning)}\n`)
+  }
+  return id
+}
+
+/** A missing network or `--volumes-from` container has the same status. */
+function isMissingImage(error: unknown): boolean {
+  return error instanceof ApiError && error.status === 404 && /^No such image/i.test(error.message)
+}
+
+/** Shows the progress on standard error, because standard output belongs to the container. */
+function pull(context: CommandContext, args: Arguments, reference: string): Promise<void> {
+  const { isTTY: isTerminal, columns } = process.stderr
+  const console = {
+    ...context.console,
+    isTerminal,
+    columns: columns || Infinity,
+    write: (text: string, mode?: 'verbatim') => context.console.writeError(text, mode),
+  }
+  const query = { fromImage: reference, platform: args.text('platform') }
+  const options = { path: '/images/create', query, reference, quiet: args.flag('quiet') }
+  return transfer({ ...context, console }, options)
+}
+
+/**
+ * Removes the new container if its image is for another platform. The daemon always selects the
+ * variant that suits its own host.
+ */
+async function checkPlatform(
+  { client }: CommandContext,
+  { id, reference, platform }: Readonly<Record<'id' | 'reference' | 'platform', string>>,
+): Promise<void> {
+  const container = new ContainerApi(client, id)
+  const { Image: imageId } = await container.inspect()
+  const image = (await new SwarmApi(client).image(imageId)) as Readonly<
+    Record<'Os' | 'Architecture', string> & { Variant?: string }
+  >
+  const actual = [image.Os, image.Architecture, image.Variant].filter(Boolean)
+  const requested = platform.toLowerCase().split('/')
+  // A part that the image does not declare, such as `v8`, matches anything.
+  const matches = requested.every((part, index) => {
+    return index >= actual.length || actual.includes(ARCHITECTURE_ALIASES[part] ?? part)
+  })
+  if (matches) return
+  await container.remove({ v: '1' })
+  throw new CommandError(
+    `image ${reference} runs as ${actual.join('/')} on this node, not as ${platform}: ` +
+      `omit --platform, or use a ${platform} node`,
+  )
+}

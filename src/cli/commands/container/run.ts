@@ -1,0 +1,100 @@
+/** `skein run` creates a standalone container on the daemon's node and starts it. */
+import { open, rm } from 'node:fs/promises'
+import { errorText, isSwarmError } from '../../../base/errors.ts'
+import { hasErrno } from '../../../base/json-file.ts'
+import { ApiError, ConnectionError } from '../../client/connection.ts'
+import { ContainerApi } from '../../client/container-api.ts'
+import { buildRunBody } from '../../flags/run-body.ts'
+import { RUN_FLAGS } from '../../flags/run-flags.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import { createContainer } from './create.ts'
+import { checkForeground, runInForeground } from './foreground.ts'
+
+/** Docker's exit codes for failures that are not the container's own. */
+const EXIT_NOT_RUN = 125
+const EXIT_NOT_EXECUTABLE = 126
+const EXIT_NOT_FOUND = 127
+
+export const run: Command = {
+  usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
+  short: 'Create and run a container on this node. Example: skein run --rm -it alpine sh',
+  minimum: 1,
+  flagsFirst: true,
+  flags: RUN_FLAGS,
+  async run(context, args) {
+    try {
+      return await runContainer(context, args)
+    } catch (error) {
+      throw withRunExitCode(error)
+    }
+  },
+}
+
+async function runContainer(context: CommandContext, args: Arguments): Promise<number> {
+  const body = buildRunBody(args, context.environment)
+  const options = {
+    hasInput: body.AttachStdin === true,
+    hasOutput: body.AttachStdout === true,
+    hasErrors: body.AttachStderr === true,
+    hasTerminal: args.flag('tty'),
+    detachKeys: args.text('detach-keys'),
+    forwardsSignals: !args.has('sig-proxy') || args.flag('sig-proxy'),
+    isAutoRemoved: args.flag('rm'),
+  }
+  checkForeground(options)
+  const id = await withIdFile(args.text('cidfile'), () => createContainer(context, args, body))
+  const container = new ContainerApi(context.client, id)
+  const start = async (): Promise<void> => {
+    await container.start().catch((error: unknown) => {
+      throw error instanceof ApiError ? daemonError(error, startExitCode(error.message)) : error
+    })
+    if (!options.hasOutput && !options.hasErrors) context.console.write(`${id}\n`)
+  }
+  if (!args.flag('detach')) return runInForeground(container, options, start)
+  await start()
+  return 0
+}
+
+/** Claims the file before calling `create`, so that two runs cannot share it. */
+async function withIdFile(
+  path: string | undefined,
+  create: () => Promise<string>,
+): Promise<string> {
+  if (path === undefined) return create()
+  await using file = await open(path, 'wx').catch((error: unknown) => {
+    const reason = hasErrno(error, 'EEXIST')
+      ? 'the file exists; make sure that the other container is not running, then delete it'
+      : errorText(error)
+    throw new CommandError(`--cidfile ${path}: ${reason}`)
+  })
+  try {
+    const id = await create()
+    await file.writeFile(id)
+    return id
+  } catch (error) {
+    await rm(path, { force: true })
+    throw error
+  }
+}
+
+/** The API has no error codes for these failures, so Docker's clients also go by the text. */
+function startExitCode(message: string): number {
+  if (/executable file not found|no such file or directory/.test(message)) return EXIT_NOT_FOUND
+  return /permission denied|is a directory/.test(message) ? EXIT_NOT_EXECUTABLE : EXIT_NOT_RUN
+}
+
+function daemonError({ message }: ApiError, exitCode: number): CommandError {
+  return new CommandError(`skein: Error response from daemon: ${message}`, { exitCode })
+}
+
+/** Gives the CLI's own failures an exit code that scripts can tell from a container's usual 1. */
+function withRunExitCode(error: unknown): unknown {
+  if (error instanceof ApiError) return daemonError(error, EXIT_NOT_RUN)
+  const options = { exitCode: EXIT_NOT_RUN }
+  if (isSwarmError(error)) return new CommandError(`skein: ${errorText(error)}`, options)
+  const isGeneric =
+    error instanceof ConnectionError || (error instanceof CommandError && error.exitCode === 1)
+  return isGeneric ? new CommandError(error.message, options) : error
+}

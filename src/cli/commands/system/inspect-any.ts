@@ -1,0 +1,66 @@
+/** `skein inspect` finds objects of any type by name or ID. */
+import { ApiError } from '../../client/connection.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
+
+type Loader = (api: SwarmApi, reference: string) => Promise<object>
+
+/** The types of object, in the order in which Docker tries them. */
+const LOADERS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
+  ['container', (api, reference) => api.container(reference)],
+  ['image', (api, reference) => api.image(reference)],
+  ['network', (api, reference) => api.network(reference)],
+  ['volume', (api, reference) => api.volume(reference)],
+  ['service', (api, reference) => api.service(reference, { insertDefaults: 'true' })],
+  ['task', (api, reference) => api.task(reference)],
+  ['node', (api, reference) => api.node(reference)],
+  ['secret', (api, reference) => api.secretOrConfig('secrets', reference)],
+  ['config', (api, reference) => api.secretOrConfig('configs', reference)],
+])
+
+const TYPES_TEXT = [...LOADERS.keys()].join(', ')
+
+export const inspect: Command = {
+  usage: '[OPTIONS] CONTAINER|OBJECT [CONTAINER|OBJECT...]',
+  short:
+    'Display detailed information on containers or other objects, by name or ID. ' +
+    "Example: skein inspect -f '{{.State.Status}}' web.1",
+  minimum: 1,
+  flags: [
+    ...INSPECT_FLAGS,
+    { name: 'type', kind: 'string', help: `Only look for objects of this type: ${TYPES_TEXT}` },
+  ],
+  run(context, args) {
+    if (args.positionals.includes('')) throw new CommandError('the object name cannot be empty')
+    const api = new SwarmApi(context.client)
+    const type = args.text('type') ?? ''
+    const load = type === '' ? loadAny : LOADERS.get(type)
+    if (load === undefined) throw new CommandError(`unknown type "${type}": use ${TYPES_TEXT}`)
+    return inspectAll(context, args, {
+      load: (reference) => load(api, reference),
+      missing: (reference) => `Error: No such ${type || 'object'}: ${reference}`,
+    })
+  },
+}
+
+async function loadAny(api: SwarmApi, reference: string): Promise<object> {
+  for (const [type, load] of LOADERS) {
+    try {
+      return await load(api, reference)
+    } catch (error) {
+      if (!(error instanceof ApiError) || !isOtherType(type, error)) throw error
+    }
+  }
+  throw new ApiError(404, `No such object: ${reference}`)
+}
+
+/**
+ * Whether the search continues after an error: there is no such object, this node is not a manager,
+ * or the name is not a valid image reference.
+ */
+function isOtherType(type: string, { status, message }: ApiError): boolean {
+  if (status === 404 || status === 503) return true
+  return type === 'image' && status === 400 && !message.includes('ambiguous')
+}
