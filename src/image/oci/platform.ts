@@ -53,13 +53,24 @@ function normaliseVariant(name: string, architecture: string, rawVariant: string
   return variant
 }
 
+/** The architectures that may be given without an operating system, after normalisation. */
+const KNOWN_ARCHITECTURE =
+  /^(386|amd64|arm|arm64|loong64|mips(64)?(le)?|ppc64(le)?|riscv64|s390x|wasm)$/
+/** The operating systems that may be given without an architecture. */
+const KNOWN_OS = /^(linux|windows|darwin|macos|freebsd)$/i
+
 /**
- * Parses a platform such as `linux/arm64/v8`.
+ * Parses a platform such as `linux/arm64/v8`. An architecture alone means Linux, and an operating
+ * system alone means this machine's architecture.
  * @throws INVALID_ARGUMENT
  */
 export function parsePlatform(text: string): Platform {
-  const [, os = '', architecture = '', variant] = /^(\w+)\/(\w+)(?:\/(\w+))?$/.exec(text) ?? []
+  const [, os = '', architecture = '', variant] =
+    /^(\w+)\/([\w-]+)(?:\/([\w.]+))?$/.exec(text) ?? []
   if (os !== '') return normalisePlatform({ os, architecture, variant })
+  if (KNOWN_OS.test(text)) return normalisePlatform({ ...hostPlatform(), os: text })
+  const onLinux = normalisePlatform({ os: 'linux', architecture: text })
+  if (KNOWN_ARCHITECTURE.test(onLinux.architecture)) return onLinux
   throw new SwarmError(
     'INVALID_ARGUMENT',
     `platform "${text}": expected a form such as linux/arm64/v8`,
@@ -83,10 +94,16 @@ export function hostPlatform(): Platform {
 function compatiblePlatforms(host: Platform): readonly Platform[] {
   const { os, architecture } = host
   const armVariants = (newest: number): Platform[] =>
-    [7, 6, 5]
+    [8, 7, 6, 5]
       .filter((version) => version <= newest)
       .map((version) => ({ os, architecture: 'arm', variant: `v${version}` }))
-  if (architecture === 'arm64') return [{ os, architecture, variant: 'v8' }, ...armVariants(7)]
+  if (architecture === 'arm64')
+    return [host, { os, architecture, variant: 'v8' }, ...armVariants(8)]
+  if (architecture === 'amd64') {
+    const levels = ['v4', 'v3', 'v2'].filter((variant) => variant <= (host.variant ?? ''))
+    const older = levels.map((variant) => ({ os, architecture, variant }))
+    return [...older, { os, architecture }, { os, architecture: '386' }]
+  }
   if (architecture === 'arm') return armVariants(Number(host.variant?.slice(1) ?? 7))
   return [host]
 }

@@ -1,5 +1,11 @@
 import test from 'ava'
-import { choosePlatform, isImagePlatform, normalisePlatform } from './platform.ts'
+import {
+  choosePlatform,
+  isImagePlatform,
+  normalisePlatform,
+  hostPlatform,
+  parsePlatform,
+} from './platform.ts'
 import type { RawPlatform } from './platform.ts'
 import { canonicalTag, familiarName, tryParseReference, parseReference } from './reference.ts'
 
@@ -91,3 +97,25 @@ function candidate(
 ): { platform: RawPlatform } {
   return { platform: { os, architecture, variant } }
 }
+
+test('a platform may omit its operating system or its architecture', (t) => {
+  t.deepEqual(parsePlatform('amd64'), { os: 'linux', architecture: 'amd64' })
+  t.deepEqual(parsePlatform('x86-64'), { os: 'linux', architecture: 'amd64' })
+  t.deepEqual(parsePlatform('aarch64'), { os: 'linux', architecture: 'arm64', variant: 'v8' })
+  t.deepEqual(parsePlatform('Linux'), hostPlatform())
+  for (const text of ['', 'toaster', 'linux/', '/amd64']) {
+    t.throws(() => parsePlatform(text), { code: 'INVALID_ARGUMENT' }, text)
+  }
+})
+
+test('an amd64 host falls back to older instruction sets, and last to 386', (t) => {
+  const choose = (host: string, ...offered: string[]): string | undefined =>
+    choosePlatform(
+      offered.map((name) => ({ name, platform: parsePlatform(`linux/${name}`) })),
+      parsePlatform(`linux/${host}`),
+    )?.name
+  t.is(choose('amd64', 'arm64', '386'), '386')
+  t.is(choose('amd64', '386', 'amd64/v2', 'amd64'), 'amd64')
+  t.is(choose('amd64/v3', 'amd64', 'amd64/v2', 'amd64/v4'), 'amd64/v2')
+  t.is(choose('386', 'amd64'), undefined)
+})
