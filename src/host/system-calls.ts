@@ -98,8 +98,10 @@ function callWithBuffer(
   const size = Number(call(null, 0))
   if (size === 0 || (size < 0 && koffi.errno() === constants.errno.ENOTSUP)) return Buffer.alloc(0)
   const buffer = Buffer.alloc(Math.max(0, size))
-  if (size < 0 || Number(call(buffer, size)) < 0) check(-1, name)
-  return buffer
+  const length = size < 0 ? size : Number(call(buffer, size))
+  if (length < 0) check(-1, name)
+  // The first size is only an upper bound: overlayfs counts the attributes that it then hides.
+  return buffer.subarray(0, length)
 }
 
 /** Flushes the whole file system that holds `descriptor`. */
