@@ -25,14 +25,17 @@ export const load: Command = {
   maximum: 0,
   flags: [
     { name: 'input', short: 'i', kind: 'string', help: 'Read from tar archive file' },
-    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the load output' },
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Print only the loaded images to STDOUT' },
   ],
   async run({ client, console }, args) {
     const source = await openInput('load', args.text('input'))
     for await (const line of client.upload('/images/load', source, { query: { quiet: '1' } })) {
       if (typeof line !== 'object' || line === null) continue
       if ('error' in line) throw new CommandError(String(line.error))
-      if ('stream' in line) console.write(String(line.stream))
+      const text = 'stream' in line ? String(line.stream) : ''
+      // The other lines are warnings, which must not get lost.
+      if (!args.flag('quiet') || text.startsWith('Loaded image')) console.write(text)
+      else console.writeError(text)
     }
     return 0
   },
