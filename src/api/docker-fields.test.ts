@@ -96,7 +96,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
       'CpusetCpus CpusetMems CpuShares Memory BlkioWeight CpuPeriod CpuQuota MemoryReservation MemorySwap ' +
         'MemorySwappiness NanoCpus PidsLimit OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ' +
         'DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
-        'MaskedPaths ReadonlyPaths Sysctls Annotations Devices Ulimits LogConfig',
+        'MaskedPaths ReadonlyPaths Sysctls Annotations Devices Ulimits LogConfig CgroupParent',
     ),
   ],
   'api/containers/schemas/container-mounts.ts': [
@@ -111,7 +111,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'api/containers/schemas/container-validation.ts': [
     ...containerFields('MacAddress'),
     ...hostConfigFields(
-      'CgroupParent VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Runtime Isolation ' +
+      'VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Runtime Isolation ' +
         'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP OomKillDisable Links SecurityOpt StorageOpt ' +
         'BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps BlkioDeviceReadIOps ' +
         'BlkioDeviceWriteIOps DeviceRequests RestartPolicy',

@@ -63,6 +63,8 @@ export interface StandaloneSettings {
   readonly ipc?: SharedNamespace | undefined
   readonly hasHostName?: boolean | undefined
   readonly hasHostCgroups?: boolean | undefined
+  /** A path from the root of the cgroup tree, or the name of a systemd slice. */
+  readonly cgroupParent?: string | undefined
   /** Paths to mask in the container. Replaces the default list. */
   readonly maskedPaths?: readonly string[] | undefined
   readonly readonlyPaths?: readonly string[] | undefined

@@ -33,7 +33,8 @@ import { isAlive, identifyProcess, signalProcess } from '../../host/process-iden
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { stopScope, scopeCgroup, buildTaskScope } from '../shared/task-scope.ts'
+import { stopScope, buildTaskScope, isSlice } from '../shared/task-scope.ts'
+import { containerCgroup, recordParents, removeParents } from './cgroup-parent.ts'
 import { checkContainer, removeCheckFile, writeCheckProcess } from './check-container.ts'
 import { OciOperations } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
@@ -91,9 +92,6 @@ interface OciOptions {
   readonly hasScopes: boolean
 }
 
-/** Parent cgroup of containers that have no systemd scope. */
-const CGROUP_PARENT = '/skein'
-
 export class OciExecutor implements Executor {
   readonly name: string
   readonly isolation = 'container'
@@ -118,7 +116,7 @@ export class OciExecutor implements Executor {
 
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
     const files = new TaskFiles(plan.directory)
-    await this.#resetAttempt(files)
+    await this.#resetAttempt(files, plan)
     options.signal.throwIfAborted()
     await mkdir(files.exitDirectory)
     const labels = this.#labels(plan)
@@ -135,6 +133,7 @@ export class OciExecutor implements Executor {
       await writeCheckProcess(plan.directory, spec, plan.readiness.check)
     }
     options.signal.throwIfAborted()
+    if (this.#ownsCgroupParent(plan)) recordParents(plan.directory, inputs.cgroupsPath)
     const pid = await this.#components.monitor.create(
       this.#components.runtime,
       files,
@@ -222,6 +221,7 @@ export class OciExecutor implements Executor {
       isStandaloneDirectory(directory) ? undefined : this.#components.network.detach(files.id),
       deleteContainer(this.#components.runtime, files.id),
     ])
+    removeParents(directory)
     await removeCheckFile(this.#components.runtime, files.id)
     await this.#components.roots.mounter.unmount(join(directory, 'rootfs'))
     await this.#subpaths.release(files.id)
@@ -244,13 +244,19 @@ export class OciExecutor implements Executor {
    * Cleans up after any earlier attempt, so that `prepare` starts with a task directory that holds
    * only the agent's record.
    */
-  async #resetAttempt(files: TaskFiles): Promise<void> {
+  async #resetAttempt(files: TaskFiles, plan: TaskPlan): Promise<void> {
     // `stop` waits for the old monitor to write its exit file, which would otherwise be attributed
     // to the new run.
     await this.stop(files.directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(files.directory)
-    if (this.#options.hasScopes) await stopScope(files.id)
+    if (this.#options.hasScopes) await stopScope(buildTaskScope(plan))
     await cleanUpAttempt(files.directory)
+  }
+
+  /** Whether the container has a custom parent cgroup that systemd does not manage. */
+  #ownsCgroupParent({ local }: TaskPlan): boolean {
+    const parent = local?.cgroupParent
+    return parent !== undefined && !(this.#options.hasScopes && isSlice(parent))
   }
 
   #monitorOptions(plan: TaskPlan): MonitorOptions {
@@ -326,10 +332,7 @@ export class OciExecutor implements Executor {
       ],
       hasTerminal,
       noNewPrivileges: this.#options.noNewPrivileges,
-      cgroupsPath: join(
-        this.#options.hasScopes ? scopeCgroup(plan.task.id) : CGROUP_PARENT,
-        plan.task.id,
-      ),
+      cgroupsPath: containerCgroup(plan, this.#options.hasScopes),
       appArmorProfile: this.#components.confinement.appArmorProfile,
       labels,
       host: this.#components.host,

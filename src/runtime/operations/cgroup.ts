@@ -16,10 +16,13 @@ export async function findCgroups(pid: number, id: string): Promise<Cgroups> {
   const found = new Map<string, string>()
   for (const line of lines) {
     const [, controllers = '', path = ''] = /^\d+:([^:]*):(.*)$/.exec(line) ?? []
-    if (!path.endsWith(`/${id}`)) continue
+    // A privileged container, such as BuildKit's, may move its processes to a child cgroup.
+    const start = `${path}/`.indexOf(`/${id}/`)
+    if (start === -1) continue
+    const own = `${path.slice(0, start)}/${id}`
     const hierarchy = controllers.replace(/^name=/, '')
     for (const name of hierarchy === '' ? ['unified'] : hierarchy.split(',')) {
-      found.set(name, join(CGROUP_ROOT, hierarchy, path))
+      found.set(name, join(CGROUP_ROOT, hierarchy, own))
     }
   }
   return found

@@ -15,7 +15,7 @@ import { findTool } from '../../host/find-tool.ts'
 import type { TaskPlan } from '../executor.ts'
 import { stopGraceMs } from './stop-process.ts'
 
-/** The parent slice of all tasks. Limits on this unit apply to all of them together. */
+/** The default parent slice of tasks. Limits on this unit apply to all of them together. */
 const SLICE = 'skein.slice'
 const CGROUPS = '/sys/fs/cgroup'
 
@@ -24,6 +24,8 @@ const ENTER_CGROUP_SCRIPT = 'mkdir "$0" && echo $$ >"$0/cgroup.procs" && exec "$
 
 export interface TaskScope {
   readonly taskId: string
+  /** The slice that contains the scope. Defaults to `skein.slice`. */
+  readonly slice?: string
   /** Shown in the unit's description. */
   readonly serviceName: string
   /** systemd keeps this directory's file system mounted until the scope has ended. */
@@ -56,19 +58,41 @@ export async function probeScopes(id: string): Promise<boolean | string> {
 }
 
 /** Returns the cgroup path of a task's scope, as seen from systemd's cgroup namespace. */
-export function scopeCgroup(taskId: string): string {
-  return `/${SLICE}/${unitName(taskId)}`
+export function scopeCgroup(taskId: string, slice = SLICE): string {
+  return `${sliceCgroup(slice)}/${unitName(taskId)}`
 }
 
-export function buildTaskScope({ task, directory }: TaskPlan): TaskScope {
+/** Whether a parent cgroup is the name of a systemd slice, as opposed to a path. */
+export function isSlice(parent: string): boolean {
+  return parent.endsWith('.slice') && !parent.includes('/')
+}
+
+/** Returns the cgroup path of a slice. Dashes nest: `a-b.slice` is `/a.slice/a-b.slice`. */
+export function sliceCgroup(slice: string): string {
+  const words = slice.slice(0, -'.slice'.length).split('-')
+  return words.map((_, index) => `/${words.slice(0, index + 1).join('-')}.slice`).join('')
+}
+
+/** Returns the slice for a container's scope. */
+export function sliceOf({ cgroupParent: parent = '' }: TaskPlan['local'] = {}): string {
+  return isSlice(parent) ? parent : SLICE
+}
+
+export function buildTaskScope({ task, directory, local }: TaskPlan): TaskScope {
   const graceMs = stopGraceMs(task.spec.ContainerSpec)
-  return { taskId: task.id, serviceName: task.serviceName, directory, graceMs }
+  return {
+    taskId: task.id,
+    slice: sliceOf(local),
+    serviceName: task.serviceName,
+    directory,
+    graceMs,
+  }
 }
 
 /** Wraps `argv` to run in a new scope. Returns it unchanged if `scope` is undefined. */
 export function inScope(scope: TaskScope | undefined, argv: readonly string[]): readonly string[] {
   if (scope === undefined) return argv
-  const { taskId, serviceName, directory, graceMs } = scope
+  const { taskId, slice = SLICE, serviceName, directory, graceMs } = scope
   const properties = [
     'Delegate=yes',
     'TasksMax=infinity',
@@ -83,20 +107,20 @@ export function inScope(scope: TaskScope | undefined, argv: readonly string[]): 
     '--quiet',
     '--collect',
     `--description=Skein task of ${serviceName}`,
-    `--slice=${SLICE}`,
+    `--slice=${slice}`,
     `--unit=${unitName(taskId)}`,
     ...properties.map((property) => `--property=${property}`),
     'sh',
     '-c',
     ENTER_CGROUP_SCRIPT,
-    `${CGROUPS}${scopeCgroup(taskId)}/monitor`,
+    `${CGROUPS}${scopeCgroup(taskId, slice)}/monitor`,
     ...argv,
   ]
 }
 
 /** Stops a scope that an interrupted attempt left behind, so that its name can be reused. */
-export async function stopScope(taskId: string): Promise<void> {
-  if (!existsSync(CGROUPS + scopeCgroup(taskId))) return
+export async function stopScope({ taskId, slice }: TaskScope): Promise<void> {
+  if (!existsSync(CGROUPS + scopeCgroup(taskId, slice))) return
   const { code, stderr } = await runCommand(['systemctl', 'stop', unitName(taskId)])
   // The scope may have ended by itself in the meantime.
   if (code === 0 || stderr.includes('not loaded')) return

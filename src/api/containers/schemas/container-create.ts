@@ -1,4 +1,5 @@
 /** Converts the body of `POST /containers/create` to a `ContainerCreateRequest`. */
+import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type {
   ContainerChanges,
@@ -16,6 +17,7 @@ import { parseNetworkMode } from './container-network.ts'
 import {
   assertSupported,
   isEmpty,
+  parseCgroupParent,
   parseSecurityOptions,
   parseRestartPolicy,
 } from './container-validation.ts'
@@ -51,6 +53,10 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
 export function decodeContainerChanges(value: unknown): ContainerChanges {
   const host = decode(updateBody, value)
   assertSupported({}, host)
+  if (!isEmpty(host.CgroupParent)) {
+    const message = 'CgroupParent: it cannot be changed; create the container again'
+    throw new SwarmError('UNIMPLEMENTED', message)
+  }
   // The docker CLI sends every field, and uses empty or 0 for those that the user did not set.
   const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : parseRestartPolicy(host)
   const requested = Object.fromEntries(Object.entries(host).filter(([, field]) => !isEmpty(field)))
@@ -148,6 +154,7 @@ function toStandaloneSettings(host: HostConfig): StandaloneSettings {
     ipc: parseSharedNamespace(host.IpcMode),
     hasHostName: host.UTSMode === 'host' || undefined,
     hasHostCgroups: host.CgroupnsMode === 'host' || undefined,
+    cgroupParent: parseCgroupParent(host),
     maskedPaths: host.MaskedPaths,
     readonlyPaths: host.ReadonlyPaths,
     annotations: host.Annotations,

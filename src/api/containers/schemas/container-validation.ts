@@ -13,7 +13,6 @@ const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = 
   BlkioDeviceWriteIOps: 'per-device limits are not supported; use --blkio-weight',
   BlkioWeightDevice: 'per-device limits are not supported; use --blkio-weight',
   Cgroup: 'joining the cgroup of another container is not supported',
-  CgroupParent: 'a custom parent cgroup is not supported',
   CpuRealtimePeriod: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
   CpuRealtimeRuntime: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
   DeviceRequests: 'device drivers (--gpus) are not supported; add the devices with --device',
@@ -57,6 +56,25 @@ export function assertSupported(body: ContainerBody, host: HostConfig): void {
     throw new SwarmError('INVALID_ARGUMENT', `bad format for add-host: ${JSON.stringify(entry)}`)
   }
   assertValidHealthcheck(body.Healthcheck)
+}
+
+/** A component of a cgroup path. */
+const CGROUP_NAME = /^(?!\.\.?$)[\w.:@+-]{1,255}$/
+/** A slice's name, in which single dashes separate the levels (systemd.slice(5)). */
+const SLICE_NAME = /^[\w.:]+(?:-[\w.:]+)*\.slice$/
+const CGROUP_PARENT_LENGTH_MAX = 1024
+
+/** Parses `--cgroup-parent`. @throws INVALID_ARGUMENT */
+export function parseCgroupParent({ CgroupParent: parent = '' }: HostConfig): string | undefined {
+  if (parent === '') return undefined
+  const isValid =
+    parent.length <= CGROUP_PARENT_LENGTH_MAX &&
+    parent.split('/').every((name) => name === '' || CGROUP_NAME.test(name)) &&
+    (parent.includes('/') || !parent.endsWith('.slice') || SLICE_NAME.test(parent))
+  if (isValid) return parent
+  const expected = 'use a path such as /jobs/nightly, or a systemd slice such as jobs.slice'
+  const message = `CgroupParent: ${JSON.stringify(parent)} is not a valid cgroup: ${expected}`
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /** Reports whether a field is unset: missing, false, 0 or empty. */
