@@ -3,6 +3,7 @@
  * store supplies the callbacks that assign and publish names.
  */
 import type { Requester } from '../identity/requester.ts'
+import { at } from '../base/assert.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -16,6 +17,7 @@ import type { LoadOptions } from './archives/image-loader.ts'
 import { planRemoval } from './gc/image-removal.ts'
 import { noMatchingPlatform, unreadableTree } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
+import { digestsOf } from './storage/local-images.ts'
 import type { ImageStorage, LocalImages } from './storage/local-images.ts'
 import type { NameLookup } from './name-lookup.ts'
 import { parsePlatform, formatPlatform } from './oci/platform.ts'
@@ -65,7 +67,10 @@ export class LocalImageCommands implements ImageCommands {
   async inspect(reference: string): Promise<ImageDetails | undefined> {
     const { local } = this.#components
     const found = await local.lookup(reference)
-    return found && (await local.details(found.digest))
+    const details = found && (await local.details(found.digest))
+    if (details === undefined || !found?.aliases?.length) return details
+    const aliases = await Promise.all(found.aliases.map((digest) => local.summary(digest)))
+    return { ...details, aliases: aliases.filter((alias) => alias !== undefined) }
   }
 
   async save(
@@ -193,17 +198,23 @@ export class LocalImageCommands implements ImageCommands {
     const { parts, local, lookup, retention, collect } = this.#components
     const found = await local.lookup(reference)
     if (found === undefined) return await this.#removeStaleName(reference, options.requester)
-    const tree = (await local.maybeTree(found.digest)) ?? unreadableTree(found.digest)
+    const digests = digestsOf(found)
+    const trees = await Promise.all(
+      digests.map(async (digest) => (await local.maybeTree(digest)) ?? unreadableTree(digest)),
+    )
     const { force = false, inUse = [] } = options
-    const isInUse = (await local.findMatching(lookup.withDigests(inUse))).has(found.digest)
-    const plan = planRemoval({ reference, found, tree, tags: parts.tags, force, isInUse })
+    const used = await local.findMatching(lookup.withDigests(inUse))
+    const isInUse = digests.some((digest) => used.has(digest))
+    const plan = planRemoval({ reference, found, tags: parts.tags, force, isInUse })
     await parts.tags.write(() => ({
       removeTags: plan.names,
-      ...(plan.deletesImage && { removeImages: [tree.digest] }),
+      ...(plan.deletesImage && { removeImages: digests }),
     }))
-    const deleted = plan.deletesImage ? [local.primaryImage(tree)?.manifest.config.digest] : []
+    const deleted = plan.deletesImage
+      ? [local.primaryImage(at(trees, 0))?.manifest.config.digest]
+      : []
     if (plan.deletesImage) {
-      retention.onRemoval(tree)
+      for (const tree of trees) retention.onRemoval(tree)
       await collect()
     }
     await this.#unpublish(plan.names, options.requester)

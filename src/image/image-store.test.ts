@@ -2,9 +2,12 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
+import { gzipSync } from 'node:zlib'
 import test from 'ava'
 import { testRequiring } from '../base/testing/needs.ts'
+import { MEDIA_TYPES } from './oci/oci-document.ts'
 import {
+  Layout,
   toArray,
   dockerArchive,
   stream,
@@ -55,6 +58,37 @@ test('an ambiguous ID prefix is rejected, and marks every matching image as in u
     }
     break
   }
+})
+
+test('an ID that two manifests share refers to one image', async (t) => {
+  await using directory = await temporaryDirectory()
+  await using store = await open(directory.path)
+  await load(store, dockerArchive(['loaded:1'], [appLayer]))
+  const layout = new Layout()
+  const layer = { blob: gzipSync(appLayer), tar: appLayer, type: MEDIA_TYPES.gzipLayer }
+  const annotations = { 'io.containerd.image.name': 'docker.io/library/pushed:1' }
+  await load(store, layout.tar([{ ...layout.image([layer]), annotations }]))
+  const images = await store.list()
+  const [id = '', ...otherIds] = images.map((image) => image.id)
+  t.deepEqual(otherIds, [id])
+  for (const reference of [id, id.slice(7), id.slice(7, 19)]) {
+    t.is((await store.find(reference))?.id, id)
+    t.is((await store.ensure(reference)).layerDirectories.length, 1)
+    t.is((await store.resolve(reference))?.digest, (await store.find(id))?.digest)
+    t.true((await toArray(await store.commands.save([reference]))).length > 0)
+  }
+  await store.commands.tag(id, 'third:1')
+  const { tags = [], aliases = [] } = (await store.commands.inspect(id)) ?? {}
+  const names = ['loaded:1', 'pushed:1', 'third:1']
+  t.deepEqual([...tags, ...aliases.flatMap((alias) => alias.tags)].toSorted(), names)
+  t.regex((await rejectionOf(store.remove(id))).message, /multiple repositories/)
+  for (const name of names) {
+    const removal = store.remove(id, { force: true, inUse: new Set([name]) })
+    t.regex((await rejectionOf(removal)).message, /cannot be forced/)
+  }
+  const { untagged, deleted } = await store.remove(id, { force: true })
+  t.deepEqual([untagged.toSorted(), deleted], [names, [id]])
+  t.deepEqual(listStoreFiles(directory.path), [])
 })
 
 test('remove untags an image, and deletes the image and its content with the last tag', async (t) => {

@@ -209,6 +209,8 @@ export interface ImageDetails extends ImageSummary {
   readonly layers: readonly ImageLayer[]
   /** The build history, newest first. */
   readonly history: readonly ImageHistoryEntry[]
+  /** If the image was looked up by ID, its other manifests, which have their own names. */
+  readonly aliases?: readonly ImageSummary[]
 }
 
 /** The result of `prune`. */

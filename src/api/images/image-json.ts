@@ -56,10 +56,11 @@ export function imageInspectJson(
   apiVersion: string,
   locations?: readonly ImageLocation[],
 ): object {
+  const manifests = [image, ...(image.aliases ?? [])]
   return {
     Id: image.id,
-    RepoTags: image.tags,
-    RepoDigests: repositoryDigests(image),
+    RepoTags: manifests.flatMap(({ tags }) => tags),
+    RepoDigests: manifests.flatMap(repositoryDigests),
     Parent: '',
     Comment: image.comment,
     Created: image.createdAt,

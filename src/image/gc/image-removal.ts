@@ -5,14 +5,13 @@
  * with force.
  */
 import { SwarmError } from '../../base/errors.ts'
-import type { ImageTree } from '../oci/image-tree.ts'
+import { digestsOf } from '../storage/local-images.ts'
 import type { LocalImage } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 
 interface RemovalRequest {
   readonly reference: string
   readonly found: LocalImage
-  readonly tree: ImageTree
   readonly tags: TagTable
   readonly force?: boolean
   /** Whether running tasks use the image. */
@@ -28,8 +27,8 @@ interface RemovalPlan {
 
 /** @throws FAILED_PRECONDITION where Docker would report a conflict */
 export function planRemoval(request: RemovalRequest): RemovalPlan {
-  const { found, tree, tags, isInUse, force = false } = request
-  const allNames = tags.namesOf(tree.digest)
+  const { found, tags, isInUse, force = false } = request
+  const allNames = digestsOf(found).flatMap((digest) => tags.namesOf(digest))
   const names = found.name === undefined ? allNames : [found.name]
   if (names.length < allNames.length) return { names, deletesImage: false }
   if (isInUse && !(force && found.name !== undefined)) {

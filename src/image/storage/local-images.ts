@@ -2,6 +2,7 @@
  * Read-only queries over this node's images. It resolves references to digests, digests to trees,
  * and trees to the views that the API and the agent use. All changes go through `image-store.ts`.
  */
+import { at } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { ContentStore } from './content-store.ts'
@@ -32,6 +33,11 @@ export interface LocalImage {
   /** Canonical name and its tag, when the reference was a name. */
   readonly name?: string
   readonly tag?: Tag
+  /**
+   * When the reference was an ID, the other indexes and manifests with that ID. An image that was
+   * both loaded and pushed has two manifests, because its layers are compressed differently.
+   */
+  readonly aliases?: readonly Digest[]
 }
 
 /** The date shown when a config has none, as in Docker. */
@@ -91,8 +97,8 @@ export class LocalImages {
   async findMatching(references: Iterable<string>): Promise<ReadonlySet<Digest>> {
     const images = new Set<Digest>()
     for (const reference of references) {
-      for (const found of await this.#candidates(reference)) {
-        for (const root of await this.#rootsContaining(found.digest)) images.add(root)
+      for (const digest of (await this.#candidates(reference)).flatMap(digestsOf)) {
+        for (const root of await this.#rootsContaining(digest)) images.add(root)
       }
     }
     return images
@@ -184,13 +190,26 @@ export class LocalImages {
 
   async #findById(reference: string): Promise<readonly LocalImage[]> {
     const prefix = isDigest(reference) ? digestHex(reference) : reference.replace(/^sha256:/, '')
-    const found: LocalImage[] = []
-    for (const root of this.#storage.tags.images()) {
-      const images = (await this.maybeTree(root))?.images ?? []
-      const ids = [root, ...images.map(({ manifest }) => manifest.config.digest)]
-      if (ids.some((id) => digestHex(id).startsWith(prefix))) found.push({ digest: root })
+    const { tags } = this.#storage
+    const matches: { readonly id: Digest; readonly root: Digest; readonly rank: number }[] = []
+    for (const root of tags.images()) {
+      const tree = await this.maybeTree(root)
+      const ids = [...(tree?.images ?? []).map(({ manifest }) => manifest.config.digest), root]
+      const id = ids.find((candidate) => digestHex(candidate).startsWith(prefix))
+      if (id === undefined) continue
+      // Prefer a manifest that runs this very image here, and then one that has a name.
+      const isPrimary = tree !== undefined && this.primaryImage(tree)?.manifest.config.digest === id
+      matches.push({
+        id,
+        root,
+        rank: (isPrimary ? 0 : 2) + (tags.namesOf(root).length > 0 ? 0 : 1),
+      })
     }
-    return found
+    const ranked = matches.toSorted((a, b) => a.rank - b.rank || a.root.localeCompare(b.root))
+    return [...Map.groupBy(ranked, ({ id }) => id).values()].map((group) => ({
+      digest: at(group, 0).root,
+      aliases: group.slice(1).map(({ root }) => root),
+    }))
   }
 
   #layerSizes({ manifest, config }: PlatformImage): readonly number[] {
@@ -198,6 +217,11 @@ export class LocalImages {
       (diffId, index) => this.#storage.layers.sizeOf(diffId) ?? manifest.layers[index]?.size ?? 0,
     )
   }
+}
+
+/** Returns every index and manifest that a reference matched. */
+export function digestsOf({ digest, aliases = [] }: LocalImage): readonly Digest[] {
+  return [digest, ...aliases]
 }
 
 /** Builds the history, newest first. If it does not match the layers, each layer becomes a step. */
