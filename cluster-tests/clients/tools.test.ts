@@ -209,7 +209,7 @@ toolTest(
     t.is(await ok('inspect', '-f', '{{.State.Status}} {{.State.ExitCode}}', 'job'), 'exited 3')
     t.is(await ok('logs', 'job'), 'done')
     t.regex((await docker(node, 'cp', out, 'job:/fixed')).stderr, /mounted read-only/)
-    t.regex((await docker(node, 'commit', 'job')).stderr, /docker export CONTAINER/)
+    t.regex(await ok('commit', 'job'), /^sha256:[0-9a-f]{64}$/)
     t.regex(await ok('system', 'df'), /^Containers +[1-9]/m)
     t.regex(await ok('system', 'prune', '--force'), /^Deleted Containers:/)
   },

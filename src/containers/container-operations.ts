@@ -2,15 +2,19 @@
  * Implements container operations for both task containers and standalone containers, by calling
  * the executor with the container's directory.
  */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import type { OpenRoot } from './standalone/stopped-rootfs.ts'
 import type { Executor } from '../runtime/executor.ts'
+import { INIT_PATH } from '../runtime/oci/init.ts'
+import { readBundle } from '../runtime/oci/bundle.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { readTaskLog } from '../runtime/output/task-log.ts'
 import { exitCodeOf, isUp } from '../api/containers/container-filters.ts'
 import type {
   ContainerFile,
+  ContainerLayer,
   ContainerOperations,
   FileChange,
   NodeContainer,
@@ -19,7 +23,7 @@ import type {
 import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
 import { wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type {
   ContainerUsage,
   ExecProcess,
@@ -151,9 +155,49 @@ export class NodeContainerOperations implements ContainerOperations {
   async changes(container: NodeContainer): Promise<readonly FileChange[]> {
     const { ensure } = this.#components.images
     const signal = AbortSignal.timeout(IMAGE_TIMEOUT_MS)
-    const { Image: name } = container.task.spec.ContainerSpec
+    const name = container.local?.imageId ?? container.task.spec.ContainerSpec.Image
     const image = await ensure.call(this.#components.images, name, { signal })
     return listFileChanges(join(this.#directory(container), 'upper'), image.layerDirectories)
+  }
+
+  async openLayer(
+    container: NodeContainer,
+    { pause }: { readonly pause: boolean },
+  ): Promise<ContainerLayer> {
+    if (this.#components.executor.isolation !== 'container') {
+      throw cannotCommitError(container, 'this node runs tasks as plain processes')
+    }
+    await using opened = new AsyncDisposableStack()
+    const root = opened.use(await this.#openRoot(container, false))
+    const directory = this.#directory(container)
+    const upper = join(directory, 'upper')
+    if (!existsSync(upper)) {
+      throw cannotCommitError(container, 'this node cannot use overlayfs to track its changes')
+    }
+    const { Image: name, Mounts: mounts = [] } = container.task.spec.ContainerSpec
+    const { imageDigest, mountPoints = [] } = (await readBundle(directory)) ?? {}
+    // A stopped container is opened without its own mounts, so its bundle does not list them.
+    const ownMountPoints = [INIT_PATH, ...mounts.map(({ Target: target }) => target)]
+    const files = { root: root.path, upper, mountPoints: [...mountPoints, ...ownMountPoints] }
+    const { packChanges } = await import('./changed-layer.ts')
+    const resources = opened.move()
+    return {
+      image: container.local?.imageId ?? (imageDigest ? `image@${imageDigest}` : name),
+      tar: pause ? this.#whilePaused(container, packChanges(files)) : packChanges(files),
+      [Symbol.asyncDispose]: () => resources.disposeAsync(),
+    }
+  }
+
+  async *#whilePaused<T>(container: NodeContainer, items: AsyncIterable<T>): AsyncGenerator<T> {
+    await using pauses = new AsyncDisposableStack()
+    try {
+      if (isUp(container)) pauses.use(await this.pauseTemporarily(container))
+    } catch (cause) {
+      if (!isSwarmError(cause, 'UNAVAILABLE')) throw cause
+      const message = `${errorText(cause)}; to commit it without pausing, use --pause=false`
+      throw new SwarmError('UNAVAILABLE', message, { cause })
+    }
+    yield* items
   }
 
   async stat(container: NodeContainer, path: string): Promise<ContainerFile> {
@@ -236,6 +280,11 @@ export class NodeContainerOperations implements ContainerOperations {
 
 /** Timeout for getting the layers of a container's image, which are already on this node. */
 const IMAGE_TIMEOUT_MS = 10_000
+
+function cannotCommitError({ name }: NodeContainer, reason: string): SwarmError {
+  const advice = 'use "docker export CONTAINER | docker import - IMAGE" instead'
+  return new SwarmError('UNAVAILABLE', `container ${name}: cannot commit it: ${reason}; ${advice}`)
+}
 
 function maybeFind(containers: NodeContainers, id: string): NodeContainer | undefined {
   try {

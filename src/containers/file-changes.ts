@@ -90,6 +90,6 @@ async function lookUpInLayers(
   return { isOld: directories.length > 0, directories }
 }
 
-function isWhiteout(stats: Stats): boolean {
+export function isWhiteout(stats: Stats): boolean {
   return stats.isCharacterDevice() && stats.rdev === 0
 }

@@ -12,6 +12,7 @@ import type { SavedImage } from './archives/archive-writer.ts'
 import type { CollectionLock } from './gc/collection-lock.ts'
 import type { Digest } from './oci/digest.ts'
 import { importFiles } from './archives/image-import.ts'
+import type { ImageMetadata } from './archives/image-import.ts'
 import { nameImages } from './archives/image-loader.ts'
 import type { LoadOptions } from './archives/image-loader.ts'
 import { planRemoval } from './gc/image-removal.ts'
@@ -108,19 +109,52 @@ export class LocalImageCommands implements ImageCommands {
       requester,
     }: Parameters<ImageCommands['import']>[1],
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }> {
+    const { host } = this.#components.parts
+    const metadata = {
+      changes,
+      comment: message ?? '',
+      platform: platform === undefined ? host : parsePlatform(platform),
+    }
+    return await this.#create(tar, { name, signal, requester }, () => Promise.resolve(metadata))
+  }
+
+  async commit(
+    tar: AsyncIterable<Uint8Array>,
+    options: Parameters<ImageCommands['commit']>[1],
+  ): ReturnType<ImageCommands['commit']> {
+    const { local } = this.#components
+    const { settings, changes, message: comment, author } = options
+    return await this.#create(tar, options, async () => {
+      const found = await local.lookup(options.base)
+      const base = found && local.primaryImage(await local.tree(found.digest))
+      if (base === undefined) throw noSuchImage(options.base)
+      return { base, platform: base.platform, settings, changes, comment, author }
+    })
+  }
+
+  /** Creates and names an image. `describe` runs while garbage collection is held off. */
+  async #create(
+    tar: AsyncIterable<Uint8Array>,
+    options: {
+      readonly name: string | undefined
+      readonly signal: AbortSignal | undefined
+      readonly requester: Requester | undefined
+    },
+    describe: () => Promise<ImageMetadata>,
+  ): ReturnType<ImageCommands['import']> {
     const { clock, log, parts, local, lock, naming, publish, collect } = this.#components
+    const { name, signal, requester } = options
     const namingOptions = {
       ...naming(),
       name: name === undefined ? undefined : parseNewName(name),
-      changes,
-      comment: message ?? '',
-      platform: platform === undefined ? parts.host : parsePlatform(platform),
       createdAt: new Date(clock.wallMs()).toISOString(),
       ...(signal && { signal }),
     }
     try {
-      const { id, named } = await lock.shared(() => importFiles(parts, local, tar, namingOptions))
-      log.info({ id, name: namingOptions.name }, 'image imported')
+      const { id, named } = await lock.shared(async () =>
+        importFiles(parts, local, tar, { ...namingOptions, ...(await describe()) }),
+      )
+      log.info({ id, name: namingOptions.name }, 'image created')
       return { id, notes: await publish(named, requester) }
     } catch (error) {
       await collect()

@@ -199,12 +199,14 @@ export interface ImageHistoryEntry {
   readonly sizeBytes: number
 }
 
+/** Defaults for an image's containers, in Docker's format. */
+export type ImageSettings = NonNullable<ConfigDocument['config']>
+
 /** The full metadata of an image. */
 export interface ImageDetails extends ImageSummary {
   readonly author: string
   readonly comment: string
-  /** Defaults for the image's containers, in Docker's format. */
-  readonly config: NonNullable<ConfigDocument['config']>
+  readonly config: ImageSettings
   /** The image's layers, lowest first. */
   readonly layers: readonly ImageLayer[]
   /** The build history, newest first. */
@@ -256,6 +258,27 @@ export interface ImageCommands {
       readonly platform?: string | undefined
       readonly signal?: AbortSignal
       readonly requester?: Requester
+    },
+  ): Promise<{ readonly id: string; readonly notes: readonly string[] }>
+  /**
+   * Creates an image that consists of the local image `base` and the layer `tar`. Returns the image
+   * ID and warnings about its name.
+   * @throws NOT_FOUND, INVALID_ARGUMENT, STORAGE_FULL, ABORTED …
+   */
+  commit(
+    tar: AsyncIterable<Uint8Array>,
+    options: {
+      readonly base: string
+      /** If undefined, the image is untagged. */
+      readonly name: string | undefined
+      readonly message: string
+      readonly author: string
+      /** Settings to add to those of `base`, in order. */
+      readonly settings: readonly ImageSettings[]
+      /** Dockerfile instructions, which are applied last. */
+      readonly changes: readonly string[]
+      readonly signal: AbortSignal
+      readonly requester: Requester
     },
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }>
   /**

@@ -10,7 +10,7 @@ import type { ApiComponents } from '../ports.ts'
 
 /** Routes that change something in a container or can reveal its secrets. */
 const AUDITED_PATHS =
-  /^\/containers\/[^/]+\/(?:exec|attach|archive|kill|stop|restart|pause|unpause)$/
+  /^\/(?:commit|containers\/[^/]+\/(?:exec|attach|archive|kill|stop|restart|pause|unpause))$/
 
 /** Maximum time to wait for a leader. */
 const AUDIT_TIMEOUT_MS = 30_000

@@ -1,4 +1,4 @@
-/** Implements `docker cp` in both directions, and `docker export`. */
+/** Implements `docker cp` in both directions and `docker export`, and routes `docker commit`. */
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ContainerFile, ContainerOperations, NodeContainer } from './container-ports.ts'
@@ -35,6 +35,10 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
     route('GET', '/containers/{name}/export', 'change', (request) => {
       const chunks = operations.read(find(request))
       return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
+    }),
+    route('POST', '/commit', 'change', async (request) => {
+      const { commit } = await import('./commit.ts')
+      return await commit(components, operations, request)
     }),
   ]
 }

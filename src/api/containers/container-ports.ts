@@ -54,6 +54,14 @@ export interface FileChange {
   readonly kind: 'modified' | 'added' | 'deleted'
 }
 
+/** A container's changes as an image layer. A stopped container cannot start until it is closed. */
+export interface ContainerLayer extends AsyncDisposable {
+  /** A reference to the image that the container was created from. */
+  readonly image: string
+  /** The uncompressed layer. The files are read as it is consumed. */
+  readonly tar: AsyncIterable<Uint8Array>
+}
+
 /**
  * Operations on containers other than their lifecycle. Implemented by `containers/`. An operation
  * that this node does not support throws UNAVAILABLE with the reason.
@@ -88,6 +96,8 @@ export interface ContainerOperations {
   /** Reads the output of the main process, across all its runs. */
   logs(container: NodeContainer, options: LogOptions): AsyncIterable<LogRecord>
   changes(container: NodeContainer): Promise<readonly FileChange[]>
+  /** With `pause`, a running container is paused while the layer is being read. */
+  openLayer(container: NodeContainer, options: { readonly pause: boolean }): Promise<ContainerLayer>
   /** @throws NOT_FOUND */
   stat(container: NodeContainer, path: string): Promise<ContainerFile>
   /**

@@ -177,7 +177,7 @@ async function tagImage(components: ApiComponents, request: ApiRequest): Promise
 }
 
 /** Builds the new name from `repo` and `tag`. The `tag` parameter overrides a tag in `repo`. */
-function targetName({ query }: ApiRequest): string {
+export function targetName({ query }: ApiRequest): string {
   const repository = query.get('repo') ?? ''
   const version = query.get('tag') ?? ''
   const isFullReference = version === '' || repository.includes('@')
@@ -209,7 +209,7 @@ export async function importImage(components: ApiComponents, request: ApiRequest
   })
 }
 
-function requireImageCommands({ imageCommands }: ApiComponents): ImageCommands {
+export function requireImageCommands({ imageCommands }: ApiComponents): ImageCommands {
   if (imageCommands !== undefined) return imageCommands
   throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support image commands')
 }

@@ -25,9 +25,6 @@ const ADVICE: Readonly<Record<string, string>> = {
   '/build': BUILD_ADVICE,
   '/session': BUILD_ADVICE,
   '/grpc': BUILD_ADVICE,
-  '/commit':
-    "Skein does not commit containers: to create an image from a container's files, use " +
-    '"docker export CONTAINER | docker import - IMAGE"',
 }
 
 /** Fallback routes, which must come after all others. */

@@ -29,6 +29,7 @@ export class HostOperations implements Disposable {
       usage: notProvided,
       logs: notProvided,
       changes: notProvided,
+      openLayer: notProvided,
       stat: notProvided,
       read: notProvided,
       write: notProvided,

@@ -1,18 +1,16 @@
 /**
- * Implements `import --change`, which sets an image's defaults from Dockerfile instructions such as
- * `CMD ["/bin/app"]` or `ENV MODE=edge`. Quotes, escapes and variables are supported.
+ * Implements `--change` of `import` and `commit`, which sets an image's defaults from Dockerfile
+ * instructions such as `CMD ["/bin/app"]` or `ENV MODE=edge`. Quotes, escapes and variables are
+ * supported.
  *
  * Source: Docker's Dockerfile reference, and the instructions that `docker import` accepts.
  */
 import { posix } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { parseDuration, parseUint } from '../../formats/quantity.ts'
-import type { ConfigDocument } from '../oci/oci-document.ts'
+import type { ImageSettings } from '../ports.ts'
 
-/** The container settings that apply unless a service overrides them. */
-type ImageDefaults = NonNullable<ConfigDocument['config']>
-
-type Instruction = (argument: string, current: ImageDefaults) => ImageDefaults
+type Instruction = (argument: string, current: ImageSettings) => ImageSettings
 
 const INSTRUCTIONS: ReadonlyMap<string, Instruction> = new Map<string, Instruction>([
   ['CMD', (argument) => ({ Cmd: parseCommand(argument) })],
@@ -40,12 +38,12 @@ const PORTS = /^(\d{1,5})(?:-(\d{1,5}))?(?:\/(tcp|udp|sctp))?$/i
 const HIGHEST_PORT = 65_535
 
 /**
- * Applies the instructions to an empty config.
+ * Applies the instructions to `base`.
  * @throws INVALID_ARGUMENT
  */
-export function applyChanges(changes: readonly string[]): ImageDefaults {
+export function applyChanges(changes: readonly string[], base: ImageSettings = {}): ImageSettings {
   const joined = changes.join('\n').replaceAll(/\\[ \t]*\r?\n/g, '')
-  let defaults: ImageDefaults = {}
+  let changed: ImageSettings = {}
   for (const line of joined.split(/\r?\n/).map((item) => item.trim())) {
     if (line === '' || line.startsWith('#')) continue
     const [, word = '', argument = ''] = /^(\S+)\s*(.*)$/.exec(line) ?? []
@@ -56,23 +54,47 @@ export function applyChanges(changes: readonly string[]): ImageDefaults {
       )
     }
     if (argument === '') throw invalidChange(`${word}: requires a value`)
-    defaults = { ...defaults, ...instruction(argument, defaults) }
+    changed = { ...changed, ...instruction(argument, { ...base, ...changed }) }
   }
-  return defaults
+  return replaceSettings(base, changed)
 }
 
-function applyEnv(argument: string, current: ImageDefaults): ImageDefaults {
+/** Adds a container's settings to those of its image. */
+export function mergeSettings(base: ImageSettings, added: ImageSettings): ImageSettings {
+  const { Env, Labels, ExposedPorts, Volumes, Healthcheck } = added
+  return replaceSettings(base, {
+    ...added,
+    ...(Env && { Env: mergeEnv(base.Env ?? [], Env) }),
+    ...(Labels && { Labels: { ...base.Labels, ...Labels } }),
+    ...(ExposedPorts && { ExposedPorts: { ...base.ExposedPorts, ...ExposedPorts } }),
+    ...(Volumes && { Volumes: { ...base.Volumes, ...Volumes } }),
+    ...(Healthcheck && { Healthcheck: { ...base.Healthcheck, ...Healthcheck } }),
+  })
+}
+
+/** A new entrypoint discards the inherited command, which held arguments for the old one. */
+function replaceSettings(base: ImageSettings, changed: ImageSettings): ImageSettings {
+  return { ...base, ...(changed.Entrypoint && base.Cmd && { Cmd: null }), ...changed }
+}
+
+/** A name without a value unsets the variable. */
+function mergeEnv(base: readonly string[], added: readonly string[]): string[] {
+  const byName = new Map([...base, ...added].map((entry) => [entry.split('=', 1)[0], entry]))
+  return [...byName.values()].filter((entry) => entry.includes('='))
+}
+
+function applyEnv(argument: string, current: ImageSettings): ImageSettings {
   const variables = parseEnv(current)
   for (const [name, value] of parseAssignments('ENV', argument, current)) variables.set(name, value)
   return { Env: [...variables].map(([name, value]) => `${name}=${value}`) }
 }
 
-function applyLabel(argument: string, current: ImageDefaults): ImageDefaults {
+function applyLabel(argument: string, current: ImageSettings): ImageSettings {
   const added = Object.fromEntries(parseAssignments('LABEL', argument, current))
   return { Labels: { ...current.Labels, ...added } }
 }
 
-function applyExpose(argument: string, current: ImageDefaults): ImageDefaults {
+function applyExpose(argument: string, current: ImageSettings): ImageSettings {
   const ports = splitWords(argument, current).flatMap((word) => {
     const [, first, last = first, protocol = 'tcp'] = PORTS.exec(word) ?? []
     const [from, to] = [Number(first), Number(last)]
@@ -87,16 +109,16 @@ function applyExpose(argument: string, current: ImageDefaults): ImageDefaults {
   return { ExposedPorts: { ...current.ExposedPorts, ...toDockerSet(ports) } }
 }
 
-function applyVolume(argument: string, current: ImageDefaults): ImageDefaults {
+function applyVolume(argument: string, current: ImageSettings): ImageSettings {
   const paths = parseJsonArray(argument) ?? splitWords(argument, current)
   return { Volumes: { ...current.Volumes, ...toDockerSet(paths) } }
 }
 
-function applyWorkdir(argument: string, current: ImageDefaults): ImageDefaults {
+function applyWorkdir(argument: string, current: ImageSettings): ImageSettings {
   return { WorkingDir: posix.resolve('/', current.WorkingDir ?? '', expand(argument, current)) }
 }
 
-function parseHealthcheck(argument: string): NonNullable<ImageDefaults['Healthcheck']> {
+function parseHealthcheck(argument: string): NonNullable<ImageSettings['Healthcheck']> {
   if (/^none$/i.test(argument)) return { Test: ['NONE'] }
   const [, options = '', command] = /^((?:--\S+\s+)*)CMD\s+(.+)$/i.exec(argument) ?? []
   if (command === undefined) throw invalidChange('HEALTHCHECK: expected `CMD COMMAND` or `NONE`')
@@ -139,7 +161,7 @@ function parseJsonArray(argument: string): string[] | undefined {
 function parseAssignments(
   instruction: string,
   argument: string,
-  current: ImageDefaults,
+  current: ImageSettings,
 ): readonly (readonly [string, string])[] {
   const [, name, rest] = /^([^\s=]+)\s+(.+)$/.exec(argument) ?? []
   if (name !== undefined && rest !== undefined) return [[name, expand(rest, current)]]
@@ -150,13 +172,13 @@ function parseAssignments(
   })
 }
 
-function splitWords(argument: string, current: ImageDefaults): string[] {
+function splitWords(argument: string, current: ImageSettings): string[] {
   const words = argument.match(/(?:'[^']*'|"(?:[^"\\]|\\.)*"|\\.|\S)+/g) ?? []
   return words.map((word) => expand(word, current))
 }
 
 /** Removes quotes and escapes, and substitutes variables set by earlier instructions. */
-function expand(argument: string, current: ImageDefaults): string {
+function expand(argument: string, current: ImageSettings): string {
   const variables = parseEnv(current)
   const substitute = (quoted: string): string =>
     quoted.replaceAll(
@@ -173,7 +195,7 @@ function expand(argument: string, current: ImageDefaults): string {
   )
 }
 
-function parseEnv({ Env }: ImageDefaults): Map<string, string> {
+function parseEnv({ Env }: ImageSettings): Map<string, string> {
   return new Map(
     (Env ?? []).map((item) => [
       item.slice(0, item.indexOf('=')),

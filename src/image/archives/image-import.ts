@@ -1,12 +1,14 @@
 /**
- * Implements `import`, which turns the files of a tar into a single-layer image. Whatever the
- * input's compression, the layer is stored as gzip, which every engine and registry accepts.
+ * Turns the files of a tar into a layer: the only layer of an image for `import`, and a new top
+ * layer for `commit`. Whatever the input's compression, the layer is stored as gzip, which every
+ * engine and registry accepts.
  */
 import { createHash } from 'node:crypto'
 import { pipeline } from 'node:stream/promises'
 import { createGzip } from 'node:zlib'
+import { SwarmError } from '../../base/errors.ts'
 import { Archive } from './archive.ts'
-import { applyChanges } from './config-changes.ts'
+import { applyChanges, mergeSettings } from './config-changes.ts'
 import type { StagedBlob } from '../storage/content-store.ts'
 import { digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -14,25 +16,35 @@ import { decompress } from './decompression.ts'
 import { commitImages } from './image-loader.ts'
 import type { LoadOptions } from './image-loader.ts'
 import { readImageTree } from '../oci/image-tree.ts'
+import type { PlatformImage } from '../oci/image-tree.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
-import { MEDIA_TYPES, toDescriptor, encodeManifest } from '../oci/oci-document.ts'
-import type { ConfigDocument } from '../oci/oci-document.ts'
+import { MAX_LAYERS, MEDIA_TYPES, toDescriptor, encodeManifest } from '../oci/oci-document.ts'
+import type { ConfigDocument, Descriptor } from '../oci/oci-document.ts'
 import type { Platform } from '../oci/platform.ts'
+import type { ImageSettings } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 
 /** Prefix for error messages. */
 const subject = 'image import'
 
-/** Metadata for the imported image. */
-interface ImportOptions extends LoadOptions {
+interface ImportOptions extends LoadOptions, ImageMetadata {
   /** Canonical name; undefined for an untagged image. */
   readonly name: string | undefined
+  readonly createdAt: string
+}
+
+/** Describes the new image. */
+export interface ImageMetadata {
   /** Dockerfile instructions. */
   readonly changes: readonly string[]
   readonly comment: string
   readonly platform: Platform
-  readonly createdAt: string
+  readonly author?: string
+  /** The image to add the layer to. */
+  readonly base?: PlatformImage
+  /** Settings to add to those of `base`, in order. `changes` are applied last. */
+  readonly settings?: readonly ImageSettings[]
 }
 
 interface ImportResult {
@@ -52,13 +64,23 @@ export async function importFiles(
   tar: AsyncIterable<Uint8Array>,
   options: ImportOptions,
 ): Promise<ImportResult> {
-  const defaults = applyChanges(options.changes)
+  const { base, settings = [] } = options
+  const baseLayers = (base?.manifest.layers ?? []).map(toOciLayer)
+  if (baseLayers.length >= MAX_LAYERS) {
+    const advice = 'flatten it with "docker export CONTAINER | docker import - IMAGE"'
+    const message = `commit: the image already has the maximum of ${MAX_LAYERS} layers; ${advice}`
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+  let inherited = base?.config.config ?? {}
+  for (const added of settings) inherited = mergeSettings(inherited, added)
+  const defaults = applyChanges(options.changes, inherited)
   const archive = Archive.empty(storage.content)
   try {
     const { layer, diffId } = await stageLayer(archive, tar, options.signal)
     const document = buildConfig(diffId, defaults, options)
     const config = await archive.add(Buffer.from(JSON.stringify(document)))
     const manifest = encodeManifest(toDescriptor(MEDIA_TYPES.config, config), [
+      ...baseLayers,
       toDescriptor(MEDIA_TYPES.gzipLayer, layer),
     ])
     const { digest } = await archive.add(manifest)
@@ -94,17 +116,29 @@ async function stageLayer(
   return { layer, diffId: digestFromHex(hash.digest('hex')) }
 }
 
+/** Other tools reject an OCI manifest that lists layers under Docker's media types. */
+function toOciLayer({ mediaType, digest, size }: Descriptor): Descriptor {
+  if (mediaType.endsWith('gzip')) return { mediaType: MEDIA_TYPES.gzipLayer, digest, size }
+  if (mediaType.endsWith('zstd')) return { mediaType: MEDIA_TYPES.zstdLayer, digest, size }
+  return { mediaType: MEDIA_TYPES.layer, digest, size }
+}
+
 function buildConfig(
   diffId: Digest,
   config: ConfigDocument['config'],
-  { platform, comment, createdAt }: ImportOptions,
+  { platform, comment, createdAt, author, base }: ImportOptions,
 ): ConfigDocument {
+  const diffIds = base?.config.rootfs.diff_ids ?? []
+  // The history must have a step for each layer.
+  const history = base?.config.history?.length ? base.config.history : diffIds.map(() => ({}))
+  const command = base && config?.Cmd?.join(' ')
   return {
     created: createdAt,
+    ...(author && { author }),
     comment,
     ...platform,
     config,
-    rootfs: { type: 'layers', diff_ids: [diffId] },
-    history: [{ created: createdAt, comment }],
+    rootfs: { type: 'layers', diff_ids: [...diffIds, diffId] },
+    history: [...history, { created: createdAt, ...(command && { created_by: command }), comment }],
   }
 }

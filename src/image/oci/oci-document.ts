@@ -22,7 +22,7 @@ export const MEDIA_TYPES = {
 } as const
 
 /** Maximum number of layers in an image. overlayfs allows 500, and Docker allows 128. */
-const MAX_LAYERS = 128
+export const MAX_LAYERS = 128
 const MAX_INDEX_ENTRIES = 1024
 
 const INDEX_TYPES: ReadonlySet<string> = new Set([

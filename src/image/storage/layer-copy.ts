@@ -15,7 +15,7 @@ import { runCommand } from '../../host/run-command.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'
 import type { LayerCopier } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
-import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../unpack/whiteout-names.ts'
+import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../../formats/tar/whiteout-names.ts'
 
 /** Timeout for copying one layer, enough for 16 GiB on a slow single-board computer. */
 const COPY_TIMEOUT_MS = 60 * 60_000

@@ -23,7 +23,7 @@ import type { FileWithContent } from '../chunks/index-builder.ts'
 import { badTar } from '../../formats/tar/tar-error.ts'
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
 import type { UnpackRequest, UnpackSummary } from './protocol.ts'
-import { OPAQUE_NAME, WHITEOUT_PREFIX } from './whiteout-names.ts'
+import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../../formats/tar/whiteout-names.ts'
 
 const WHITEOUT_META_PREFIX = '.wh..wh.'
 /** No O_EXCL, because an archive may contain the same whiteout more than once. */

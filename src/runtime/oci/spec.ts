@@ -61,6 +61,9 @@ const DEFAULT_NETWORK_SYSCTLS: Readonly<Record<string, string>> = {
   'net.ipv4.ping_group_range': '0 2147483647',
 }
 
+/** Records which image a container runs, since the image's name may move to another one. */
+export const IMAGE_ANNOTATION = 'skein.image.digest'
+
 export interface SpecInputs {
   readonly plan: TaskPlan
   readonly argv: readonly string[]
@@ -115,7 +118,11 @@ export function buildOciSpec(inputs: SpecInputs): OciSpec {
     root: { path: inputs.rootPath, readonly: container.ReadOnly === true },
     ...(plan.namespaces?.uts === undefined ? { hostname: plan.hostname } : {}),
     mounts: sortMounts([...mounts, ...inputs.mounts]),
-    annotations: { ...annotations, 'skein.task.id': plan.task.id },
+    annotations: {
+      ...annotations,
+      'skein.task.id': plan.task.id,
+      [IMAGE_ANNOTATION]: plan.image.digest,
+    },
     linux: linuxSection(inputs, capabilities),
   }
 }

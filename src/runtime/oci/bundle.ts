@@ -1,0 +1,24 @@
+/** Reads back how a container was created, from its `config.json`. */
+import { join } from 'node:path'
+import { z } from 'zod'
+import { readJsonFile } from '../../base/json-file.ts'
+import { IMAGE_ANNOTATION } from './spec.ts'
+
+const bundleSchema = z.object({
+  mounts: z.array(z.object({ destination: z.string() })),
+  annotations: z.record(z.string(), z.string()),
+})
+
+interface Bundle {
+  /** Digest of the image's manifest. Undefined if an older release created the container. */
+  readonly imageDigest: string | undefined
+  readonly mountPoints: readonly string[]
+}
+
+/** Returns undefined if the container has exited, or runs as a plain process. */
+export async function readBundle(directory: string): Promise<Bundle | undefined> {
+  const { data } = bundleSchema.safeParse(await readJsonFile(join(directory, 'config.json')))
+  if (data === undefined) return undefined
+  const mountPoints = data.mounts.map(({ destination }) => destination)
+  return { imageDigest: data.annotations[IMAGE_ANNOTATION], mountPoints }
+}
