@@ -175,6 +175,7 @@ class DockerApiServer implements ApiServer {
       body: drainableBody(message),
       signal,
       requestId: this.#requestId(message),
+      userAgent: message.headers['user-agent'] ?? '',
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
       requester,
     }

@@ -7,6 +7,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
+import { fetchLines } from './fetch-text.ts'
 import { Canvas, progressBar } from './output/canvas.ts'
 import type { CommandContext, Console } from './parser/command.ts'
 import { ProgressTimeout, progressTimeoutMs, latestTaskError } from './progress-timeout.ts'
@@ -27,6 +28,9 @@ const TASK_LINES_MAX = 20
  * would otherwise repeat it forever.
  */
 const LINE_REPETITIONS_MAX = 3
+
+/** Without a terminal, image fetches are reported at this interval, and shorter ones not at all. */
+const FETCH_REPORT_INTERVAL_MS = 5000
 
 /** The states that a task passes through, in order. The progress bar is full at the last one. */
 const PROGRESS_STATES =
@@ -94,6 +98,7 @@ async function pollUntilStable(
     const converged = progress.done === progress.desired && !isUpdating(service)
     stableSince = converged ? (stableSince ?? context.now()) : undefined
     screen.draw(progress)
+    screen.showFetches(fetchLines(tasks, nodes), context.now())
     if (stableSince !== undefined) {
       const remainingMs = monitorMs(service) - (context.now() - stableSince)
       if (remainingMs <= 0) {
@@ -211,6 +216,9 @@ export class Screen {
   /** The most recently displayed lines. */
   #lastLines: string[] = []
   #verifyLine = ''
+  #fetchLines: readonly string[] = []
+  /** When the fetches were first seen or last printed. Undefined while there are none. */
+  #fetchesShownMs: number | undefined
   /** Number of times each line has been printed. */
   readonly #printCounts = new Map<string, number>()
   #lastPrinted = ''
@@ -245,6 +253,21 @@ export class Screen {
     else if (!isRepeat) this.#print(line)
   }
 
+  /** Shows the progress of image fetches below the other lines. */
+  showFetches(lines: readonly string[], nowMs: number): void {
+    if (this.#quiet) return
+    const hasChanged = lines.join('\n') !== this.#fetchLines.join('\n')
+    this.#fetchLines = lines
+    if (this.#console.isTerminal) {
+      if (hasChanged) this.#redraw(this.#lastLines)
+      return
+    }
+    this.#fetchesShownMs = lines.length === 0 ? undefined : (this.#fetchesShownMs ?? nowMs)
+    if (nowMs - (this.#fetchesShownMs ?? nowMs) < FETCH_REPORT_INTERVAL_MS) return
+    this.#fetchesShownMs = nowMs
+    for (const line of lines) this.#print(line)
+  }
+
   /** Stops redrawing and leaves the current output on the terminal. */
   finish(): void {
     this.#canvas.release()
@@ -270,7 +293,8 @@ export class Screen {
   }
 
   #redraw(lines: readonly string[]): void {
-    this.#canvas.draw(this.#verifyLine === '' ? lines : [...lines, this.#verifyLine])
+    const verification = this.#verifyLine === '' ? [] : [this.#verifyLine]
+    this.#canvas.draw([...lines, ...this.#fetchLines, ...verification])
   }
 }
 

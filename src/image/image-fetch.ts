@@ -7,6 +7,7 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts'
 import type { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
+import type { FetchProgress, MissingLayer } from './fetch-progress.ts'
 import { forEachConcurrently } from './for-each-concurrently.ts'
 import { selectImage, layersOf, noMatchingPlatform, readImageTree } from './oci/image-tree.ts'
 import { decodeImageDocument, mayReferenceImage } from './oci/oci-document.ts'
@@ -59,6 +60,7 @@ export interface FetchContext {
   readonly host: Platform
   readonly subject: string
   readonly signal: AbortSignal
+  readonly progress?: FetchProgress | undefined
 }
 
 /**
@@ -69,16 +71,16 @@ export async function fetchImage(context: FetchContext, digest: Digest): Promise
   await fetchDocuments(context, { type: 'manifest', digest }, 0)
   const image = selectImage(await readImageTree(context.content, digest), context.host)
   if (image === undefined) throw noMatchingPlatform(context.subject, context.host)
-  const { source, content, signal } = context
-  await forEachConcurrently(
-    layersOf(image),
-    MAX_CONCURRENT_DOWNLOADS,
-    async ({ digest: blob, diffId, size }) => {
-      if (content.has(blob) || content.has(diffId)) return
-      if ((await source.fetchLayer?.(diffId, signal)) === true) return
-      await source.fetchBlob(blob, size, signal)
-    },
-  )
+  const { source, content, signal, progress } = context
+  const isMissing = (layer: MissingLayer): boolean =>
+    !content.has(layer.digest) && !content.has(layer.diffId)
+  progress?.expect(layersOf(image).filter(isMissing))
+  await forEachConcurrently(layersOf(image), MAX_CONCURRENT_DOWNLOADS, async (layer) => {
+    if (isMissing(layer) && (await source.fetchLayer?.(layer.diffId, signal)) !== true) {
+      await source.fetchBlob(layer.digest, layer.size, signal)
+    }
+    progress?.complete(layer)
+  })
 }
 
 async function fetchDocuments(

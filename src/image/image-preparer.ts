@@ -9,6 +9,7 @@ import type { Resolution } from './name-lookup.ts'
 import type { Digest } from './oci/digest.ts'
 import { imageForHost, noMatchingPlatform } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
+import type { ActiveFetches } from './peers/active-fetches.ts'
 import type { Platform } from './oci/platform.ts'
 import { canonicalTag, tryParseReference } from './oci/reference.ts'
 import type { LookupOptions, ReadyImage } from './ports.ts'
@@ -24,6 +25,7 @@ interface PreparerComponents extends ServiceImageComponents {
   readonly lock: CollectionLock
   readonly retention: Retention
   readonly collector: ImageCollector
+  readonly fetches: ActiveFetches | undefined
 }
 
 /** `host` is the platform to prepare the image for. */
@@ -133,9 +135,14 @@ export class ImagePreparer {
       throw tree === undefined ? notFound(subject) : noMatchingPlatform(subject, host)
     }
     await this.#components.collector.unfinished.begin(digest)
-    await this.#services.fetch(reference, digest, { content, subject, ...options })
+    await this.#fetch(reference, digest, { content, subject, ...options })
     this.#components.local.clearCache()
     return true
+  }
+
+  async #fetch(reference: string, digest: Digest, request: ServiceFetch): Promise<void> {
+    using tracked = this.#components.fetches?.track(reference, digest)
+    await this.#services.fetch(reference, digest, { ...request, progress: tracked?.progress })
   }
 
   /** Unpacks an image. If a blob is corrupted on disk, fetches it again and retries once. */
@@ -153,7 +160,7 @@ export class ImagePreparer {
         await content.delete(layer.digest)
       }
       const subject = `image "${reference}"`
-      await this.#services.fetch(reference, image.digest, { content, subject, ...options })
+      await this.#fetch(reference, image.digest, { content, subject, ...options })
       await unpackImage(this.#components.parts, image, { signal: options.signal })
     }
   }

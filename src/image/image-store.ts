@@ -100,6 +100,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   /** Serves this node's images as a registry. */
   readonly endpoint: ImageEndpoint
   readonly pullPolicy: PullPolicy
+  readonly fetches: PeerTransfer['fetches'] | undefined
   readonly #log: Logger
   readonly #clock: Clock
   readonly #storage: ImageStorage
@@ -118,7 +119,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     components: ImageComponents,
     parts: ImageStorage,
     opened: { readonly pending: PendingBlobs; readonly unfinished: UnfinishedImages },
-    options: ImageOptions,
+    { directory, registries, ...options }: ImageOptions,
   ) {
     const { peers, clock, log, names = NO_SWARM_NAMES, access = OPEN_ACCESS } = components
     this.#log = log
@@ -127,14 +128,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const local = new LocalImages(log, parts)
     this.#local = local
     this.#names = names
-    const { directory, registries } = options
     const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
     this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
     const { fetch = globalThis.fetch, pullRules = NO_PULL_RULES } = components
     this.#registries = registries && new Registries({ clock, log, fetch }, registries)
-    const required = requiredWithDigests(components.wanted, this.#lookup)
-    const { tags } = parts
-    this.#retention = new Retention({ clock, log, tags, local, wanted: required, directory })
+    const wanted = requiredWithDigests(components.wanted, this.#lookup)
+    this.#retention = new Retention({ clock, log, tags: parts.tags, local, wanted, directory })
     const common = { clock, log, parts, local, lock: this.#lock, retention: this.#retention }
     this.#collector = new ImageCollector({
       ...common,
@@ -143,12 +142,14 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       unfinished: opened.unfinished,
       onCollection: () => this.#preparer.clearCache(),
     })
-    this.pullPolicy = new PullPolicy({ tags, rules: pullRules }, options)
+    this.pullPolicy = new PullPolicy({ tags: parts.tags, rules: pullRules }, options)
+    this.fetches = transfer?.fetches
     this.#preparer = new ImagePreparer({
       ...common,
       random: components.random,
       peers,
       fetcher: transfer?.fetcher,
+      fetches: this.fetches,
       lookup: this.#lookup,
       registries: this.#registries,
       policy: this.pullPolicy,

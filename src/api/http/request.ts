@@ -35,6 +35,8 @@ export interface ApiRequest {
   readonly requestId: string
   /** The registry credentials from `X-Registry-Auth`, or an empty string. */
   readonly registryAuth: string
+  /** The `User-Agent` header, or an empty string. */
+  readonly userAgent: string
   /** The user who made the request, for the audit log. */
   readonly requester: Requester
 }

@@ -8,10 +8,20 @@ import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { genericJson } from '../nodes/node-json.ts'
 import { templateJson } from './service-spec-json.ts'
+import { fetchNotice } from './task-fetches.ts'
+import type { FetchJson } from './task-fetches.ts'
 import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
 
+/** The progress of a task's image. */
+interface FetchView {
+  readonly fetch?: FetchJson | undefined
+  /** Whether to repeat the progress in `Err`, for a client that can show it nowhere else. */
+  readonly isNotice?: boolean
+}
+
 /** Builds one entry of `GET /tasks`. */
-export function taskJson(task: Task, store: StoreView): object {
+export function taskJson(task: Task, store: StoreView, view: FetchView = {}): object {
+  const { fetch, isNotice = false } = view
   const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
   return {
@@ -24,7 +34,12 @@ export function taskJson(task: Task, store: StoreView): object {
     ServiceID: task.serviceId,
     ...(task.slot > 0 ? { Slot: task.slot } : {}),
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
-    Status: statusJson(task, move?.message),
+    Status: statusJson(task, [
+      isNotice && fetch ? fetchNotice(fetch) : undefined,
+      task.status.err,
+      move?.message,
+    ]),
+    ...(fetch && { SkeinImageFetch: fetch }),
     ...(move === undefined
       ? {}
       : { SkeinVolumeMove: { Message: move.message, NodeID: move.nodeId } }),
@@ -46,9 +61,9 @@ export function reportedDesiredState({ desiredState, jobIteration }: Task): Task
  * Formats a task's status. Notices go in `Err`, because it is the only text that the docker CLI
  * shows for a running task.
  */
-function statusJson(task: Task, notice: string | undefined): object {
+function statusJson(task: Task, messages: readonly (string | undefined)[]): object {
   const { status } = task
-  const errors = [status.err, notice].filter((text) => text !== undefined)
+  const errors = messages.filter((text) => text !== undefined)
   const hostPorts = task.ports.filter((port) => port.publishMode === 'host')
   return {
     Timestamp: status.timestamp,

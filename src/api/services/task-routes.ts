@@ -4,6 +4,7 @@ import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { taskFetches } from './task-fetches.ts'
 import { reportedDesiredState, taskJson } from './task-json.ts'
 import { Filters } from '../http/filters.ts'
 import { findNode, findService, findTask, taskName } from '../lookup.ts'
@@ -31,14 +32,16 @@ const TASK_FILTERS = [
 export function taskRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/tasks', 'read', (request) => list(components, request)),
-    route('GET', '/tasks/{id}', 'read', (request) => {
-      const { store } = requireManager(components)
-      return json(taskJson(findTask(store, parameter(request, 'id')), store))
+    route('GET', '/tasks/{id}', 'read', async (request) => {
+      const context = requireManager(components)
+      const task = findTask(context.store, parameter(request, 'id'))
+      const fetches = await taskFetches(components, context, [task])
+      return json(taskJson(task, context.store, { fetch: fetches.get(task.id) }))
     }),
   ]
 }
 
-function list(components: ApiComponents, request: ApiRequest): Reply {
+async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, nodeId } = requireManager(components)
   const filters = Filters.parse(request.query, TASK_FILTERS)
   filters.requireOneOf('desired-state', ['running', 'shutdown', 'accepted'])
@@ -54,11 +57,12 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
     (services.size === 0 || services.has(task.serviceId)) &&
     (nodes.size === 0 || nodes.has(task.nodeId)) &&
     matches(store, task, filters)
-  return json(
-    candidateTasks(store, services)
-      .filter(isSelected)
-      .map((task) => taskJson(task, store)),
-  )
+  const tasks = candidateTasks(store, services).filter(isSelected)
+  const fetches = await taskFetches(components, { store, nodeId }, tasks)
+  // The docker CLI has no column for progress except ERROR. Other clients would take it for a
+  // failure there.
+  const isNotice = request.userAgent.startsWith('Docker-Client/')
+  return json(tasks.map((task) => taskJson(task, store, { fetch: fetches.get(task.id), isNotice })))
 }
 
 /** Looks up the tasks of the given services in the index, or returns all tasks. */

@@ -84,6 +84,12 @@ export interface TaskJson extends ObjectJson {
    * the data.
    */
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
+  /** Present while the task's node is fetching its image. */
+  readonly SkeinImageFetch?: {
+    readonly CurrentBytes: number
+    readonly TotalBytes: number
+    readonly Sources: readonly string[]
+  }
   readonly Status: {
     readonly Timestamp: string
     readonly State: string

@@ -5,6 +5,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
+import { fetchLines } from '../fetch-text.ts'
 import {
   POLL_INTERVAL_MS,
   Screen,
@@ -48,6 +49,7 @@ export async function waitForServices(
     ])
     const states = services.map((service) => serviceState(service, tasks, nodes))
     screen.show(progressLines(states))
+    screen.showFetches(fetchLines(tasks, nodes), context.now())
     stableSinceMs = states.every((state) => state.isSettled)
       ? (stableSinceMs ?? context.now())
       : undefined

@@ -20,6 +20,7 @@ import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
+import type { LayerTransfer, MissingLayer } from '../fetch-progress.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { MAX_RESPONSE_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
 import type { ResolveResponse } from './peer-protocol.ts'
@@ -67,6 +68,8 @@ interface Attempt extends BlobRequest {
   blob: StagedBlob
   /** Peers whose bytes are in `blob`. */
   readonly contributors: Set<string>
+  /** The peer that was asked last. */
+  peer?: string
 }
 
 /** The client side of the peer protocol. */
@@ -74,6 +77,8 @@ export class PeerFetcher implements ImageSource {
   readonly #components: FetcherComponents
   readonly #store: ContentStore
   readonly #exchange: LayerExchange
+  /** The blob downloads in progress. */
+  readonly #attempts = new Set<Attempt>()
 
   constructor(
     components: FetcherComponents,
@@ -91,6 +96,17 @@ export class PeerFetcher implements ImageSource {
   async fetchLayer(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     if (this.#components.access.needsBlobs) return false
     return await this.#exchange.fetch(diffId, signal)
+  }
+
+  /** Measures the download of a layer. Returns undefined if there is none. */
+  transferOf({ digest, diffId }: MissingLayer): LayerTransfer | undefined {
+    const attempt = this.#attempts.values().find((candidate) => candidate.digest === digest)
+    if (attempt === undefined) return this.#exchange.transferOf(diffId)
+    const { blob, sizeBytes, peer } = attempt
+    return {
+      fraction: blob.sizeBytes / (sizeBytes || 1),
+      nodeIds: peer === undefined ? [] : [peer],
+    }
   }
 
   /**
@@ -208,6 +224,7 @@ export class PeerFetcher implements ImageSource {
       contributors: new Set(),
     }
     let lastProgressMs = clock.monotonicMs()
+    this.#attempts.add(attempt)
     try {
       for (;;) {
         const before = attempt.blob.sizeBytes
@@ -222,6 +239,7 @@ export class PeerFetcher implements ImageSource {
       }
       return { isDone: false, isMixed: false }
     } finally {
+      this.#attempts.delete(attempt)
       await attempt.blob.discard()
     }
   }
@@ -233,6 +251,7 @@ export class PeerFetcher implements ImageSource {
   ): Promise<'done' | 'mixed' | 'incomplete'> {
     for (const peer of this.#shuffledPeers(attempt.bannedPeers)) {
       const before = attempt.blob.sizeBytes
+      attempt.peer = peer
       const outcome = await this.#downloadFrom(peer, attempt, signal)
       if (attempt.blob.sizeBytes > before) attempt.contributors.add(peer)
       if (outcome === 'complete' && attempt.blob.digest === attempt.digest) {

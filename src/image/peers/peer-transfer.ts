@@ -3,6 +3,7 @@ import { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import type { ExchangeComponents } from '../chunks/transfer/chunk-download.ts'
 import type { Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
+import { ActiveFetches } from './active-fetches.ts'
 import { FetchGuard } from './fetch-guard.ts'
 import type { GuardComponents } from './fetch-guard.ts'
 import { estimateTransferCosts } from './image-costs.ts'
@@ -16,6 +17,7 @@ import type { ImageAccess } from '../swarm-ports.ts'
 export class PeerTransfer {
   readonly exchange: LayerExchange
   readonly fetcher: PeerFetcher
+  readonly fetches: ActiveFetches
   readonly #components: ExchangeComponents & { readonly access: ImageAccess }
   readonly #storage: ImageStorage
 
@@ -31,6 +33,7 @@ export class PeerTransfer {
     const incoming = { reserve: new DiskReserve(directory), directory: `${directory}/arriving` }
     this.exchange = new LayerExchange(components, { ...incoming, layers })
     this.fetcher = new PeerFetcher(components, { content, exchange: this.exchange })
+    this.fetches = new ActiveFetches({ ...components, fetcher: this.fetcher })
   }
 
   /** Estimates how much of `layers` each node would have to fetch, and over which link. */

@@ -199,7 +199,9 @@ export class ServiceImages {
     const isPinned = parseReference(reference).digest !== undefined
     const pinned = isPinned ? reference : `${reference}@${digest}`
     const { repository } = await this.#find(pinned, decision, fetch)
-    const source = new RegistrySource({ ...this.#components, content: fetch.content, repository })
+    const { content, progress } = fetch
+    const onStep = progress?.followRegistry(repository.host)
+    const source = new RegistrySource({ ...this.#components, content, repository, onStep })
     await fetchImage({ ...fetch, source }, digest)
     this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
   }

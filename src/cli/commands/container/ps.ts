@@ -10,6 +10,7 @@ import {
   QUIET_FLAG,
 } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
+import { fetchText } from '../../fetch-text.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, durationText } from '../../output/human.ts'
 import { imageText, labelsText, shortId, truncate } from '../../output/human.ts'
@@ -113,7 +114,7 @@ async function taskRows(
   const resolveNames = createNameResolver(services, nodes)
   const slots = Map.groupBy(tasks, slotKey)
   return (showAll ? tasks : currentTasks(tasks, servicesById)).map((task) => {
-    const reason = taskReason(task, slots.get(slotKey(task)) ?? [])
+    const reason = fetchText(task) ?? taskReason(task, slots.get(slotKey(task)) ?? [])
     const service = servicesById.get(task.ServiceID)
     const row = taskRow(task, { names: resolveNames(task), service, reason, view: display })
     const isNodeDown = task.Status.State === 'running' && downNodes.has(task.NodeID ?? '')

@@ -12,6 +12,7 @@ import {
   QUIET_FLAG,
 } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
+import { fetchText } from '../../fetch-text.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, imageText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
@@ -114,6 +115,8 @@ export async function printTasks(
     taskRow(task, names, {
       isHistory: namedTasks[index - 1]?.names.task === names.task && isIndented,
       noTrunc,
+      // Scripts use `--format`, and may expect nothing but the state and its age.
+      showsFetch: args.text('format') === undefined,
       nowMs: context.now(),
     }),
   )
@@ -174,15 +177,21 @@ function slotText(task: TaskJson): string {
 function taskRow(
   task: TaskJson,
   names: TaskNames,
-  display: { readonly isHistory: boolean; readonly noTrunc: boolean; readonly nowMs: number },
+  display: {
+    readonly isHistory: boolean
+    readonly noTrunc: boolean
+    readonly showsFetch: boolean
+    readonly nowMs: number
+  },
 ): Row {
   const { Status: status } = task
   const image = task.Spec.ContainerSpec.Image
   const error = status.Err ?? ''
   const shownError = display.noTrunc ? error : truncate(error, ERROR_LENGTH_MAX)
   const ago = agoText(status.Timestamp, display.nowMs).toLowerCase()
+  const fetch = display.showsFetch ? fetchText(task) : undefined
   return {
-    CurrentState: `${capitalize(status.State)} ${ago}`,
+    CurrentState: `${capitalize(status.State)} ${ago}${fetch === undefined ? '' : ` (${fetch})`}`,
     DesiredState: capitalize(task.DesiredState),
     Error: error === '' ? '' : `"${shownError}"`,
     ID: display.noTrunc ? task.ID : shortId(task.ID),

@@ -291,6 +291,7 @@ export class ChunkDownload {
       const onHeader = (header: FrameHeader): void => {
         expected.accept(header)
         request.runs.push(header)
+        partial.senders.add(peer.nodeId)
       }
       for await (const frame of readFrames(withProgress(source, watchdog), onHeader)) {
         bytes += frame.packed.length

@@ -12,6 +12,7 @@
 import { readdir, rm } from 'node:fs/promises'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { systemErrorCode } from '../../../base/storage-error.ts'
+import type { LayerTransfer } from '../../fetch-progress.ts'
 import { digestHex, digestFromHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
@@ -110,6 +111,14 @@ export class LayerExchange {
   async find(diffId: Digest): Promise<ChunkSource | undefined> {
     const isIndexed = this.#layers.indexedLayers().includes(diffId)
     return isIndexed ? await this.#layers.open(diffId) : this.#partialLayers.get(diffId)
+  }
+
+  /** Measures the download of a layer. Returns undefined if there is none. */
+  transferOf(diffId: Digest): LayerTransfer | undefined {
+    const partial = this.#partialLayers.get(diffId)
+    if (partial === undefined) return undefined
+    const totalBytes = partial.index.sizes.reduce((sum, size) => sum + size, 0)
+    return { fraction: 1 - partial.missingBytes / totalBytes, nodeIds: [...partial.senders] }
   }
 
   /**

@@ -24,6 +24,8 @@ export class PartialLayer implements ChunkSource {
   readonly index: LayerIndex
   readonly indexDigest: Digest
   readonly held: ChunkSet
+  /** The nodes that have sent chunks since the layer was opened. */
+  readonly senders = new Set<string>()
   #bases: readonly Digest[]
   readonly #encoded: Uint8Array
   readonly #directory: string
