@@ -71,6 +71,16 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'logs',
   ],
   compose: ['base', 'formats', 'store/specs'],
+  builder: [
+    'base',
+    'host',
+    'image',
+    'runtime/oci/overlay.ts',
+    'api/build/ports.ts',
+    'containers/tar-in.ts',
+    'compose/ignore-rules.ts',
+    'compose/source-text.ts',
+  ],
   // The composition root, with the adapters that connect the folders above.
   daemon: [
     'base',
@@ -89,6 +99,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'cluster',
     'logs',
     'containers',
+    'builder',
   ],
   cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
 }

@@ -4,6 +4,7 @@
  */
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
+import type { Builder } from './build/ports.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
@@ -285,6 +286,8 @@ export interface ApiComponents {
   readonly volumeFiles?: VolumeFiles
   /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
+  /** If omitted, `build` returns 501 and the build cache is empty. */
+  readonly builder?: Builder
   /** If omitted, `pull` returns 501. */
   readonly registries?: RegistryImages
   /** Undefined if the registry endpoint is disabled. */

@@ -3,6 +3,7 @@ import { withDataKey } from './access/data-key.ts'
 import { attachRoutes } from './containers/attach.ts'
 import { auditRoutes } from './swarm/audit-routes.ts'
 import { backupRoutes } from './swarm/backup-routes.ts'
+import { buildRoutes } from './build/build-routes.ts'
 import { containerLifecycleRoutes } from './containers/lifecycle-routes.ts'
 import { containerFileRoutes } from './containers/container-files.ts'
 import { containerOperationRoutes } from './containers/operation-routes.ts'
@@ -42,6 +43,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...withDataKey(components, taskRoutes(components)),
     ...logRoutes(components),
     ...imageRoutes(components),
+    ...buildRoutes(components),
     ...imagePlanRoutes(components),
     ...prefetchRoutes(components),
     ...registryRoutes(components),

@@ -174,6 +174,7 @@ class DockerApiServer implements ApiServer {
       query: search,
       body: drainableBody(message),
       signal,
+      registryConfig: String(message.headers['x-registry-config'] ?? ''),
       requestId: this.#requestId(message),
       userAgent: message.headers['user-agent'] ?? '',
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),

@@ -12,6 +12,8 @@ import { VolumeStore } from '../volumes/volume-store.ts'
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { removeBuildCgroup } from '../builder/buildah/cgroup.ts'
+import { buildDirectory } from '../builder/lazy-builder.ts'
 import { copyLayers } from '../image/storage/layer-copy.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
@@ -77,6 +79,7 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     const native = loadNative()
     await purgeLocalNetworks({ ...components, native, kernel, membership }, dataDirectory)
     await kernel.leave()
+    await removeBuildCgroup(buildDirectory(dataDirectory))
     await assertNothingMounted(dataDirectory)
   } finally {
     await lock.release()

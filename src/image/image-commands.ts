@@ -65,6 +65,11 @@ export class LocalImageCommands implements ImageCommands {
     this.#components = components
   }
 
+  /** Shared with `BuildImages`, which is loaded only when a build starts. */
+  get components(): CommandComponents {
+    return this.#components
+  }
+
   async inspect(reference: string): Promise<ImageDetails | undefined> {
     const { local } = this.#components
     const found = await local.lookup(reference)
@@ -322,7 +327,7 @@ export class LocalImageCommands implements ImageCommands {
  * Returns the canonical form of a name that is about to be assigned.
  * @throws INVALID_ARGUMENT
  */
-function parseNewName(name: string): string {
+export function parseNewName(name: string): string {
   const parsed = parseReference(name)
   if (parsed.digest === undefined) return canonicalTag(parsed)
   throw new SwarmError('INVALID_ARGUMENT', `image "${name}": a tag must not include a digest`)

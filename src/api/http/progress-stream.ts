@@ -8,6 +8,9 @@ import { errorText } from '../../base/errors.ts'
 import type { ProgressHandler, TransferProgress } from '../../image/ports.ts'
 import type { Reply } from './reply.ts'
 
+/** A client with more unread output than this counts as slow. */
+const BACKLOG_BYTES_MAX = 64 * 1024
+
 export function jsonLine(value: object): string {
   return `${JSON.stringify(value)}\n`
 }
@@ -18,22 +21,41 @@ export function errorLine(error: unknown): string {
   return jsonLine({ errorDetail: { message }, error: message })
 }
 
+/** The body of a reply that consists of JSON lines. */
+export interface JsonLines {
+  write(message: object): void
+  /** Returns the size of the lines that are waiting for the client to read them. */
+  backlogBytes(): number
+}
+
 /**
  * Runs `operation` and streams its progress events.
  * @throws any error that occurs before the first event
  */
-export async function progressStream(
+export function progressStream(
   operation: (onProgress: ProgressHandler) => Promise<void>,
 ): Promise<Reply> {
+  return jsonStream((lines) =>
+    operation((event) => {
+      // Byte counts are only for display, so they can be dropped while a slow client catches up.
+      const isDroppable = event.progress !== undefined && lines.backlogBytes() > BACKLOG_BYTES_MAX
+      if (!isDroppable) lines.write(progressJson(event))
+    }),
+  )
+}
+
+/**
+ * Runs `operation` and streams the messages that it writes.
+ * @throws any error that occurs before the first message
+ */
+export async function jsonStream(operation: (lines: JsonLines) => Promise<void>): Promise<Reply> {
   const lines = new PassThrough()
   const started = Promise.withResolvers<void>()
-  const onProgress: ProgressHandler = (event) => {
+  const write = (message: object): void => {
     started.resolve()
-    // Byte counts are only for display, so they can be dropped while a slow client catches up.
-    const isDroppable = event.progress !== undefined && lines.writableNeedDrain
-    if (!isDroppable && !lines.destroyed) lines.write(jsonLine(eventJson(event)))
+    if (!lines.destroyed) lines.write(jsonLine(message))
   }
-  const done = operation(onProgress)
+  const done = operation({ write, backlogBytes: () => lines.writableLength })
     .catch((error: unknown) => {
       started.reject(error)
       if (!lines.destroyed) lines.write(errorLine(error))
@@ -56,7 +78,7 @@ async function* linesUntilDone(
   await done
 }
 
-function eventJson({ status, id, progress, pushed }: TransferProgress): object {
+export function progressJson({ status, id, progress, pushed }: TransferProgress): object {
   if (pushed !== undefined) {
     const { tag: Tag, digest: Digest, size: Size } = pushed
     return { progressDetail: {}, aux: { Tag, Digest, Size } }

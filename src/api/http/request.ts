@@ -33,6 +33,8 @@ export interface ApiRequest {
   readonly signal: AbortSignal
   /** The idempotency key of this call: the client's `Skein-Request-Id`, or a generated ID. */
   readonly requestId: string
+  /** The credentials for the base images of a build, from `X-Registry-Config`. */
+  readonly registryConfig?: string
   /** The registry credentials from `X-Registry-Auth`, or an empty string. */
   readonly registryAuth: string
   /** The `User-Agent` header, or an empty string. */

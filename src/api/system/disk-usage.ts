@@ -1,6 +1,7 @@
-/** `GET /system/df`: the disk usage of this node's images, containers and volumes. */
+/** `GET /system/df`: the disk usage of this node's images, containers, volumes and build cache. */
 import { SwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
+import { buildCacheUsage } from '../build/build-cache.ts'
 import { imageJson } from '../images/image-json.ts'
 import { volumesUsage } from '../volumes/volume-json.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -34,8 +35,9 @@ async function diskUsage(
       : { LayersSize: 0, Images: null }),
     Containers: includes('container') ? await listContainers(components) : null,
     Volumes: includes('volume') ? await volumesUsage(components.volumes) : null,
-    BuildCache: null,
-    BuilderSize: 0,
+    ...(includes('build-cache')
+      ? await buildCacheUsage(components)
+      : { BuildCache: null, BuilderSize: 0 }),
   })
 }
 

@@ -16,15 +16,14 @@ const AREAS =
   'auth build commit containers distribution exec grpc images networks plugins ' +
   'services session system volumes'
 
-const BUILD_ADVICE =
-  'Skein does not build images: build with Docker, Podman or Buildah, then bring the image ' +
-  'here with "docker save IMAGE | skein image load", or push it to a registry'
+const BUILDKIT_ADVICE =
+  'Skein does not include BuildKit: set DOCKER_BUILDKIT=0 to build with Buildah on the node, ' +
+  'or let buildx start its own BuildKit container and pass --load'
 
-/** Advice by path. BuildKit clients start with `/session` or `/grpc`. */
+/** Advice by path. buildx falls back to its container driver when `/grpc` fails. */
 const ADVICE: Readonly<Record<string, string>> = {
-  '/build': BUILD_ADVICE,
-  '/session': BUILD_ADVICE,
-  '/grpc': BUILD_ADVICE,
+  '/session': BUILDKIT_ADVICE,
+  '/grpc': BUILDKIT_ADVICE,
 }
 
 /** Fallback routes, which must come after all others. */
@@ -34,10 +33,7 @@ export function unsupportedRoutes(): readonly Route[] {
     // "not found".
     route('GET', '/plugins/{name*}/json', 'read', pluginNotFound),
     route('DELETE', '/plugins/{name*}', 'change', pluginNotFound),
-    // A node has no plugins or build cache. Return empty results, because an error would make
-    // `docker system prune` fail.
     route('GET', '/plugins', 'read', () => json([])),
-    route('POST', '/build/prune', 'change', () => json({ CachesDeleted: null, SpaceReclaimed: 0 })),
     ...unsupportedAreas(),
   ]
 }

@@ -7,7 +7,7 @@ import { isRemoteContext } from '../../compose/specs/resolve-content.ts'
 import { CommandError } from '../parser/command.ts'
 import { packDirectory, packFiles } from './context-archive.ts'
 import type { ExtraFiles } from './context-archive.ts'
-import { IgnoreRules } from './ignore-rules.ts'
+import { IgnoreRules } from '../../compose/ignore-rules.ts'
 
 /** A build context that is ready to be sent. */
 export interface BuildContext {

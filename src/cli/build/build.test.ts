@@ -23,7 +23,7 @@ import { run } from '../run.ts'
 import { manager } from '../testing/skein.ts'
 import { directoryContext, streamContext } from './build-context.ts'
 import type { BuildContext } from './build-context.ts'
-import { IgnoreRules } from './ignore-rules.ts'
+import { IgnoreRules } from '../../compose/ignore-rules.ts'
 
 type Files = Readonly<Record<string, string | Uint8Array>>
 

@@ -15,7 +15,7 @@ import { tarEnd, tarHeader, tarMember, tarPadding } from '../../formats/tar/tar-
 import type { TarMember } from '../../formats/tar/tar-writer.ts'
 import { toTreeEntry } from '../../host/files/tree-reader.ts'
 import { CommandError } from '../parser/command.ts'
-import type { IgnoreRules } from './ignore-rules.ts'
+import type { IgnoreRules } from '../../compose/ignore-rules.ts'
 
 const CHUNK_BYTES = 256 * 1024
 

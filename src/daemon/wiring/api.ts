@@ -5,6 +5,7 @@ import type { RegistryServer } from '../../api/registry/registry-server.ts'
 import { ContainerApiServer, createApiServer } from '../../api/server.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
+import { LazyBuilder } from '../../builder/lazy-builder.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
 import { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { ContainerRelay } from '../../containers/container-relay.ts'
@@ -35,7 +36,10 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   const registryEndpoint = await openRegistry(shared, options, node)
   if (registryEndpoint !== undefined) started.use(registryEndpoint)
 
-  const components = { ...shared, registryEndpoint }
+  const builder = started.use(
+    new LazyBuilder({ ...base, store: engine.images }, options.dataDirectory),
+  )
+  const components = { ...shared, registryEndpoint, builder }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
   // The listener is registered after its server and is therefore disposed of first, which resets
   // relayed requests before the server closes.

@@ -5,7 +5,7 @@
  * the corner cases behave as in moby/patternmatcher.
  */
 import { posix } from 'node:path'
-import { sourceError } from '../../compose/errors.ts'
+import { sourceError } from './errors.ts'
 
 interface Rule {
   readonly isException: boolean

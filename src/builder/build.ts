@@ -1,0 +1,173 @@
+/**
+ * One build, from an unpacked context to an image for each platform.
+ *
+ * ```
+ *  plan ─► base images ─► rewritten Dockerfile ─► earlier result, or Buildah ─► config and layers
+ * ```
+ */
+import { hash } from 'node:crypto'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import type { PlainImage } from '../image/build-images.ts'
+import { choosePlatform, formatPlatform } from '../image/oci/platform.ts'
+import type { Platform } from '../image/oci/platform.ts'
+import { BaseImages, copyToBuildah } from './base-images.ts'
+import type { BaseImage, ImageSources } from './base-images.ts'
+import type { BuildCache } from './build-cache.ts'
+import { hashFiles } from './build-context.ts'
+import type { BuildContext } from './build-context.ts'
+import { BuildLog } from './build-log.ts'
+import { buildArguments } from './buildah/build-arguments.ts'
+import type { Buildah } from './buildah/buildah.ts'
+import type { DiskGuard } from './disk-guard.ts'
+import { rewriteDockerfile } from './dockerfile/rewrite.ts'
+import { sourcesOf } from './dockerfile/stages.ts'
+import type { BuildPlan, Source, Stage } from './dockerfile/stages.ts'
+import { finishConfig } from './image-config.ts'
+import type { BuildRequest } from '../api/build/ports.ts'
+
+interface BuildComponents extends ImageSources {
+  readonly buildah: Buildah
+  readonly cache: BuildCache
+  readonly guard: DiskGuard
+  readonly context: BuildContext
+  /** A directory for temporary files, which the caller removes. */
+  readonly workDirectory: string
+}
+
+type Bases = ReadonlyMap<Source, BaseImage>
+
+export class Build {
+  /** The IDs of the images in Buildah's storage that the build has used so far. */
+  readonly used = new Set<string>()
+  /** Whether Buildah may have written to a cache mount. */
+  usedCacheMounts = false
+  readonly #components: BuildComponents
+  readonly #request: BuildRequest
+  readonly #bases: BaseImages
+  readonly #fileHashes = new Map<string, Promise<string>>()
+
+  constructor(components: BuildComponents, request: BuildRequest) {
+    this.#components = components
+    this.#request = request
+    this.#bases = new BaseImages(components, request)
+  }
+
+  /** Builds the image for one platform. */
+  async run(plan: BuildPlan): Promise<PlainImage> {
+    const { storage } = this.#components.buildah
+    const bases = await this.#resolveBases(plan)
+    const dockerfile = await rewriteDockerfile(plan, {
+      imageIds: new Map([...bases].map(([source, { id }]) => [source, id])),
+      hashContext: (path) =>
+        this.#fileHashes.getOrInsertComputed(path, () => hashFiles(this.#components.context, path)),
+    })
+    const id = await this.#reuseOrBuild(plan, bases, dockerfile)
+    const layers = (await storage.images()).get(id)?.layers
+    if (layers === undefined) {
+      throw new SwarmError('STORAGE_CORRUPT', `build cache: image ${id} is missing`)
+    }
+    const isRequested = this.#request.platforms.length > 0
+    const platform = isRequested
+      ? plan.platform
+      : inheritedPlatform(plan.stages.at(-1) as Stage, bases)
+    const config = finishConfig(await storage.config(id), platform, this.#request.labels)
+    return { platform, config, layers }
+  }
+
+  async #resolveBases({ stages }: BuildPlan): Promise<Bases> {
+    const bases = new Map<Source, BaseImage>()
+    for (const { source, instruction } of stages.flatMap(sourcesOf)) {
+      if (source.type !== 'image') continue
+      try {
+        const image = await this.#bases.get(source.reference, source.platform)
+        const isBase = instruction.keyword === 'FROM'
+        if (isBase) this.#checkPlatform(image, source.platform, instruction.flags.length > 0)
+        bases.set(source, image)
+      } catch (error) {
+        if (!isSwarmError(error) || this.#request.signal.aborted) throw error
+        throw new SwarmError(error.code, `Dockerfile line ${instruction.line}: ${errorText(error)}`)
+      }
+    }
+    return bases
+  }
+
+  /** A base for the wrong platform is an error if the user chose one, and a warning otherwise. */
+  #checkPlatform(image: BaseImage, wanted: Platform, hasFlag: boolean): void {
+    if (choosePlatform([image], wanted) !== undefined) return
+    const [actual, expected] = [image.platform, wanted].map(formatPlatform)
+    const problem = `image "${image.reference}" is for ${actual}, not ${expected}`
+    if (hasFlag || this.#request.platforms.length > 0) {
+      const advice = 'use a base image that has a variant for that platform'
+      throw new SwarmError('INVALID_ARGUMENT', `${problem}; ${advice}`)
+    }
+    this.#request.onOutput(`[Warning] ${problem}\n`)
+  }
+
+  /** Returns the ID of the image in Buildah's storage. */
+  async #reuseOrBuild(plan: BuildPlan, bases: Bases, dockerfile: string): Promise<string> {
+    const { buildah, cache, context } = this.#components
+    const { usesCache, onOutput } = this.#request
+    const inputs = hash('sha256', JSON.stringify([dockerfile, [...plan.args], context.archiveHash]))
+    if (!usesCache) cache.forgetResults()
+    const before = await buildah.storage.images()
+    let result = cache.findResult(inputs)
+    if (result !== undefined && before.has(result.id)) {
+      onOutput(`Nothing has changed since an earlier build\n--> Using cache ${result.id}\n`)
+    } else {
+      const id = await this.#runBuildah(plan, bases, dockerfile)
+      const added = [...(await buildah.storage.images()).keys()].filter((key) => !before.has(key))
+      result = { inputs, id, uses: [...new Set([...this.used, ...added, id])] }
+    }
+    for (const id of result.uses) this.used.add(id)
+    if (!mayDownload(plan)) cache.addResult(result)
+    return result.id
+  }
+
+  async #runBuildah(plan: BuildPlan, bases: Bases, dockerfile: string): Promise<string> {
+    const { buildah, guard, context, workDirectory } = this.#components
+    const { signal, onOutput } = this.#request
+    for (const image of bases.values()) {
+      this.used.add(image.id)
+      if ((await buildah.storage.images()).has(image.id)) continue
+      onOutput(`Preparing ${image.reference}\n`)
+      await copyToBuildah(buildah, image, { directory: join(workDirectory, 'base'), signal })
+    }
+    const files = {
+      directory: buildah.directory,
+      context: context.directory,
+      dockerfile: join(workDirectory, 'Dockerfile'),
+      imageId: join(workDirectory, 'image-id'),
+    }
+    await writeFile(files.dockerfile, dockerfile)
+    this.usedCacheMounts ||= dockerfile.includes('type=cache')
+    // Buildah warns about unused arguments, which must not include the predefined ones.
+    const args = [...plan.args].filter(
+      ([name]) => this.#request.buildArgs.has(name) || dockerfile.includes(name),
+    )
+    const log = new BuildLog({ plan, bases, onOutput, onCacheHit: (id) => this.used.add(id) })
+    try {
+      await buildah.run(buildArguments(this.#request, new Map(args), files), {
+        signal,
+        onLine: (line) => log.write(line),
+        fileBytesMax: await guard.availableBytes(),
+      })
+    } catch (error) {
+      throw isSwarmError(error, 'RUNTIME_FAILED') ? log.explain(error) : error
+    }
+    return (await readFile(files.imageId, 'utf8')).trim().replace('sha256:', '')
+  }
+}
+
+/** Returns the platform of the image that a stage starts from. */
+function inheritedPlatform({ base, platform }: Stage, bases: Bases): Platform {
+  if (base.type === 'stage') return inheritedPlatform(base.stage, bases)
+  return bases.get(base)?.platform ?? platform
+}
+
+/** Whether an ADD may fetch a URL, whose content can change while the inputs stay the same. */
+function mayDownload({ stages }: BuildPlan): boolean {
+  const instructions = stages.flatMap(({ steps }) => steps.map(({ instruction }) => instruction))
+  return instructions.some(({ keyword, rest }) => keyword === 'ADD' && /[$:]/.test(rest))
+}
