@@ -176,10 +176,7 @@ test('a known image is pinned, and an unknown one causes a warning', async (t) =
     TaskTemplate: { ContainerSpec: { Image: 'web:2' } },
   })
   t.is(unknown.status, 201)
-  t.regex(
-    unknown.text,
-    /"Warnings":\["image web:2 was not found on any reachable node.*name it docker\.io\/library\/web:2\."/,
-  )
+  t.regex(unknown.text, /"Warnings":\["image web:2 was not found on any reachable node/)
 })
 
 test('a repeated create with the same request ID creates one service', async (t) => {

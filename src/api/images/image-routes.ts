@@ -6,6 +6,7 @@ import { unfinishedUpdates } from '../../control/orchestrator/unfinished-updates
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
 import { Filters } from '../http/filters.ts'
+import { lookupForNewImage } from '../services/image-lookup.ts'
 import { resolveReference, isUnresolvedError } from '../services/image-pin.ts'
 import { localImageLocator } from './image-locations.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -280,12 +281,11 @@ async function distribution(components: ApiComponents, request: ApiRequest): Pro
   const name = parameter(request, 'name')
   const credentials = decodeRegistryAuth(request.registryAuth)
   const { signal } = request
-  const resolved = await resolveReference(components, name, { signal, credentials }).catch(
-    (error: unknown) => {
-      if (signal.aborted || !isUnresolvedError(error)) throw error
-      throw new SwarmError('NOT_FOUND', errorText(error))
-    },
-  )
+  const options = { signal, credentials, lookup: lookupForNewImage(components) }
+  const resolved = await resolveReference(components, name, options).catch((error: unknown) => {
+    if (signal.aborted || !isUnresolvedError(error)) throw error
+    throw new SwarmError('NOT_FOUND', errorText(error))
+  })
   if (resolved === undefined) {
     throw new SwarmError('NOT_FOUND', `image ${name}: not found on any reachable node`)
   }

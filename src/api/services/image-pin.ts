@@ -9,14 +9,14 @@ import { deadline } from '../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
-import type { RegistryOptions, ResolvedImage } from '../../image/ports.ts'
-import { features } from '../../store/features.ts'
+import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/ports.ts'
+import { features, requiredRelease } from '../../store/features.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
-/** Timeout for resolving an image in the swarm. If it expires, the image is treated as unknown. */
+/** Timeout for resolving an image. If it expires, each node resolves the image itself. */
 const RESOLVE_TIMEOUT_MS = 5000
 
 /** A full image ID, which always refers to the same content. */
@@ -42,7 +42,8 @@ export async function pinImage(
   const template = spec.TaskTemplate
   const image = template.ContainerSpec.Image
   const credentials = decodeRegistryAuth(template.ContainerSpec[CREDENTIALS] ?? '')
-  const options = { signal, credentials }
+  const lookup = template.ImageLookup ?? 'legacy'
+  const options = { signal, credentials, lookup } as const
   const [, name, digest] = PINNED_NAME.exec(image) ?? []
   if (name !== undefined) {
     const found = await tryResolveImage(components, name, options)
@@ -52,7 +53,7 @@ export async function pinImage(
   if (image === '' || image.includes('@') || IMAGE_ID.test(image)) return { spec, warnings: [] }
   const resolved = await tryResolveImage(components, image, options)
   if (resolved === undefined || isSwarmError(resolved)) {
-    return { spec, warnings: [unknownImageWarning(image, resolved)] }
+    return { spec, warnings: [unknownImageWarning(components, image, { lookup, error: resolved })] }
   }
   const pinned = { ...spec, TaskTemplate: pinTemplate(template, resolved) }
   return {
@@ -104,16 +105,16 @@ async function tryResolveImage(
   }
 }
 
-type ResolveOptions = RegistryOptions & { readonly signal: AbortSignal }
+type ResolveOptions = LookupOptions & { readonly signal: AbortSignal }
 
 /** Resolves a reference, with a timeout. @throws the reason why it cannot be resolved */
 export async function resolveReference(
   { clock, images }: ApiComponents,
   reference: string,
-  { signal, credentials }: ResolveOptions,
+  options: ResolveOptions,
 ): Promise<ResolvedImage | undefined> {
-  using limit = deadline(clock, RESOLVE_TIMEOUT_MS, `image ${reference}`, signal)
-  return await images.resolve(reference, { signal: limit.signal, credentials })
+  using limit = deadline(clock, RESOLVE_TIMEOUT_MS, `image ${reference}`, options.signal)
+  return await images.resolve(reference, { ...options, signal: limit.signal })
 }
 
 /** Reports whether an error only means that the reference could not be resolved. */
@@ -127,14 +128,15 @@ export function isUnresolvedError(error: unknown): boolean {
 }
 
 /**
- * Warns if no manager has an image with this name, because a non-manager's copy then determines
- * which image runs.
+ * Says where the image comes from if no manager has it, because a registry or a non-manager's copy
+ * then determines which image runs.
  */
 function originWarnings(
   components: ApiComponents,
   image: string,
-  { origin }: ResolvedImage,
+  { origin, source: registry }: ResolvedImage,
 ): readonly string[] {
+  if (registry !== undefined) return [`image ${image} comes from ${registry}`]
   if (origin === undefined) return []
   const { nodeId = '' } = origin
   const hostname = components.context()?.store.get('nodes', nodeId)?.description.hostname
@@ -146,21 +148,36 @@ function originWarnings(
   ]
 }
 
-function unknownImageWarning(image: string, reason: SwarmError | undefined): string {
-  if (isSwarmError(reason, 'PERMISSION_DENIED')) return reason.message
-  return (
+function unknownImageWarning(
+  { pullPolicy }: ApiComponents,
+  image: string,
+  { lookup, error }: { readonly lookup: ShortNameLookup; readonly error: SwarmError | undefined },
+): string {
+  if (error?.code === 'PERMISSION_DENIED') return error.message
+  const { sources = 'none', reason } = pullPolicy?.decide(image, lookup) ?? {}
+  const explanations = [
+    sources === 'none' ? undefined : pullFailure(error),
+    reason ?? (lookup === 'legacy' ? legacyAdvice(image) : undefined),
+  ]
+  return [
     `image ${image} was not found on any reachable node, so its digest is not recorded. ` +
-    'Tasks are retried until a node has the image, and different nodes may run different versions of it.' +
-    dockerHubAdvice(image)
-  )
+      'Tasks are retried until a node has the image, and different nodes may run different versions of it.',
+    ...explanations.flatMap((text) => text ?? []),
+  ].join('\n')
 }
 
-/**
- * Suggests the full Docker Hub name for an image without a registry host. Unlike Docker, Skein
- * never looks outside the swarm for such an image.
- */
-function dockerHubAdvice(image: string): string {
-  if (registryHost(image) !== undefined) return ''
+function pullFailure(error: SwarmError | undefined): string | undefined {
+  if (error?.code !== 'TIMED_OUT') return error?.message
+  const seconds = RESOLVE_TIMEOUT_MS / 1000
+  return `the registry did not answer within ${seconds} s; the nodes keep trying to pull the image`
+}
+
+function legacyAdvice(image: string): string | undefined {
+  if (registryHost(image) !== undefined) return undefined
   const path = image.includes('/') ? image : `library/${image}`
-  return ` To pull it from Docker Hub, name it docker.io/${path}.`
+  return (
+    'Docker Hub is not asked for images that were chosen before all nodes ran Skein ' +
+    `${requiredRelease('hubNames')}; to use its image, run on a manager: ` +
+    `skein image pull docker.io/${path}`
+  )
 }

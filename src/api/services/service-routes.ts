@@ -16,6 +16,7 @@ import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
 import { toStoredForm } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../http/filters.ts'
+import { withImageLookup } from './image-lookup.ts'
 import { pinImage } from './image-pin.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
@@ -96,7 +97,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     requested.Name === ''
       ? { ...requested, Name: generateServiceName(store, request.requestId) }
       : requested
-  const withAuth = withRequestCredentials(named, request)
+  const withAuth = withRequestCredentials(withImageLookup(components, named), request)
   const pinned = await pinImage(components, withAuth, request.signal)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
   const warnings = [...pinned.warnings, ...specWarnings(store, spec), ...pinAdvice(store, spec)]
@@ -112,7 +113,9 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const version = versionParameter(request, 'service')
   const submitted = toStoredForm(decodeServiceSpec(await jsonBody(request)), service.spec)
   const rollback = request.query.get('rollback') === 'previous'
-  const requested = rollback ? submitted : withUpdateCredentials(service, submitted, request)
+  const requested = rollback
+    ? submitted
+    : withUpdateCredentials(service, withImageLookup(components, submitted, service), request)
   const pinned = rollback
     ? { spec: requested, warnings: [] }
     : await pinChangedImage(components, request, { service, requested })

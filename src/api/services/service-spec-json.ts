@@ -29,7 +29,8 @@ export function specJson(spec: ServiceSpec): object {
 
 /** Formats the task template of a service or a task. */
 export function templateJson(template: TaskSpec): object {
-  const { ImagePlatforms: _platforms, ForceUpdate: count = 0, RestartPolicy, ...rest } = template
+  const { ImagePlatforms: _platforms, ImageLookup: _lookup, ...visible } = template
+  const { ForceUpdate: count = 0, RestartPolicy, ...rest } = visible
   return {
     ...rest,
     ContainerSpec: containerJson(rest.ContainerSpec),

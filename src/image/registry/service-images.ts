@@ -185,9 +185,9 @@ export class ServiceImages {
       const isHub = !isMirrorOnly && registryHost(reference) === undefined
       if (!isHub || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       // Docker Hub also denies access to repositories that do not exist. The image may yet be
-      // loaded, so tasks must wait for it as they do for any missing image.
+      // loaded, so report it like any other missing image.
       const message = `${error.message}; or load or build the image on a manager`
-      throw new SwarmError('NOT_FOUND', message, { cause: error })
+      throw new SwarmError('NOT_FOUND', message)
     }
   }
 
@@ -265,5 +265,5 @@ export function isMissing(error: unknown): error is SwarmError {
 /** Adds the reason why no registry was asked to the error for a missing image. */
 function withReason(error: SwarmError, { reason }: PullDecision): SwarmError {
   if (reason === undefined) return error
-  return new SwarmError(error.code, `${error.message}; ${reason}`, { cause: error })
+  return new SwarmError(error.code, `${error.message}; ${reason}`)
 }
