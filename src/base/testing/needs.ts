@@ -31,6 +31,7 @@ const PROBES = {
   'docker-compose': () => commandError('docker-compose', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
   skopeo: () => commandError('skopeo', '--version'),
+  openssl: () => commandError('openssl', 'version'),
   ps: () => commandError('ps', '--version'),
   procfs: () => (existsSync('/proc/self/fdinfo') ? undefined : '/proc is not mounted'),
   ipv6: () => {

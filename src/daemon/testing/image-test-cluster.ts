@@ -10,10 +10,12 @@ import { dockerArchive, buildTar, temporaryDirectory } from '../../image/testing
 import { PeerNetwork } from '../../image/testing/peer-network.ts'
 import { load, open } from '../../image/testing/store-helpers.ts'
 import { requiredFormat } from '../../store/features.ts'
+import { formatOf } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import { SwarmImageNames } from '../adapters/image/image-names.ts'
+import { StorePullRules } from '../adapters/image/pull-rules.ts'
 import { RequiredImages } from '../adapters/image/required-images.ts'
 
 /** Builds an image archive whose digest depends on `content`. */
@@ -48,7 +50,8 @@ export class ImageTestCluster implements AsyncDisposable {
       if (this.leader === undefined) return Promise.reject(new SwarmError('NO_LEADER', 'none'))
       const index = this.store.index + 1
       const transaction = { ...transactionOf(`r${index}`, actions), origin }
-      const result = this.store.applyTransaction(transaction, index, requiredFormat('auditEvents'))
+      const format = Math.max(formatOf(this.store), requiredFormat('auditEvents'))
+      const result = this.store.applyTransaction(transaction, index, format)
       if (result.ok) return Promise.resolve(result)
       return Promise.reject(new SwarmError(result.code, result.message))
     },
@@ -72,8 +75,9 @@ export class ImageTestCluster implements AsyncDisposable {
       swarm: () => ({ member: { nodeId: id, store: replica, raft }, attachment: undefined }),
       standaloneContainers: () => undefined,
     })
+    const pullRules = new StorePullRules(() => names.store)
     const peers = this.#network.node(id)
-    const images = await open(`${this.#directory}/${id}`, peers, { names, access })
+    const images = await open(`${this.#directory}/${id}`, peers, { names, access, pullRules })
     this.#closing.use(images)
     for (const tar of loaded) await load(images, tar)
     if (loaded.length > 0) names.onNotInSwarm()

@@ -11,6 +11,7 @@ import { temporaryDirectory } from './image-fixtures.ts'
 interface StoreOptions {
   readonly registries?: RegistrySettings
   readonly peers?: ImagePeers
+  readonly isOffline?: boolean
   readonly fetch?: ImageComponents['fetch']
 }
 
@@ -24,11 +25,11 @@ export async function registryFixture(): Promise<RegistryFixture> {
   const stores: ImageStore[] = []
   let count = 0
   return {
-    async store({ registries = { mirrors: [], insecure: [] }, peers, fetch } = {}) {
+    async store({ registries = { mirrors: [], insecure: [] }, peers, fetch, isOffline } = {}) {
       const system = { clock: systemClock, log: silentLogger, random: systemRandom }
       const store = await ImageStore.open(
         { ...system, peers, ...(fetch && { fetch }) },
-        { directory: `${directory.path}/${count++}`, registries },
+        { directory: `${directory.path}/${count++}`, registries, isOffline },
       )
       stores.push(store)
       return store

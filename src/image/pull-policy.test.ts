@@ -1,0 +1,84 @@
+/** Tests when a node asks a registry for an image on its own. */
+import { gzipSync } from 'node:zlib'
+import test from 'ava'
+import type { ImageStore } from './image-store.ts'
+import { MEDIA_TYPES } from './oci/oci-document.ts'
+import { hostPlatform } from './oci/platform.ts'
+import type { Platform } from './oci/platform.ts'
+import { Layout, dockerArchive } from './testing/image-fixtures.ts'
+import { PeerNetwork } from './testing/peer-network.ts'
+import { pull, registryFixture } from './testing/registry-fixture.ts'
+import { appLayer, baseLayer, load, rejectionOf } from './testing/store-helpers.ts'
+import { TestRegistry } from './testing/test-registry.ts'
+
+const RISCV = { os: 'linux', architecture: 'riscv64' }
+
+/** Starts a mirror that has the tags 1 and 2 of `web`, each for this host and for RISC-V. */
+async function startMirror(): Promise<TestRegistry> {
+  const mirror = await TestRegistry.start()
+  for (const tag of ['1', '2']) {
+    const layout = new Layout()
+    const variant = (tar: Uint8Array, platform: Platform): object => {
+      const layer = { blob: gzipSync(tar), tar, type: MEDIA_TYPES.gzipLayer }
+      return { ...layout.image([layer], { platform, config: { Cmd: [tag] } }), platform }
+    }
+    const root = layout.index([variant(baseLayer, hostPlatform()), variant(appLayer, RISCV)])
+    mirror.add('library/web', tag, { layout, root })
+  }
+  return mirror
+}
+
+const settingsFor = ({ host }: TestRegistry): { mirrors: string[]; insecure: string[] } => ({
+  mirrors: [`http://${host}`],
+  insecure: [],
+})
+
+test('a loaded name is only looked up on a mirror for services of earlier releases', async (t) => {
+  await using mirror = await startMirror()
+  await using fixture = await registryFixture()
+  const peers = new PeerNetwork().node('a')
+  const store = await fixture.store({ registries: settingsFor(mirror), peers })
+  await pull(store, 'web:1')
+  t.is((await store.resolve('web:2', { lookup: 'hub' }))?.source, `the mirror ${mirror.host}`)
+
+  await load(store, dockerArchive(['web:own'], [appLayer]))
+  mirror.requests.length = 0
+  for (const lookup of ['hub', 'swarm', undefined] as const) {
+    const { message } = await rejectionOf(store.ensure('web:2', { lookup }))
+    t.regex(message, /not found on any reachable node.*an image named web was loaded/)
+  }
+  t.deepEqual(mirror.requests, [])
+  t.deepEqual((await store.ensure('web:2', { lookup: 'legacy' })).config.command, ['2'])
+})
+
+test('an offline node pulls only on request, and fetches what other nodes pulled', async (t) => {
+  await using mirror = await startMirror()
+  await using fixture = await registryFixture()
+  const network = new PeerNetwork()
+  const node = (name: string, isOffline: boolean): Promise<ImageStore> =>
+    fixture.store({ registries: settingsFor(mirror), peers: network.node(name), isOffline })
+  const [offline, online] = [await node('a', true), await node('b', false)]
+  for (const name of ['web:1', `${mirror.host}/library/web:1`]) {
+    t.is(await offline.resolve(name, { lookup: 'hub' }), undefined)
+    t.regex((await rejectionOf(offline.obtain(name))).message, /this node runs with --offline$/)
+  }
+  t.deepEqual(mirror.requests, [])
+  const { digest } = await online.ensure('web:1')
+  mirror.requests.length = 0
+  t.is((await offline.ensure('web:1')).digest, digest)
+  t.deepEqual(mirror.requests, [])
+  t.regex((await pull(offline, 'web:2')).at(-1) ?? '', /^Status: Downloaded/)
+})
+
+test('an image can be obtained for another platform without changing what runs here', async (t) => {
+  await using mirror = await startMirror()
+  await using fixture = await registryFixture()
+  const network = new PeerNetwork()
+  const store = await fixture.store({ registries: settingsFor(mirror), peers: network.node('a') })
+  const peer = await fixture.store({ peers: network.node('b'), isOffline: true })
+  const digest = await store.obtain('web:1', { platform: 'linux/riscv64' })
+  t.is(await peer.obtain('web:1', { platform: 'linux/riscv64' }), digest)
+  t.deepEqual(await peer.platformsOf(digest), [RISCV])
+  await store.ensure('web:1')
+  t.is((await store.platformsOf(digest)).length, 2)
+})
