@@ -170,3 +170,16 @@ test('if a dependency never becomes ready, its dependent service is deployed aft
   t.deepEqual(exitCodes, [1, 0])
   t.regex(await run(services, 'shop'), /shop_db +replicated +0\/1[^]*shop_web +replicated +1\/1/)
 })
+
+test('`--resolve-image never` does not pin the images of new or changed services', async (t) => {
+  const { fixture, run, write } = await setUp(t)
+  const deployImage = async (image: string, mode: string): Promise<string> => {
+    const path = await write(`services:\n  web:\n    image: ${image}\n`)
+    await run(deploy, '--detach', '--resolve-image', mode, '-c', path, 'shop')
+    return fixture.swarm.store.list('services')[0]?.spec.TaskTemplate.ContainerSpec.Image ?? ''
+  }
+  for (const image of ['app:1', 'app:2', 'app:3']) fixture.images.add(image)
+  t.is(await deployImage('app:1', 'never'), 'app:1')
+  t.is(await deployImage('app:2', 'never'), 'app:2')
+  t.regex(await deployImage('app:3', 'changed'), /^app:3@sha256:/)
+})

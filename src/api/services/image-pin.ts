@@ -14,6 +14,8 @@ import { features, requiredRelease } from '../../store/features.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
+import { flag } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
 /** Timeout for resolving an image. If it expires, each node resolves the image itself. */
@@ -37,13 +39,15 @@ interface PinnedSpec {
 export async function pinImage(
   components: ApiComponents,
   spec: ServiceSpec,
-  signal: AbortSignal,
+  request: ApiRequest,
 ): Promise<PinnedSpec> {
+  // A Skein extension for `stack deploy --resolve-image never`.
+  if (flag(request, 'noResolveImage')) return { spec, warnings: [] }
   const template = spec.TaskTemplate
   const image = template.ContainerSpec.Image
   const credentials = decodeRegistryAuth(template.ContainerSpec[CREDENTIALS] ?? '')
   const lookup = template.ImageLookup ?? 'legacy'
-  const options = { signal, credentials, lookup } as const
+  const options = { signal: request.signal, credentials, lookup } as const
   const [, name, digest] = PINNED_NAME.exec(image) ?? []
   if (name !== undefined) {
     const found = await tryResolveImage(components, name, options)

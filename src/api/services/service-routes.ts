@@ -98,7 +98,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
       ? { ...requested, Name: generateServiceName(store, request.requestId) }
       : requested
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
-  const pinned = await pinImage(components, withAuth, request.signal)
+  const pinned = await pinImage(components, withAuth, request)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
   const warnings = [...pinned.warnings, ...specWarnings(store, spec), ...pinAdvice(store, spec)]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
@@ -151,7 +151,7 @@ async function pinChangedImage(
     }
     return { spec: { ...requested, TaskTemplate }, warnings: [] }
   }
-  return await pinImage(components, requested, request.signal)
+  return await pinImage(components, requested, request)
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {

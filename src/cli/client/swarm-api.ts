@@ -342,16 +342,20 @@ export class SwarmApi {
   createService(
     spec: ServiceSpec,
     headers: CallOptions['headers'] = {},
+    query: CallOptions['query'] = {},
   ): Promise<{ readonly ID: string; readonly Warnings?: string[] }> {
-    return castResponse(this.client.call('POST', '/services/create', { body: spec, headers }))
+    return castResponse(
+      this.client.call('POST', '/services/create', { query, body: spec, headers }),
+    )
   }
 
   updateService(
     service: ServiceJson,
     spec: ServiceSpec,
     headers: CallOptions['headers'] = {},
+    extraQuery: CallOptions['query'] = {},
   ): Promise<{ readonly Warnings: readonly string[] | null }> {
-    const query = { version: String(service.Version.Index) }
+    const query = { ...extraQuery, version: String(service.Version.Index) }
     const path = `/services/${service.ID}/update`
     return castResponse(this.client.call('POST', path, { query, body: spec, headers }))
   }

@@ -195,7 +195,11 @@ export class Deployment {
 
   async #create(spec: ServiceSpec): Promise<DeployResult> {
     this.#print(`Creating service ${spec.Name}`)
-    const created = await this.#api.createService(spec, this.#authHeader(spec))
+    const created = await this.#api.createService(
+      spec,
+      this.#authHeader(spec),
+      this.#pinQuery(spec),
+    )
     return { id: created.ID, warnings: created.Warnings ?? [] }
   }
 
@@ -204,7 +208,12 @@ export class Deployment {
     for (let attempt = 1, current = found; ; attempt++) {
       const next = this.#withPreservedFields(spec, current.Spec)
       try {
-        const response = await this.#api.updateService(current, next, this.#authHeader(spec))
+        const response = await this.#api.updateService(
+          current,
+          next,
+          this.#authHeader(spec),
+          this.#pinQuery(spec),
+        )
         return { id: found.ID, warnings: response.Warnings ?? [] }
       } catch (error) {
         if (
@@ -242,6 +251,13 @@ export class Deployment {
         },
       },
     }
+  }
+
+  /** The daemon pins every new image to its digest unless the request says otherwise. */
+  #pinQuery(spec: ServiceSpec): Readonly<Record<string, string>> {
+    const { resolveImage, builds } = this.#options
+    const isBuilt = builds?.hasBuilt(spec.TaskTemplate.ContainerSpec.Image) === true
+    return resolveImage === 'never' && !isBuilt ? { noResolveImage: '1' } : {}
   }
 
   #authHeader(spec: ServiceSpec): Readonly<Record<string, string>> {

@@ -43,7 +43,10 @@ test('every short name counts as local once the record is full', async (t) => {
   const manager = await cluster.node('m1')
   await cluster.proposer.propose([report(LOCAL_REPOSITORIES_MAX - 1)])
   t.true(asksHub(manager, 'nginx'))
-  await cluster.proposer.propose([report(LOCAL_REPOSITORIES_MAX + 9), report(LOCAL_REPOSITORIES_MAX + 99)])
+  await cluster.proposer.propose([
+    report(LOCAL_REPOSITORIES_MAX + 9),
+    report(LOCAL_REPOSITORIES_MAX + 99),
+  ])
   t.is(cluster.store.list('localRepositories').length, LOCAL_REPOSITORIES_MAX)
   t.regex(manager.pullPolicy.decide('nginx', 'hub').reason ?? '', /too many image names/)
   t.deepEqual(await load(manager, buildImageArchive('a', 'web:1')), ['Loaded image: web:1'])
