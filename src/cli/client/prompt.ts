@@ -1,21 +1,17 @@
 /** Reads answers and secrets from the user's terminal. */
-import { createInterface } from 'node:readline'
+import { on } from 'node:events'
 import { text as readAll } from 'node:stream/consumers'
 import { CommandError } from '../parser/command.ts'
 import type { CommandContext } from '../parser/command.ts'
 
 const CTRL_C = '\u0003'
+const CTRL_D = '\u0004'
+const BACKSPACE = '\u007F'
 
-/** Reads a line from the terminal. The result is empty if the input ends first. */
+/** Reads a line from the terminal. */
 export async function promptLine({ console }: CommandContext, prompt: string): Promise<string> {
   console.writeError(prompt)
-  const lines = createInterface({ input: process.stdin, terminal: false })
-  try {
-    for await (const line of lines) return line.trim()
-    return ''
-  } finally {
-    lines.close()
-  }
+  return (await readLine()).trim()
 }
 
 /** Reads a key from a terminal prompt or from piped input. */
@@ -26,21 +22,32 @@ export async function readKey(context: CommandContext, prompt: string): Promise<
 
 /** Reads a line from the terminal without echoing it. */
 async function promptHidden({ console }: CommandContext, prompt: string): Promise<string> {
-  const { stdin } = process
-  stdin.setRawMode(true)
+  process.stdin.setRawMode(true)
   console.writeError(prompt)
   try {
-    let line = ''
-    for await (const chunk of stdin.setEncoding('utf8') as AsyncIterable<string>) {
+    return await readLine()
+  } finally {
+    process.stdin.setRawMode(false)
+    console.writeError('\n')
+  }
+}
+
+/** Leaves standard input open for the next prompt. Editing keys arrive only in raw mode. */
+async function readLine(): Promise<string> {
+  const { stdin } = process
+  const chunks = on(stdin.setEncoding('utf8').resume(), 'data', { close: ['end'] })
+  const line: string[] = []
+  try {
+    for await (const [chunk] of chunks as AsyncIterable<[string]>) {
       for (const character of chunk) {
-        if (character === '\r' || character === '\n') return line
+        if (['\r', '\n', CTRL_D].includes(character)) return line.join('')
         if (character === CTRL_C) throw new CommandError('interrupted', { exitCode: 130 })
-        line = character === '\u007F' ? line.slice(0, -1) : line + character
+        if (character === BACKSPACE) line.pop()
+        else line.push(character)
       }
     }
-    return line
+    return line.join('')
   } finally {
-    stdin.setRawMode(false)
-    console.writeError('\n')
+    stdin.pause()
   }
 }
