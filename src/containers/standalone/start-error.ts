@@ -23,5 +23,10 @@ export function describeStartFailure(error: string): StartFailure {
   if (/exec.*permission denied|is a directory/i.test(reason)) {
     return { message: `${MESSAGE_PREFIX}: ${reason.toLowerCase()}`, exitCode: 126 }
   }
+  // This is how crun reports a command that is a directory or another non-regular file.
+  if (/open executable: operation not permitted/i.test(reason)) {
+    const detail = 'permission denied: the command is not a regular file'
+    return { message: `${MESSAGE_PREFIX}: ${detail}`, exitCode: 126 }
+  }
   return { message: reason, exitCode: 128 }
 }
