@@ -100,10 +100,16 @@ function toStruct(row: Fields): Value {
 function toValue(plain: unknown): Value {
   if (typeof plain === 'string') return toByteString(plain)
   if (typeof plain === 'boolean') return plain
-  if (typeof plain === 'number') return Number.isSafeInteger(plain) ? BigInt(plain) : plain
+  if (typeof plain === 'number') return toNumberValue(plain)
   if (Array.isArray(plain)) return plain.map(toValue)
   if (typeof plain !== 'object' || plain === null) return undefined
   return new Map(Object.entries(plain).map(([name, value]) => [toByteString(name), toValue(value)]))
+}
+
+/** A number that JSON writes as an integer, such as a time in nanoseconds, keeps those digits. */
+function toNumberValue(plain: number): Value {
+  const text = String(plain)
+  return /^-?\d+$/.test(text) ? BigInt(text) : plain
 }
 
 function toPlain(value: Value): unknown {
