@@ -278,7 +278,9 @@ async function readAll(message: IncomingMessage): Promise<string> {
 }
 
 function apiError(status: number, body: string): ApiError {
-  return new ApiError(status, indentedMessage(errorMessage(body, status)))
+  // The daemon keeps Docker's exact wording for these errors, because other clients match on it.
+  const message = errorMessage(body, status).replaceAll('"docker swarm ', '"skein swarm ')
+  return new ApiError(status, indentedMessage(message))
 }
 
 function errorMessage(text: string, status: number): string {

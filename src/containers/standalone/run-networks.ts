@@ -45,7 +45,7 @@ export class RunNetworks {
     } catch (error) {
       if (!isSwarmError(error, 'NOT_FOUND')) throw error
       // The docker CLI would mistake NOT_FOUND for a missing image and try to pull it.
-      throw new SwarmError('INVALID_ARGUMENT', `${error.message}: see docker network ls`)
+      throw new SwarmError('INVALID_ARGUMENT', `${error.message}: see skein network ls`)
     }
   }
 
