@@ -103,11 +103,15 @@ export class ApiClient {
    * @throws ApiError, or ConnectionError (also if the connection is lost mid-stream)
    */
   async *download(path: string, query: Query = {}): AsyncGenerator<Uint8Array> {
-    const message = await this.#send('GET', path, { query }, (request) => request.end())
+    const message = await this.open('GET', path, { query })
+    const { socket } = message
     try {
       yield* message as AsyncIterable<Uint8Array>
     } catch (error) {
       throw this.toConnectionError(error as NodeJS.ErrnoException)
+    } finally {
+      // If the caller stops reading early, the open connection would keep this process alive.
+      socket.destroy()
     }
   }
 
