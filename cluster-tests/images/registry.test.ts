@@ -1,8 +1,7 @@
 /**
  * Tests a swarm and the docker CLI against the registry from Debian's `docker-registry` package.
  */
-import { spawn } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
@@ -10,49 +9,19 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
+import { PASSWORD, USER, startRegistry } from '../harness/registry.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
 const HOST = '127.97.0.9:5000'
 const IMAGE = `${HOST}/shop/hello:1`
 const ONLINE = { env: { SKEIN_OFFLINE: 'false' } }
-const USER = 'ann'
-/** This password and its bcrypt hash are a crypt_blowfish test vector. */
-const PASSWORD = '0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789'
-const HASH = '$2a$05$abcdefghijklmnopqrstuu5s2v8.iXieOjg/.AySBTTZIIVFJeBui'
-
-/** Starts a registry with a single user. */
-async function startRegistry(directory: string): Promise<AsyncDisposable> {
-  mkdirSync(directory, { recursive: true })
-  writeFileSync(join(directory, 'users'), `${USER}:${HASH}\n`)
-  const configuration = {
-    version: 0.1,
-    storage: { filesystem: { rootdirectory: join(directory, 'data') } },
-    http: { addr: HOST, secret: 'test-secret' },
-    auth: { htpasswd: { realm: 'test', path: join(directory, 'users') } },
-  }
-  // JSON is valid YAML.
-  const path = join(directory, 'config.yml')
-  writeFileSync(path, JSON.stringify(configuration))
-  const child = spawn('docker-registry', ['serve', path], { stdio: 'ignore' })
-  const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()))
-  await until('the registry to respond', async () => {
-    const response = await fetch(`http://${HOST}/v2/`).catch(() => undefined)
-    return response?.status === 401
-  })
-  return {
-    async [Symbol.asyncDispose]() {
-      child.kill()
-      await exited
-    },
-  }
-}
 
 testRequiring('docker', 'docker-registry').serial(
   'docker pushes to a registry, another node pulls, and a service runs from it',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
     t.teardown(() => rmSync(directory, { recursive: true }))
-    await using _registry = await startRegistry(join(directory, 'registry'))
+    await using _registry = await startRegistry(join(directory, 'registry'), HOST)
     await using swarm = new TestSwarm(3, 97)
     const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
     await swarm.start()
@@ -120,7 +89,7 @@ testRequiring('docker', 'docker-registry').serial(
     const serviceFlags = ['--detach', '--name', 'web', '--constraint', 'node.role==worker']
     let pinned = ''
     {
-      await using _registry = await startRegistry(join(directory, 'registry'))
+      await using _registry = await startRegistry(join(directory, 'registry'), HOST)
       const output = join(directory, 'hello.tar')
       await makeDemoImage({ output, tag: IMAGE })
       await ok('docker', 'load', '--input', output)
@@ -160,7 +129,7 @@ testRequiring('docker', 'docker-registry').serial(
       return task?.Status.State === 'preparing'
     })
     await Promise.all(swarm.daemons.map((daemon) => swarm.cutPower(daemon)))
-    await using _registry = await startRegistry(join(directory, 'registry'))
+    await using _registry = await startRegistry(join(directory, 'registry'), HOST)
     await worker.start()
     const isRunning = () => Promise.resolve(swarm.containerPids([worker]).length > 0)
     await until('the container to start on the isolated worker', isRunning)
