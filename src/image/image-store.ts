@@ -131,7 +131,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
     this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
     const { fetch = globalThis.fetch, pullRules = NO_PULL_RULES } = components
-    this.#registries = registries && new Registries({ clock, log, fetch }, registries)
+    this.#registries = registries && new Registries({ ...parts, clock, log, fetch }, registries)
     const wanted = requiredWithDigests(components.wanted, this.#lookup)
     this.#retention = new Retention({ clock, log, tags: parts.tags, local, wanted, directory })
     const common = { clock, log, parts, local, lock: this.#lock, retention: this.#retention }

@@ -117,11 +117,15 @@ export class ImageCollector {
 
   /** Deletes the blobs of newly unpacked layers, immediately or once the lock is free. */
   async dropRedundantBlobs(): Promise<void> {
-    const { lock, log } = this.#components
+    const { lock, local, log } = this.#components
     const isIdle = lock.isIdle
     const drop = async (): Promise<void> => {
       try {
-        await lock.exclusive(async () => this.#deleteGarbage(await this.#recentImages()))
+        await lock.exclusive(async () => {
+          // A fetch that failed may have added documents since its image's tree was cached.
+          local.clearCache()
+          await this.#deleteGarbage(await this.#recentImages())
+        })
       } catch (error) {
         if (!isSwarmError(error)) throw error
         log.warn({ err: error }, 'failed to delete the blobs of unpacked layers')

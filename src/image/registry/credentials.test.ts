@@ -87,7 +87,7 @@ test('a redirect target that responds with 401 cannot specify a token server', a
     const error = await rejectionOf(
       pull(store, `${registry.host}/web:1`, { credentials: candidate }),
     )
-    t.deepEqual(other.requests.splice(0), ['GET /v2/web/manifests/1'])
+    t.deepEqual(other.requests.splice(0), ['HEAD /v2/web/manifests/1'])
     t.is(error.code, 'PERMISSION_DENIED')
     t.true(error.message.includes(`redirects to ${other.host}, which requires credentials`))
   }

@@ -165,7 +165,8 @@ test('registry errors explain what happened and what to do', async (t) => {
     [418, 'returned status 418 (slow down)'],
   ])
   for (const [status, text] of messages) {
-    registry.intercept = (_, response) => {
+    registry.intercept = (request, response) => {
+      if (request.startsWith('HEAD')) return false
       send(response, status, refusalBody('X', 'slow down'), { 'retry-after': '30' })
       return true
     }

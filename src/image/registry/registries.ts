@@ -7,8 +7,10 @@ import { isImagePlatform, normalisePlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, parseReference } from '../oci/reference.ts'
 import type { RegistryCredentials } from '../ports.ts'
+import type { ContentStore } from '../storage/content-store.ts'
 import { parseServerAddress, endpointsFor, maySendCredentials, splitName } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
+import { findManifest } from './manifest-lookup.ts'
 import { Repository } from './registry-client.ts'
 import type { ClientComponents, RemoteManifest } from './registry-client.ts'
 
@@ -24,12 +26,17 @@ interface RequestOptions {
   readonly credentials?: RegistryCredentials | undefined
 }
 
+interface RegistryComponents extends ClientComponents {
+  readonly log: Logger
+  readonly content: ContentStore
+}
+
 /** The registries that this node may contact. */
 export class Registries {
-  readonly #components: ClientComponents & { readonly log: Logger }
+  readonly #components: RegistryComponents
   readonly #options: RegistrySettings
 
-  constructor(components: ClientComponents & { readonly log: Logger }, options: RegistrySettings) {
+  constructor(components: RegistryComponents, options: RegistrySettings) {
     this.#components = components
     this.#options = options
   }
@@ -96,7 +103,8 @@ export class Registries {
     for (const endpoint of endpoints) {
       const repository = this.#openRepository(endpoint, reference, credentials)
       try {
-        return { manifest: await repository.manifest(digest ?? tag, signal), repository }
+        const manifest = await findManifest(this.#components, repository, digest ?? tag, signal)
+        return { manifest, repository }
       } catch (error) {
         if (signal.aborted || !isSwarmError(error)) throw error
         this.#components.log.debug(

@@ -49,9 +49,12 @@ interface RegistryRequest {
   readonly headers?: Readonly<Record<string, string>>
   /** Creates the body for each attempt, since an authentication challenge causes a retry. */
   readonly body?: () => NonNullable<RequestInit['body']>
+  /** Error statuses that are returned instead of thrown. */
+  readonly tolerates?: readonly number[]
   readonly signal: AbortSignal
 }
 
+const INCONCLUSIVE_HEAD_STATUSES = [400, 403, 404, 405, 501]
 const REDIRECTS_MAX = 5
 /** Maximum size of an error response or token response. */
 const TEXT_BYTES_MAX = 64 << 10
@@ -98,6 +101,27 @@ export class Repository {
   }
 
   /**
+   * Looks up a tag or digest without downloading the manifest. Returns undefined if only a GET can
+   * tell: some registries do not support HEAD, and only a GET's response explains an error.
+   * @throws PERMISSION_DENIED, UNAVAILABLE
+   */
+  async describeManifest(
+    reference: string,
+    signal: AbortSignal,
+  ): Promise<Omit<RemoteManifest, 'bytes'> | undefined> {
+    using watch = this.#watchdog(signal)
+    const { ok, headers } = await this.request(`manifests/${reference}`, {
+      method: 'HEAD',
+      headers: { Accept: MANIFEST_TYPES },
+      tolerates: INCONCLUSIVE_HEAD_STATUSES,
+      signal: watch.signal,
+    })
+    const digest = isDigest(reference) ? reference : headers.get('docker-content-digest')
+    if (!ok || !isDigest(digest)) return undefined
+    return { digest, mediaType: headers.get('content-type')?.replace(/;.*/, '') ?? '' }
+  }
+
+  /**
    * Fetches and verifies a small blob.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE
    */
@@ -126,7 +150,7 @@ export class Repository {
         response = await this.#sendWithRedirects(url, request)
       }
     }
-    if (response.ok) return response
+    if (response.ok || request.tolerates?.includes(response.status) === true) return response
     throw responseError(
       this.#errorContext,
       response,

@@ -121,7 +121,10 @@ export class TestRegistry implements AsyncDisposable {
     const content = found && this.blobs.get(found.digest)
     if (found === undefined || content === undefined) {
       send(response, 404, errorBody('MANIFEST_UNKNOWN', 'manifest unknown'))
-    } else send(response, 200, content, { 'content-type': found.mediaType })
+    } else {
+      const headers = { 'content-type': found.mediaType, 'docker-content-digest': found.digest }
+      send(response, 200, content, headers)
+    }
   }
 
   #sendBlob(response: ServerResponse, digest: string, range: string | undefined): void {

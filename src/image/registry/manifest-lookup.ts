@@ -1,0 +1,51 @@
+/**
+ * Looks up a manifest without downloading it twice. Docker Hub counts every GET of a manifest
+ * against its pull limit, but not a HEAD.
+ *
+ * A downloaded manifest goes into the content store, even if the caller only resolves a name. A
+ * later pull finds it there, and other nodes fetch it from this one. The registry is always asked,
+ * so a stored manifest never bypasses its access control.
+ */
+import { isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Digest } from '../oci/digest.ts'
+import type { ContentStore } from '../storage/content-store.ts'
+import type { RemoteManifest, Repository } from './registry-client.ts'
+
+interface LookupComponents {
+  readonly log: Logger
+  readonly content: ContentStore
+}
+
+/**
+ * Returns the index or manifest with the given tag or digest.
+ * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
+ */
+export async function findManifest(
+  { log, content }: LookupComponents,
+  repository: Repository,
+  reference: string,
+  signal: AbortSignal,
+): Promise<RemoteManifest> {
+  const described = await repository.describeManifest(reference, signal)
+  const bytes = described && (await readStored(content, described.digest))
+  if (described && bytes) return { ...described, bytes }
+  const manifest = await repository.manifest(reference, signal)
+  try {
+    await content.add(manifest.bytes)
+  } catch (error) {
+    // A node with a full disk can still resolve names for the others.
+    if (!isSwarmError(error, 'STORAGE_FULL')) throw error
+    log.debug({ manifest: manifest.digest, err: error }, 'failed to store manifest')
+  }
+  return manifest
+}
+
+async function readStored(content: ContentStore, digest: Digest): Promise<Uint8Array | undefined> {
+  try {
+    return await content.document(digest)
+  } catch (error) {
+    if (isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'STORAGE_CORRUPT')) return undefined
+    throw error
+  }
+}
