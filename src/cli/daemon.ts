@@ -147,7 +147,7 @@ export const daemon: Command = {
       name: 'insecure-registry',
       kind: 'list',
       value: 'host',
-      help: 'Allow unencrypted connections to a registry (host or host:port)',
+      help: 'Allow plain HTTP and unverified certificates for a registry (host, host:port or CIDR)',
     },
     {
       name: 'registry-mirror',
@@ -258,9 +258,7 @@ export function daemonOptions(
     noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges')),
     genericResources: parseGenericResourceFlags(options('node-generic-resource')),
     unlockKeyFile: option('unlock-key-file'),
-    insecureRegistries: options('insecure-registry').map((text) =>
-      validateHostAndPort('insecure-registry', text),
-    ),
+    insecureRegistries: options('insecure-registry').map(validateInsecureRegistry),
     registryMirrors: options('registry-mirror').map(parseMirrorUrl),
     offline: parseBoolean('offline', option('offline')),
     registryListen: parseRegistryListen(option('registry-listen')),
@@ -299,12 +297,19 @@ function validateHostAndPort(flag: string, text: string): string {
   throw invalidFlag(flag, text, 'must be HOST or HOST:PORT')
 }
 
-/** Parses a URL without a path, such as `https://mirror.example:5000`. */
+/** Validates `host`, `host:port` or a CIDR block. */
+function validateInsecureRegistry(text: string): string {
+  const [, address = '', bits] = /^([\da-f.:]+)\/(\d+)$/i.exec(text) ?? []
+  if (bits === undefined) return validateHostAndPort('insecure-registry', text)
+  if (isIP(address) !== 0 && Number(bits) <= (isIP(address) === 4 ? 32 : 128)) return text
+  throw invalidFlag('insecure-registry', text, 'must be a network such as 10.0.0.0/8')
+}
+
+/** Parses a URL such as `https://mirror.example:5000/hub`, and drops a trailing slash. */
 function parseMirrorUrl(text: string): string {
-  const url = URL.canParse(text) ? new URL(text) : undefined
-  const isOrigin = url !== undefined && /^https?:\/\/[^/@]+\/?$/.test(text)
-  if (isOrigin) return url.origin
-  throw invalidFlag('registry-mirror', text, 'must be a URL without a path: https://HOST[:PORT]')
+  const url = /^https?:\/\/[^/@?#]+(\/[^?#]*)?$/.test(text) ? URL.parse(text) : null
+  if (url !== null) return `${url.origin}${url.pathname.replace(/\/+$/, '')}`
+  throw invalidFlag('registry-mirror', text, 'must be a URL: https://HOST[:PORT][/PATH]')
 }
 
 /** Parses `127.0.0.1:5000` or `[::1]:5000`. Returns undefined for `off`. */

@@ -270,7 +270,7 @@ test('image rates are in bytes or bits per second, for all links or for one netw
   }
 })
 
-test('insecure registries must be hosts, and registry mirrors must be URLs', (t) => {
+test('insecure registries must be hosts or networks, and registry mirrors must be URLs', (t) => {
   const options = (...args: string[]): DaemonOptions =>
     daemonOptions(daemonFlags(...args), {}, NON_ROOT)
   const parsed = options(
@@ -292,9 +292,14 @@ test('insecure registries must be hosts, and registry mirrors must be URLs', (t)
   t.throws(() => options('--insecure-registry', 'http://a'), {
     message: /must be HOST or HOST:PORT/,
   })
-  t.throws(() => options('--registry-mirror', 'c:5000/x'), {
-    message: /must be a URL without a path/,
-  })
+  for (const network of ['10.0.0.0/8', 'fd00::/64']) {
+    t.deepEqual(options('--insecure-registry', network).insecureRegistries, [network])
+  }
+  t.throws(() => options('--insecure-registry', '10.0.0.0/33'), { message: /must be a network/ })
+  t.deepEqual(options('--registry-mirror', 'https://c/a/b/').registryMirrors, ['https://c/a/b'])
+  for (const url of ['c:5000/x', 'https://ann:secret@c', 'https://c/?a']) {
+    t.throws(() => options('--registry-mirror', url), { message: /must be a URL/ }, url)
+  }
 })
 
 test('the built-in registry listens only on loopback addresses', (t) => {

@@ -47,7 +47,8 @@ import type { RegistrySettings } from './registry/endpoints.ts'
 import { pullImage } from './registry/pull.ts'
 import { pushImage } from './registry/push.ts'
 import { Registries } from './registry/registries.ts'
-import type { Fetcher } from './registry/registry-client.ts'
+import { lazyTransport } from './registry/transport/fetcher.ts'
+import type { Fetcher } from './registry/transport/fetcher.ts'
 import { Retention } from './gc/retention.ts'
 import type { RequiredReferences } from './gc/retention.ts'
 import { NO_PULL_RULES, NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
@@ -77,7 +78,7 @@ export interface ImageComponents {
   readonly pullRules?: SwarmPullRules
   /** Controls which images other nodes may fetch. If omitted, they may fetch every image. */
   readonly access?: ImageAccess
-  /** HTTP client for registries. Defaults to Node's `fetch`. */
+  /** HTTP client for registries. Defaults to `lazyTransport`. */
   readonly fetch?: Fetcher
 }
 
@@ -130,7 +131,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#names = names
     const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
     this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
-    const { fetch = globalThis.fetch, pullRules = NO_PULL_RULES } = components
+    const { fetch = lazyTransport(clock), pullRules = NO_PULL_RULES } = components
     this.#registries = registries && new Registries({ ...parts, clock, log, fetch }, registries)
     const wanted = requiredWithDigests(components.wanted, this.#lookup)
     this.#retention = new Retention({ clock, log, tags: parts.tags, local, wanted, directory })
@@ -281,10 +282,14 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const signal = this.#withCloseSignal(options.signal)
     const platform = options.platform === undefined ? undefined : parsePlatform(options.platform)
     const found = await registries.find(reference, { ...options, signal })
-    const parts = { clock: this.#clock, log: this.#log, parts: this.#storage, local: this.#local }
+    const parts = { clock: this.#clock, parts: this.#storage, local: this.#local }
     const settings = { ...this.#namingOptions(), signal, platform, onStep: options.onStep }
     const named = await this.#retryIfDiskFull(() =>
-      this.#lock.shared(() => pullImage(parts, reference, found, settings)),
+      this.#lock.shared(() =>
+        this.#collector.unfinished.during(found.manifest.digest, () =>
+          pullImage(parts, reference, found, settings),
+        ),
+      ),
     )
     this.#log.info({ image: reference, digest: found.manifest.digest }, 'image pulled')
     await this.#collector.dropRedundantBlobs()

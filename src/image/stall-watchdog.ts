@@ -18,6 +18,7 @@ export class StallWatchdog implements Disposable {
   readonly #subject: string
   readonly #controller = new AbortController()
   #timer: { cancel(): void }
+  #isDisposed = false
   readonly #parentSignal: AbortSignal
   readonly #onAbort = (): void => this.#controller.abort(this.#parentSignal.reason)
 
@@ -39,12 +40,19 @@ export class StallWatchdog implements Disposable {
     return this.#controller.signal
   }
 
+  /** Whether the signal was aborted for lack of progress, and not by the parent. */
+  get hasExpired(): boolean {
+    return this.signal.aborted && !this.#parentSignal.aborted
+  }
+
   reset(): void {
+    if (this.#isDisposed) return
     this.#timer.cancel()
     this.#timer = this.#start()
   }
 
   [Symbol.dispose](): void {
+    this.#isDisposed = true
     this.#timer.cancel()
     this.#parentSignal.removeEventListener('abort', this.#onAbort)
   }

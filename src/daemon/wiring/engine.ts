@@ -4,6 +4,7 @@ import type { OpenPortReader } from '../../agent/health/listening.ts'
 import type { Logger } from '../../base/log.ts'
 import { ContainerPauses } from '../../containers/pauses.ts'
 import { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
+import { lazyTransport } from '../../image/registry/transport/fetcher.ts'
 import { ImageStore } from '../../image/image-store.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
@@ -109,7 +110,7 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
       pullRules,
       access,
       wanted: access.read,
-      fetch: rates.throttle(globalThis.fetch),
+      fetch: rates.throttle(lazyTransport(base.clock)),
     },
     {
       directory: join(options.dataDirectory, 'images'),

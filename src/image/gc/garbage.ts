@@ -14,7 +14,7 @@ import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 interface CollectionResult {
   readonly blobs: number
   readonly layers: number
-  /** Total size of the deleted blobs and layers. */
+  /** Total size of the deleted blobs, layers and partial downloads. */
   readonly sizeBytes: number
 }
 
@@ -61,7 +61,8 @@ export async function collectGarbage(
     ...blobs.map((digest) => storage.content.sizeOf(digest) ?? 0),
     ...layers.map((diffId) => storage.layers.sizeOf(diffId) ?? 0),
   ]
-  const sizeBytes = sizes.reduce((sum, size) => sum + size, 0)
+  const partialBytes = await storage.content.collectDownloads((digest) => live.blobs.has(digest))
+  const sizeBytes = sizes.reduce((sum, size) => sum + size, partialBytes)
   for (const digest of blobs) await storage.content.delete(digest)
   for (const diffId of layers) await storage.layers.delete(diffId)
   await options.partialLayers?.collect((diffId) => live.layers.has(diffId))

@@ -1,65 +1,126 @@
 /**
- * Registry authentication: anonymous, by password, or with a token from a token server. Sources:
- * RFC 7235; distribution `docs/spec/auth/token.md`, `oauth.md`.
+ * Authentication with one host: anonymous, by password, or with a token from a token server.
+ * Sources: distribution `docs/spec/auth/token.md`, `oauth.md`.
  */
 import { z } from 'zod'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../ports.ts'
+import type { BearerChallenge, Challenge } from './challenges.ts'
 
-/** A parsed `WWW-Authenticate` challenge. */
-type Challenge =
-  | { readonly type: 'basic' }
-  | { readonly type: 'bearer'; readonly realm: string; readonly service: string; scope: string }
+/** The lifetime of a token whose server does not state one. */
+const DEFAULT_LIFETIME_SECONDS = 60
+/** The part of its lifetime after which a token is renewed. */
+const RENEWAL_FRACTION = 0.8
 
 const text = z.string().nullish()
-const tokenSchema = z.object({ token: text, access_token: text })
+const tokenSchema = z.object({
+  token: text,
+  access_token: text,
+  expires_in: z.number().positive().catch(DEFAULT_LIFETIME_SECONDS),
+})
 
-/** Parses `WWW-Authenticate`, preferring Bearer to Basic. Returns undefined for other schemes. */
-export function parseChallenge(header: string): Challenge | undefined {
-  const bearer = /\bbearer\s+(.*)/i.exec(header)?.[1]
-  if (bearer !== undefined) {
-    const parameters = new Map(
-      [...bearer.matchAll(/(\w+)="([^"]*)"/g)].map(([, name = '', value = '']) => [name, value]),
-    )
-    const realm = parameters.get('realm')
-    if (realm === undefined || !URL.canParse(realm)) return undefined
-    const [service = '', scope = ''] = [parameters.get('service'), parameters.get('scope')]
-    return { type: 'bearer', realm, service, scope }
-  }
-  return /\bbasic\b/i.test(header) ? { type: 'basic' } : undefined
+/** A request to a token server. */
+export interface TokenRequest {
+  readonly url: URL
+  readonly authorization?: string
+  /** A URL-encoded form with a refresh token, to be sent by POST. */
+  readonly form?: string
 }
 
-/** Returns the `Authorization` header for a username and password. */
-export function basicAuthorization({ username, password }: RegistryCredentials): string {
+/** Sends a request to a token server and returns the body of its response. */
+type TokenClient = (request: TokenRequest) => Promise<string>
+
+interface AuthenticatorOptions {
+  /** Prefix for error messages. */
+  readonly subject: string
+  readonly credentials: RegistryCredentials | undefined
+  /** The scopes to ask for if a challenge names none. */
+  readonly defaultScopes: readonly string[]
+}
+
+/** Answers the challenges of one host, and remembers the result for later requests. */
+export class Authenticator {
+  readonly #clock: Clock
+  readonly #options: AuthenticatorOptions
+  /** The last Bearer challenge, with the scopes of all earlier ones. */
+  #bearer: BearerChallenge | undefined
+  #current: { readonly header: string; readonly renewAtMs: number } | undefined
+
+  constructor(clock: Clock, options: AuthenticatorOptions) {
+    this.#clock = clock
+    this.#options = options
+  }
+
+  /** Returns the `Authorization` header for a new request, renewing the token if it is due. */
+  async authorization(client: TokenClient): Promise<string | undefined> {
+    const isDue = this.#clock.monotonicMs() >= (this.#current?.renewAtMs ?? Infinity)
+    return isDue ? await this.#fetchToken(client) : this.#current?.header
+  }
+
+  /** Returns the header with which to repeat a request, or undefined if there is none. */
+  async answer(challenge: Challenge, client: TokenClient): Promise<string | undefined> {
+    const { credentials, defaultScopes } = this.#options
+    if (credentials?.registryToken) return this.#keep(`Bearer ${credentials.registryToken}`)
+    if (challenge.type === 'bearer') {
+      // Concurrent requests share the token, so it must cover all of their scopes.
+      const named = challenge.scopes.length > 0 ? challenge.scopes : defaultScopes
+      const scopes = new Set([...(this.#bearer?.scopes ?? []), ...named])
+      this.#bearer = { ...challenge, scopes: [...scopes] }
+    } else if (credentials !== undefined && hasPassword(credentials)) {
+      return this.#keep(basicAuthorization(credentials))
+    }
+    // Harbor rejects an expired token with a Basic challenge, which calls for a new token too.
+    return await this.#fetchToken(client)
+  }
+
+  async #fetchToken(client: TokenClient): Promise<string | undefined> {
+    if (this.#bearer === undefined) return undefined
+    const { credentials, subject } = this.#options
+    const requestedMs = this.#clock.monotonicMs()
+    const body = await client(tokenRequest(this.#bearer, credentials))
+    const { data } = tokenSchema.safeParse(tryParseJson(body))
+    const token = data?.token || data?.access_token
+    if (!data || !token) {
+      const problem = "the token server's response contains no token"
+      throw new SwarmError('UNAVAILABLE', `${subject}: ${problem}`)
+    }
+    return this.#keep(`Bearer ${token}`, requestedMs + data.expires_in * 1_000 * RENEWAL_FRACTION)
+  }
+
+  #keep(header: string, renewAtMs = Infinity): string {
+    this.#current = { header, renewAtMs }
+    return header
+  }
+}
+
+function hasPassword({ username, password }: RegistryCredentials): boolean {
+  return username !== '' || password !== ''
+}
+
+function basicAuthorization({ username, password }: RegistryCredentials): string {
   return `Basic ${Buffer.from(`${username}:${password}`).toString('base64')}`
 }
 
-/** Builds the request to the token server. */
-export function tokenRequest(
-  { realm, service, scope }: Challenge & { readonly type: 'bearer' },
+function tokenRequest(
+  { realm, service, scopes }: BearerChallenge,
   credentials: RegistryCredentials | undefined,
-): { readonly url: URL; readonly init: RequestInit } {
+): TokenRequest {
   const url = new URL(realm)
-  const parameters = { ...(service !== '' && { service }), ...(scope !== '' && { scope }) }
-  if (credentials !== undefined && credentials.identityToken !== '') {
-    const refresh = { grant_type: 'refresh_token', refresh_token: credentials.identityToken }
-    const body = new URLSearchParams({ ...refresh, ...parameters, client_id: 'skein' })
-    return { url, init: { method: 'POST', body } }
+  if (credentials?.identityToken) {
+    const form = new URLSearchParams({
+      grant_type: 'refresh_token',
+      refresh_token: credentials.identityToken,
+      client_id: 'skein',
+      ...(service !== '' && { service }),
+      ...(scopes.length > 0 && { scope: scopes.join(' ') }),
+    })
+    return { url, form: form.toString() }
   }
-  for (const [name, value] of Object.entries(parameters)) url.searchParams.set(name, value)
-  if (credentials === undefined || credentials.username === '') return { url, init: {} }
-  return { url, init: { headers: { Authorization: basicAuthorization(credentials) } } }
-}
-
-/**
- * Extracts the token from a token server's response.
- * @throws UNAVAILABLE
- */
-export function parseToken(response: string, subject: string): string {
-  const found = tokenSchema.safeParse(tryParseJson(response))
-  const token = found.data?.token || found.data?.access_token
-  if (token) return token
-  throw new SwarmError('UNAVAILABLE', `${subject}: the token server's response contains no token`)
+  if (service !== '') url.searchParams.set('service', service)
+  for (const scope of scopes) url.searchParams.append('scope', scope)
+  if (credentials === undefined || credentials.username === '') return { url }
+  return { url, authorization: basicAuthorization(credentials) }
 }
 
 function tryParseJson(body: string): unknown {

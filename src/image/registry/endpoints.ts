@@ -1,17 +1,19 @@
 /**
- * Decides which registries to contact for a name, and whether plain HTTP is allowed.
+ * Decides which registries to contact for a name, and which of them are insecure.
  *
- * Plain HTTP is allowed only for loopback registries and those that the operator configured
- * (`--insecure-registry`, or a mirror with `http://`). Otherwise an attacker on the network could
- * read passwords and control which image a tag resolves to.
+ * Plain HTTP and unverified certificates are allowed only for loopback registries and those that
+ * the operator configured (`--insecure-registry`, or a mirror with `http://`). Otherwise an
+ * attacker on the network could read passwords and control which image a tag resolves to.
  */
+import { lookup } from 'node:dns/promises'
 import type { RegistryCredentials } from '../ports.ts'
+import { bareHostname, isInNetwork, isLoopback, portOf } from './transport/hosts.ts'
 
 /** The daemon's registry options, which match those of dockerd. */
 export interface RegistrySettings {
   /** Base URLs that are tried before Docker Hub. */
   readonly mirrors: readonly string[]
-  /** Registries that may use plain HTTP, as `host` (any port) or `host:port`. */
+  /** Registries that need no verified TLS, as `host` (any port), `host:port` or a CIDR block. */
   readonly insecure: readonly string[]
 }
 
@@ -21,6 +23,8 @@ export interface Endpoint {
   readonly host: string
   /** If the protocol is not known, HTTPS is tried first. */
   readonly protocol?: 'http:' | 'https:'
+  /** The path before `/v2/` in a mirror's URLs, such as `/repository/hub`. */
+  readonly pathPrefix?: string
   /** Whether the endpoint may receive the user's credentials. False for mirrors. */
   readonly allowsCredentials: boolean
 }
@@ -75,21 +79,30 @@ export function endpointsFor(host: string, { mirrors }: RegistrySettings): reado
   return [...mirrors.map(parseMirror), HUB]
 }
 
-/** Whether `host` (`name` or `name:port`) may be contacted over plain HTTP. */
-export function allowsPlainHttp(
+/**
+ * Whether `host` (`name` or `name:port`) may use plain HTTP or an unverified certificate. Its name
+ * is resolved only if a network is listed, and a name that does not resolve is not in any.
+ */
+export async function isInsecure(
   host: string,
   { insecure }: Pick<RegistrySettings, 'insecure'>,
-): boolean {
-  const name = host.replace(/:\d+$/, '')
-  const isLoopback = name === 'localhost' || name === '[::1]' || /^127(\.\d{1,3}){3}$/.test(name)
-  return isLoopback || insecure.includes(host) || insecure.includes(name)
+): Promise<boolean> {
+  const url = new URL(`https://${host}`)
+  const hostname = bareHostname(url)
+  const names = new Set([host.toLowerCase(), url.hostname, `${url.hostname}:${portOf(url)}`])
+  if (isLoopback(hostname) || insecure.some((entry) => names.has(entry.toLowerCase()))) return true
+  const networks = insecure.filter((entry) => entry.includes('/'))
+  if (networks.length === 0 || host === HUB_HOST) return false
+  const addresses = await lookup(hostname, { all: true }).catch(() => [])
+  return addresses.some(({ address }) => networks.some((network) => isInNetwork(address, network)))
 }
 
 function parseMirror(url: string): Endpoint {
-  const { host, protocol } = new URL(url)
+  const { host, protocol, pathname } = new URL(url)
   return {
     host,
     protocol: protocol === 'http:' ? 'http:' : 'https:',
+    pathPrefix: pathname.replace(/\/+$/, ''),
     allowsCredentials: false,
   }
 }

@@ -4,6 +4,7 @@ import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
+import { unlimitedClock } from '../../base/testing/until.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { sha256 } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
@@ -16,6 +17,7 @@ import { pull, registryFixture } from '../testing/registry-fixture.ts'
 import { TestRegistry, errorBody as refusalBody, send } from '../testing/test-registry.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { RegistryCredentials } from '../ports.ts'
+import { isInsecure } from './endpoints.ts'
 import { PEER_PULL_TIMEOUT_MS, ServiceImages } from './service-images.ts'
 import type { ServiceImageComponents } from './service-images.ts'
 
@@ -160,14 +162,14 @@ test('registry errors explain what happened and what to do', async (t) => {
     message: `${prefix} does not have this image (manifest unknown); check the name and tag`,
   })
   const messages = new Map([
-    [429, 'is rate limiting requests (slow down); try again in 30 seconds'],
-    [503, 'is unavailable: status 503 (slow down); try again later'],
+    [429, 'is rate limiting requests (slow down); try again in 3600 seconds'],
+    [503, 'is unavailable: status 503 (slow down); try again in 3600 seconds'],
     [418, 'returned status 418 (slow down)'],
   ])
   for (const [status, text] of messages) {
     registry.intercept = (request, response) => {
       if (request.startsWith('HEAD')) return false
-      send(response, status, refusalBody('X', 'slow down'), { 'retry-after': '30' })
+      send(response, status, refusalBody('X', 'slow down'), { 'retry-after': '3600' })
       return true
     }
     const { code, message } = await rejectionOf(pull(store, name))
@@ -225,6 +227,18 @@ test('only registries configured as insecure are contacted over plain HTTP', asy
   t.deepEqual(urls, ['https://plain.test:5000/v2/', 'http://plain.test:5000/v2/web/manifests/1'])
 })
 
+test('a registry is insecure if its name, port or network is listed', async (t) => {
+  const insecure = ['Any.test', 'one.test:5000', 'web.test:443', '10.0.0.0/8', 'fd00::/8']
+  const listed = ['any.test:1', 'one.test:5000', 'web.test', '10.1.2.3:5000', '[fd00::1]:5000']
+  for (const host of [...listed, 'localhost:5000', '127.0.0.2', '[::1]']) {
+    t.true(await isInsecure(host, { insecure }), host)
+  }
+  for (const host of ['11.0.0.1', '[fe00::1]', 'registry-1.docker.io']) {
+    t.false(await isInsecure(host, { insecure }), host)
+  }
+  t.false(await isInsecure('one.test:5001', { insecure: ['one.test:5000'] }))
+})
+
 test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
   const redirect = { status: 307, headers: { location: 'http://127.0.0.1:1/secret' } }
   const realm = { 'www-authenticate': 'Bearer realm="http://tokens.test/"' }
@@ -248,7 +262,7 @@ test('one node pulls a missing image, and the others fetch it from that node', a
   const network = new PeerNetwork()
   const names = ['a', 'b', 'c']
   const stores = await Promise.all(
-    names.map((name) => fixture.store({ peers: network.node(name) })),
+    names.map((name) => fixture.store({ peers: network.node(name), clock: unlimitedClock })),
   )
   const name = `${registry.host}/web:1`
   const resolved = await stores[0]?.resolve(name)

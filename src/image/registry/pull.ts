@@ -1,6 +1,5 @@
 /** Implements `pull`, which adds a registry image to this node as if it had been loaded here. */
 import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
 import { fetchImage } from '../image-fetch.ts'
 import { nameImages, unpackImage } from '../archives/image-loader.ts'
@@ -17,7 +16,6 @@ import { splitName } from './endpoints.ts'
 
 interface PullComponents {
   readonly clock: Clock
-  readonly log: Logger
   readonly parts: ImageStorage
   readonly local: LocalImages
 }
@@ -34,7 +32,7 @@ interface PullImageOptions extends LoadOptions {
  * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
 export async function pullImage(
-  { clock, log, parts, local }: PullComponents,
+  { clock, parts, local }: PullComponents,
   reference: string,
   { manifest, repository }: RemoteImage,
   options: PullImageOptions,
@@ -56,7 +54,7 @@ export async function pullImage(
     if (step.status === 'Download complete') downloaded.add(step.id)
     onStep(step)
   }
-  const source = new RegistrySource({ clock, log, content, repository, onStep: onLayerStep })
+  const source = new RegistrySource({ clock, content, repository, onStep: onLayerStep })
   await fetchImage({ source, content, host, subject, signal }, digest)
   local.clearCache()
   const tree = await local.tree(digest)

@@ -1,6 +1,7 @@
 /** Tests pushing: what is uploaded, what is skipped, and pulling the result. */
 import test from 'ava'
 import { systemRandom } from '../../base/random.ts'
+import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { sha256 } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
@@ -8,7 +9,12 @@ import type { ImageStore } from '../image-store.ts'
 import { Layout, dockerArchive, buildTar } from '../testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'
 import { TestRegistry, send } from '../testing/test-registry.ts'
-import { pull, registryFixture, formatProgress } from '../testing/registry-fixture.ts'
+import {
+  pull,
+  registryFixture,
+  formatProgress,
+  skipRetryWaits,
+} from '../testing/registry-fixture.ts'
 
 async function push(store: ImageStore, name: string): Promise<string[]> {
   const steps: string[] = []
@@ -47,23 +53,45 @@ test('a pushed image can be pulled elsewhere, and each layer is uploaded once', 
   )
 })
 
-test('a large blob is uploaded in chunks and resumes after a failure', async (t) => {
+test('a large layer is sent in one request, and again after a failure', async (t) => {
+  await using registry = await TestRegistry.start()
+  await using fixture = await registryFixture()
+  const clock = new SimulatedClock()
+  const store = await fixture.store({ clock })
+  const layer = buildTar([{ path: 'big', content: Buffer.from(systemRandom.bytes(9 << 20)) }])
+  const name = `${registry.host}/big:1`
+  await load(store, dockerArchive([name], [layer]))
+  const upload = new RegExp(`^PUT .*\\?state=a&digest=${encodeURIComponent(sha256(layer))}$`)
+  registry.intercept = (request, response) => {
+    if (!upload.test(request) || registry.count(upload) > 2) return false
+    if (registry.count(upload) === 1) response.destroy()
+    else send(response, 503, '')
+    return true
+  }
+  await store.push(name, { onStep: skipRetryWaits(clock) })
+  t.is(registry.count(upload), 3)
+  t.is(registry.count(/^PATCH/), 0)
+  t.is(registry.blobs.get(sha256(layer))?.length, layer.length)
+})
+
+test('uploads follow redirects, and a refused mount becomes an upload', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
   const store = await fixture.store()
-  const layer = buildTar([{ path: 'big', content: Buffer.from(systemRandom.bytes(20 << 20)) }])
-  const name = `${registry.host}/big:1`
-  await load(store, dockerArchive([name], [layer]))
-  let failures = 0
+  const name = `${registry.host}/old:1`
+  await load(store, dockerArchive([name, `${registry.host}/private:1`], [baseLayer]))
   registry.intercept = (request, response) => {
-    if (!request.startsWith('PATCH') || registry.count(/^PATCH/) !== 2 || failures++ > 0)
-      return false
-    response.destroy()
-    return true
+    const [method = '', url = ''] = request.split(' ')
+    if (url.includes('from=private')) send(response, 403, '')
+    else if (method !== 'HEAD' && url.startsWith('/v2/old/')) {
+      send(response, method === 'PUT' ? 308 : 307, '', { location: url.replace('old', 'new') })
+    }
+    return response.headersSent
   }
   await push(store, name)
-  t.is(registry.count(/^PATCH/), 3)
-  t.deepEqual(registry.blobs.get(sha256(layer))?.length, layer.length)
+  t.is(registry.count(/from=private/), 1)
+  t.true(registry.blobs.has(sha256(baseLayer)))
+  t.true(registry.manifests.has('new:1'))
 })
 
 test('a multi-platform image is pushed in full if all its platforms are local', async (t) => {

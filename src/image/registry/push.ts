@@ -22,6 +22,8 @@ import type { ProgressHandler } from '../ports.ts'
 import { canonicalTag, familiarName, parseReference } from '../oci/reference.ts'
 import { splitName } from './endpoints.ts'
 import type { Repository } from './registry-client.ts'
+import { bytesBody } from './registry-session.ts'
+import { TRANSFER_RETRY_MS } from './retry.ts'
 import { hasBlob, uploadBlob } from './upload.ts'
 
 const MAX_CONCURRENT_UPLOADS = 3
@@ -107,7 +109,11 @@ async function toPushableForm(
     .flatMap(layersOf)
     .filter(({ digest }) => content.sizeOf(digest) === undefined)
   const isInRegistry = await Promise.all(
-    absent.map(({ digest }) => hasBlob(repository, digest, signal)),
+    absent.map(({ digest }) =>
+      repository
+        .failover({ limitMs: TRANSFER_RETRY_MS, signal })
+        .run(() => hasBlob(repository, digest, signal)),
+    ),
   )
   if (isInRegistry.every(Boolean)) return { content, tree }
   const { root, content: converted } = await convertImage(content, tree, async (layer) => {
@@ -199,12 +205,9 @@ async function putDocument(
   const document = decodeImageDocument(bytes, `manifest ${digest}`)
   const { mediaType = MEDIA_TYPES[document.type] } =
     document.type === 'index' ? document.index : document.manifest
-  const response = await repository.request(`manifests/${name}`, {
-    method: 'PUT',
-    headers: { 'Content-Type': mediaType },
-    body: () => bytes,
-    signal,
-  })
-  await response.body?.cancel()
+  const request = { method: 'PUT', headers: { 'Content-Type': mediaType }, body: bytesBody(bytes) }
+  await repository
+    .failover({ limitMs: TRANSFER_RETRY_MS, signal })
+    .run(() => repository.send(`manifests/${name}`, { ...request, signal }))
   return bytes.length
 }

@@ -1,18 +1,18 @@
 /** Finds images in registries and their mirrors, with or without credentials. */
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import { decodeConfig, decodeImageDocument, mayReferenceImage } from '../oci/oci-document.ts'
 import { isImagePlatform, normalisePlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, parseReference } from '../oci/reference.ts'
-import type { RegistryCredentials } from '../ports.ts'
+import type { ProgressHandler, RegistryCredentials } from '../ports.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import { parseServerAddress, endpointsFor, maySendCredentials, splitName } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
 import { findManifest } from './manifest-lookup.ts'
 import { Repository } from './registry-client.ts'
-import type { ClientComponents, RemoteManifest } from './registry-client.ts'
+import type { RemoteManifest } from './registry-client.ts'
+import type { ClientComponents } from './registry-session.ts'
 
 /** An image that a registry has. */
 export interface RemoteImage {
@@ -26,8 +26,18 @@ interface RequestOptions {
   readonly credentials?: RegistryCredentials | undefined
 }
 
+interface LookupOptions extends RequestOptions {
+  /** Receives a message before each retry. */
+  readonly onStep?: ProgressHandler
+  /** How long to retry after temporary failures. */
+  readonly retryMs?: number
+}
+
+const PULL_RETRY_MS = 60_000
+/** Short, because `service create` waits for the lookup, and a task repeats it anyway. */
+const SERVICE_RETRY_MS = 1_000
+
 interface RegistryComponents extends ClientComponents {
-  readonly log: Logger
   readonly content: ContentStore
 }
 
@@ -45,7 +55,7 @@ export class Registries {
    * Finds an image that a user requested.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
-  find(reference: string, options: RequestOptions): Promise<RemoteImage> {
+  find(reference: string, options: LookupOptions): Promise<RemoteImage> {
     const { host } = splitName(parseReference(reference).name)
     return this.#findFirst(endpointsFor(host, this.#options), reference, options)
   }
@@ -60,7 +70,7 @@ export class Registries {
       (endpoint) => !options.isMirrorOnly || !endpoint.allowsCredentials,
     )
     try {
-      return await this.#findFirst(endpoints, reference, options)
+      return await this.#findFirst(endpoints, reference, { ...options, retryMs: SERVICE_RETRY_MS })
     } catch (error) {
       if (!isSwarmError(error, 'PERMISSION_DENIED')) throw error
       const advice = 'then create or update the service with --with-registry-auth'
@@ -87,40 +97,40 @@ export class Registries {
       throw new SwarmError('INVALID_ARGUMENT', `${problem}; use HOST or HOST:PORT`)
     }
     const config = { endpoint, path: '', subject: 'login', credentials, options: this.#options }
-    const repository = new Repository(this.#components, config)
-    const response = await repository.request('/v2/', { signal })
-    await response.body?.cancel()
+    await new Repository(this.#components, config).send('/v2/', { signal })
   }
 
-  /** Tries each endpoint in turn. If none has the image, throws the last one's error. */
+  /**
+   * Tries each endpoint in turn, and starts over while one of them fails only temporarily. If none
+   * has the image, throws the last one's error.
+   */
   async #findFirst(
     endpoints: readonly Endpoint[],
     reference: string,
-    { signal, credentials }: RequestOptions,
+    { signal, credentials, onStep, retryMs = PULL_RETRY_MS }: LookupOptions,
   ): Promise<RemoteImage> {
     const { tag = DEFAULT_TAG, digest } = parseReference(reference)
-    let failure = new SwarmError('NOT_FOUND', `image "${reference}": no registry to pull from`)
-    for (const endpoint of endpoints) {
-      const repository = this.#openRepository(endpoint, reference, credentials)
-      try {
-        const manifest = await findManifest(this.#components, repository, digest ?? tag, signal)
-        return { manifest, repository }
-      } catch (error) {
-        if (signal.aborted || !isSwarmError(error)) throw error
-        this.#components.log.debug(
-          { host: endpoint.host, err: errorText(error) },
-          'manifest request failed',
-        )
-        failure = error
-      }
+    const repository = endpoints.reduceRight<Repository | undefined>(
+      (fallback, endpoint) => this.#openRepository(endpoint, reference, credentials, fallback),
+      undefined,
+    )
+    if (repository === undefined) {
+      throw new SwarmError('NOT_FOUND', `image "${reference}": no registry to pull from`)
     }
-    throw failure
+    const onRetry = (status: string, { message }: Error): void =>
+      onStep?.({ status: `${status}: ${message}` })
+    const failover = repository.failover({ limitMs: retryMs, signal, onRetry })
+    return await failover.run(async (candidate) => ({
+      manifest: await findManifest(this.#components, candidate, digest ?? tag, signal),
+      repository: candidate,
+    }))
   }
 
   #openRepository(
     endpoint: Endpoint,
     reference: string,
     credentials: RegistryCredentials | undefined,
+    fallback?: Repository,
   ): Repository {
     const { path } = splitName(parseReference(reference).name)
     return new Repository(this.#components, {
@@ -130,6 +140,7 @@ export class Registries {
       credentials:
         credentials && maySendCredentials(endpoint, credentials) ? credentials : undefined,
       options: this.#options,
+      fallback,
     })
   }
 }
@@ -151,6 +162,8 @@ export async function remotePlatforms(
     )
   }
   const digest: Digest = document.manifest.config.digest
-  const config = decodeConfig(await repository.fetchSmallBlob(digest, signal), `config ${digest}`)
-  return [normalisePlatform(config)]
+  const bytes = await repository
+    .failover({ limitMs: SERVICE_RETRY_MS, signal })
+    .run((candidate) => candidate.fetchSmallBlob(digest, signal))
+  return [normalisePlatform(decodeConfig(bytes, `config ${digest}`))]
 }

@@ -1,10 +1,21 @@
-/** Turns registry failures into errors that say what happened, why and what to do. */
+/**
+ * Turns registry failures into errors that say what happened, why and what to do. Those that are
+ * worth retrying become a `TransientError`.
+ */
 import { z } from 'zod'
 import { SwarmError, errorText } from '../../base/errors.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
 import { HUB_HOST } from './endpoints.ts'
+import { TransientError } from './retry.ts'
+import { CERTS_DIRECTORY } from './transport/fetcher.ts'
+import { ProxyError } from './transport/proxy-error.ts'
 
 /** Maximum length of a registry's own error text within a message. */
 const DETAIL_LENGTH_MAX = 300
+/** Server errors that mean "not supported" and do not go away. */
+const PERMANENT_SERVER_ERRORS = new Set([501, 505])
+/** Errors of a connection that had been established. */
+const BROKEN_CONNECTION = /^(ECONNRESET|EPIPE)$/
 
 const errorsSchema = z.object({
   errors: z.array(z.object({ code: z.string().optional(), message: z.string().nullish() })).min(1),
@@ -17,59 +28,119 @@ interface ErrorContext {
   readonly host: string
 }
 
-/** Returns the error for a non-2xx response, given the text of its body. */
+interface FailedResponse {
+  readonly status: number
+  readonly body: string
+  /** The delay that `Retry-After` asks for, or 0. */
+  readonly retryAfterMs: number
+}
+
+/** Returns the error for a non-2xx response. */
 export function responseError(
   { subject, host }: ErrorContext,
-  { status, headers }: Pick<Response, 'status' | 'headers'>,
-  body: string,
+  { status, body, retryAfterMs }: FailedResponse,
 ): SwarmError {
   const detail = parseErrorDetail(body)
   const suffix = detail === '' ? '' : ` (${detail})`
-  const fail = (
-    code: 'NOT_FOUND' | 'PERMISSION_DENIED' | 'UNAVAILABLE',
-    problem: string,
-  ): SwarmError => new SwarmError(code, `${subject}: ${host} ${problem}`)
+  const prefix = `${subject}: ${host}`
   if (status === 401 || status === 403) {
     const login = host === HUB_HOST ? 'docker login' : `docker login ${host}`
-    return fail('PERMISSION_DENIED', `denied access${suffix}; log in with: ${login}`)
+    const message = `${prefix} denied access${suffix}; log in with: ${login}`
+    return new SwarmError('PERMISSION_DENIED', message)
   }
-  if (status === 404)
-    return fail('NOT_FOUND', `does not have this image${suffix}; check the name and tag`)
+  if (status === 404) {
+    const message = `${prefix} does not have this image${suffix}; check the name and tag`
+    return new SwarmError('NOT_FOUND', message)
+  }
+  const when = retryAfterMs === 0 ? 'later' : `in ${Math.ceil(retryAfterMs / 1_000)} seconds`
   if (status === 429) {
-    const seconds = /^\d{1,6}$/.exec(headers.get('retry-after') ?? '')?.[0]
-    const when = seconds === undefined ? 'later' : `in ${seconds} seconds`
-    const problem = `is rate limiting requests${suffix}; try again ${when}`
-    return fail('UNAVAILABLE', `${problem}, log in for a higher limit, or use --registry-mirror`)
+    const advice = `try again ${when}, log in for a higher limit, or use --registry-mirror`
+    const message = `${prefix} is rate limiting requests${suffix}; ${advice}`
+    return new TransientError(message, retryAfterMs)
   }
-  if (status >= 500) {
-    return fail('UNAVAILABLE', `is unavailable: status ${status}${suffix}; try again later`)
+  if (status === 408 || (status >= 500 && !PERMANENT_SERVER_ERRORS.has(status))) {
+    const message = `${prefix} is unavailable: status ${status}${suffix}; try again ${when}`
+    return new TransientError(message, retryAfterMs)
   }
-  return fail('UNAVAILABLE', `returned status ${status}${suffix}`)
-}
-
-/** Returns the error for a registry that did not respond at all. */
-export function unreachableError({ subject, host }: ErrorContext, error: unknown): SwarmError {
-  const cause = error instanceof Error && error.cause !== undefined ? error.cause : error
-  const advice = isCertificateError(error)
-    ? 'add its CA certificate to the file in NODE_EXTRA_CA_CERTS and restart the daemon'
-    : 'check the name and the network'
-  const problem = `${subject}: ${host} cannot be reached: ${describeCause(cause)}; ${advice}`
-  return new SwarmError('UNAVAILABLE', problem)
-}
-
-/** Whether the request failed because this node does not trust the server's TLS certificate. */
-export function isCertificateError(error: unknown): boolean {
-  const cause = error instanceof Error ? error.cause : undefined
-  const code = cause instanceof Error && 'code' in cause ? String(cause.code) : ''
-  return /CERT|VERIFY/.test(code)
+  return new SwarmError('UNAVAILABLE', `${prefix} returned status ${status}${suffix}`)
 }
 
 /**
- * Returns the error's message. Falls back to its code, because some network errors have no message.
+ * Returns the delay that `Retry-After` asks for, or 0. A date is compared with the server's own
+ * clock, because this node's may be wrong.
  */
+export function parseRetryAfter(headers: Headers, wallMs: number): number {
+  const value = headers.get('retry-after') ?? ''
+  if (/^\d+$/.test(value)) return Number(value) * 1_000
+  const nowMs = Date.parse(headers.get('date') ?? '') || wallMs
+  return Math.max(0, Date.parse(value) - nowMs || 0)
+}
+
+/**
+ * Returns the error for a request that got no complete response. Failing to connect is transient
+ * only if the host was reachable before, so that a mistyped name fails at once.
+ */
+export function connectionError(
+  { subject, host }: ErrorContext,
+  error: unknown,
+  wasReachable: boolean,
+): SwarmError {
+  const message = `${subject}: ${host} cannot be reached: ${explain(host, error)}`
+  const cause = error instanceof ProxyError ? error.cause : error
+  const isRefusedByProxy = error instanceof ProxyError && (error.status ?? 500) < 500
+  const isTransient = wasReachable || BROKEN_CONNECTION.test(codeOf(cause))
+  return isTransient && !isRefusedByProxy && !isCertificateError(cause)
+    ? new TransientError(message)
+    : new SwarmError('UNAVAILABLE', message)
+}
+
+/** Whether either side of a TLS connection rejected the other's certificate. */
+export function isCertificateError(error: unknown): boolean {
+  return isClientRejected(error) || /CERT|VERIFY|INVALID_CA$/.test(codeOf(error))
+}
+
+function isClientRejected(error: unknown): boolean {
+  return /ALERT_.*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE)/.test(codeOf(error))
+}
+
+function explain(host: string, error: unknown): string {
+  if (error instanceof ProxyError) return explainProxyError(error)
+  const directory = `${CERTS_DIRECTORY}/${host}`
+  const code = codeOf(error)
+  if (isClientRejected(error)) {
+    const files = `client.cert and client.key in ${directory}`
+    const advice = `if it requires a client certificate, put ${files}`
+    return `it rejected the TLS handshake (${code}); ${advice}`
+  }
+  if (/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|EPROTO/.test(code)) {
+    return `it does not speak TLS; if you trust the network, use --insecure-registry ${host}`
+  }
+  const text = describeCause(error)
+  if (/EXPIRED|NOT_YET_VALID/.test(code)) return `${text}; check its dates and this node's clock`
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return `${text}; use a name from its certificate`
+  if (isCertificateError(error)) return `${text}; put its CA certificate in ${directory}/ca.crt`
+  return `${text}; check the name and the network`
+}
+
+function explainProxyError({ proxy, status, cause }: ProxyError): string {
+  if (status === undefined) return `the proxy ${proxy} failed: ${describeCause(cause)}`
+  const advice =
+    status === 407
+      ? "check the user name and password in the proxy's URL"
+      : 'check the name, or add it to NO_PROXY'
+  return `the proxy ${proxy} returned status ${status}; ${advice}`
+}
+
+/** Returns the error's message. For a host with several addresses, there is one per address. */
 function describeCause(cause: unknown): string {
-  const text = errorText(cause)
-  return text === '' && cause instanceof Error && 'code' in cause ? String(cause.code) : text
+  if (cause instanceof AggregateError) return cause.errors.slice(0, 2).map(describeCause).join(', ')
+  if (codeOf(cause) === 'ECONNRESET') return 'the connection was closed'
+  // Node appends advice about its own command-line options to certificate errors.
+  return errorText(cause).replace(/; if the root CA.*/s, '') || codeOf(cause)
+}
+
+function codeOf(error: unknown): string {
+  return systemErrorCode(error) ?? ''
 }
 
 function parseErrorDetail(body: string): string {

@@ -1,16 +1,17 @@
 /**
  * Uploads blobs to a repository, skipping those that it already has or can mount from another
- * repository in the same registry. Large blobs are sent in chunks and resume after the last chunk
- * that arrived. Source: OCI distribution-spec 1.1, "Pushing blobs".
+ * repository in the same registry. A blob is streamed in one request, because no chunk size suits
+ * all registries, so a failed upload starts over. Source: OCI distribution-spec 1.1, "Pushing
+ * blobs".
  */
-import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { BlobSource } from '../archives/image-conversion.ts'
 import type { ProgressHandler } from '../ports.ts'
 import { LayerProgress } from './progress.ts'
 import type { Repository } from './registry-client.ts'
+import type { Reply } from './registry-session.ts'
+import { TRANSFER_RETRY_MS } from './retry.ts'
 
 interface UploadComponents {
   readonly clock: Clock
@@ -26,52 +27,43 @@ interface Upload {
   readonly mountFrom: string | undefined
 }
 
-interface UploadSession {
-  /** The URL for the first chunk. */
-  readonly uploadUrl: string
-  readonly progress: LayerProgress
-  readonly signal: AbortSignal
-}
-
-/** Chunk size. Each chunk is held in memory so that it can be resent. */
-const UPLOAD_CHUNK_BYTES = 8 << 20
-/** Number of consecutive failures after which an upload is abandoned. */
-const FAILURES_MAX = 4
-const RETRY_DELAY_MS = 1_000
-const BINARY_HEADERS = { 'Content-Type': 'application/octet-stream' }
+/** The responses to a mount from a repository that is missing or that the user may not read. */
+const MOUNT_REFUSALS = [400, 401, 403, 404]
 
 /**
  * Uploads a blob unless the repository already has it.
  * @throws PERMISSION_DENIED, UNAVAILABLE, ABORTED …
  */
 export async function uploadBlob(
-  parts: UploadComponents,
+  { clock, content, onStep, repository }: UploadComponents,
   upload: Upload,
   signal: AbortSignal,
 ): Promise<void> {
-  const { clock, onStep, repository } = parts
-  const progress = new LayerProgress(clock, onStep, upload.digest)
-  if (await hasBlob(repository, upload.digest, signal)) {
-    progress.report('Layer already exists')
-    return
+  const { digest, size, mountFrom } = upload
+  const progress = new LayerProgress(clock, onStep, digest)
+  async function* read(): AsyncGenerator<Uint8Array, void> {
+    let sentBytes = 0
+    for await (const chunk of content.read(digest, 0)) {
+      yield chunk
+      sentBytes += chunk.length
+      progress.reportBytes('Pushing', sentBytes, size)
+    }
   }
-  const { digest, mountFrom } = upload
-  const mountQuery = mountFrom === undefined ? {} : { mount: digest, from: mountFrom }
-  const uploadUrl = `blobs/uploads/?${new URLSearchParams(mountQuery).toString()}`
-  const started = await repository.request(uploadUrl, { method: 'POST', signal })
-  if (started.status === 201) {
-    await started.body?.cancel()
-    progress.report(`Mounted from ${mountFrom}`)
-    return
+  const attempt = async (): Promise<string> => {
+    if (await hasBlob(repository, digest, signal)) return 'Layer already exists'
+    const started = await startUpload(repository, upload, signal)
+    if (started.response.status === 201) return `Mounted from ${mountFrom}`
+    await repository.send(uploadUrl(repository, started, digest), {
+      method: 'PUT',
+      headers: { 'Content-Type': 'application/octet-stream' },
+      body: { sizeBytes: size, read },
+      signal,
+    })
+    return 'Pushed'
   }
-  const session = { uploadUrl: await readLocation(repository, started), progress, signal }
-  const final = await sendChunks(parts, upload, session)
-  const commitUrl = new URL(final.uploadUrl)
-  commitUrl.searchParams.set('digest', digest)
-  const request = { method: 'PUT', headers: BINARY_HEADERS, body: () => final.piece, signal }
-  const finished = await repository.request(commitUrl.href, request)
-  await finished.body?.cancel()
-  progress.report('Pushed')
+  const onRetry = (status: string): void => progress.report(status)
+  const failover = repository.failover({ limitMs: TRANSFER_RETRY_MS, signal, onRetry })
+  progress.report(await failover.run(attempt))
 }
 
 export async function hasBlob(
@@ -79,75 +71,32 @@ export async function hasBlob(
   digest: Digest,
   signal: AbortSignal,
 ): Promise<boolean> {
-  try {
-    await repository.request(`blobs/${digest}`, { method: 'HEAD', signal })
-    return true
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return false
-    throw error
-  }
+  const request = { method: 'HEAD', tolerates: [404], signal }
+  return (await repository.send(`blobs/${digest}`, request)).response.ok
 }
 
-/** Sends every chunk but the last, and returns the last chunk with its upload URL. */
-async function sendChunks(
-  { clock, content, repository }: UploadComponents,
-  { digest, size }: Upload,
-  { uploadUrl, progress, signal }: UploadSession,
-): Promise<{ readonly uploadUrl: string; readonly piece: Uint8Array<ArrayBuffer> }> {
-  let next = uploadUrl
-  let offset = 0
-  for (let failures = 0; ;) {
-    const piece = await readChunk(content, digest, offset)
-    if (offset + piece.length >= size) return { uploadUrl: next, piece }
-    const range = `${offset}-${offset + piece.length - 1}`
-    const headers = { ...BINARY_HEADERS, 'Content-Range': range }
-    const request = { method: 'PATCH', headers, body: () => piece, signal }
-    try {
-      next = await readLocation(repository, await repository.request(next, request))
-      offset += piece.length
-      failures = 0
-      progress.reportBytes('Pushing', offset, size)
-    } catch (error) {
-      if (!isSwarmError(error, 'UNAVAILABLE') || ++failures >= FAILURES_MAX) throw error
-      await delay(clock, RETRY_DELAY_MS * failures, signal)
-      const status = await repository.request(next, { signal })
-      const last = Number(/^0-(\d+)$/.exec(status.headers.get('range') ?? '')?.[1] ?? 0)
-      // An empty upload is also reported as "0-0".
-      offset = last === 0 ? 0 : last + 1
-      next = await readLocation(repository, status, next)
-    }
-  }
-}
-
-async function readChunk(
-  content: BlobSource,
-  digest: Digest,
-  offset: number,
-): Promise<Uint8Array<ArrayBuffer>> {
-  const parts: Uint8Array[] = []
-  let length = 0
-  for await (const part of content.read(digest, offset)) {
-    parts.push(part)
-    length += part.length
-    if (length >= UPLOAD_CHUNK_BYTES) break
-  }
-  return Buffer.concat(parts, Math.min(length, UPLOAD_CHUNK_BYTES))
-}
-
-/**
- * Returns the URL for the next request of an upload.
- * @throws UNAVAILABLE
- */
-async function readLocation(
+/** Mounts the blob (status 201) or opens an upload session. */
+async function startUpload(
   repository: Repository,
-  response: Response,
-  fallback?: string,
-): Promise<string> {
-  await response.body?.cancel()
-  const location = response.headers.get('location') ?? fallback
-  if (location !== undefined && URL.canParse(location, response.url)) {
-    return new URL(location, response.url).href
+  { digest, mountFrom }: Upload,
+  signal: AbortSignal,
+): Promise<Reply> {
+  const request = { method: 'POST', signal }
+  if (mountFrom !== undefined) {
+    const query = new URLSearchParams({ mount: digest, from: mountFrom }).toString()
+    const mount = { ...request, tolerates: MOUNT_REFUSALS }
+    const reply = await repository.send(`blobs/uploads/?${query}`, mount)
+    if (reply.response.ok) return reply
   }
-  const problem = `${repository.host} did not return an upload location`
-  throw new SwarmError('UNAVAILABLE', `${repository.config.subject}: ${problem}`)
+  return await repository.send('blobs/uploads/', request)
+}
+
+/** @throws UNAVAILABLE */
+function uploadUrl(repository: Repository, { response, url }: Reply, digest: Digest): string {
+  const location = response.headers.get('location')
+  const target = location === null ? null : URL.parse(location, url.href)
+  if (target === null) throw repository.error('did not return an upload location')
+  // The existing query may be signed, so it must not be encoded again.
+  target.search += `${target.search === '' ? '' : '&'}digest=${encodeURIComponent(digest)}`
+  return target.href
 }

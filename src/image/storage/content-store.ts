@@ -3,16 +3,18 @@
  *
  * Invariants: every file under `blobs/` is complete and was hashed as it was written. It is created
  * by write → fsync → rename → directory fsync. Files in `ingest/` belong to the running process or
- * are left over from a crash, and are deleted on open. Everything else (manifests, tags, layers)
- * can be verified against the blob names. The uncompressed tar of a layer also counts as a blob;
- * `layer-store.ts` reproduces it from the layer's files.
+ * are left over from a crash, and are deleted on open. Files in `downloads/` are the unverified
+ * beginnings of blobs, kept so that a download can resume. Everything else (manifests, tags,
+ * layers) can be verified against the blob names. The uncompressed tar of a layer also counts as a
+ * blob; `layer-store.ts` reproduces it from the layer's files.
  */
 import { createHash } from 'node:crypto'
-import { createReadStream } from 'node:fs'
+import { constants, createReadStream } from 'node:fs'
 import { mkdir, open, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import type { Hash } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { DiskReserve } from './disk-reserve.ts'
@@ -20,6 +22,7 @@ import { digestHex, digestFromHex, isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { syncPath } from '../../base/durable-file.ts'
 import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
+import { abortError } from '../single-flight.ts'
 import { writeAt } from './write-at.ts'
 
 /** Largest blob that is read into memory: manifests, indexes, configs (Docker's limit is 4 MiB). */
@@ -54,6 +57,9 @@ interface ContentComponents {
 export class ContentStore {
   readonly #blobsDirectory: string
   readonly #ingestDirectory: string
+  readonly #downloadsDirectory: string
+  /** The downloads in progress. Their promises never reject. */
+  readonly #downloads = new Map<Digest, Promise<unknown>>()
   readonly #random: Random
   readonly #reserve: DiskReserve
   readonly #layers: LayerTars | undefined
@@ -66,6 +72,7 @@ export class ContentStore {
     this.#reserve = new DiskReserve(directory)
     this.#blobsDirectory = `${directory}/blobs/sha256`
     this.#ingestDirectory = `${directory}/ingest`
+    this.#downloadsDirectory = `${directory}/downloads`
   }
 
   /** Opens the store and deletes partial files left by a crash. */
@@ -77,6 +84,7 @@ export class ContentStore {
     await rm(store.#ingestDirectory, { recursive: true, force: true })
     await mkdir(store.#ingestDirectory, { recursive: true, mode: 0o700 })
     await mkdir(store.#blobsDirectory, { recursive: true, mode: 0o700 })
+    await mkdir(store.#downloadsDirectory, { recursive: true, mode: 0o700 })
     for (const name of await readdir(store.#blobsDirectory)) {
       const digest = digestFromHex(name)
       if (!isDigest(digest)) continue
@@ -165,6 +173,57 @@ export class ContentStore {
     }
   }
 
+  /**
+   * Adds a blob by calling `complete` with the part that earlier downloads left, if any. `complete`
+   * must append the rest and verify the digest. If it fails, the part is kept for the next call.
+   * Downloads of the same blob take turns.
+   * @returns false if the store already had the blob
+   * @throws STORAGE_FULL, ABORTED, or any error from `complete`
+   */
+  async download(
+    digest: Digest,
+    signal: AbortSignal,
+    complete: (blob: StagedBlob) => Promise<void>,
+  ): Promise<boolean> {
+    for (let other; (other = this.#downloads.get(digest)) !== undefined;) {
+      await rejectOnAbort(signal, other).catch(() => {
+        throw abortError(`blob ${digest}`, signal)
+      })
+    }
+    if (this.has(digest)) return false
+    const running = this.#resume(digest, complete).finally(() => this.#downloads.delete(digest))
+    this.#downloads.set(digest, Promise.allSettled([running]))
+    await running
+    return true
+  }
+
+  /** Deletes the partial downloads that are no longer needed, and returns their total size. */
+  async collectDownloads(shouldKeep: (digest: Digest) => boolean): Promise<number> {
+    let sizeBytes = 0
+    for (const name of await readdir(this.#downloadsDirectory)) {
+      const digest = digestFromHex(name)
+      if (!isDigest(digest) || this.#downloads.has(digest)) continue
+      if (shouldKeep(digest) && !this.has(digest)) continue
+      const path = `${this.#downloadsDirectory}/${name}`
+      sizeBytes += (await stat(path)).size
+      await rm(path)
+    }
+    return sizeBytes
+  }
+
+  async #resume(digest: Digest, complete: (blob: StagedBlob) => Promise<void>): Promise<void> {
+    const path = `${this.#downloadsDirectory}/${digestHex(digest)}`
+    const blob = await StagedBlob.resume(path, this.#reserve).catch((error: unknown) => {
+      throw asStorageError(`blob ${digest}`, error)
+    })
+    try {
+      await complete(blob)
+      await this.commit(blob)
+    } finally {
+      await (blob.sizeBytes === 0 ? blob.discard() : blob.seal())
+    }
+  }
+
   /** Durably stores a small blob. @throws STORAGE_FULL */
   async add(bytes: Uint8Array): Promise<Digest> {
     const blob = await this.stage()
@@ -213,7 +272,7 @@ export class StagedBlob {
   readonly path: string
   readonly #handle: FileHandle
   readonly #reserve: DiskReserve
-  readonly #hash: Hash = createHash('sha256')
+  #hash: Hash = createHash('sha256')
   #sizeBytes = 0
   #digest: Digest | undefined
   #isOpen = true
@@ -222,6 +281,22 @@ export class StagedBlob {
     this.path = path
     this.#handle = handle
     this.#reserve = reserve
+  }
+
+  /** Opens the file at `path` to append to its content, and creates it if it is missing. */
+  static async resume(path: string, reserve: DiskReserve): Promise<StagedBlob> {
+    const handle = await open(path, constants.O_RDWR | constants.O_CREAT, 0o600)
+    const blob = new StagedBlob(path, handle, reserve)
+    try {
+      for await (const chunk of blob.read()) {
+        blob.#hash.update(chunk)
+        blob.#sizeBytes += chunk.length
+      }
+      return blob
+    } catch (error) {
+      await blob.discard()
+      throw error
+    }
   }
 
   get sizeBytes(): number {
@@ -245,6 +320,14 @@ export class StagedBlob {
     } catch (error) {
       throw asStorageError('blob', error)
     }
+  }
+
+  /** Empties the blob so that it can be written again. */
+  async clear(): Promise<void> {
+    this.#hash = createHash('sha256')
+    this.#digest = undefined
+    this.#sizeBytes = 0
+    await this.#handle.truncate(0)
   }
 
   /** Appends zeros as a hole, which uses no disk space. */

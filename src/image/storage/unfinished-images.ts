@@ -42,6 +42,19 @@ export class UnfinishedImages {
     await rm(this.#pathOf(digest), { force: true })
   }
 
+  /** Runs a fetch. If it fails, what it has fetched is kept for an hour from then. */
+  async during<T>(digest: Digest, fetch: () => Promise<T>): Promise<T> {
+    await this.begin(digest)
+    try {
+      const result = await fetch()
+      await this.end(digest)
+      return result
+    } catch (error) {
+      await this.begin(digest)
+      throw error
+    }
+  }
+
   /** Drops expired entries and returns the remaining images. */
   async list(): Promise<readonly Digest[]> {
     const since = this.#clock.monotonicMs() - RETENTION_MS

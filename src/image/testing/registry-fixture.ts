@@ -1,11 +1,14 @@
 /** Image stores with registry access, for tests. */
 import { systemClock } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
+import type { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageStore } from '../image-store.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { ImagePeers, TransferProgress } from '../ports.ts'
 import type { RegistrySettings } from '../registry/endpoints.ts'
+import { lazyTransport } from '../registry/transport/fetcher.ts'
 import { temporaryDirectory } from './image-fixtures.ts'
 
 interface StoreOptions {
@@ -13,23 +16,34 @@ interface StoreOptions {
   readonly peers?: ImagePeers
   readonly isOffline?: boolean
   readonly fetch?: ImageComponents['fetch']
+  readonly clock?: Clock
+  /** Stores with the same name share a directory, as a daemon does before and after a restart. */
+  readonly name?: string
 }
 
 /** Creates stores and closes them on disposal. */
 interface RegistryFixture extends AsyncDisposable {
+  /** The directory that contains the stores' directories. */
+  readonly path: string
   store(options?: StoreOptions): Promise<ImageStore>
 }
+
+/** Shared by all stores, because each transport loads the CA certificates. */
+const transport = lazyTransport(systemClock)
 
 export async function registryFixture(): Promise<RegistryFixture> {
   const directory = await temporaryDirectory()
   const stores: ImageStore[] = []
   let count = 0
   return {
-    async store({ registries = { mirrors: [], insecure: [] }, peers, fetch, isOffline } = {}) {
-      const system = { clock: systemClock, log: silentLogger, random: systemRandom }
+    path: directory.path,
+    async store(options = {}) {
+      const { registries = { mirrors: [], insecure: [] }, peers, fetch = transport } = options
+      const { clock = systemClock, name = `${count++}`, isOffline } = options
+      const system = { clock, log: silentLogger, random: systemRandom }
       const store = await ImageStore.open(
-        { ...system, peers, ...(fetch && { fetch }) },
-        { directory: `${directory.path}/${count++}`, registries, isOffline },
+        { ...system, peers, fetch },
+        { directory: `${directory.path}/${name}`, registries, isOffline },
       )
       stores.push(store)
       return store
@@ -57,4 +71,12 @@ export async function pull(
 /** Formats a progress message as Docker prints it. */
 export function formatProgress({ id, status }: TransferProgress): string {
   return id === undefined ? status : `${id}: ${status}`
+}
+
+/** Returns a progress handler that advances `clock` through every wait for a retry. */
+export function skipRetryWaits(clock: SimulatedClock): (step: TransferProgress) => void {
+  return ({ status }) => {
+    const seconds = /^Retrying in (\d+) second/.exec(status)?.[1]
+    if (seconds !== undefined) void clock.advance(Number(seconds) * 1_000)
+  }
 }

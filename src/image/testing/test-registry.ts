@@ -26,9 +26,8 @@ export class TestRegistry implements AsyncDisposable {
   authentication: Authentication | undefined
   intercept: Interceptor = () => false
   readonly #server: Server = createServer((request, response) => {
-    void this.#handle(request, response)
+    this.#handle(request, response).catch(() => response.destroy())
   })
-  readonly #uploads = new Map<string, Buffer>()
 
   static async start(): Promise<TestRegistry> {
     const registry = new TestRegistry()
@@ -151,27 +150,10 @@ export class TestRegistry implements AsyncDisposable {
         send(response, 201, '')
         return
       }
-      const id = `${this.#uploads.size}`
-      this.#uploads.set(id, Buffer.alloc(0))
-      send(response, 202, '', { location: `/v2/${path}/blobs/uploads/${id}?state=a` })
+      send(response, 202, '', { location: `/v2/${path}/blobs/uploads/0?state=a` })
       return
     }
-    const id = /uploads\/(\d+)/.exec(request.url ?? '')?.[1] ?? ''
-    if (request.method === 'GET') {
-      const last = Math.max(0, (this.#uploads.get(id)?.length ?? 0) - 1)
-      response.writeHead(204, { range: `0-${last}` }).end()
-      return
-    }
-    const content = Buffer.concat([
-      this.#uploads.get(id) ?? Buffer.alloc(0),
-      await readBody(request),
-    ])
-    this.#uploads.set(id, content)
-    const location = `/v2/${path}/blobs/uploads/${id}?state=b`
-    if (request.method === 'PATCH') {
-      send(response, 202, '', { location, range: `0-${content.length - 1}` })
-      return
-    }
+    const content = await readBody(request)
     const digest = sha256(content)
     const isValid = searchParams.get('digest') === digest
     if (isValid) this.blobs.set(digest, content)

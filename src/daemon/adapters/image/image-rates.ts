@@ -8,7 +8,7 @@ import type { Clock } from '../../../base/clock.ts'
 import { RateLimit } from '../../../base/rate-limit.ts'
 import { IMAGE_RATE_MIN, REGISTRY_NETWORK } from '../../options.ts'
 import type { NetworkRate } from '../../options.ts'
-import type { Fetcher } from '../../../image/registry/registry-client.ts'
+import type { Fetcher, HttpRequest } from '../../../image/registry/transport/fetcher.ts'
 
 /** Undefined means unlimited. */
 type Limit = RateLimit | undefined
@@ -68,7 +68,9 @@ export class ImageRates {
   /** Wraps `fetch` with the rate limit for registries. */
   throttle(fetch: Fetcher): Fetcher {
     const limit = this.#registryLimit
-    return limit === undefined ? fetch : (url, init) => throttledFetch(fetch, limit, { url, init })
+    return limit === undefined
+      ? fetch
+      : (url, request) => throttledFetch(fetch, limit, { url, request })
   }
 }
 
@@ -87,27 +89,18 @@ function family(address: string): 'ipv4' | 'ipv6' {
 async function throttledFetch(
   fetch: Fetcher,
   limit: RateLimit,
-  { url, init }: { readonly url: string; readonly init: RequestInit },
+  { url, request }: { readonly url: string; readonly request: HttpRequest },
 ): Promise<Response> {
-  const signal = init.signal ?? undefined
-  const response = await fetch(url, { ...init, ...throttledBody(limit, init) })
+  const { body, signal } = request
+  const response = await fetch(url, {
+    ...request,
+    ...(body && { body: limit.throttle(body, signal) }),
+  })
   if (response.body === null) return response
-  const throttled = new Response(
-    ReadableStream.from(limit.throttle(response.body, signal)),
-    response,
-  )
-  return Object.defineProperty(throttled, 'url', { value: response.url })
-}
-
-/**
- * Throttles an upload. Only blob chunks and manifests are sent as byte arrays; any other body is
- * too small to matter.
- */
-function throttledBody(limit: RateLimit, { body, headers, signal }: RequestInit): RequestInit {
-  if (!(body instanceof Uint8Array)) return {}
-  const length = { 'Content-Length': String(body.length) }
-  return {
-    body: ReadableStream.from(limit.throttle([body], signal ?? undefined)),
-    headers: { ...Object.fromEntries(new Headers(headers)), ...length },
-  }
+  const throttle = new TransformStream<Uint8Array, Uint8Array>({
+    async transform(chunk, controller) {
+      for await (const piece of limit.throttle([chunk], signal)) controller.enqueue(piece)
+    },
+  })
+  return new Response(response.body.pipeThrough(throttle), response)
 }

@@ -1,8 +1,11 @@
 /** Tests image transfer rates between real meshes, and which limit applies to which link. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { Readable } from 'node:stream'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { systemClock } from '../../../base/clock.ts'
+import { lazyTransport } from '../../../image/registry/transport/fetcher.ts'
 import type { NetworkRate } from '../../options.ts'
 import { connectAll, waitUntilConnected, loopbackMesh } from '../../../mesh/testing/swarm.ts'
 import type { Duplex, Mesh, PeerState } from '../../../mesh/ports.ts'
@@ -122,17 +125,21 @@ test('registry traffic has its own limit, and requests and responses arrive inta
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2/`
   const clock = new SimulatedClock()
   const rates = new ImageRates(clock, [rate('', Infinity), rate('registry', 50_000)])
-  const fetch = rates.throttle(globalThis.fetch)
+  const fetch = rates.throttle(lazyTransport(systemClock))
+  const base = {
+    registry: { host: '127.0.0.1', isInsecure: true },
+    signal: new AbortController().signal,
+  }
   const get = async (): Promise<number> => {
-    const response = await fetch(url, {})
-    t.deepEqual([response.status, response.url, response.headers.get('x-kind')], [206, url, 'blob'])
+    const response = await fetch(url, { ...base, method: 'GET', headers: {} })
+    t.deepEqual([response.status, response.headers.get('x-kind')], [206, 'blob'])
     return countBytes(response.body ?? [])
   }
   const [bytes, elapsedMs] = await timed(clock, get())
   t.is(bytes, 100_000)
   t.true(elapsedMs > 1_600, `${elapsedMs} ms for 100 kB`)
-  const body = new Uint8Array(100_000)
-  const put = fetch(url, { method: 'PUT', body, duplex: 'half', headers: { 'x-a': '1' } })
+  const body = Readable.from([new Uint8Array(100_000)])
+  const put = fetch(url, { ...base, method: 'PUT', body, headers: { 'Content-Length': '100000' } })
   const [putResponse, putMs] = await timed(clock, put)
   t.is(putResponse.status, 204)
   t.true(putMs > 1_600, `${putMs} ms for 100 kB`)

@@ -1,0 +1,121 @@
+/**
+ * The certificates for TLS connections: the authorities that Node and the system trust, and the
+ * files in `certs.d/HOST[:PORT]/`. As in Docker, `*.crt` are CA certificates, and each `NAME.cert`
+ * is a client certificate with its key in `NAME.key`. The files are read for every request, so a
+ * change needs no restart.
+ */
+import { X509Certificate, createPrivateKey } from 'node:crypto'
+import { readFile, readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { createSecureContext, getCACertificates } from 'node:tls'
+import type { SecureContext } from 'node:tls'
+import { BoundedMap } from '../../../base/bounded-map.ts'
+import { SwarmError, errorText } from '../../../base/errors.ts'
+import { systemErrorCode } from '../../../base/storage-error.ts'
+import { sha256 } from '../../oci/digest.ts'
+
+/** Each context holds a copy of the system's authorities. The oldest one is dropped first. */
+const CONTEXTS_MAX = 8
+const PEM_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
+
+export interface TlsSettings {
+  /** Changes whenever the content of the files does. */
+  readonly id: string
+  readonly context: SecureContext
+}
+
+export class Certificates {
+  readonly #directory: string
+  readonly #contexts = new BoundedMap<string, SecureContext>(CONTEXTS_MAX)
+
+  constructor(directory: string) {
+    this.#directory = directory
+  }
+
+  /**
+   * Combines the authorities of all `hosts` with the first client certificate that one of them has.
+   * @throws UNAVAILABLE if a file is unreadable, malformed or unpaired
+   */
+  async settingsFor(hosts: readonly string[]): Promise<TlsSettings> {
+    const files = new Map<string, string>()
+    for (const host of new Set(hosts)) {
+      for (const path of await listFiles(join(this.#directory, host))) {
+        files.set(path, await readFile(path, 'utf8').catch(unreadable(path)))
+      }
+    }
+    const id = sha256(Buffer.from(JSON.stringify([...files])))
+    const context = this.#contexts.get(id) ?? createContext(files)
+    this.#contexts.set(id, context)
+    return { id, context }
+  }
+}
+
+async function listFiles(directory: string): Promise<readonly string[]> {
+  const names = await readdir(directory).catch((error: unknown) => {
+    // As in Docker, an unprivileged daemon may be unable to look into /etc/docker at all.
+    const isAbsent = ['ENOENT', 'ENOTDIR', 'EACCES'].includes(systemErrorCode(error) ?? '')
+    return isAbsent ? [] : unreadable(directory)(error)
+  })
+  return names
+    .filter((name) => /\.(crt|cert|key)$/.test(name))
+    .toSorted()
+    .map((name) => join(directory, name))
+}
+
+function createContext(files: ReadonlyMap<string, string>): SecureContext {
+  const withSuffix = (suffix: string): [string, string][] =>
+    [...files].filter(([path]) => path.endsWith(suffix))
+  for (const [path] of withSuffix('.key')) {
+    const certificate = path.replace(/key$/, 'cert')
+    if (files.has(certificate)) continue
+    throw fileError(path, `has no client certificate; put it in ${certificate}`)
+  }
+  const [client] = withSuffix('.cert').map(([path, text]) => readKeyPair(path, text, files))
+  const own = withSuffix('.crt').flatMap(([path, text]) => parseCertificates(path, text))
+  // The defaults are Node's bundled authorities and NODE_EXTRA_CA_CERTS.
+  const ca = new Set([...getCACertificates('default'), ...getCACertificates('system'), ...own])
+  return createSecureContext({ ca: [...ca], ...client })
+}
+
+function readKeyPair(
+  path: string,
+  text: string,
+  files: ReadonlyMap<string, string>,
+): { readonly cert: string; readonly key: string } {
+  const keyPath = path.replace(/cert$/, 'key')
+  const key = files.get(keyPath)
+  if (key === undefined) {
+    const advice = `put it in ${keyPath}, or use the extension .crt for a CA certificate`
+    throw fileError(path, `is a client certificate without a key; ${advice}`)
+  }
+  const pair = { cert: parseCertificates(path, text).join('\n'), key }
+  try {
+    if (new X509Certificate(pair.cert).checkPrivateKey(createPrivateKey(key))) return pair
+  } catch (error) {
+    throw fileError(keyPath, `is not an unencrypted private key in PEM format: ${errorText(error)}`)
+  }
+  throw fileError(keyPath, `is not the key of ${path}`)
+}
+
+function parseCertificates(path: string, text: string): readonly string[] {
+  const blocks = text.match(PEM_CERTIFICATE)
+  if (blocks === null) {
+    const advice = 'convert a DER file with: openssl x509 -inform der -in FILE'
+    throw fileError(path, `contains no certificate in PEM format; ${advice}`)
+  }
+  try {
+    return blocks.map((block) => new X509Certificate(block).toString())
+  } catch (error) {
+    throw fileError(path, `contains a damaged certificate: ${errorText(error)}`)
+  }
+}
+
+function unreadable(path: string): (error: unknown) => never {
+  return (error) => {
+    throw fileError(path, `cannot be read: ${systemErrorCode(error) ?? errorText(error)}`)
+  }
+}
+
+function fileError(path: string, problem: string): SwarmError {
+  return new SwarmError('UNAVAILABLE', `${path} ${problem}`)
+}

@@ -1,0 +1,34 @@
+/** The interface between the registry client and HTTP. */
+import type { Clock } from '../../../base/clock.ts'
+
+export interface HttpRequest {
+  readonly method: string
+  /** A request with a body must include `Content-Length`. */
+  readonly headers: Readonly<Record<string, string>>
+  readonly body?: AsyncIterable<Uint8Array>
+  /**
+   * The registry on whose behalf the request is sent. Its TLS settings also apply to its token
+   * server and to the hosts that it redirects to.
+   */
+  readonly registry: { readonly host: string; readonly isInsecure: boolean }
+  readonly signal: AbortSignal
+}
+
+/** Sends one request, without following redirects. */
+export type Fetcher = (url: string, request: HttpRequest) => Promise<Response>
+
+/** Returns the real transport, whose code and CA certificates are loaded by the first request. */
+export function lazyTransport(clock: Clock): Fetcher {
+  let loading: Promise<Fetcher> | undefined
+  return async (url, request) => {
+    loading ??= import('./http-transport.ts').then(({ httpTransport }) =>
+      httpTransport(clock, { environment: process.env, certsDirectory: CERTS_DIRECTORY }),
+    )
+    return await (
+      await loading
+    )(url, request)
+  }
+}
+
+/** The directory from which dockerd reads per-registry certificates. */
+export const CERTS_DIRECTORY = '/etc/docker/certs.d'

@@ -1,0 +1,240 @@
+/**
+ * HTTP/1.1 for registries, on `node:http`. Unlike `fetch`, it supports proxies, TLS settings for
+ * each host, and every port. It has no timeouts of its own; callers abort the signal.
+ */
+import { lookup } from 'node:dns/promises'
+import { once } from 'node:events'
+import { Agent, request as httpRequest } from 'node:http'
+import type { ClientRequest, ClientRequestArgs, IncomingMessage } from 'node:http'
+import { isIP } from 'node:net'
+import type { Socket } from 'node:net'
+import { Readable } from 'node:stream'
+import { connect as connectTls } from 'node:tls'
+import type { ConnectionOptions } from 'node:tls'
+import { callbackify } from 'node:util'
+import type { Clock } from '../../../base/clock.ts'
+import { rejectOnAbort } from '../../../base/deadline.ts'
+import { isSwarmError } from '../../../base/errors.ts'
+import { Certificates } from './certificates.ts'
+import { dial } from './dial.ts'
+import type { Fetcher, HttpRequest } from './fetcher.ts'
+import { bareHostname, portOf } from './hosts.ts'
+import { ProxyError } from './proxy-error.ts'
+import { proxyFor } from './proxy.ts'
+import type { Environment, Proxy } from './proxy.ts'
+
+/** How long an idle connection is kept. Reuse saves two round trips per request. */
+const IDLE_TIMEOUT_MS = 10_000
+const DEFAULT_HEADERS = { 'User-Agent': 'skein', 'Accept-Encoding': 'identity' }
+const STATUSES_WITHOUT_BODY = new Set([204, 205, 304])
+
+interface TransportOptions {
+  readonly environment: Environment
+  readonly certsDirectory: string
+}
+
+/** How to reach a server. */
+interface Route {
+  readonly url: URL
+  readonly proxy: Proxy | undefined
+  /** Undefined for plain HTTP. */
+  readonly tls: ConnectionOptions | undefined
+}
+
+interface PoolOptions extends ClientRequestArgs {
+  /** Requests with the same key may share a connection. */
+  readonly poolKey: string
+  readonly open: () => Promise<Socket>
+}
+
+/** Pools connections that the requests themselves know how to open. */
+class ConnectionPool extends Agent {
+  override getName({ poolKey }: PoolOptions): string {
+    return poolKey
+  }
+
+  override createConnection(
+    { open }: PoolOptions,
+    done?: (error: Error | null, socket: Socket) => void,
+  ): undefined {
+    if (done !== undefined) callbackify(open)(done)
+  }
+}
+
+export function httpTransport(clock: Clock, options: TransportOptions): Fetcher {
+  const transport = new HttpTransport(clock, options)
+  return (url, request) => transport.fetch(new URL(url), request)
+}
+
+class HttpTransport {
+  readonly #clock: Clock
+  readonly #environment: Environment
+  readonly #certificates: Certificates
+  readonly #pool = new ConnectionPool({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+
+  constructor(clock: Clock, { environment, certsDirectory }: TransportOptions) {
+    this.#clock = clock
+    this.#environment = environment
+    this.#certificates = new Certificates(certsDirectory)
+  }
+
+  async fetch(url: URL, request: HttpRequest): Promise<Response> {
+    const { method, headers, registry, signal } = request
+    const proxy = proxyFor(url, this.#environment)
+    const settings =
+      url.protocol === 'https:'
+        ? await this.#certificates.settingsFor([url.host, registry.host])
+        : undefined
+    const tls = settings && {
+      secureContext: settings.context,
+      rejectUnauthorized: !registry.isInsecure,
+    }
+    // A proxy forwards plain HTTP itself, and tunnels HTTPS.
+    const forwarder = tls === undefined ? proxy : undefined
+    const options: PoolOptions = {
+      agent: this.#pool,
+      poolKey: [url.origin, settings?.id, registry.isInsecure].join(' '),
+      open: () => this.#open({ url, proxy, tls }, signal),
+      method,
+      path: `${forwarder ? url.origin : ''}${url.pathname}${url.search}`,
+      headers: { Host: url.host, ...DEFAULT_HEADERS, ...headers, ...forwarder?.headers },
+    }
+    const message = await exchange(httpRequest(options), request)
+    if (forwarder !== undefined && message.statusCode === 407) {
+      message.destroy()
+      throw new ProxyError(forwarder, { status: message.statusCode })
+    }
+    return toResponse(message, method)
+  }
+
+  async #open({ url, proxy, tls }: Route, signal: AbortSignal): Promise<Socket> {
+    const socket = await (proxy === undefined
+      ? this.#dial(url, signal)
+      : this.#openProxied(url, proxy, signal))
+    return tls === undefined ? socket : await startTls(socket, url, tls, signal)
+  }
+
+  async #dial(url: URL, signal: AbortSignal): Promise<Socket> {
+    const addresses = await rejectOnAbort(signal, lookup(bareHostname(url), { all: true }))
+    const socket = await dial(this.#clock, { addresses, port: portOf(url) }, signal)
+    return socket.setNoDelay()
+  }
+
+  async #openProxied(target: URL, proxy: Proxy, signal: AbortSignal): Promise<Socket> {
+    const { url } = proxy
+    try {
+      const settings =
+        url.protocol === 'https:' ? await this.#certificates.settingsFor([url.host]) : undefined
+      const tls = settings && { secureContext: settings.context }
+      const socket = await this.#open({ url, proxy: undefined, tls }, signal)
+      return target.protocol === 'https:' ? await tunnel(socket, target, proxy, signal) : socket
+    } catch (error) {
+      throw error instanceof ProxyError || isSwarmError(error)
+        ? error
+        : new ProxyError(proxy, { cause: error })
+    }
+  }
+}
+
+async function startTls(
+  socket: Socket,
+  url: URL,
+  options: ConnectionOptions,
+  signal: AbortSignal,
+): Promise<Socket> {
+  const host = bareHostname(url)
+  const secure = connectTls({ ...options, socket, host, ...(!isIP(host) && { servername: host }) })
+  try {
+    await once(secure, 'secureConnect', { signal })
+    return secure
+  } catch (error) {
+    secure.on('error', () => undefined).destroy()
+    throw error
+  }
+}
+
+/** Asks the proxy at the other end of `socket` to connect it to `target`. */
+async function tunnel(
+  socket: Socket,
+  target: URL,
+  proxy: Proxy,
+  signal: AbortSignal,
+): Promise<Socket> {
+  const authority = `${target.hostname}:${portOf(target)}`
+  const request = httpRequest({
+    createConnection: () => socket,
+    method: 'CONNECT',
+    path: authority,
+    headers: { Host: authority, Connection: 'keep-alive', ...DEFAULT_HEADERS, ...proxy.headers },
+  })
+  try {
+    const [response] = (await once(request.end(), 'connect', { signal })) as [IncomingMessage]
+    const { statusCode: status = 0 } = response
+    if (status < 200 || status > 299) throw new ProxyError(proxy, { status })
+    return socket
+  } catch (error) {
+    request.on('error', () => undefined)
+    socket.destroy()
+    throw error
+  }
+}
+
+/** Sends the request and waits for the response's headers, which may precede the body's end. */
+function exchange(
+  outgoing: ClientRequest,
+  { body, signal }: HttpRequest,
+): Promise<IncomingMessage> {
+  return new Promise((resolve, reject) => {
+    const source = Readable.from(body ?? [], { objectMode: false })
+    let incoming: IncomingMessage | undefined
+    const fail = (error: Error): void => {
+      reject(error)
+      incoming?.destroy(error)
+      outgoing.destroy(error)
+    }
+    const onAbort = (): void => fail(signal.reason as Error)
+    signal.addEventListener('abort', onAbort, { once: true })
+    outgoing.on('error', reject).once('close', () => {
+      signal.removeEventListener('abort', onAbort)
+      source.destroy()
+    })
+    outgoing.once('response', (message) => {
+      incoming = message
+      // A server that answers early does not want the rest of the body.
+      message.once('end', () => outgoing.writableEnded || outgoing.destroy())
+      resolve(message)
+    })
+    if (signal.aborted) onAbort()
+    else if (body === undefined) outgoing.end()
+    else source.on('error', fail).pipe(outgoing)
+  })
+}
+
+function toResponse(message: IncomingMessage, method: string): Response {
+  const { statusCode: status = 0, headersDistinct } = message
+  if (status < 200 || status > 599) {
+    message.destroy()
+    throw new Error(`invalid HTTP status ${status}`)
+  }
+  const headers = Object.entries(headersDistinct).flatMap(([name, values = []]) =>
+    values.map((value): [string, string] => [name, value]),
+  )
+  if (method === 'HEAD' || STATUSES_WITHOUT_BODY.has(status)) {
+    message.resume()
+    return new Response(null, { status, headers })
+  }
+  const chunks = message[Symbol.asyncIterator]()
+  const body = new ReadableStream<Uint8Array>({
+    async pull(controller) {
+      const next = await chunks.next()
+      if (next.done === true) controller.close()
+      else controller.enqueue(next.value as Uint8Array)
+    },
+    cancel() {
+      // Draining a response that has fully arrived keeps its connection reusable.
+      if (message.complete) message.read()
+      else message.destroy()
+    },
+  })
+  return new Response(body, { status, headers })
+}
