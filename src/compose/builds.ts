@@ -11,7 +11,7 @@ import type { LoadedStack, Stack } from './load.ts'
 import { extraHosts } from './service-schema.ts'
 import { absolutePath, contextPath } from './specs/resolve-content.ts'
 
-/** How to build the image of one service. */
+/** The build of one service's image. */
 export interface ServiceBuild {
   readonly service: string
   /** The name under which the service is deployed. */

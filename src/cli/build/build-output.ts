@@ -9,6 +9,8 @@ import type { Console } from '../parser/command.ts'
 
 /** How much of a quiet build's output is kept, in characters. Older output is dropped. */
 const WITHHELD_LENGTH_MAX = 64 * 1024
+/** Marks the daemon's warnings, which a quiet build prints too. */
+const WARNING_PREFIX = '[Warning] '
 /** The amount of context that is sent between two updates of the progress line. */
 const REDRAW_BYTES = 500_000
 
@@ -26,7 +28,8 @@ export class BuildOutput {
 
   constructor(console: Console, options: { readonly quiet: boolean }) {
     const withhold = (text: string): void => {
-      this.#withheld = (this.#withheld + text).slice(-WITHHELD_LENGTH_MAX)
+      if (text.startsWith(WARNING_PREFIX)) console.writeError(text)
+      else this.#withheld = (this.#withheld + text).slice(-WITHHELD_LENGTH_MAX)
     }
     this.#device = console
     this.#console = options.quiet ? { ...console, isTerminal: false, write: withhold } : console

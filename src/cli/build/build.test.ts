@@ -318,6 +318,13 @@ test('a failed build exits with 1, and its output cannot control the terminal', 
   t.true(quiet.err.endsWith('\nred\n50%\\u0008\nno\\u0007\n'), quiet.err)
 })
 
+test('a quiet build still prints the warnings of the daemon', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  daemon.answer({ stream: 'STEP 1/1\n' }, { stream: '[Warning] odd\n' }, { aux: { ID: 'id' } })
+  const result = await daemon.skein(['build', '-q', folder(t, { Dockerfile: '' })])
+  t.deepEqual(result, { exitCode: 0, out: 'id\n', err: '[Warning] odd\n' })
+})
+
 test('a build that ends in the middle of the upload says why', async (t) => {
   const daemon = await TestDaemon.start(t)
   const directory = folder(t, { Dockerfile: '', large: '' })
