@@ -35,6 +35,13 @@ export class Daemon {
     this.client = new EngineClient(socketPath)
   }
 
+  /** @throws if the daemon has not been started */
+  get pid(): number {
+    const pid = this.#child?.pid
+    if (pid === undefined) throw new Error(`${this.#command.file}: not running`)
+    return pid
+  }
+
   /** Duration of the most recent startup. */
   get startupMs(): number {
     return this.#startupMs

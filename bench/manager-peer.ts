@@ -28,6 +28,7 @@ export async function startManager(options: ManagerOptions): Promise<Peer> {
     name,
     directory,
     client: daemon.client,
+    pid: () => daemon.pid,
     startupMs: () => daemon.startupMs,
     async restart() {
       await daemon.stop()

@@ -9,6 +9,8 @@ export interface Peer {
   /** Contains all of the peer's files. This path appears in the command lines of its processes. */
   readonly directory: string
   readonly client: EngineClient
+  /** The process ID of the daemon. */
+  readonly pid: () => number
   /** Time from the daemon's most recent start until its API responded. */
   readonly startupMs: () => number
   /** Stops the daemon, waits for it to exit, and starts it again with the same data. */
