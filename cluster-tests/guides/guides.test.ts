@@ -1,5 +1,5 @@
 /**
- * Follows the first two guides as a reader would. Each machine is a network namespace with the
+ * Follows the introductory guides as a reader would. Each machine is a network namespace with the
  * address that the guides give it and its own working directory, and each command from the Markdown
  * runs there in a shell. The only edit is the join token, which the reader pastes in place of TOKEN.
  *
@@ -11,6 +11,7 @@ import { basename, join } from 'node:path'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { Daemon, ROOT, SKEIN, api, run } from '../../scripts/daemon-process.ts'
 import { TestHosts } from '../harness/hosts.ts'
+import { installFakeSsh } from '../harness/ssh.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { NODES, WORKSTATION, readGuide } from './guide.ts'
 
@@ -21,8 +22,10 @@ type Substitute = (cluster: GuideCluster, machine: string, match: RegExpExecArra
 /** Every command that does not run as typed, and its replacement. */
 const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   // The test machine already has these packages.
-  [/^sudo apt install [a-z0-9 -]+$/, 'skip'],
+  [/^(?:sudo )?apt install [a-z0-9 -]+$/, 'skip'],
   [/^apt update$/, 'skip'],
+  // The namespaces cannot reach Docker Hub.
+  [/ BASE=busybox /, 'skip'],
   // The namespaces have no firewall.
   [/^(?:for i in sk\+ sv\+; do )?ufw /, 'skip'],
   // An empty file takes the place of the package.
@@ -63,10 +66,10 @@ class GuideCluster extends TestSwarm {
       })
     })
     for (const machine of MACHINES) mkdirSync(this.#home(machine), { recursive: true })
-    for (const name of ['node_modules', 'scripts']) {
+    for (const name of ['examples', 'node_modules', 'scripts']) {
       symlinkSync(join(ROOT, name), join(this.#home(WORKSTATION), name))
     }
-    mkdirSync(join(this.directory, 'bin'))
+    installFakeSsh(join(this.directory, 'bin'), this.daemon('node1'))
     symlinkSync(SKEIN, join(this.directory, 'bin/skein'))
   }
 
@@ -126,7 +129,7 @@ class GuideCluster extends TestSwarm {
    */
   #environment(machine: string): Record<string, string> {
     const common = { no_proxy: '*', PATH: `${this.directory}/bin:${process.env['PATH'] ?? ''}` }
-    if (machine === WORKSTATION) return common
+    if (machine === WORKSTATION) return { ...common, XDG_CONFIG_HOME: this.#home(machine) }
     const { socket, dataDirectory } = this.daemon(machine)
     return { ...common, SKEIN_HOST: `unix://${socket}`, SKEIN_DATA_DIR: dataDirectory }
   }
@@ -146,7 +149,9 @@ class GuideCluster extends TestSwarm {
   }
 }
 
-const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox').serial
+const PREREQUISITES = ['root', 'namespaces', 'nftables', 'overlays', 'busybox'] as const
+const guideTest = testRequiring(...PREREQUISITES).serial
+const buildGuideTest = testRequiring(...PREREQUISITES, 'buildah').serial
 
 guideTest('the commands of the first two guides work as typed', async (t) => {
   using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
@@ -167,4 +172,18 @@ guideTest('the commands of the first two guides work as typed', async (t) => {
   const history = cluster.outputs('history.txt').at(-1) ?? ''
   t.regex(history, /replica \w+ on node\d/)
   t.notRegex(history, /web is down/)
+})
+
+buildGuideTest('the commands of the build guide work as typed (long)', async (t) => {
+  using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
+  await using cluster = new GuideCluster(hosts)
+
+  await cluster.follow('first-swarm.md')
+  await cluster.follow('build-and-deploy.md')
+  t.deepEqual(
+    cluster.outputs(':8000/').map((answer) => answer.replace(/ on \w+\n$/, '')),
+    ['Hello from version 1', 'Ahoy from version 1', 'Hello from version 1', 'Ahoy from version 2'],
+  )
+  t.regex(cluster.outputs('system df')[0] ?? '', /^Build Cache +[1-9]/m)
+  t.regex(cluster.outputs('builder prune')[0] ?? '', /^Total reclaimed space: [1-9]/m)
 })

@@ -30,6 +30,7 @@ const PROBES = {
   docker: () => commandError('docker', '--version'),
   'docker-compose': () => commandError('docker-compose', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
+  buildah: () => commandError('buildah', '--version'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),
   ps: () => commandError('ps', '--version'),

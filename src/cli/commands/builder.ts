@@ -12,7 +12,12 @@ export const prune: Command = {
   minimum: 0,
   maximum: 0,
   flags: [
-    { name: 'all', short: 'a', kind: 'boolean', help: 'Remove the whole cache (Skein always does)' },
+    {
+      name: 'all',
+      short: 'a',
+      kind: 'boolean',
+      help: 'Remove the whole cache (Skein always does)',
+    },
     ...PRUNE_FLAGS,
   ],
   async run({ client, console }, args) {
