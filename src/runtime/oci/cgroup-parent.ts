@@ -16,7 +16,7 @@ import { isSlice, scopeCgroup, sliceCgroup, sliceOf } from '../shared/task-scope
 const CGROUP_ROOT = '/sys/fs/cgroup'
 /** Parent cgroup of containers that have no systemd scope. */
 const DEFAULT_PARENT = '/skein'
-/** The file in a container's directory that lists the directories to remove, one on each line. */
+/** The file in a container's directory that lists the directories to remove, one per line. */
 const RECORD_FILE = 'cgroup-parents'
 
 /**
@@ -70,7 +70,7 @@ function ancestors(path: string): readonly string[] {
   return parent === '/' ? [] : [parent, ...ancestors(parent)]
 }
 
-/** Returns the parents that `directory` and the containers beside it have recorded. */
+/** Returns the parents that `directory` and the other containers have recorded. */
 function recordedByAll(directory: string): ReadonlySet<string> {
   const containers = dirname(directory)
   return new Set(readdirSync(containers).flatMap((id) => readRecord(join(containers, id))))
