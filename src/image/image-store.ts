@@ -120,7 +120,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     components: ImageComponents,
     parts: ImageStorage,
     opened: { readonly pending: PendingBlobs; readonly unfinished: UnfinishedImages },
-    { directory, registries, ...options }: ImageOptions,
+    { directory, registries, isOffline }: ImageOptions,
   ) {
     const { peers, clock, log, names = NO_SWARM_NAMES, access = OPEN_ACCESS } = components
     this.#log = log
@@ -131,7 +131,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#names = names
     const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
     this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
-    const { fetch = lazyTransport(clock), pullRules = NO_PULL_RULES } = components
+    const { fetch = lazyTransport(clock), pullRules: rules = NO_PULL_RULES } = components
     this.#registries = registries && new Registries({ ...parts, clock, log, fetch }, registries)
     const wanted = requiredWithDigests(components.wanted, this.#lookup)
     this.#retention = new Retention({ clock, log, tags: parts.tags, local, wanted, directory })
@@ -143,7 +143,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       unfinished: opened.unfinished,
       onCollection: () => this.#preparer.clearCache(),
     })
-    this.pullPolicy = new PullPolicy({ tags: parts.tags, rules: pullRules }, options)
+    this.pullPolicy = new PullPolicy({ tags: parts.tags, rules }, { registries, isOffline })
     this.fetches = transfer?.fetches
     this.#preparer = new ImagePreparer({
       ...common,
