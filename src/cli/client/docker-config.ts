@@ -51,7 +51,7 @@ export function readConfig(path: string, purpose: 'lookup' | 'update'): DockerCo
   try {
     config = JSON.parse(decodeSource(bytes, path).trim() || '{}')
   } catch {
-    // The parser's message quotes the text around the mistake, which may be a password.
+    // The parser's message quotes the content around the mistake, which may be a password.
     throw new CommandError(`${path}: invalid JSON; repair or remove the file`)
   }
   if (isObject(config) && isObject(config['auths'] ?? {})) return config

@@ -103,7 +103,7 @@ async function startAttached({ client }: CommandContext, args: Arguments): Promi
 }
 
 /**
- * Acts on several containers at once, so that their grace periods overlap, and reports the results
+ * Acts on the containers concurrently, so that their grace periods overlap, and reports the results
  * in the order of `names`. Resolves to the exit code.
  */
 function runConcurrently(

@@ -79,7 +79,7 @@ async function withIdFile(
   }
 }
 
-/** The API has no error codes for these failures, so Docker's clients also go by the text. */
+/** The API has no error codes for these failures, so Docker's clients also match the message. */
 function startExitCode(message: string): number {
   if (/executable file not found|no such file or directory/.test(message)) return EXIT_NOT_FOUND
   return /permission denied|is a directory/.test(message) ? EXIT_NOT_EXECUTABLE : EXIT_NOT_RUN
@@ -89,7 +89,7 @@ function daemonError({ message }: ApiError, exitCode: number): CommandError {
   return new CommandError(`skein: Error response from daemon: ${message}`, { exitCode })
 }
 
-/** Gives the CLI's own failures an exit code that scripts can tell from a container's usual 1. */
+/** Gives the CLI's own failures an exit code that scripts can distinguish from the usual 1. */
 function withRunExitCode(error: unknown): unknown {
   if (error instanceof ApiError) return daemonError(error, EXIT_NOT_RUN)
   const options = { exitCode: EXIT_NOT_RUN }

@@ -43,7 +43,7 @@ export const events: Command = {
   },
 }
 
-/** Reports a syntax error at once, because the first event may be hours away. */
+/** Reports a syntax error immediately, because the first event may be hours away. */
 function checkTemplate(format: string): void {
   try {
     // Parses the template without running it.
