@@ -171,13 +171,15 @@ test('a copy keeps links and modes, but not setuid bits or devices', async (t) =
   const directory = temporaryDirectory(t)
   const skipped = await extract(directory, [
     APP,
+    { path: 'app/bin/', type: 'directory', mode: 0o555, modifiedSeconds: 60 },
     { path: 'app/sü', mode: 0o4750 },
     { path: 'app/hard', type: 'hardlink', linkPath: 'app/sü' },
     { path: 'app/soft', type: 'symlink', linkPath: '/etc/app' },
     { path: 'app/null', type: 'characterDevice', major: 1, minor: 3 },
   ])
   t.deepEqual(skipped, ['null'])
-  t.deepEqual(fs.readdirSync(join(directory, 'out')), ['hard', 'soft', 'sü'])
+  t.deepEqual(fs.readdirSync(join(directory, 'out')), ['bin', 'hard', 'soft', 'sü'])
+  t.like(fs.statSync(join(directory, 'out/bin')), { mode: 0o40555, mtimeMs: 60_000 })
   t.like(fs.statSync(join(directory, 'out/hard')), { mode: 0o100750, nlink: 2, size: 6 })
   t.is(fs.readlinkSync(join(directory, 'out/soft')), '/etc/app')
 })

@@ -93,9 +93,10 @@ class Extraction implements AsyncDisposable {
     // An existing destination keeps its own mode and owner.
     if (name !== CONTENTS) await this.#create(writer, { ...entry, path: name })
     if (!isDirectory) return
-    const copy = await parent.open(name)
+    await using copy = await parent.open(name)
     if (copy === undefined) throw new CommandError(`${target.name} was replaced during the copy`)
-    this.#addWriter(copy)
+    // Reopen it as a root, so that the writer's paths are relative to the copy.
+    this.#addWriter(await Directory.openRoot(`${copy.calls.descriptors}/${copy.descriptor}`))
     this.#prefix = entry.path.replace(/\/*$/, '/')
   }
 

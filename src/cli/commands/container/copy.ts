@@ -166,7 +166,7 @@ async function findContainerDestination(
 function toLocalFileError(error: unknown, subject: string): unknown {
   const { errno, path = '' } = error as NodeJS.ErrnoException
   if (errno === undefined) return error
-  const name = basename(path)
+  const name = basename(path.replace(/^\/proc\/self\/fd\/\d+/, ''))
   const detail = name === '' || name === '.' || subject.endsWith(name) ? '' : `${name}: `
   return new CommandError(`${subject}: ${detail}${getSystemErrorMessage(errno)}`)
 }
