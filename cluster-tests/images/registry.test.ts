@@ -40,7 +40,7 @@ testRequiring('docker', 'docker-registry').serial(
     await ok(first, 'load', '--input', output)
     const anonymous = await docker(first, 'push', IMAGE)
     t.is(anonymous.code, 1)
-    t.regex(anonymous.stderr, /denied access.*; log in with: docker login 127\.97\.0\.9:5000/)
+    t.regex(anonymous.stderr, /denied access.*; log in with: skein login 127\.97\.0\.9:5000/)
     const login = ['login', '--username', USER, HOST, '--password']
     t.is((await docker(first, ...login, 'guess')).code, 1)
     t.regex(await ok(first, ...login, PASSWORD), /Login Succeeded/)

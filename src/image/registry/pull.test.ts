@@ -101,7 +101,7 @@ for (const type of ['basic', 'token'] as const) {
     const anonymous = await rejectionOf(pull(store, name))
     t.is(anonymous.code, 'PERMISSION_DENIED')
     t.true(
-      anonymous.message.endsWith(`log in with: docker login ${registry.host}`),
+      anonymous.message.endsWith(`log in with: skein login ${registry.host} (or docker login)`),
       anonymous.message,
     )
     const forService = await rejectionOf(store.ensure(name))

@@ -44,8 +44,8 @@ export function responseError(
   const suffix = detail === '' ? '' : ` (${detail})`
   const prefix = `${subject}: ${host}`
   if (status === 401 || status === 403) {
-    const login = host === HUB_HOST ? 'docker login' : `docker login ${host}`
-    const message = `${prefix} denied access${suffix}; log in with: ${login}`
+    const login = host === HUB_HOST ? 'skein login' : `skein login ${host}`
+    const message = `${prefix} denied access${suffix}; log in with: ${login} (or docker login)`
     return new SwarmError('PERMISSION_DENIED', message)
   }
   if (status === 404) {
