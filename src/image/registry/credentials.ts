@@ -43,7 +43,7 @@ interface AuthenticatorOptions {
 export class Authenticator {
   readonly #clock: Clock
   readonly #options: AuthenticatorOptions
-  /** The last Bearer challenge, with the scopes of all earlier ones. */
+  /** The last Bearer challenge that yielded a token, with the scopes of the earlier ones. */
   #bearer: BearerChallenge | undefined
   #current: { readonly header: string; readonly renewAtMs: number } | undefined
 
@@ -55,7 +55,7 @@ export class Authenticator {
   /** Returns the `Authorization` header for a new request, renewing the token if it is due. */
   async authorization(client: TokenClient): Promise<string | undefined> {
     const isDue = this.#clock.monotonicMs() >= (this.#current?.renewAtMs ?? Infinity)
-    return isDue ? await this.#fetchToken(client) : this.#current?.header
+    return isDue ? await this.#fetchToken(this.#bearer, client) : this.#current?.header
   }
 
   /** Returns the header with which to repeat a request, or undefined if there is none. */
@@ -66,25 +66,30 @@ export class Authenticator {
       // Concurrent requests share the token, so it must cover all of their scopes.
       const named = challenge.scopes.length > 0 ? challenge.scopes : defaultScopes
       const scopes = new Set([...(this.#bearer?.scopes ?? []), ...named])
-      this.#bearer = { ...challenge, scopes: [...scopes] }
-    } else if (credentials !== undefined && hasPassword(credentials)) {
+      return await this.#fetchToken({ ...challenge, scopes: [...scopes] }, client)
+    }
+    if (credentials !== undefined && hasPassword(credentials)) {
       return this.#keep(basicAuthorization(credentials))
     }
     // Harbor rejects an expired token with a Basic challenge, which calls for a new token too.
-    return await this.#fetchToken(client)
+    return await this.#fetchToken(this.#bearer, client)
   }
 
-  async #fetchToken(client: TokenClient): Promise<string | undefined> {
-    if (this.#bearer === undefined) return undefined
+  async #fetchToken(
+    bearer: BearerChallenge | undefined,
+    client: TokenClient,
+  ): Promise<string | undefined> {
+    if (bearer === undefined) return undefined
     const { credentials, subject } = this.#options
     const requestedMs = this.#clock.monotonicMs()
-    const body = await client(tokenRequest(this.#bearer, credentials))
+    const body = await client(tokenRequest(bearer, credentials))
     const { data } = tokenSchema.safeParse(tryParseJson(body))
     const token = data?.token || data?.access_token
     if (!data || !token) {
       const problem = "the token server's response contains no token"
       throw new SwarmError('UNAVAILABLE', `${subject}: ${problem}`)
     }
+    this.#bearer = bearer
     return this.#keep(`Bearer ${token}`, requestedMs + data.expires_in * 1_000 * RENEWAL_FRACTION)
   }
 

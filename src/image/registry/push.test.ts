@@ -82,7 +82,15 @@ test('uploads follow redirects, and a refused mount becomes an upload', async (t
   await load(store, dockerArchive([name, `${registry.host}/private:1`], [baseLayer]))
   registry.intercept = (request, response) => {
     const [method = '', url = ''] = request.split(' ')
-    if (url.includes('from=private')) send(response, 403, '')
+    const challenge = (scope: string): void => {
+      const header = `Bearer realm="http://${registry.host}/token",scope="${scope}"`
+      send(response, 401, '', { 'www-authenticate': header })
+    }
+    if (url.startsWith('/token'))
+      send(response, url.includes('private') ? 403 : 200, '{"token":"t"}')
+    else if (url.includes('from=private')) challenge('repository:private:pull')
+    else if (method !== 'HEAD' && !response.req.headers.authorization)
+      challenge('repository:old:push')
     else if (method !== 'HEAD' && url.startsWith('/v2/old/')) {
       send(response, method === 'PUT' ? 308 : 307, '', { location: url.replace('old', 'new') })
     }

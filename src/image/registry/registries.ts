@@ -29,7 +29,7 @@ interface RequestOptions {
 interface LookupOptions extends RequestOptions {
   /** Receives a message before each retry. */
   readonly onStep?: ProgressHandler
-  /** How long to retry after temporary failures. */
+  /** Time limit for retries after temporary failures. */
   readonly retryMs?: number
 }
 

@@ -19,7 +19,7 @@ export interface RemoteManifest {
 }
 
 interface ChainedConfig extends RepositoryConfig {
-  /** The same repository at the next endpoint, if this one is a mirror. */
+  /** For a mirror, the repository at the next endpoint. */
   readonly fallback?: Repository | undefined
 }
 
@@ -88,8 +88,8 @@ export class Repository {
   }
 
   /**
-   * Looks up a tag or digest without downloading the manifest. Returns undefined if only a GET can
-   * tell: some registries do not support HEAD, and only a GET's response explains an error.
+   * Looks up a tag or digest without downloading the manifest. Returns undefined if a GET is
+   * needed: some registries do not support HEAD, and only a GET's response explains an error.
    */
   async describeManifest(
     reference: string,

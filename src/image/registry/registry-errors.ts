@@ -78,7 +78,7 @@ export function parseRetryAfter(headers: Headers, wallMs: number): number {
 
 /**
  * Returns the error for a request that got no complete response. Failing to connect is transient
- * only if the host was reachable before, so that a mistyped name fails at once.
+ * only if the host was reachable before, so that a mistyped name fails immediately.
  */
 export function connectionError(
   { subject, host }: ErrorContext,

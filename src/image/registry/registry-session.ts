@@ -3,7 +3,7 @@
  *
  * Invariants: credentials go only to the registry and to the token server that it names. Any other
  * host is answered anonymously, and a token goes only to the host that asked for it. Plain HTTP is
- * used only if both the registry and the host in question are insecure (`endpoints.ts`).
+ * used only if both the registry and the target host are insecure (`endpoints.ts`).
  */
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
@@ -68,7 +68,7 @@ interface Origin {
 }
 
 const REDIRECTS_MAX = 10
-/** How long an insecure registry has to answer over HTTPS. */
+/** Timeout for checking whether an insecure registry speaks TLS. */
 const PROBE_TIMEOUT_MS = 10_000
 /** Maximum size of an error response or token response. */
 const TEXT_BYTES_MAX = 64 << 10

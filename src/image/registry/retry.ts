@@ -5,7 +5,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { abortError } from '../single-flight.ts'
 
-/** How long a transfer is retried without progress. */
+/** Time limit for retrying a transfer that makes no progress. */
 export const TRANSFER_RETRY_MS = 2 * 60_000
 const BACKOFF = { minMs: 500, maxMs: 15_000 }
 

@@ -5,6 +5,7 @@
  * blobs".
  */
 import type { Clock } from '../../base/clock.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { BlobSource } from '../archives/image-conversion.ts'
 import type { ProgressHandler } from '../ports.ts'
@@ -26,9 +27,6 @@ interface Upload {
   /** The path of another repository in the same registry that may have the blob. */
   readonly mountFrom: string | undefined
 }
-
-/** The responses to a mount from a repository that is missing or that the user may not read. */
-const MOUNT_REFUSALS = [400, 401, 403, 404]
 
 /**
  * Uploads a blob unless the repository already has it.
@@ -84,9 +82,13 @@ async function startUpload(
   const request = { method: 'POST', signal }
   if (mountFrom !== undefined) {
     const query = new URLSearchParams({ mount: digest, from: mountFrom }).toString()
-    const mount = { ...request, tolerates: MOUNT_REFUSALS }
-    const reply = await repository.send(`blobs/uploads/?${query}`, mount)
-    if (reply.response.ok) return reply
+    try {
+      return await repository.send(`blobs/uploads/?${query}`, request)
+    } catch (error) {
+      // The other repository may be missing, or the user may not be allowed to read it.
+      if (!isSwarmError(error, 'NOT_FOUND') && !isSwarmError(error, 'PERMISSION_DENIED'))
+        throw error
+    }
   }
   return await repository.send('blobs/uploads/', request)
 }

@@ -2,7 +2,7 @@
  * The certificates for TLS connections: the authorities that Node and the system trust, and the
  * files in `certs.d/HOST[:PORT]/`. As in Docker, `*.crt` are CA certificates, and each `NAME.cert`
  * is a client certificate with its key in `NAME.key`. The files are read for every request, so a
- * change needs no restart.
+ * change takes effect without a restart.
  */
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { readFile, readdir } from 'node:fs/promises'

@@ -33,7 +33,6 @@ interface TransportOptions {
   readonly certsDirectory: string
 }
 
-/** How to reach a server. */
 interface Route {
   readonly url: URL
   readonly proxy: Proxy | undefined
