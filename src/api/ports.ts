@@ -325,6 +325,10 @@ export interface ApiComponents {
   readonly imageRates?: readonly string[]
   /** URLs of the registry mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
+  /** The hosts and networks given to `--insecure-registry`. */
+  readonly insecureRegistries?: readonly string[]
+  /** The daemon's proxy variables, without credentials. */
+  readonly proxies?: Readonly<Record<'http' | 'https' | 'exempt', string>>
   /** Whether the daemon runs with `--offline`. */
   readonly isOffline?: boolean
   /** If omitted, no image name counts as local to the swarm. */

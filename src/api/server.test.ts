@@ -107,6 +107,22 @@ test('network problems on the node appear as warnings in info', async (t) => {
   t.regex(await info(), /"WARNING: network: port 80.tcp on 0.0.0.0: already in use/)
 })
 
+test('info lists the proxies and insecure registries', async (t) => {
+  const fixture = await startFixture({
+    insecureRegistries: ['nas:5000', '10.0.0.0/8'],
+    proxies: { http: '', https: 'http://proxy:3128', exempt: 'nas' },
+  })
+  t.teardown(() => fixture.close())
+  t.like((await send(fixture.socketPath, { path: '/info' })).json(), {
+    HttpsProxy: 'http://proxy:3128',
+    NoProxy: 'nas',
+    RegistryConfig: {
+      InsecureRegistryCIDRs: ['10.0.0.0/8', '127.0.0.0/8'],
+      IndexConfigs: { 'nas:5000': { Secure: false }, 'docker.io': { Secure: true } },
+    },
+  })
+})
+
 test('layers shared between images count once in the disk usage', async (t) => {
   const taggedImage = {
     id: `sha256:${'b'.repeat(64)}`,

@@ -123,9 +123,7 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
     GenericResources: null,
     ...genericJson(components.describe().resources.generic),
     DockerRootDir: components.dataDirectory,
-    HttpProxy: '',
-    HttpsProxy: '',
-    NoProxy: '',
+    ...proxyJson(components),
     ExperimentalBuild: false,
     LiveRestoreEnabled: true,
     Isolation: '',
@@ -144,8 +142,19 @@ function osReleaseField(name: string): string | undefined {
   return new RegExp(`^${name}="?([^"\n]*)"?$`, 'm').exec(text)?.[1]
 }
 
+function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiComponents): object {
+  return { HttpProxy: proxies.http, HttpsProxy: proxies.https, NoProxy: proxies.exempt }
+}
+
 /** Lists the registries that may be used without TLS, and the mirrors of Docker Hub. */
-function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: string): object {
+function registryConfig(
+  { registryMirrors = [], insecureRegistries = [] }: ApiComponents,
+  apiVersion: string,
+): object {
+  const networks = insecureRegistries.filter((entry) => entry.includes('/'))
+  const hosts = insecureRegistries
+    .filter((entry) => !networks.includes(entry))
+    .map((Name) => [Name, { Name, Mirrors: [], Secure: false, Official: false }] as const)
   const hub = { Name: 'docker.io', Mirrors: registryMirrors, Secure: true, Official: true }
   const noForeignLayers = {
     AllowNondistributableArtifactsCIDRs: [],
@@ -153,8 +162,8 @@ function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: str
   }
   return {
     ...fieldsUntil('1.49', apiVersion, noForeignLayers),
-    InsecureRegistryCIDRs: ['127.0.0.0/8'],
-    IndexConfigs: { 'docker.io': hub },
+    InsecureRegistryCIDRs: [...networks, '127.0.0.0/8'],
+    IndexConfigs: { ...Object.fromEntries(hosts), 'docker.io': hub },
     Mirrors: registryMirrors,
   }
 }

@@ -10,6 +10,7 @@ import { AllContainers, taskContainers } from '../../containers/all-containers.t
 import { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
+import { describeProxies } from '../../image/registry/transport/proxy.ts'
 import { createCallerIdentifier, grantSocketAccess } from '../adapters/access/callers.ts'
 import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
@@ -87,6 +88,8 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),
     registryMirrors: options.registryMirrors ?? [],
+    insecureRegistries: options.insecureRegistries ?? [],
+    proxies: describeProxies(process.env),
     isOffline: options.offline === true,
     pullPolicy: images.pullPolicy,
     localNetworks,

@@ -21,7 +21,7 @@ import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.
 import { connectionError } from '../registry-errors.ts'
 import { dial } from './dial.ts'
 import { httpTransport } from './http-transport.ts'
-import { proxyFor } from './proxy.ts'
+import { describeProxies, proxyFor } from './proxy.ts'
 import type { Environment } from './proxy.ts'
 
 const hasOpenssl = spawnSync('openssl', ['version']).status === 0
@@ -108,11 +108,18 @@ test('NO_PROXY matches domains, ports, addresses and networks', (t) => {
   t.is(proxyFor(new URL('https://f.test'), { ...environment, NO_PROXY: '*' }), undefined)
 })
 
+test('proxy settings are described without their credentials', (t) => {
+  const environment = { HTTPS_PROXY: 'http://ann:s@cret@a.test:3128', no_proxy: 'b.test' }
+  const https = 'http://xxxxx:xxxxx@a.test:3128'
+  t.deepEqual(describeProxies(environment), { http: '', https, exempt: 'b.test' })
+})
+
 test('an unusable proxy URL is rejected without revealing its password', (t) => {
   for (const url of ['socks5://ann:secret@a.test', 'http://ann:1/secret@a.test', 'a:secret#@b']) {
     const { message } = t.throws(() => proxyFor(new URL('https://b.test'), { HTTPS_PROXY: url }))
     t.regex(message, /HTTPS_PROXY must have the form/)
     t.notRegex(message, /secret/)
+    t.notRegex(describeProxies({ HTTPS_PROXY: url }).https, /secret/)
   }
 })
 

@@ -40,6 +40,15 @@ export function proxyFor(target: URL, environment: Environment): Proxy | undefin
   return { url: new URL(url.origin), headers, variable }
 }
 
+/** Returns the proxy settings for display, with any credentials masked. */
+export function describeProxies(
+  environment: Environment,
+): Readonly<Record<'http' | 'https' | 'exempt', string>> {
+  const show = (prefix: string): string =>
+    readVariable(environment, prefix)?.value.replace(/^(\w+:\/\/)?.*@/s, '$1xxxxx:xxxxx@') ?? ''
+  return { http: show('HTTP'), https: show('HTTPS'), exempt: show('NO') }
+}
+
 /** An `@` after this position means that a password was mistaken for a port and a path. */
 function pathStart({ href, protocol }: URL): number {
   return href.indexOf('/', `${protocol}//`.length)
