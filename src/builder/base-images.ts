@@ -66,10 +66,10 @@ export class BaseImages {
     const options = { signal, credentials, platform: formatPlatform(platform) }
     if (pulls) await this.#refresh(reference, options)
     const digest = await store.obtain(reference, options).catch((error: unknown) => {
-      if (!isSwarmError(error, 'PERMISSION_DENIED') || !/\bworker\b/.test(error.message))
-        throw error
+      // A peer's refusal has the same code as a peer that does not respond.
+      if (!isSwarmError(error) || !error.message.includes('a worker may only fetch')) throw error
       const advice = 'build on a manager, or load or pull the image on this node'
-      throw new SwarmError('PERMISSION_DENIED', `${errorText(error)}; ${advice}`)
+      throw new SwarmError(error.code, `${errorText(error)}; ${advice}`)
     })
     const image = await images.open(digest, platform)
     const config = withCompleteHistory(image.config)

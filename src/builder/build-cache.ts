@@ -2,13 +2,20 @@
  * Keeps track of the images in Buildah's storage, which are its layer cache, and limits their size.
  * Buildah does not record when it last used an image, so `cache.json` does. That file also maps the
  * inputs of recent builds to their results, so that repeating a build does not start Buildah.
+ *
+ * Buildah does not sync the files of a layer, so a power cut can damage recent ones. The disk
+ * is therefore synced, in the background, before `cache.json` is written, and an image that it
+ * does not list is removed when the cache is opened.
  */
 import { lstat, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { z } from 'zod'
 import type { Clock } from '../base/clock.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
+import { LatestTask } from '../base/latest-task.ts'
+import type { Logger } from '../base/log.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
+import { runTool } from '../host/run-command.ts'
 import type { Buildah } from './buildah/buildah.ts'
 import { lastInstruction } from './image-config.ts'
 import type { CachePruning, CacheRecord } from '../api/build/ports.ts'
@@ -21,6 +28,8 @@ const RECORDS_MAX = 500
 const RESULTS_MAX = 100
 const CACHE_MOUNTS_ID = 'cache-mounts'
 const BLOCK_BYTES = 512
+/** Syncing a large build to an SD card takes minutes. */
+const SYNC_TIMEOUT_MS = 600_000
 
 const usageSchema = z.object({
   description: z.string(),
@@ -41,21 +50,46 @@ export type BuildResult = State['results'][number]
 
 const EMPTY: State = { usage: {}, results: [], cacheMountBytes: 0 }
 
+interface CacheComponents {
+  readonly clock: Clock
+  readonly log: Logger
+}
+
 /** The caller must not call the methods that change the cache concurrently. */
 export class BuildCache {
   readonly #clock: Clock
   readonly #buildah: Buildah
+  readonly #writer: LatestTask<State>
   #state: State
 
-  private constructor(clock: Clock, buildah: Buildah, state: State) {
+  private constructor({ clock, log }: CacheComponents, buildah: Buildah, state: State) {
     this.#clock = clock
     this.#buildah = buildah
     this.#state = state
+    this.#writer = new LatestTask(
+      async (latest) => {
+        await runTool(['sync', '--file-system', buildah.directory], { timeoutMs: SYNC_TIMEOUT_MS })
+        await writeJsonFile(statePath(buildah), latest)
+      },
+      (error) => log.warn({ err: error }, 'failed to save the build cache'),
+    )
   }
 
-  static async open(clock: Clock, buildah: Buildah): Promise<BuildCache> {
+  static async open(components: CacheComponents, buildah: Buildah): Promise<BuildCache> {
     const stored = stateSchema.safeParse(await readJsonFile(statePath(buildah)))
-    return new BuildCache(clock, buildah, stored.data ?? EMPTY)
+    return new BuildCache(components, buildah, stored.data ?? EMPTY)
+  }
+
+  /** Removes the images that may not have reached the disk before the previous daemon stopped. */
+  async removeUnsynced(): Promise<void> {
+    const records = await this.records()
+    const unsynced = records.filter(({ id }) => this.#state.usage[id] === undefined)
+    await this.#remove(records, new Set(unsynced.map(({ id }) => id)))
+  }
+
+  /** Resolves when every change has been saved. */
+  settled(): Promise<void> {
+    return this.#writer.settled()
   }
 
   /** Returns the result of an earlier build. Its image may have been pruned since. */
@@ -114,7 +148,7 @@ export class BuildCache {
     const cacheMountBytes = usedCacheMounts
       ? await this.#measureMounts()
       : this.#state.cacheMountBytes
-    await this.#save({ ...this.#state, usage, cacheMountBytes })
+    this.#save({ ...this.#state, usage, cacheMountBytes })
 
     const records = await this.records()
     const space = totalBytes(records) + (await bytesAboveReserve(directory))
@@ -137,9 +171,8 @@ export class BuildCache {
   }
 
   async clear(): Promise<void> {
-    this.#state = EMPTY
-    await rm(statePath(this.#buildah), { force: true })
     await this.#buildah.erase()
+    this.#save(EMPTY)
   }
 
   async #remove(records: readonly CacheRecord[], victims: ReadonlySet<string>): Promise<void> {
@@ -148,7 +181,7 @@ export class BuildCache {
     if (victims.has(CACHE_MOUNTS_ID)) {
       for (const path of await this.#buildah.cacheMounts()) await rm(path, { recursive: true })
       const { [CACHE_MOUNTS_ID]: _removed, ...usage } = this.#state.usage
-      await this.#save({ ...this.#state, usage, cacheMountBytes: 0 })
+      this.#save({ ...this.#state, usage, cacheMountBytes: 0 })
     }
     const images = records.filter(({ id, type }) => type === 'regular' && victims.has(id))
     await this.#buildah.removeImages(images.map(({ id }) => id).toReversed())
@@ -166,9 +199,9 @@ export class BuildCache {
     return sizeBytes
   }
 
-  async #save(state: State): Promise<void> {
+  #save(state: State): void {
     this.#state = state
-    await writeJsonFile(statePath(this.#buildah), state)
+    this.#writer.request(state)
   }
 }
 

@@ -14,6 +14,8 @@ import { DiskReserve } from '../image/storage/disk-reserve.ts'
 /** Maximum size of a context's tar, after decompression. */
 export const CONTEXT_BYTES_MAX = 4 * 1024 ** 3
 const TEXT_FILE_BYTES_MAX = 1024 ** 2
+/** A directory takes 512 bytes in a tar, but a block of 4 KiB on disk. */
+const EXPANSION_MAX = 8
 const IGNORE_FILE = '.dockerignore'
 const DEFAULT_NAMES = ['Dockerfile', 'dockerfile', 'Containerfile']
 
@@ -49,7 +51,7 @@ export async function unpackContext(
       signal.throwIfAborted()
       sizeBytes += chunk.length
       if (sizeBytes > bytesMax) throw tooLarge(bytesMax)
-      await reserve.consume(chunk.length)
+      await reserve.consume(chunk.length * EXPANSION_MAX)
       hash.update(chunk)
       yield chunk
     }

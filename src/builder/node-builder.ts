@@ -5,7 +5,6 @@
  * storage at a time, so whatever is left there afterwards can be removed. Each build has a
  * directory under `work/` until it has cleaned up, so a new daemon notices an interrupted one.
  */
-import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
@@ -69,16 +68,13 @@ export class NodeBuilder implements Builder {
   /** Opens the builder's directory, and cleans up after any build that was interrupted. */
   static async open(components: BuilderComponents, directory: string): Promise<NodeBuilder> {
     const buildah = await Buildah.open(directory)
-    const builder = new NodeBuilder(
-      components,
-      buildah,
-      await BuildCache.open(components.clock, buildah),
-    )
-    const work = join(directory, 'work')
-    if (existsSync(work)) {
-      await builder.#tidy(() => buildah.cleanUp())
-      await rm(work, { recursive: true, force: true })
-    }
+    const cache = await BuildCache.open(components, buildah)
+    const builder = new NodeBuilder(components, buildah, cache)
+    await builder.#tidy(async () => {
+      await buildah.cleanUp()
+      await cache.removeUnsynced()
+    })
+    await rm(join(directory, 'work'), { recursive: true, force: true })
     return builder
   }
 
@@ -110,6 +106,7 @@ export class NodeBuilder implements Builder {
   /** Resolves when the builds in progress have ended and cleaned up. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#builds)
+    await this.#cache.settled()
   }
 
   async #receiveAndBuild(request: BuildRequest): Promise<BuiltImage> {
