@@ -6,6 +6,7 @@
 import { errorText } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import { systemClock } from '../../base/clock.ts'
+import { buildCheck } from './build-check.ts'
 import type { Check, Finding } from './finding.ts'
 import { fail, warn, worstLevel } from './finding.ts'
 import { hostChecks } from './host-checks.ts'
@@ -32,6 +33,7 @@ export async function runDoctorChecks(
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
     keeperCheck,
+    buildCheck,
   ]
   const findings: Finding[] = []
   // Run the checks one at a time, so that none of them skews the disk latency measurement.
