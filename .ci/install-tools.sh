@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry and skopeo. Requires root on
-# Debian or Ubuntu. Programs that are already installed are left alone.
+# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, skopeo and Buildah.
+# Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing the first three as packages would start dockerd or a registry, so only their binaries are extracted.
 set -euo pipefail
 
 target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
-if has docker && has docker-compose && has docker-registry && has skopeo; then exit 0; fi
+if has docker && has docker-compose && has docker-registry && has skopeo && has buildah; then exit 0; fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -27,6 +27,7 @@ unpack() {
 
 apt-get update -qq
 has skopeo || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo
+has buildah || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends buildah
 unpack docker-registry docker-registry
 if has docker && has docker-compose; then exit 0; fi
 

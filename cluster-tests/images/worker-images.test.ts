@@ -4,19 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { dockerArchive, buildTar } from '../../src/image/testing/image-fixtures.ts'
-import { systemClock } from '../../src/base/clock.ts'
-import { silentLogger } from '../../src/base/log.ts'
-import { systemRandom } from '../../src/base/random.ts'
-import { readMembership } from '../../src/cluster/membership-file.ts'
-import { addressesIn, openMember, openStartContext } from '../../src/cluster/join/start.ts'
-import { ImageStore } from '../../src/image/image-store.ts'
 import { rejectionOf } from '../../src/image/testing/store-helpers.ts'
-import { ImageRates } from '../../src/daemon/adapters/image/image-rates.ts'
-import { MeshImagePeers } from '../../src/daemon/adapters/image/mesh-image-peers.ts'
-import { nodeDraft } from '../../src/store/testing/fixtures.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
+import { openImageStoreAs } from '../harness/image-peer.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
@@ -88,30 +80,6 @@ testRequiring('docker').serial(
     t.is(await serviceImage(first, 'a'), `${IMAGE}@${await digestOn(first)}`)
   },
 )
-
-/** Opens an image store that connects to the swarm with the identity of a stopped daemon. */
-async function openImageStoreAs(
-  daemon: Daemon,
-  cleanup: AsyncDisposableStack,
-): Promise<ImageStore> {
-  const swarmDirectory = join(daemon.dataDirectory, 'swarm')
-  const record = await readMembership(swarmDirectory)
-  if (record === undefined) throw new Error(`${swarmDirectory}: no membership`)
-  const system = { clock: systemClock, random: systemRandom, log: silentLogger }
-  const { description } = nodeDraft(daemon.options.name)
-  const start = await openStartContext({ ...system, describe: () => description }, swarmDirectory, {
-    addresses: addressesIn(record),
-  })
-  const member = await openMember(start, record, { bootstrap: false })
-  cleanup.defer(() => member.close({ transfer: false }))
-  const peers = new MeshImagePeers(new ImageRates(systemClock, []))
-  peers.attach(member.mesh)
-  member.connect()
-  await until('a link', () => Promise.resolve(peers.peers().length > 0))
-  return cleanup.use(
-    await ImageStore.open({ ...system, peers }, { directory: join(directory, 'images') }),
-  )
-}
 
 test.serial('a worker can fetch only the images of its own tasks', async (t) => {
   await using swarm = new TestSwarm(2, 94)

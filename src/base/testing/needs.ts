@@ -31,6 +31,7 @@ const PROBES = {
   'docker-compose': () => commandError('docker-compose', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
   buildah: () => commandError('buildah', '--version'),
+  'docker-py': () => commandError('/usr/bin/python3', '-c', 'import docker'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),
   ps: () => commandError('ps', '--version'),

@@ -1,0 +1,226 @@
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { gzipSync, zstdCompressSync } from 'node:zlib'
+import test from 'ava'
+import { formatPlatform, parsePlatform } from '../image/oci/platform.ts'
+import { buildTar, stream, temporaryDirectory } from '../image/testing/image-fixtures.ts'
+import type { Member } from '../image/testing/image-fixtures.ts'
+import { hashFiles, unpackContext } from './build-context.ts'
+import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
+import { assertSupported } from './dockerfile/features.ts'
+import { parseDockerfile } from './dockerfile/instructions.ts'
+import { rewriteDockerfile } from './dockerfile/rewrite.ts'
+import { planBuild, sourcesOf } from './dockerfile/stages.ts'
+import type { BuildPlan } from './dockerfile/stages.ts'
+import { expandWord } from './dockerfile/variables.ts'
+
+function plan(text: string, args: Record<string, string> = {}, target?: string): BuildPlan {
+  const platforms = { host: parsePlatform('linux/amd64'), platform: parsePlatform('linux/arm/v7') }
+  return planBuild(parseDockerfile(text), {
+    ...platforms,
+    target,
+    buildArgs: new Map(Object.entries(args)),
+  })
+}
+
+function imagesOf({ stages }: BuildPlan): string[] {
+  return stages
+    .flatMap(sourcesOf)
+    .flatMap(({ source }) =>
+      source.type === 'image' ? [`${source.reference} ${formatPlatform(source.platform)}`] : [],
+    )
+}
+
+/** Rewrites a Dockerfile with upper-case names in place of image IDs. */
+function rewrite(text: string, args: Record<string, string> = {}, fileHash = ''): Promise<string> {
+  const planned = plan(text, args)
+  const sources = planned.stages.flatMap(sourcesOf).map(({ source }) => source)
+  return rewriteDockerfile(planned, {
+    imageIds: new Map(
+      sources.map((source) => [
+        source,
+        source.type === 'image' ? source.reference.toUpperCase() : '',
+      ]),
+    ),
+    hashContext: () => Promise.resolve(fileHash),
+  })
+}
+
+test('variables and quotes are expanded as in Docker', (t) => {
+  const variables = new Map(Object.entries({ A: 'a', EMPTY: '' }))
+  const cases = {
+    '$A/${A}b$UNSET': 'a/ab',
+    '${EMPTY:-x}${EMPTY-y}${UNSET-z}${A:-w}': 'xza',
+    '${EMPTY:+x}${EMPTY+y}${UNSET+z}${A:+w}': 'yw',
+    '${UNSET:-${A}:1}': 'a:1',
+    "\"$A'\"'$A'\\$A$": "a'$A$A$",
+  }
+  for (const [word, expected] of Object.entries(cases)) {
+    t.is(expandWord(word, { variables, escape: '\\', line: 1 }), expected, word)
+  }
+})
+
+test('a plan names the images of the needed stages, each for its platform', (t) => {
+  const text = `
+    ARG VERSION=1 TOOLS
+    ARG IMAGE=go:\${VERSION}
+    from --platform=$BUILDPLATFORM $IMAGE as Compile
+    ARG TOOLS
+    ENV KIT=$TOOLS-kit
+    RUN --mount=type=cache,target=/c \\
+      # A comment does not end the instruction.
+      --mount=from=$KIT,target=/kit make --from=not-a-flag
+    FROM unused
+    FROM compile AS test
+    COPY --from=$KIT:2 / /
+    FROM base:$TARGETARCH$TARGETVARIANT
+    COPY --from=0 /app /app`
+  t.deepEqual(imagesOf(plan(text, { VERSION: '2', TOOLS: 'x' })), [
+    'go:2 linux/amd64',
+    'x-kit linux/amd64',
+    'base:armv7 linux/arm/v7',
+  ])
+  t.deepEqual(imagesOf(plan(text, { TOOLS: 'y' }, 'TEST')), [
+    'go:1 linux/amd64',
+    'y-kit linux/amd64',
+    'y-kit:2 linux/amd64',
+  ])
+})
+
+test('the rewritten Dockerfile refers to images by ID and to stages by name', async (t) => {
+  const text = [
+    '# escape=`',
+    'FROM unused',
+    'FROM a',
+    'RUN echo \\',
+    'RUN cat <<-"END" `',
+    '  > /file',
+    'FROM not-an-instruction',
+    '\tEND',
+    'FROM --platform=linux/arm64 scratch',
+    'COPY --from=1 --chmod=755 / /',
+    'RUN --mount=from=b,target=/b,ro echo "<<NOT" $((1 << 2))',
+  ]
+  t.deepEqual(withoutCacheKeys(await rewrite(text.join('\r\n'))).split('\n'), [
+    '# escape=`',
+    'FROM A AS stage-1',
+    'RUN echo \\',
+    'RUN cat <<-"END"   > /file',
+    'FROM not-an-instruction',
+    '\tEND',
+    'FROM scratch AS stage-2',
+    'COPY --from=stage-1 --chmod=755 / /',
+    'RUN --mount=from=B,target=/b,ro echo "<<NOT" $((1 << 2))',
+    '',
+  ])
+})
+
+test("a step's text changes only with the arguments and mounted files that it depends on", async (t) => {
+  const steps = [
+    'ENV A=$V',
+    'ENV B=1',
+    'CMD echo $V',
+    'RUN --mount=target=/m true',
+    'RUN --mount=type=cache,target=/c true',
+  ]
+  const text = ['FROM a', 'ARG V', ...steps].join('\n')
+  const changed = async (args: Record<string, string>, fileHash: string): Promise<string[]> => {
+    const before = (await rewrite(text)).split('\n')
+    const after = (await rewrite(text, args, fileHash)).split('\n')
+    return after.filter((line) => !before.includes(line)).map(withoutCacheKeys)
+  }
+  t.deepEqual(await changed({ V: '1' }, ''), ['ENV A=$V'])
+  t.deepEqual(await changed({ OTHER: '1' }, 'edited'), ['RUN --mount=target=/m true'])
+  t.regex(
+    await rewrite('FROM a\nVOLUME ["/$V"]\nENV A=$V$'),
+    /"\/\$V\$\{\w+\}"\]\nENV A=\$V\$\{\w+\}\$\n/,
+  )
+})
+
+test('a mistake or a feature that Buildah lacks is reported with its line', (t) => {
+  const cases = {
+    '# nothing': /there is no FROM instruction/,
+    'RUN true': /line 1: RUN must come after FROM/,
+    'FROM a b': /line 1: expected FROM/,
+    '\nFROM $UNSET': /line 2: the base image \$UNSET is empty/,
+    'FROM ${A:?missing}': /line 1: A: missing/,
+    'FROM ${A': /line 1: unsupported substitution/,
+    'FROM a AS b\nCOPY --from=b / /': /line 2: stage "b" must be defined before/,
+    'FROM a\nRUN <<END\ntrue': /line 2: the here-document END is not terminated/,
+    'FROM a\nRUN <<END\ntrue\nEND':
+      /line 2: Buildah 1.28.2 does not support here-documents; .* 1.33 or later/,
+    'FROM a\nRUN \\\n true\nCOPY --link a b':
+      /line 4: .* does not support COPY --link; remove the flag/,
+    'FROM a\nRUN --network=none true': /line 2: .* does not support RUN --network/,
+    'FROM a\nRUN --mount=type=secret,id=a,required true':
+      /line 2: .* cannot provide mounts of type secret/,
+  }
+  for (const [text, message] of Object.entries(cases)) {
+    t.throws(
+      () => assertSupported(plan(text), '1.28.2'),
+      { code: 'INVALID_ARGUMENT', message },
+      text,
+    )
+  }
+  t.notThrows(() => assertSupported(plan('FROM a\nRUN --network=none <<END\ntrue\nEND'), '1.39.3'))
+  t.notThrows(() => assertSupported(plan('FROM a\nCOPY --link a b\nFROM b'), '1.28.2'))
+})
+
+const OPTIONS = { dockerfile: undefined, bytesMax: 1024 ** 2, signal: new AbortController().signal }
+const DOCKERFILE: Member = { path: 'Dockerfile', content: 'FROM a' }
+
+test('a context may be compressed, and loses only the ignored Dockerfile and ignore file', async (t) => {
+  await using directory = await temporaryDirectory()
+  const tar = buildTar([
+    DOCKERFILE,
+    { path: '.dockerignore', content: '*' },
+    { path: 'sent', content: '' },
+  ])
+  for (const [index, archive] of [tar, gzipSync(tar), zstdCompressSync(tar)].entries()) {
+    const context = await unpackContext(
+      stream(archive),
+      join(directory.path, String(index)),
+      OPTIONS,
+    )
+    t.is(context.dockerfile, 'FROM a')
+    t.deepEqual(await readdir(context.directory), ['sent'])
+  }
+})
+
+test('a context that is too large, is damaged or has no Dockerfile of its own is refused', async (t) => {
+  await using directory = await temporaryDirectory()
+  const large = buildTar([DOCKERFILE, { path: 'large', content: Buffer.alloc(OPTIONS.bytesMax) }])
+  const cases = [
+    [gzipSync(large), /build context: larger than the limit of 1 MiB; .*\.dockerignore/],
+    [large.subarray(0, 4000), /^build context: tar/],
+    [
+      buildTar([{ path: 'Dockerfile', type: 'symlink', linkPath: import.meta.filename }]),
+      /no file named "Dockerfile"/,
+    ],
+  ] as const
+  for (const [index, [archive, message]] of cases.entries()) {
+    await t.throwsAsync(
+      unpackContext(stream(archive), join(directory.path, String(index)), OPTIONS),
+      { message },
+    )
+  }
+})
+
+test('the hash of mounted files depends on their contents, but not on their times or other files', async (t) => {
+  await using directory = await temporaryDirectory()
+  const hashOf = async (content: string, modifiedSeconds: number): Promise<string> => {
+    const name = `${content}${modifiedSeconds}`
+    const tar = buildTar([
+      DOCKERFILE,
+      { path: 'src/a', content, modifiedSeconds },
+      { path: name, content },
+    ])
+    return await hashFiles(
+      await unpackContext(stream(tar), join(directory.path, name), OPTIONS),
+      'src',
+    )
+  }
+  const original = await hashOf('x', 1)
+  t.is(await hashOf('x', 2), original)
+  t.not(await hashOf('y', 1), original)
+})
