@@ -64,7 +64,10 @@ export class StandInHub implements AsyncDisposable {
     const entries = readdirSync(blobs).map((name) =>
       layout.add(MEDIA_TYPES.manifest, readFileSync(join(blobs, name))),
     )
-    const manifest = defined(entries.find((entry) => entry.digest === digest), 'the manifest')
+    const manifest = defined(
+      entries.find((entry) => entry.digest === digest),
+      'the manifest',
+    )
     const root = layout.index([{ ...manifest, platform: hostPlatform() }])
     this.registry.add(path, tag, { layout, root })
   }

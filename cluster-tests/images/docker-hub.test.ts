@@ -44,7 +44,10 @@ hubTest('three nodes run nginx from Docker Hub with a single pull', async (t) =>
   await swarm.form(1)
   const manager = swarm.node(0)
 
-  const output = await stderrOf(manager, 'docker service create --name web --replicas 3 -p 80:80 nginx')
+  const output = await stderrOf(
+    manager,
+    'docker service create --name web --replicas 3 -p 80:80 nginx',
+  )
   t.is(output, 'image nginx:latest comes from Docker Hub\n')
   t.is(new Set((await swarm.running(manager)).map((task) => task.NodeID)).size, 3)
   for (const { host } of swarm.daemons) {
@@ -80,7 +83,10 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
 
   // A pull does not make the name local, and the offline worker gets the image from the manager.
   await stderrOf(worker, 'skein image pull nginx:1')
-  t.regex(await run('skein service create --name web --mode global nginx:2'), /:2 comes from Docker Hub/)
+  t.regex(
+    await run('skein service create --name web --mode global nginx:2'),
+    /:2 comes from Docker Hub/,
+  )
   t.notRegex(worker.log(), /nginx:2.*image pulled/)
   t.regex(await run('docker service update -d --image nginx:3 web'), /:3 comes from Docker Hub/)
   await run('skein service rm web')
@@ -91,7 +97,10 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
 
   const onManager = '-d --constraint node.role==manager'
   hub.registry.intercept = () => true
-  t.regex(await run(`skein service create ${onManager} --name slow nginx:5`), /did not answer within 5 s/)
+  t.regex(
+    await run(`skein service create ${onManager} --name slow nginx:5`),
+    /did not answer within 5 s/,
+  )
   hub.registry.intercept = (line, response) => {
     if (line.includes('/shop/')) send(response, 401, errorBody('UNAUTHORIZED', 'access denied'))
     return line.includes('/shop/')
@@ -119,34 +128,40 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
 const release = earlierRelease('0.2.0')
 const upgradeTest = 'need' in release ? testUnless(release).serial : hubTest
 
-upgradeTest('a service from 0.2.0 ignores Docker Hub until it gets a new image (long)', async (t) => {
-  if ('need' in release) return
-  using hosts = new TestHosts('hub', '10.141.0', 2)
-  await using hub = await StandInHub.start(hosts)
-  const program = { ...release, flags: ['--isolation', 'copy'] }
-  await using swarm = new HostSwarm(hosts, 1, [{ ...hub.settings(0), program }])
-  for (const tag of ['1', '2']) await hub.publish('shop/app', tag)
-  await swarm.start()
-  await swarm.form(1)
-  const node = swarm.node(0)
-  const run = (line: string): Promise<string> => stderrOf(node, line)
-  const stack = writeStack(swarm, 'shop/app:1')
-  await run(`docker stack deploy -c ${stack} shop`)
+upgradeTest(
+  'a service from 0.2.0 ignores Docker Hub until it gets a new image (long)',
+  async (t) => {
+    if ('need' in release) return
+    using hosts = new TestHosts('hub', '10.141.0', 2)
+    await using hub = await StandInHub.start(hosts)
+    const program = { ...release, flags: ['--isolation', 'copy'] }
+    await using swarm = new HostSwarm(hosts, 1, [{ ...hub.settings(0), program }])
+    for (const tag of ['1', '2']) await hub.publish('shop/app', tag)
+    await swarm.start()
+    await swarm.form(1)
+    const node = swarm.node(0)
+    const run = (line: string): Promise<string> => stderrOf(node, line)
+    const stack = writeStack(swarm, 'shop/app:1')
+    await run(`docker stack deploy -c ${stack} shop`)
 
-  await node.upgrade()
-  await until('the new format', async () => (await skein(node, 'swarm', 'upgrade')).code === 0)
-  await run(`docker stack deploy -c ${stack} shop`)
-  await run(`skein stack deploy --detach -c ${stack} shop`)
-  await run('docker service update -d --force --replicas 2 shop_app')
-  t.regex(await run('skein service create -d --name twin shop/app:1'), /service shop_app expects/)
-  await untilTasksShow(node, 'twin', /service shop_app expects/)
-  await run('skein service rm twin')
-  await untilTasksShow(node, 'shop_app', /shop_app\.2.*not found on any reachable node/)
-  t.deepEqual(hub.registry.requests, [])
+    await node.upgrade()
+    await until('the new format', async () => (await skein(node, 'swarm', 'upgrade')).code === 0)
+    await run(`docker stack deploy -c ${stack} shop`)
+    await run(`skein stack deploy --detach -c ${stack} shop`)
+    await run('docker service update -d --force --replicas 2 shop_app')
+    t.regex(
+      await run('skein service create -d --name second shop/app:1'),
+      /service shop_app expects/,
+    )
+    await untilTasksShow(node, 'second', /service shop_app expects/)
+    await run('skein service rm second')
+    await untilTasksShow(node, 'shop_app', /shop_app\.2.*not found on any reachable node/)
+    t.deepEqual(hub.registry.requests, [])
 
-  t.regex(await run('docker service update -d --image shop/app:2 shop_app'), /from Docker Hub/)
-  await untilTasksShow(node, 'shop_app', RUNNING)
-  await run('docker service rollback -d shop_app')
-  await untilTasksShow(node, 'shop_app', /shop\/app:1 +n1 +Running +Rejected.*not found on any/)
-  t.is(hub.registry.count(/manifests\/1$/), 0)
-})
+    t.regex(await run('docker service update -d --image shop/app:2 shop_app'), /from Docker Hub/)
+    await untilTasksShow(node, 'shop_app', RUNNING)
+    await run('docker service rollback -d shop_app')
+    await untilTasksShow(node, 'shop_app', /shop\/app:1 +n1 +Running +Rejected.*not found on any/)
+    t.is(hub.registry.count(/manifests\/1$/), 0)
+  },
+)

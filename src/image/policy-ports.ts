@@ -8,7 +8,7 @@
  */
 export type ShortNameLookup = 'hub' | 'swarm' | 'legacy'
 
-/** Which registries a node may ask for an image on its own. */
+/** The registries that a node may ask for an image on its own. */
 export interface PullDecision {
   readonly sources: 'all' | 'mirrors' | 'none'
   /** Why the image's own registry is not asked, if the user may expect it to be. */

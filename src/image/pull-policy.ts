@@ -58,7 +58,7 @@ export class PullPolicy implements ImagePullPolicy {
     const sources = mirrors.length > 0 ? 'mirrors' : 'none'
     if (lookup === 'legacy') return { sources }
     const name = canonicalTag(parsed)
-    const refusal = (cause: string): string =>
+    const explain = (cause: string): string =>
       `Docker Hub is not asked because ${cause}; to use its image, run on a manager: ` +
       `skein image pull ${name}`
     const { rules } = this.#components
@@ -66,11 +66,11 @@ export class PullPolicy implements ImagePullPolicy {
       const cause = rules.isFull
         ? 'the swarm has too many image names of its own to keep track of'
         : `an image named ${familiarName(parsed.name)} was loaded, built or tagged in this swarm`
-      return { sources: 'none', reason: refusal(cause) }
+      return { sources: 'none', reason: explain(cause) }
     }
     if (lookup === undefined) return { sources }
     const service = rules.serviceReserving(name)
     if (service === undefined) return { sources: 'all' }
-    return { sources, reason: refusal(`service ${service} expects this image from the swarm`) }
+    return { sources, reason: explain(`service ${service} expects this image from the swarm`) }
   }
 }

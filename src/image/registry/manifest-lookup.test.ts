@@ -46,6 +46,23 @@ test('the node that pulls gets the index from the node that resolved the name', 
   t.is(registry.count(MANIFEST_DOWNLOAD), 2, 'the index and the manifest, once each')
 })
 
+test('the config of an image without an index is downloaded once', async (t) => {
+  await using registry = await TestRegistry.start()
+  await using fixture = await registryFixture()
+  const layout = new Layout()
+  const root = layout.image([{ blob: baseLayer, tar: baseLayer, type: MEDIA_TYPES.layer }])
+  registry.add('web', '1', { layout, root })
+  const network = new PeerNetwork()
+  const resolver = await fixture.store({ peers: network.node('a') })
+  const others = await Promise.all(
+    ['b', 'c'].map((id) => fixture.store({ peers: network.node(id) })),
+  )
+  const name = `${registry.host}/web:1`
+  t.deepEqual(await resolver.resolve(name), await resolver.resolve(name))
+  await Promise.all(others.map((store) => store.ensure(`${name}@${root.digest}`)))
+  t.is(registry.count(/^GET .*\/web\//), 3, 'the manifest, the config and the layer')
+})
+
 test('a service whose layers are missing downloads no further manifests', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()

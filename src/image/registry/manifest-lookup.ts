@@ -12,7 +12,7 @@ import type { Digest } from '../oci/digest.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { RemoteManifest, Repository } from './registry-client.ts'
 
-interface LookupComponents {
+export interface LookupComponents {
   readonly log: Logger
   readonly content: ContentStore
 }
@@ -31,14 +31,31 @@ export async function findManifest(
   const bytes = described && (await readStored(content, described.digest))
   if (described && bytes) return { ...described, bytes }
   const manifest = await repository.manifest(reference, signal)
+  await tryStore({ log, content }, manifest.bytes)
+  return manifest
+}
+
+/** Returns a document from the content store, or else downloads and stores it. */
+export async function findDocument(
+  components: LookupComponents,
+  digest: Digest,
+  download: () => Promise<Uint8Array>,
+): Promise<Uint8Array> {
+  const stored = await readStored(components.content, digest)
+  if (stored !== undefined) return stored
+  const bytes = await download()
+  await tryStore(components, bytes)
+  return bytes
+}
+
+async function tryStore({ log, content }: LookupComponents, bytes: Uint8Array): Promise<void> {
   try {
-    await content.add(manifest.bytes)
+    await content.add(bytes)
   } catch (error) {
     // A node with a full disk can still resolve names for the others.
     if (!isSwarmError(error, 'STORAGE_FULL')) throw error
-    log.debug({ manifest: manifest.digest, err: error }, 'failed to store manifest')
+    log.debug({ err: error }, 'failed to store image document')
   }
-  return manifest
 }
 
 async function readStored(content: ContentStore, digest: Digest): Promise<Uint8Array | undefined> {

@@ -356,6 +356,7 @@ test('a node that claims to be pulling forever does not block the others', async
       'registries' | 'fetcher'
     >),
     policy: { decide: () => ({ sources: 'all' }) },
+    parts: {} as ServiceImageComponents['parts'],
     lookup: {} as ServiceImageComponents['lookup'],
   })
   const fetch = {

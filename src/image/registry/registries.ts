@@ -9,7 +9,8 @@ import type { ProgressHandler, RegistryCredentials } from '../ports.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import { parseServerAddress, endpointsFor, maySendCredentials, splitName } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
-import { findManifest } from './manifest-lookup.ts'
+import { findDocument, findManifest } from './manifest-lookup.ts'
+import type { LookupComponents } from './manifest-lookup.ts'
 import { Repository } from './registry-client.ts'
 import type { RemoteManifest } from './registry-client.ts'
 import type { ClientComponents } from './registry-session.ts'
@@ -150,6 +151,7 @@ export class Registries {
  * @throws the same errors as `Repository`
  */
 export async function remotePlatforms(
+  components: LookupComponents,
   { manifest, repository }: RemoteImage,
   signal: AbortSignal,
 ): Promise<readonly Platform[]> {
@@ -162,8 +164,10 @@ export async function remotePlatforms(
     )
   }
   const digest: Digest = document.manifest.config.digest
-  const bytes = await repository
-    .failover({ limitMs: SERVICE_RETRY_MS, signal })
-    .run((candidate) => candidate.fetchSmallBlob(digest, signal))
+  const bytes = await findDocument(components, digest, () =>
+    repository
+      .failover({ limitMs: SERVICE_RETRY_MS, signal })
+      .run((candidate) => candidate.fetchSmallBlob(digest, signal)),
+  )
   return [normalisePlatform(decodeConfig(bytes, `config ${digest}`))]
 }

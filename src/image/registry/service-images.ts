@@ -25,6 +25,7 @@ import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
 import type { ImagePullPolicy, PullDecision } from '../policy-ports.ts'
 import type { ImagePeers, LookupOptions } from '../ports.ts'
 import { parseReference } from '../oci/reference.ts'
+import type { ContentStore } from '../storage/content-store.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
 import { remotePlatforms } from './registries.ts'
@@ -49,6 +50,7 @@ export interface ServiceImageComponents {
   /** Undefined if there are no other nodes. The same applies to {@link fetcher}. */
   readonly peers: ImagePeers | undefined
   readonly fetcher: PeerFetcher | undefined
+  readonly parts: { readonly content: ContentStore }
   readonly lookup: NameLookup
   readonly policy: Pick<ImagePullPolicy, 'decide'>
   /** Undefined if the node never contacts a registry. */
@@ -244,7 +246,9 @@ export class ServiceImages {
   ): Promise<Resolution> {
     const found = await this.#find(reference, decision, options)
     const { digest, mediaType, bytes } = found.manifest
-    const platforms = await remotePlatforms(found, options.signal ?? NEVER_ABORTED)
+    const { log, parts } = this.#components
+    const { signal = NEVER_ABORTED } = options
+    const platforms = await remotePlatforms({ log, content: parts.content }, found, signal)
     const { host } = found.repository
     const source = host === HUB_HOST ? 'Docker Hub' : `the mirror ${host}`
     return {
