@@ -430,7 +430,9 @@ services:
   await daemon.skein(args)
   const after = daemon.images()
   t.deepEqual(
-    Object.keys(after).filter((name) => after[name] !== before[name]),
+    Object.keys(after)
+      .filter((name) => after[name] !== before[name])
+      .toSorted(),
     ['Shop_api', 'Shop_tool'],
   )
 })
