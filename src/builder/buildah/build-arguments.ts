@@ -34,7 +34,7 @@ export function buildArguments(
     // The client has already filtered the context.
     '--ignorefile=/dev/null',
     ...(runtime === undefined ? [] : [`--runtime=${runtime}`]),
-    `--runtime-flag=root=${join(files.directory, 'run', 'runtime')}`,
+    `--runtime-flag=root=${join(files.directory, 'run', 'state', 'runtime')}`,
     `--cgroup-parent=${buildCgroup(files.directory)}`,
     ...(usesCache ? [] : ['--no-cache']),
     ...[...args].map(([name, value]) => `--build-arg=${name}=${value}`),

@@ -21,11 +21,13 @@ import { BuildahStorage } from './storage.ts'
 
 /**
  * Runs inside the namespaces. When memory runs out, the kernel must kill the build rather than the
- * daemon, whose protection it would otherwise inherit. The tmpfs keeps Buildah's blob cache off the
- * host. crun 1.8 rejects hosts that have a cgroup v2 tree beside v1. `ulimit -f` counts in blocks.
+ * daemon, whose protection it would otherwise inherit. Buildah syncs its blob cache and its runtime
+ * state many times in each step, so both are on a tmpfs. crun 1.8 rejects hosts that have a cgroup
+ * v2 tree beside v1. `ulimit -f` counts in blocks.
  */
 const SETUP_SCRIPT = `
   echo 1000 > /proc/self/oom_score_adj
+  mount -t tmpfs -o mode=700 tmpfs "$HOME/state" || exit
   cache=/var/lib/containers/cache
   { { [ -d $cache ] || mkdir -p $cache; } && mount -t tmpfs tmpfs $cache; } 2> /dev/null
   if [ -d /sys/fs/cgroup/unified ] && ! command -v runc > /dev/null; then
@@ -159,7 +161,7 @@ export class Buildah {
   #globalOptions(): readonly string[] {
     return [
       `--root=${this.storage.directory}`,
-      `--runroot=${join(this.directory, 'run')}`,
+      `--runroot=${join(this.directory, 'run', 'state')}`,
       `--storage-driver=${this.storage.driver}`,
       '--cgroup-manager=cgroupfs',
       '--log-level=error',
@@ -169,7 +171,7 @@ export class Buildah {
   /** Replaces the host's configuration files, so that a build is the same on every node. */
   async #prepareEnvironment(): Promise<Record<string, string>> {
     const [run, tmp] = [join(this.directory, 'run'), join(this.directory, 'tmp')]
-    for (const path of [run, tmp]) await mkdir(path, { recursive: true })
+    for (const path of [join(run, 'state'), tmp]) await mkdir(path, { recursive: true })
     const files = {
       CONTAINERS_CONF: [
         '[containers]',
@@ -183,6 +185,8 @@ export class Buildah {
     }
     const proxies = Object.entries(process.env).filter(([name]) => PROXY_VARIABLES.test(name))
     const env: Record<string, string> = { ...toolEnvironment(), TMPDIR: tmp, HOME: run }
+    // Buildah starts many short-lived copies of itself, which need not collect garbage so eagerly.
+    env['GOGC'] = '400'
     for (const [name, value = ''] of proxies) env[name] = value
     for (const [name, lines] of Object.entries(files)) {
       env[name] = join(run, name)
