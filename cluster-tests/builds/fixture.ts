@@ -33,7 +33,7 @@ export const CLASSIC = { DOCKER_BUILDKIT: '0', COMPOSE_DOCKER_CLI_BUILD: '0' } a
 
 const APPLETS = 'cat dd fallocate find grep ip ls sh sleep stat tail'.split(' ')
 
-/** Writes files into a new folder beside the daemon's data, or into `folder`. */
+/** Writes files into a new folder next to the daemon's data, or into `folder`. */
 export function sourceFolder(
   daemon: Daemon,
   files: Files,

@@ -1,4 +1,4 @@
-/** Edits image configs on their way into and out of Buildah. Unknown fields are preserved. */
+/** Edits image configs for Buildah and for the finished image. Unknown fields are preserved. */
 import type { Platform } from '../image/oci/platform.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
 

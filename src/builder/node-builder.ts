@@ -182,8 +182,8 @@ export class NodeBuilder implements Builder {
 }
 
 /** @throws INVALID_ARGUMENT */
-function parsePlatforms(texts: readonly string[], host: Platform): readonly Platform[] {
-  const platforms = new Map(texts.map(parsePlatform).map((entry) => [formatPlatform(entry), entry]))
+function parsePlatforms(names: readonly string[], host: Platform): readonly Platform[] {
+  const platforms = new Map(names.map(parsePlatform).map((entry) => [formatPlatform(entry), entry]))
   for (const [name, { os }] of platforms) {
     if (os === 'linux') continue
     throw new SwarmError('INVALID_ARGUMENT', `platform "${name}": only Linux images can be built`)

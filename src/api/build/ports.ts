@@ -20,7 +20,7 @@ export interface RunSettings {
   readonly cpusetMems: string
 }
 
-/** What to build, and how. */
+/** The options of a build. */
 export interface BuildOptions {
   /** Path of the Dockerfile in the context. If undefined, the usual names are tried. */
   readonly dockerfile: string | undefined

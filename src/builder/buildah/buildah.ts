@@ -23,7 +23,7 @@ import { BuildahStorage } from './storage.ts'
  * Runs inside the namespaces. When memory runs out, the kernel must kill the build rather than the
  * daemon, whose protection it would otherwise inherit. Buildah syncs its blob cache and its runtime
  * state many times in each step, so both are on a tmpfs. crun 1.8 rejects hosts that have a cgroup
- * v2 tree beside v1. `ulimit -f` counts in blocks.
+ * v2 tree as well as v1. `ulimit -f` counts in blocks.
  */
 const SETUP_SCRIPT = `
   echo 1000 > /proc/self/oom_score_adj

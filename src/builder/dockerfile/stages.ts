@@ -7,7 +7,7 @@ import type { Dockerfile, Instruction } from './instructions.ts'
 import { expandWord } from './variables.ts'
 import type { Variables } from './variables.ts'
 
-/** Where a stage or a step gets files from. */
+/** The origin of a stage's files, or of those that a step copies or mounts. */
 export type Source =
   | { readonly type: 'scratch' }
   | { readonly type: 'stage'; readonly stage: Stage }
