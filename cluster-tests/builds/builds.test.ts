@@ -196,7 +196,8 @@ COPY --from=base:1 /bin/busybox /
   t.regex(await dockerOk(node, 'build', '--add-host', 'nas:192.0.2.7', hosts), /192\.0\.2\.7\s+nas/)
 
   const script = `printf 'FROM base:1\\nCOPY . /all' | docker -H unix://${node.socket} build -t piped -f - ${folder}`
-  t.is((await run('sh', ['-c', script], { env: CLASSIC })).code, 0)
+  const piped = await run('sh', ['-c', script], { env: CLASSIC })
+  t.is(piped.code, 0, piped.stderr)
   t.is(await runIn(node, 'piped', 'ls -A /all'), 'Dockerfile\n')
 
   const hungry = sourceFolder(node, { Dockerfile: 'FROM base:1\nRUN tail /dev/zero' })

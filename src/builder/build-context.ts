@@ -57,7 +57,9 @@ export async function unpackContext(
     }
   }
   try {
-    await unpackInRoot(directory, '/', { tar: chunks(), noOverwriteDirNonDir: false })
+    // The docker CLI omits the final padding when it adds a Dockerfile from outside the context.
+    const rules = { noOverwriteDirNonDir: false, mayLackPadding: true }
+    await unpackInRoot(directory, '/', { tar: chunks(), ...rules })
   } catch (error) {
     if (!isSwarmError(error, 'INVALID_ARGUMENT') && !isSwarmError(error, 'RESOURCE_EXHAUSTED'))
       throw error

@@ -187,6 +187,12 @@ test('a context may be compressed, and loses only the ignored Dockerfile and ign
   }
 })
 
+test('a context may end without padding after its last file', async (t) => {
+  await using directory = await temporaryDirectory()
+  const archive = buildTar([DOCKERFILE]).subarray(0, 512 + 'FROM a'.length)
+  t.is((await unpackContext(stream(archive), directory.path, OPTIONS)).dockerfile, 'FROM a')
+})
+
 test('a context that is too large, is damaged or has no Dockerfile of its own is refused', async (t) => {
   await using directory = await temporaryDirectory()
   const large = buildTar([DOCKERFILE, { path: 'large', content: Buffer.alloc(OPTIONS.bytesMax) }])

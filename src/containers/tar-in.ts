@@ -24,6 +24,8 @@ export interface UnpackOptions {
   readonly owner?: string | undefined
   /** Rejects an archive that ends between two entries, as an interrupted backup can. */
   readonly needsEndMarker?: boolean
+  /** Accepts an archive whose last entry is complete but is not padded to a full block. */
+  readonly mayLackPadding?: boolean
 }
 
 type Owner = Pick<TarEntry, 'uid' | 'gid'>
@@ -37,7 +39,13 @@ export function createCopyReader(): TarReader {
 export async function unpackInRoot(
   root: string,
   path: string,
-  { tar, noOverwriteDirNonDir, owner, needsEndMarker = false }: UnpackOptions,
+  {
+    tar,
+    noOverwriteDirNonDir,
+    owner,
+    needsEndMarker = false,
+    mayLackPadding = false,
+  }: UnpackOptions,
 ): Promise<void> {
   await using directory = await Directory.openRoot(root)
   const target = await resolveTarget(directory, path)
@@ -61,7 +69,7 @@ export async function unpackInRoot(
         else await writer.end()
       }
     }
-    reader.finish({ needsEndMarker })
+    reader.finish({ needsEndMarker, mayLackPadding })
     await writer.finish()
   } catch (error) {
     if (!hasErrno(error, 'EROFS')) throw error

@@ -137,12 +137,14 @@ export class TarReader {
 
   /**
    * Marks the end of the input. Unless `needsEndMarker` is set, the archive may end after any
-   * entry.
+   * entry. With `mayLackPadding`, it may even end right after the entry's content.
    * @throws INVALID_ARGUMENT if the archive is truncated
    */
-  finish({ needsEndMarker = false } = {}): void {
-    const isAtEntryBoundary = this.#state.name === 'header' && this.#blockFilled === 0
-    if (this.#state.name === 'ended') return
+  finish({ needsEndMarker = false, mayLackPadding = false } = {}): void {
+    const { name } = this.#state
+    const isAtEntryBoundary =
+      (name === 'header' && this.#blockFilled === 0) || (name === 'padding' && mayLackPadding)
+    if (name === 'ended') return
     if (!isAtEntryBoundary || this.#metadataHeaders > 0) throw badTar('archive is truncated')
     if (this.#entries === 0) throw badTar('not a tar archive')
     if (needsEndMarker) throw badTar('archive is truncated: its end marker is missing')
