@@ -27,6 +27,7 @@ export class BuildLog {
   readonly #components: LogComponents
   #current: { readonly stage: Stage; readonly instruction: Instruction } | undefined
   #hasFormatError = false
+  #wasKilled = false
   #hasReachedFileLimit = false
 
   constructor(components: LogComponents) {
@@ -38,6 +39,8 @@ export class BuildLog {
     const [, cached] = CACHE_HIT.exec(line) ?? []
     if (cached !== undefined) onCacheHit(cached)
     this.#hasFormatError ||= /exec format error/i.test(line)
+    // If a signal ends the step's first process, Buildah says so here and reports exit code 1.
+    this.#wasKilled ||= line.startsWith('container exited on killed')
     this.#hasReachedFileLimit ||= FILE_LIMIT.test(line)
     const step = STEP.exec(line)
     if (step !== null) this.#beginStep(step)
@@ -46,6 +49,7 @@ export class BuildLog {
 
   #beginStep([, stageNumber = '1', stepNumber, keyword = '']: RegExpExecArray): void {
     this.#hasFormatError = false
+    this.#wasKilled = false
     this.#hasReachedFileLimit = false
     const stage = this.#components.plan.stages[Number(stageNumber) - 1]
     const instruction =
@@ -61,7 +65,8 @@ export class BuildLog {
     const message = this.#restore(error.message)
     if (this.#current === undefined) return new SwarmError(error.code, `build: ${message}`)
     const { stage, instruction } = this.#current
-    const [, code] = /while running runtime: exit status (\d+)$/.exec(message) ?? []
+    const [, reported] = /while running runtime: exit status (\d+)$/.exec(message) ?? []
+    const code = this.#wasKilled ? KILLED : reported
     const reason =
       code === undefined
         ? message
