@@ -24,6 +24,7 @@ const NODE_FLAGS = [
   '--external-memory-accounted-in-global-limit',
   // The warning is about how the bundle is loaded, which users cannot change.
   '--disable-warning=ExperimentalWarning',
+  '--',
 ]
 
 /** File names of the prebuilt addons in the classic-level package. */

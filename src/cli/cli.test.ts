@@ -45,6 +45,13 @@ test('the launcher script works through a symbolic link and from another directo
   t.regex(outcome.out, /^Skein version \d+\.\d+\.\d+\n$/)
 })
 
+test('Node does not treat the --env-file of a container as its own', async (t) => {
+  const args = ['--host', 'unix:///tmp/no-such-skein.sock', 'run', '--env-file', '/no/file', 'web']
+  const { exitCode, err } = await runSkein({ args, program: SKEIN })
+  t.is(exitCode, 125, err)
+  t.regex(err, /^skein: .*\/no\/file/)
+})
+
 test('the program, groups and commands all have help', async (t) => {
   t.regex(
     (await runSkein({ args: [] })).out,
