@@ -139,6 +139,14 @@ test('binary attribute values, long names and non-UTF-8 names are preserved', (t
   t.is(read(Buffer.concat([header, tarEnd()]))[0]?.entry.path, 'a\u00ffb')
 })
 
+test('IDs and times that do not fit in a ustar header are preserved', (t) => {
+  const member = { path: 'file', uid: 2_097_152, gid: 1_000_660_000, modifiedSeconds: -86_400 }
+  const input = buildTar([member])
+  t.like(read(input)[0]?.entry, { uid: member.uid, gid: member.gid })
+  const listing = execFileSync('tar', ['--numeric-owner', '--utc', '-tvf', '-'], { input })
+  t.regex(String(listing), / 2097152\/1000660000 +0 1969-12-31 00:00 file/)
+})
+
 test('base-256 numbers are read, and rejected if negative or too large', (t) => {
   t.is(read(archiveWithUid([0x80, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]))[0]?.entry.uid, 0x7fff_ffff)
   t.regex(

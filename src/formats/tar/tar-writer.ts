@@ -1,7 +1,7 @@
 /**
  * A small tar writer. It writes ustar headers, plus a PAX header for values that do not fit (long
- * names, large files, extended attributes). The output is deterministic. It is used by exports,
- * `scripts/make-image.ts` and tests.
+ * names, large files and IDs, extended attributes). The output is deterministic. It is used by
+ * exports, `scripts/make-image.ts` and tests.
  */
 import { BLOCK_BYTES } from './tar-header.ts'
 import type { TarEntryType } from './tar-header.ts'
@@ -37,6 +37,8 @@ const TYPE_FLAGS: Readonly<Record<TarEntryType, string>> = {
 const NAME_BYTES = 100
 /** The largest number that fits in eleven octal digits. */
 const MAX_OCTAL = 8 ** 11 - 1
+/** The largest user or group ID that fits in seven octal digits. */
+const MAX_OCTAL_ID = 8 ** 7 - 1
 const DEFAULT_FILE_MODE = 0o644
 const DEFAULT_DIRECTORY_MODE = 0o755
 
@@ -73,11 +75,18 @@ function encodeNames(member: TarMember): { readonly path: Buffer; readonly linkP
 
 function paxRecords(member: TarMember): Uint8Array[] {
   const records: Uint8Array[] = []
-  const { sizeBytes = 0, xattrs = {} } = member
+  const { sizeBytes = 0, modifiedSeconds = 0, xattrs = {} } = member
   const { path, linkPath } = encodeNames(member)
   if (path.length > NAME_BYTES) records.push(paxRecord('path', path))
   if (linkPath.length > NAME_BYTES) records.push(paxRecord('linkpath', linkPath))
   if (sizeBytes > MAX_OCTAL) records.push(paxRecord('size', Buffer.from(String(sizeBytes))))
+  if (modifiedSeconds < 0 || modifiedSeconds > MAX_OCTAL) {
+    records.push(paxRecord('mtime', Buffer.from(String(modifiedSeconds))))
+  }
+  for (const field of ['uid', 'gid'] as const) {
+    const id = member[field] ?? 0
+    if (id > MAX_OCTAL_ID) records.push(paxRecord(field, Buffer.from(String(id))))
+  }
   for (const [name, value] of Object.entries(xattrs)) {
     records.push(paxRecord(`SCHILY.xattr.${name}`, value))
   }
@@ -95,7 +104,7 @@ function paxRecord(keyword: string, value: Uint8Array): Uint8Array {
 function headerBlock(member: TarMember, flag = TYPE_FLAGS[member.type ?? 'file']): Uint8Array {
   const block = Buffer.alloc(BLOCK_BYTES)
   const writeOctal = (value: number, offset: number, width: number): void => {
-    const digits = Math.min(value, 8 ** (width - 1) - 1).toString(8)
+    const digits = Math.max(0, Math.min(value, 8 ** (width - 1) - 1)).toString(8)
     block.write(digits.padStart(width - 1, '0'), offset, 'latin1')
   }
   const defaultMode = member.type === 'directory' ? DEFAULT_DIRECTORY_MODE : DEFAULT_FILE_MODE
