@@ -131,10 +131,11 @@ export function readEnvFile(path: string): Readonly<Record<string, string | null
     const equals = line.indexOf('=')
     const name = (equals === -1 ? line : line.slice(0, equals)).trimEnd()
     if (name === '' || /\s/.test(name)) {
+      // The line is not quoted, because it may be part of a password that spans several lines.
       const message =
         name === ''
           ? 'missing variable name before "="'
-          : `the variable name "${name}" contains whitespace`
+          : 'the variable name contains whitespace: write NAME=value on one line, without "export"'
       throw sourceError({ file: path, line: index + 1 }, message)
     }
     // `NAME = value` is accepted and trimmed, although Docker rejects it. In `NAME= value` the
