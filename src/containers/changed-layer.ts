@@ -20,13 +20,12 @@ import { TreeReader } from '../host/files/tree-reader.ts'
 import { hasXattr, readXattrs } from '../host/system-calls.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../formats/tar/whiteout-names.ts'
 import { isWhiteout } from './file-changes.ts'
+import { SYSTEM_DIRECTORIES } from './tar-out.ts'
 
 /** Attributes of a directory that does not show the lower layers' files of the same path. */
 const REPLACED_ATTRIBUTES = ['trusted.overlay.opaque', 'trusted.overlay.redirect'] as const
 /** The attributes that belong in an image. Others, such as SELinux labels, describe the host. */
 const IMAGE_ATTRIBUTE = /^(?:security\.capability$|user\.(?!overlay\.))/
-/** Mount points that the runtime creates in every container. */
-const SYSTEM_DIRECTORIES: ReadonlySet<string> = new Set(['dev', 'proc', 'sys'])
 
 interface ContainerFiles {
   /** The mounted overlay. */

@@ -38,7 +38,7 @@ test.serial('the path determines the archive’s contents and entry names', asyn
     '/data/.': contents,
     '/link/secret': 'secret',
     '/link': 'link',
-    '/link/': allEntries,
+    '/link/': 'link/ link/inner/ link/inner/secret link/secret',
     '/link/.': contents,
   }
   for (const [path, list] of Object.entries(expected)) {
@@ -62,6 +62,7 @@ test.serial('stat describes the file itself and reports a link’s target', asyn
   })
   t.like(await stat('/data/größe'), { name: 'größe', linkTarget: '/data/secret' })
   t.like(await stat('/out'), { name: 'out', linkTarget: `${fixture.host}/secret` })
+  t.like(await stat('/link/'), { name: 'link', linkTarget: '' })
   t.like(await stat('/'), { name: '/' })
   for (const path of ['/none', '/out/']) await t.throwsAsync(stat(path), { code: 'NOT_FOUND' })
 })

@@ -7,10 +7,14 @@ import {
   findInRoot,
   ignoreUnresolved,
   fromByteString,
+  toByteString,
 } from '../host/files/rooted-files.ts'
 import type { OpenLocation, FileLocation } from '../host/files/rooted-files.ts'
 import { TreeReader, readLinkTarget } from '../host/files/tree-reader.ts'
 import { archiveTree } from '../host/files/tree-archive.ts'
+
+/** Mount points that the runtime creates in every container. */
+export const SYSTEM_DIRECTORIES: ReadonlySet<string> = new Set(['dev', 'proc', 'sys'])
 
 /** @throws NOT_FOUND */
 export async function statInRoot(root: string, path: string): Promise<ContainerFile> {
@@ -18,7 +22,7 @@ export async function statInRoot(root: string, path: string): Promise<ContainerF
   const { stats } = location
   if (stats === undefined) throw notFoundError(path)
   return {
-    name: fromByteString(nameOf(location)),
+    name: fromByteString(nameOf(path, location)),
     sizeBytes: stats.size,
     mode: stats.mode,
     modifiedMs: stats.mtimeMs,
@@ -43,8 +47,13 @@ export async function* packPath(root: string, path: string): AsyncGenerator<Uint
   await using location = await find(root, path)
   if (location.stats === undefined) throw notFoundError(path)
   // `DIRECTORY/.` selects the directory's contents.
-  const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(location)
-  yield* archiveTree(new TreeReader().read(location, name))
+  const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(path, location)
+  // The root's kernel file systems are not the container's files, and parts cannot be read.
+  const { dev: device } = location.stats
+  const reader = new TreeReader((directory) => {
+    return SYSTEM_DIRECTORIES.has(directory.path) && directory.stats?.dev !== device
+  })
+  yield* archiveTree(reader.read(location, name))
 }
 
 /**
@@ -54,7 +63,8 @@ export async function* packPath(root: string, path: string): AsyncGenerator<Uint
 export async function* packRoot(root: string): AsyncGenerator<Uint8Array> {
   await using directory = await Directory.openRoot(root)
   const { stats } = await directory.entry('.')
-  yield* archiveTree(new TreeReader(stats?.dev).readAll(directory, ''))
+  const reader = new TreeReader((other) => other.stats?.dev !== stats?.dev)
+  yield* archiveTree(reader.readAll(directory, ''))
 }
 
 /** A symbolic link in the last component is followed only if the path ends with a slash. */
@@ -62,8 +72,12 @@ function find(root: string, path: string): Promise<OpenLocation> {
   return findInRoot(root, path, { followsLast: path.endsWith('/') })
 }
 
-function nameOf({ path }: FileLocation): string {
-  return basename(path) || '/'
+/** Returns the name that the client used, which for `link/` is not that of the directory found. */
+function nameOf(path: string, location: FileLocation): string {
+  const name = basename(path)
+  return name === '.' || name === '..' || name === ''
+    ? basename(location.path) || '/'
+    : toByteString(name)
 }
 
 function notFoundError(path: string): SwarmError {

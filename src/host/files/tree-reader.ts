@@ -24,13 +24,13 @@ export interface TreeItem {
 
 /** Reads one tree, parents before their children. Sockets are skipped. */
 export class TreeReader {
-  readonly #device: number | undefined
+  readonly #isSkipped: (directory: FileLocation) => boolean
   /** The first path seen for each hard-linked file, by device and inode. */
   readonly #paths = new Map<string, string>()
 
-  /** If `device` is given, directories on other file systems appear empty. */
-  constructor(device?: number) {
-    this.#device = device
+  /** Directories that `isSkipped` selects appear empty. */
+  constructor(isSkipped: (directory: FileLocation) => boolean = () => false) {
+    this.#isSkipped = isSkipped
   }
 
   /**
@@ -47,7 +47,7 @@ export class TreeReader {
     }
     const prefix = path.endsWith('/') ? path : `${path}/`
     yield { entry: { ...entry, path: prefix }, location }
-    if (this.#device !== undefined && stats.dev !== this.#device) return
+    if (this.#isSkipped(location)) return
     await using directory = await location.directory.open(location.name)
     if (directory !== undefined) yield* this.readAll(directory, prefix)
   }
