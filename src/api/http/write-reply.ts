@@ -143,13 +143,16 @@ async function writeStream(
   chunks: AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>,
   { message, response, disconnected, log }: ReplyTarget,
 ): Promise<void> {
+  // Log before the pipeline closes the connection, which looks the same as a client that has left.
+  const source = Readable.from(chunks).once('error', (error) => {
+    if (!disconnected.aborted) log.warn({ err: errorText(error) }, 'api stream failed')
+  })
   try {
-    await pipeline(Readable.from(chunks), response, { signal: disconnected })
+    await pipeline(source, response, { signal: disconnected })
     if (!message.complete) discard(message)
-  } catch (error) {
+  } catch {
     // The status has already been sent. Destroying the stream is the only way to keep the client
     // from mistaking a truncated response for a complete one.
-    if (!disconnected.aborted) log.warn({ err: errorText(error) }, 'api stream failed')
     response.destroy()
   }
 }
