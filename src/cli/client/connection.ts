@@ -220,6 +220,12 @@ export class ApiClient {
         options,
       )
     }
+    if (error.code === 'ECONNRESET' && !this.host.startsWith('ssh:')) {
+      const text =
+        `lost the connection to ${this.host} before the command finished: ` +
+        'the daemon stopped, or it lost contact with another node'
+      return new ConnectionError(text, options)
+    }
     const advice = this.host.startsWith('ssh:')
       ? '. Check that `skein system dial-stdio` works on that host; see the ssh output above'
       : ''

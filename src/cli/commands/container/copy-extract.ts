@@ -3,6 +3,9 @@
  * entry becomes the copy, and all others are written with that copy as their root, so neither a
  * name nor a link can lead outside it.
  */
+import { randomUUID } from 'node:crypto'
+import { lstatSync, rmSync } from 'node:fs'
+import { rename } from 'node:fs/promises'
 import { SwarmError } from '../../../base/errors.ts'
 import type { TarEntry } from '../../../formats/tar/tar-header.ts'
 import { TarReader } from '../../../formats/tar/tar-reader.ts'
@@ -11,9 +14,13 @@ import { TreeWriter } from '../../../host/files/tree-writer.ts'
 import type { WriteRules } from '../../../host/files/tree-writer.ts'
 import { CommandError } from '../../parser/command.ts'
 import { CONTENTS, findCopyTarget } from './copy-target.ts'
-import type { CopyDestination } from './copy-target.ts'
+import type { CopyDestination, CopyTarget } from './copy-target.ts'
+
+/** Starts the temporary name of a file that is being copied. */
+export const STAGING_PREFIX = '.skein-cp-'
 
 const ENTRIES_MAX = 1_000_000
+const ENDING_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 const SET_ID_BITS = 0o6000
 const SPECIAL_TYPES: ReadonlySet<string> = new Set(['fifo', 'characterDevice', 'blockDevice'])
 
@@ -55,6 +62,8 @@ class Extraction implements AsyncDisposable {
   readonly #writers: TreeWriter[] = []
   /** The path of the first entry with a trailing slash; undefined unless it is a directory. */
   #prefix: string | undefined
+  /** Set while a single file is written under a temporary name. */
+  #staged: { readonly from: string; readonly to: string } | undefined
 
   constructor(options: ExtractOptions) {
     this.#options = options
@@ -75,6 +84,7 @@ class Extraction implements AsyncDisposable {
   async finish(): Promise<void> {
     if (this.writer === undefined) throw new CommandError('this type of file cannot be copied')
     for (const writer of this.#writers.toReversed()) await writer.finish()
+    if (this.#staged !== undefined) await rename(this.#staged.from, this.#staged.to)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -85,9 +95,10 @@ class Extraction implements AsyncDisposable {
     const isDirectory = entry.type === 'directory'
     const { name: sourceName, destination } = this.#options
     const target = findCopyTarget({ name: sourceName, isDirectory }, destination)
-    const name = toByteString(target.name)
-    if (entry.type === 'hardlink' || (name === CONTENTS && !isDirectory))
+    if (entry.type === 'hardlink' || (target.name === CONTENTS && !isDirectory)) {
       throw unexpected(entry.path)
+    }
+    const name = toByteString(entry.type === 'file' ? this.#stage(target) : target.name)
     const parent = await Directory.openRoot(target.directory)
     const writer = this.#addWriter(parent)
     // An existing destination keeps its own mode and owner.
@@ -98,6 +109,18 @@ class Extraction implements AsyncDisposable {
     // Reopen it as a root, so that the writer's paths are relative to the copy.
     this.#addWriter(await Directory.openRoot(`${copy.calls.descriptors}/${copy.descriptor}`))
     this.#prefix = entry.path.replace(/\/*$/, '/')
+  }
+
+  /** Returns the name to write a file under, so that a failed copy leaves the old file intact. */
+  #stage({ directory, name }: CopyTarget): string {
+    const to = `${directory}/${name}`
+    // A directory of that name is reported when the entry is created.
+    if (lstatSync(to, { throwIfNoEntry: false })?.isDirectory() === true) return name
+    const temporary = `${STAGING_PREFIX}${randomUUID()}`
+    const from = `${directory}/${temporary}`
+    this.#resources.use(removeAtEnd(from))
+    this.#staged = { from, to }
+    return temporary
   }
 
   #addWriter(root: Directory): TreeWriter {
@@ -130,6 +153,20 @@ class Extraction implements AsyncDisposable {
     const mode = preservesAll || isDirectory ? entry.mode : entry.mode & ~SET_ID_BITS
     await writer.create({ ...entry, mode }, location)
   }
+}
+
+/** Removes a file when the result is disposed of, or when a signal ends the process first. */
+function removeAtEnd(path: string): Disposable {
+  const remove = (): void => {
+    for (const signal of ENDING_SIGNALS) process.off(signal, onSignal)
+    rmSync(path, { force: true })
+  }
+  const onSignal = (signal: NodeJS.Signals): void => {
+    remove()
+    process.kill(process.pid, signal)
+  }
+  for (const signal of ENDING_SIGNALS) process.on(signal, onSignal)
+  return { [Symbol.dispose]: remove }
 }
 
 function unexpected(path: string): SwarmError {

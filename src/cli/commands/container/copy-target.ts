@@ -10,7 +10,7 @@ export interface CopyDestination {
   readonly kind: 'directory' | 'file' | 'missing'
 }
 
-interface CopyTarget {
+export interface CopyTarget {
   /** The directory in which the copy is created. */
   readonly directory: string
   /** The name of the copy in that directory, or {@link CONTENTS}. */

@@ -1,9 +1,9 @@
 /** `skein cp` copies files between a container and the machine that the CLI runs on. */
+import { lstatSync, statSync } from 'node:fs'
 import { lstat, readlink, realpath } from 'node:fs/promises'
 import { basename, dirname, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { getSystemErrorMessage } from 'node:util'
-import { hasErrno } from '../../../base/json-file.ts'
 import { Directory, toByteString } from '../../../host/files/rooted-files.ts'
 import { archiveTree } from '../../../host/files/tree-archive.ts'
 import { TreeReader } from '../../../host/files/tree-reader.ts'
@@ -14,15 +14,12 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, Console } from '../../parser/command.ts'
 import { openInput } from '../image/image.ts'
-import { extractCopy } from './copy-extract.ts'
+import { STAGING_PREFIX, extractCopy } from './copy-extract.ts'
 import { CONTENTS, findCopyTarget, namesDirectory, sourceName } from './copy-target.ts'
 import type { CopyDestination } from './copy-target.ts'
 
 /** The path that stands for a tar archive on standard input or output. */
 const STREAM = '-'
-
-/** Maximum number of links followed in one path, as in the kernel. */
-const LINKS_MAX = 40
 
 interface Copy {
   readonly container: ContainerApi
@@ -103,18 +100,17 @@ async function copyOut({ container, source, destination, args, console }: Copy):
 }
 
 /** Follows symbolic links, including one whose target does not exist yet. */
-async function findLocalDestination(path: string, links = 0): Promise<CopyDestination> {
-  const stats = await lstat(path).catch((error: unknown) => {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  })
-  if (stats === undefined) return { path, kind: 'missing' }
-  if (stats.isDirectory()) return { path, kind: 'directory' }
-  if (stats.isFile()) return { path, kind: 'file' }
-  if (!stats.isSymbolicLink()) throw new CommandError(`${path}: not a directory or a regular file`)
-  if (links === LINKS_MAX) throw new CommandError(`${path}: too many symbolic links`)
-  const target = resolve(await realpath(dirname(path)), await readlink(path))
-  return findLocalDestination(target, links + 1)
+async function findLocalDestination(path: string): Promise<CopyDestination> {
+  // This also fails on a loop of links.
+  const stats = statSync(path, { throwIfNoEntry: false })
+  if (stats !== undefined && !stats.isDirectory() && !stats.isFile()) {
+    const advice = 'use "-" to write a tar archive to standard output'
+    throw new CommandError(`${path}: not a directory or a regular file; ${advice}`)
+  }
+  if (lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() === true) {
+    return findLocalDestination(resolve(await realpath(dirname(path)), await readlink(path)))
+  }
+  return { path, kind: stats === undefined ? 'missing' : stats.isFile() ? 'file' : 'directory' }
 }
 
 async function copyIn({ container, source, destination, args }: Copy): Promise<void> {
@@ -167,6 +163,6 @@ function toLocalFileError(error: unknown, subject: string): unknown {
   const { errno, path = '' } = error as NodeJS.ErrnoException
   if (errno === undefined) return error
   const name = basename(path.replace(/^\/proc\/self\/fd\/\d+/, ''))
-  const detail = name === '' || name === '.' || subject.endsWith(name) ? '' : `${name}: `
+  const detail = name === '' || name === '.' || name.startsWith(STAGING_PREFIX) || subject.endsWith(name) ? '' : `${name}: `
   return new CommandError(`${subject}: ${detail}${getSystemErrorMessage(errno)}`)
 }
