@@ -184,6 +184,20 @@ test('a copy keeps links and modes, but not setuid bits or devices', async (t) =
   t.is(fs.readlinkSync(join(directory, 'out/soft')), '/etc/app')
 })
 
+test('a file is replaced only by a complete copy', async (t) => {
+  const directory = temporaryDirectory(t)
+  const path = join(directory, 'out')
+  fs.writeFileSync(path, 'original')
+  const archive = Buffer.concat([tarMember({ path: 'app' }, Buffer.from('copied')), tarEnd()])
+  const destination = { path, kind: 'file' } as const
+  const options = { name: 'app', destination, preservesAll: false, onSkipped: () => t.fail() }
+  await t.throwsAsync(extractCopy(Readable.from([archive.subarray(0, 515)]), options))
+  t.is(fs.readFileSync(path, 'utf8'), 'original')
+  t.deepEqual(fs.readdirSync(directory), ['out'])
+  await extractCopy(Readable.from([archive]), options)
+  t.is(fs.readFileSync(path, 'utf8'), 'copied')
+})
+
 test('an archive from a container cannot write outside the destination', async (t) => {
   const link = (path: string, linkPath: string): TarMember => ({ path, type: 'symlink', linkPath })
   const archives = (directory: string): readonly (readonly TarMember[])[] => [
@@ -283,4 +297,16 @@ test('a credential helper holds the secret, and credHelpers overrides credsStore
   await t.throwsAsync(new CredentialStore('other.test', environment).save(LOGIN), {
     message: /docker-credential-absent: .*install it/,
   })
+})
+
+test('logout fails if the credential helper cannot erase the secret', async (t) => {
+  const directory = temporaryDirectory(t)
+  const script = '#!/bin/sh\necho "$ANSWER"; exit 1\n'
+  fs.writeFileSync(join(directory, 'docker-credential-keys'), script, { mode: 0o755 })
+  const config = { credsStore: 'keys', auths: { nas: {} } }
+  fs.writeFileSync(join(directory, 'config.json'), JSON.stringify(config))
+  const erase = (ANSWER: string): Promise<boolean> =>
+    new CredentialStore('nas', { DOCKER_CONFIG: directory, PATH: directory, ANSWER }).erase()
+  await t.throwsAsync(erase('the keyring is locked'), { message: /erase: the keyring is locked/ })
+  t.true(await erase('credentials not found in native keychain'))
 })

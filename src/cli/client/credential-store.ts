@@ -13,6 +13,8 @@ import type { AuthEntry, DockerConfig } from './docker-config.ts'
 export const HUB_KEY = 'https://index.docker.io/v1/'
 /** The user name that marks the password as an identity token. */
 const TOKEN_USER = '<token>'
+/** What the helpers print if there is nothing to erase. */
+const MISSING_SECRET = /not (?:be )?found|not in the password store/i
 const HELPER_TIMEOUT_MS = 30_000
 
 /** Credentials as the daemon expects them, in one of the forms that it accepts. */
@@ -83,9 +85,11 @@ export class CredentialStore {
   async erase(): Promise<boolean> {
     const config = readConfig(this.path, 'update')
     const helper = this.#helper(config)
-    const isInHelper = helper !== undefined && this.#queryHelper(helper) !== undefined
+    const isListed = this.#keysIn(config.auths).length > 0
+    // A locked helper answers a query as if it had nothing, so do not rely on the query alone.
+    const isInHelper = helper !== undefined && (isListed || this.#queryHelper(helper) !== undefined)
     if (isInHelper) this.#callHelper(helper, 'erase', this.key)
-    if (this.#keysIn(config.auths).length === 0) return isInHelper
+    if (!isListed) return isInHelper
     await writeConfig(this.path, { ...config, auths: this.#otherEntries(config) })
     return true
   }
@@ -121,7 +125,7 @@ export class CredentialStore {
     return { username: stored.Username, password: stored.Secret }
   }
 
-  /** Returns the helper's output, or undefined if `get` found no credentials. */
+  /** Returns the helper's output, or undefined if it has no credentials. */
   #callHelper(program: string, verb: 'get' | 'store' | 'erase', input: string): string | undefined {
     const { status, stdout, stderr, error } = spawnSync(program, [verb], {
       input,
@@ -135,7 +139,7 @@ export class CredentialStore {
       throw new CommandError(`${program}: ${error.message}; ${advice}`)
     }
     if (status === 0) return stdout
-    if (verb === 'get') return undefined
+    if (verb === 'get' || (verb === 'erase' && MISSING_SECRET.test(stdout + stderr))) return undefined
     throw new CommandError(`${program} ${verb}: ${(stdout + stderr).trim() || 'failed'}`)
   }
 }
