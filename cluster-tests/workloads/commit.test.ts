@@ -1,10 +1,10 @@
-/** Tests `docker commit` with the docker CLI, on real containers. */
+/** Tests `docker commit` and related commands with the docker CLI, on real containers. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { readXattrs, setXattr } from '../../src/host/system-calls.ts'
-import { run, until } from '../../scripts/daemon-process.ts'
+import { run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -68,10 +68,11 @@ commitTest('a commit adds one layer with the changes, deletions and attributes',
   await ok('tag', IMAGE, 'app:1')
   const changes = [
     'cd /a; rm -r old kept/gone; mkdir old; echo 2 > old/z; chmod 4750 mode',
-    'echo 3 > file; chown 5:6 file; ln file link; ln -s file symlink; echo 4 > volume/data',
+    'echo 3 > file; chown 5:3000000 file; ln file link; ln -s file symlink; echo 4 > volume/data',
   ]
   await ok('exec', 'second', 'sh', '-ec', changes.join('\n'))
   setXattr(await hostPath('second', '/a/file'), 'user.note', Buffer.from('kept'))
+  t.regex(await ok('diff', 'second'), /^D \/a\/kept\/gone$/m)
   await ok('commit', 'second', 'app:2')
   t.is(await inspect('second', 'State.Status'), 'running')
   t.is(await ok('inspect', '-f', '{{len .RootFS.Layers}}', 'app:2'), '3')
@@ -82,7 +83,7 @@ commitTest('a commit adds one layer with the changes, deletions and attributes',
   )
   await startIdle('third', 'app:2')
   const report = 'cd /a; echo old/* kept/* $(cat mode); stat -c "%a %u:%g %h" mode link'
-  t.is(await ok('exec', 'third', 'sh', '-c', report), 'old/z kept/y 1\n4750 0:0 1\n644 5:6 2')
+  t.is(await ok('exec', 'third', 'sh', '-c', report), 'old/z kept/y 1\n4750 0:0 1\n644 5:3000000 2')
   t.is(String(readXattrs(await hostPath('third', '/a/file')).get('user.note')), 'kept')
 })
 
@@ -144,6 +145,15 @@ commitTest("a manager commits another node's task without its secrets or variabl
   )
   t.deepEqual(await inspect('snapshot:1', 'Config.Entrypoint'), ['sleep'])
   t.deepEqual(findFilesContaining(secret, join(swarm.directory, 'saved-snapshot-1')), [])
+})
+
+commitTest("a manager can stop another node's task, but not remove it", async (t) => {
+  const flags = ['--quiet', '--name=job', '--constraint=node.role==worker']
+  await skeinOk(manager, 'service', 'create', ...flags, '--restart-condition=none', IMAGE)
+  t.regex((await docker(manager, 'rm', '--force', 'job.1')).stderr, /managed by the service job/)
+  t.regex((await docker(manager, 'stop', '--signal=NONE', 'job.1')).stderr, /no such signal/)
+  await ok('stop', '-t', '0', 'job.1')
+  await until('the task to end', async () => (await inspect('job.1', 'State.Running')) === false)
 })
 
 commitTest('a daemon that is killed during a commit resumes the container (long)', async (t) => {

@@ -4,7 +4,7 @@ import { attachRoutes } from './containers/attach.ts'
 import { auditRoutes } from './swarm/audit-routes.ts'
 import { backupRoutes } from './swarm/backup-routes.ts'
 import { buildRoutes } from './build/build-routes.ts'
-import { containerLifecycleRoutes } from './containers/lifecycle-routes.ts'
+import { containerCollectionRoutes, containerLifecycleRoutes } from './containers/lifecycle-routes.ts'
 import { containerFileRoutes } from './containers/container-files.ts'
 import { containerOperationRoutes } from './containers/operation-routes.ts'
 import { containerRoutes } from './containers/container-routes.ts'
@@ -54,7 +54,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...volumeFileRoutes(components),
     ...containerRoutes(components),
     ...singleContainerRoutes(components),
-    ...containerLifecycleRoutes(components),
+    ...containerCollectionRoutes(components),
     ...eventRoutes(components),
     ...auditRoutes(components),
     ...withDataKey(components, backupRoutes(components)),
@@ -65,6 +65,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
 /** Operations on a single container. Managers relay these requests to other nodes. */
 export function singleContainerRoutes(components: ApiComponents): readonly Route[] {
   return [
+    ...containerLifecycleRoutes(components),
     ...containerOperationRoutes(components),
     ...containerFileRoutes(components),
     ...attachRoutes(components),

@@ -323,6 +323,20 @@ test.serial(
   },
 )
 
+test.serial('a node that lacks a route is reported as too old', async (t) => {
+  await using fixture = await startRelayFixture()
+  const answers = {
+    'page not found': /is too old .*: upgrade it/,
+    'No such container': /^No such container$/,
+  }
+  for (const [answer, message] of Object.entries(answers)) {
+    const body = JSON.stringify({ message: answer })
+    const response = `HTTP/1.1 404 Not Found\r\nContent-Length: ${body.length}\r\n\r\n${body}`
+    fixture.worker.server = { accept: (connection) => void connection.resume().end(response) }
+    await t.throwsAsync(fixture.client.get('/containers/web.1/top'), { message })
+  }
+})
+
 test.serial('read-only access keeps the wire name that older releases use', async (t) => {
   await using fixture = await startRelayFixture()
   const caller = { user: 'ann', access: 'read' } as const

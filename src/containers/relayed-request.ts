@@ -5,10 +5,12 @@
  * directions, when the request fails, and when the client disconnects, even if the reply is unread.
  */
 import type { IncomingMessage } from 'node:http'
+import { Readable } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Reply } from '../api/http/reply.ts'
+import { readBody } from '../api/http/request.ts'
 import { FRAMED_TYPE, completeFrames } from '../api/http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
@@ -16,6 +18,9 @@ import { toDuplex } from '../network/userspace/remote-stream.ts'
 
 /** Loaded without `import`, for the reason given in `api/http/http-server.ts`. */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
+
+/** The response of a node that lacks a route, which the relaying manager has. */
+const UNKNOWN_ROUTE = '{"message":"page not found"}'
 
 /** Hop-by-hop headers, which must not be forwarded. */
 const HOP_BY_HOP_HEADERS = new Set([
@@ -46,7 +51,11 @@ export async function relayRequest(stream: MeshStream, request: RemoteRequest): 
     const { message, isUpgraded } = await exchange(connection, request)
     if (isUpgraded) return sessionReply(connection, message, translateError)
     message.once('close', () => connection.destroy())
-    return bytesReply(message)
+    const reply = bytesReply(message)
+    if (reply.status !== 404) return reply
+    const body = await readBody(message)
+    if (Buffer.from(body).includes(UNKNOWN_ROUTE)) throw tooOldError(stream.nodeId)
+    return { ...reply, chunks: Readable.from([body]) }
   } catch (error) {
     connection.destroy()
     throw translateError(error)
@@ -99,7 +108,7 @@ function sessionReply(
   return { type: 'session', contentType, proxy }
 }
 
-function bytesReply(message: IncomingMessage): Reply {
+function bytesReply(message: IncomingMessage): Extract<Reply, { type: 'bytes' }> {
   const headers = Object.entries(message.headers).flatMap(([name, value]) => {
     return HOP_BY_HOP_HEADERS.has(name) || value === undefined
       ? []
@@ -107,6 +116,13 @@ function bytesReply(message: IncomingMessage): Reply {
   })
   const status = message.statusCode ?? 502
   return { type: 'bytes', status, headers: Object.fromEntries(headers), chunks: message }
+}
+
+function tooOldError(nodeId: string): SwarmError {
+  const message =
+    `node ${nodeId}, which runs this container, is too old to accept this command from a ` +
+    'manager: upgrade it'
+  return new SwarmError('UNIMPLEMENTED', message)
 }
 
 function toRelayError(nodeId: string, cause: unknown): SwarmError {

@@ -95,10 +95,6 @@ async function commitRemotely(
   if (reply.type !== 'bytes') throw new SwarmError('UNAVAILABLE', 'commit: malformed response')
   const text = Buffer.from(await readBody(Readable.from(reply.chunks ?? []))).toString()
   const { Id: imageId, message = text } = decode(remoteReply, JSON.parse(text))
-  if (message === 'page not found') {
-    const reason = `node ${nodeId}, which runs this container, is too old to commit it: upgrade it`
-    throw new SwarmError('UNIMPLEMENTED', `commit: ${reason}`)
-  }
   if (imageId === undefined) return errorJson(reply.status, message)
   await components.images.ensure(imageId, { signal })
   const name = targetName(request)

@@ -20,10 +20,10 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeContainerChanges, decodeContainerCreate } from './schemas/container-create.ts'
 
-export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
+/** The routes that do not name an existing container. */
+export function containerCollectionRoutes(components: ApiComponents): readonly Route[] {
   const { lifecycle } = components
   if (lifecycle === undefined) return []
-  const idOf = (request: ApiRequest): string => requireStandaloneId(components, request)
   return [
     route('POST', '/containers/create', 'change', (request) =>
       create(components, lifecycle, request),
@@ -31,6 +31,14 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
     route('POST', '/containers/prune', 'change', (request) =>
       prune(components, lifecycle, request),
     ),
+  ]
+}
+
+export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
+  const { lifecycle } = components
+  if (lifecycle === undefined) return []
+  const idOf = (request: ApiRequest): string => requireStandaloneId(components, request)
+  return [
     route('POST', '/containers/{name}/start', 'change', async (request) =>
       empty((await lifecycle.start(idOf(request))) ? 204 : 304),
     ),
