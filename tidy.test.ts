@@ -62,6 +62,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'mesh/ports.ts',
     'image/ports.ts',
     'image/archives/decompression.ts',
+    'image/oci/platform.ts',
     'network/local/local-network.ts',
     'network/userspace/remote-stream.ts',
     'runtime',

@@ -17,6 +17,11 @@ export function isSignal(name: string): boolean {
   return parseSignal(name) !== undefined
 }
 
+/** @throws INVALID_ARGUMENT unless `name` is a Linux signal */
+export function assertSignal(name: string): void {
+  signalNumber(name)
+}
+
 /** Returns a signal's number. @throws INVALID_ARGUMENT for an unknown name */
 export function signalNumber(name: string): number {
   const number = parseSignal(name)

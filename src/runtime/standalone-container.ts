@@ -168,6 +168,15 @@ export interface ContainerChanges {
   readonly asked?: PlainRecord
 }
 
+/** The smallest memory limit that a container can start with. Docker uses the same minimum. */
+export const MEMORY_BYTES_MIN = 6 * 1024 * 1024
+
+export interface CreateOptions {
+  readonly signal: AbortSignal
+  /** The platform that the container must run as, such as `linux/arm64`. */
+  readonly platform?: string | undefined
+}
+
 /**
  * Manages the lifecycle of this node's standalone containers, identified by their full IDs. Task
  * containers are managed by their service instead. Implemented by `containers/standalone/`.
@@ -177,10 +186,7 @@ export interface ContainerLifecycle {
    * @returns the container's ID
    * @throws NOT_FOUND if the image does not exist, ALREADY_EXISTS, INVALID_ARGUMENT
    */
-  create(
-    request: ContainerCreateRequest,
-    options: { readonly signal: AbortSignal },
-  ): Promise<string>
+  create(request: ContainerCreateRequest, options: CreateOptions): Promise<string>
   /**
    * Resolves once the container's process is running. Returns false if it was already running.
    * @throws RUNTIME_FAILED, among others

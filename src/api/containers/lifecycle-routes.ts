@@ -5,6 +5,8 @@
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
+import { assertSignal } from '../../formats/signals.ts'
+import { MEMORY_BYTES_MIN } from '../../runtime/standalone-container.ts'
 import type { ContainerLifecycle, StopOptions } from '../../runtime/standalone-container.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
@@ -77,8 +79,17 @@ async function create(
   )
   const endpoints = createRequest.network.type === 'networks' ? createRequest.network.endpoints : []
   for (const { network } of endpoints) await ensureLocalCopy(components, network)
-  const Id = await lifecycle.create(createRequest, { signal: request.signal })
-  return json({ Id, Warnings: logWarnings(createRequest.spec.LogDriver) }, 201)
+  const platform = request.query.get('platform') || undefined
+  const Id = await lifecycle.create(createRequest, { signal: request.signal, platform })
+  const { LogDriver: driver, Resources: resources } = createRequest.spec
+  const Warnings = [...logWarnings(driver), ...memoryWarnings(resources?.Limits?.MemoryBytes)]
+  return json({ Id, Warnings }, 201)
+}
+
+/** A tiny limit usually means that the unit was left out, as in `--memory 512`. */
+function memoryWarnings(limitBytes: number | undefined): readonly string[] {
+  if (limitBytes === undefined || limitBytes <= 0 || limitBytes >= MEMORY_BYTES_MIN) return []
+  return [`memory limit of ${limitBytes} bytes: raised to the minimum, ${MEMORY_BYTES_MIN / 2 ** 20} MiB`]
 }
 
 /**
@@ -117,10 +128,9 @@ function parseStopOptions({ query }: ApiRequest): StopOptions {
     throw new SwarmError('INVALID_ARGUMENT', `invalid number of seconds: ${JSON.stringify(text)}`)
   }
   const graceMs = seconds < 0 ? Infinity : seconds * 1000
-  return {
-    signalName: query.get('signal') || undefined,
-    graceMs: text === '' ? undefined : graceMs,
-  }
+  const signalName = query.get('signal') || undefined
+  if (signalName !== undefined) assertSignal(signalName)
+  return { signalName, graceMs: text === '' ? undefined : graceMs }
 }
 
 async function remove(

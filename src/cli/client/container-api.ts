@@ -13,8 +13,6 @@ const GO_MODE_SYMLINK = 0x0800_0000
 /** The fields of a container's inspection that the CLI reads. */
 export interface ContainerDetailsJson {
   readonly Id: string
-  /** The image ID. */
-  readonly Image: string
   readonly Config: { readonly Tty: boolean; readonly OpenStdin: boolean }
   readonly HostConfig: { readonly AutoRemove?: boolean }
   readonly State: { readonly Running: boolean; readonly ExitCode: number }

@@ -16,12 +16,13 @@ import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
-import type { Images, ImageSummary, ReadyImage } from '../../image/ports.ts'
+import type { Images, ReadyImage } from '../../image/ports.ts'
 import type {
   ContainerChanges,
   ContainerEvent,
   ContainerLifecycle,
   ContainerCreateRequest,
+  CreateOptions,
   ImageDefaults,
   StandaloneContainerState,
   StopOptions,
@@ -36,6 +37,7 @@ import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskVolumes } from '../../agent/task-runner.ts'
 import { namedVolumes } from '../../volumes/volume-users.ts'
 import { applyChanges, changesLimits } from './container-changes.ts'
+import { prepareImage } from './container-image.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
@@ -170,12 +172,9 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return container.openRoot(buildFileAccessPlan(definition, { image, directory, withMounts }))
   }
 
-  async create(
-    request: ContainerCreateRequest,
-    { signal }: { readonly signal: AbortSignal },
-  ): Promise<string> {
+  async create(request: ContainerCreateRequest, options: CreateOptions): Promise<string> {
     return await this.#withReservedName(request.name, (name) =>
-      this.#create({ ...request, name }, signal),
+      this.#create({ ...request, name }, options),
     )
   }
 
@@ -190,14 +189,12 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     }
   }
 
-  async #create(request: ContainerCreateRequest, signal: AbortSignal): Promise<string> {
+  async #create(request: ContainerCreateRequest, options: CreateOptions): Promise<string> {
     const { clock, images, random, volumes } = this.#components
     const { ContainerSpec: container } = request.spec
     this.#assertCanRunContainers()
-    const summary = await this.#findImage(container.Image, signal)
+    const { id: image, config } = await prepareImage(images, container.Image, options)
     const network = this.#networks.resolve(request.network)
-    const image = summary.id
-    const { config } = await images.ensure(image, { signal })
     const inherited = request.volumesFrom.flatMap((reference) => this.#inheritedMounts(reference))
     const { mounts, ownVolumes } = await createVolumes(
       volumes,
@@ -211,7 +208,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       id,
       name: request.name,
       image,
-      imageId: summary.id,
+      imageId: image,
       ownVolumes,
       createdAt: wallTimeText(clock.wallMs()),
       wish: { ...request, spec, network: this.#networks.withExposed(network, config) },
@@ -357,19 +354,6 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
    * Finds the image, fetching it from another node if needed. It is never pulled from a registry
    * here, because clients request that pull themselves.
    */
-  async #findImage(reference: string, signal: AbortSignal): Promise<ImageSummary> {
-    const { images } = this.#components
-    const present = await images.find(reference)
-    if (present !== undefined) return present
-    const resolved = await images.resolve(reference, { signal }).catch(() => undefined)
-    if (resolved !== undefined && resolved.manifest === undefined) {
-      await images.ensure(reference, { signal })
-      const fetched = await images.find(reference)
-      if (fetched !== undefined) return fetched
-    }
-    throw new SwarmError('NOT_FOUND', `No such image: ${reference}`)
-  }
-
   async #plan(
     definition: ContainerDefinition,
     _record: TaskRecord,

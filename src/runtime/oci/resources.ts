@@ -3,6 +3,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import type { TaskSpec } from '../../store/specs/spec.ts'
+import { MEMORY_BYTES_MIN } from '../standalone-container.ts'
 
 /** The fields of `linux.resources` (OCI runtime specification) that Skein sets. */
 export interface CgroupResources {
@@ -33,8 +34,6 @@ const CPU_PERIOD_US = 100_000
 /** The shortest CFS quota that the kernel accepts. */
 const CPU_QUOTA_US_MIN = 1_000
 const NANO = 1e9
-/** The smallest memory limit that a container can start with. Docker uses the same minimum. */
-const MEMORY_BYTES_MIN = 6 * 1024 * 1024
 
 /**
  * Converts a task's resources to cgroup settings. CPU reservations are used only to place tasks on

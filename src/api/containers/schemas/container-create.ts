@@ -1,6 +1,7 @@
 /** Converts the body of `POST /containers/create` to a `ContainerCreateRequest`. */
 import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
+import { assertSignal } from '../../../formats/signals.ts'
 import type {
   ContainerChanges,
   ContainerCreateRequest,
@@ -30,6 +31,7 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
   assertSupported(body, host)
   const container = containerSpec(body, host)
   assertNameSettings(container)
+  if (container.StopSignal !== undefined) assertSignal(container.StopSignal)
   return {
     name,
     spec: {

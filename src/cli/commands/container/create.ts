@@ -4,23 +4,12 @@
  */
 import { indentedMessage } from '../../../base/printable.ts'
 import { ApiError } from '../../client/connection.ts'
-import { ContainerApi } from '../../client/container-api.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
 import { invalidFlag } from '../../flags/container-flags.ts'
 import type { RunBody } from '../../flags/run-body.ts'
 import { discardedPortsWarning } from '../../flags/run-network.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { transfer } from '../image/image-transfer.ts'
-
-/** The kernel's names for architectures, which `--platform` also accepts. */
-const ARCHITECTURE_ALIASES: Readonly<Record<string, string>> = {
-  aarch64: 'arm64',
-  armhf: 'arm',
-  i386: '386',
-  x86_64: 'amd64',
-}
 
 interface CreatedJson {
   readonly Id: string
@@ -38,8 +27,7 @@ export async function createContainer(
   if (!['always', 'missing', 'never'].includes(policy)) {
     throw invalidFlag('pull', policy, 'must be always, missing or never')
   }
-  const platform = args.text('platform')
-  const query = { name: args.text('name'), platform }
+  const query = { name: args.text('name'), platform: args.text('platform') }
   const create = async (): Promise<CreatedJson> =>
     (await client.call('POST', '/containers/create', { query, body })) as CreatedJson
   const reference = /[:@][^/]*$/.test(body.Image) ? body.Image : `${body.Image}:latest`
@@ -50,7 +38,6 @@ export async function createContainer(
     await pull(context, args, reference)
     return create()
   })
-  if (platform) await checkPlatform(context, { id, reference, platform })
   for (const warning of [...(warnings ?? []), discardedPortsWarning(body.HostConfig)]) {
     if (warning !== undefined) console.writeError(`WARNING: ${indentedMessage(warning)}\n`)
   }
@@ -74,31 +61,4 @@ function pull(context: CommandContext, args: Arguments, reference: string): Prom
   const query = { fromImage: reference, platform: args.text('platform') }
   const options = { path: '/images/create', query, reference, quiet: args.flag('quiet') }
   return transfer({ ...context, console }, options)
-}
-
-/**
- * Removes the new container if its image is for another platform. The daemon always selects the
- * variant that suits its own host.
- */
-async function checkPlatform(
-  { client }: CommandContext,
-  { id, reference, platform }: Readonly<Record<'id' | 'reference' | 'platform', string>>,
-): Promise<void> {
-  const container = new ContainerApi(client, id)
-  const { Image: imageId } = await container.inspect()
-  const image = (await new SwarmApi(client).image(imageId)) as Readonly<
-    Record<'Os' | 'Architecture', string> & { Variant?: string }
-  >
-  const actual = [image.Os, image.Architecture, image.Variant].filter(Boolean)
-  const requested = platform.toLowerCase().split('/')
-  // A part that the image does not declare, such as `v8`, matches anything.
-  const matches = requested.every((part, index) => {
-    return index >= actual.length || actual.includes(ARCHITECTURE_ALIASES[part] ?? part)
-  })
-  if (matches) return
-  await container.remove({ v: '1' })
-  throw new CommandError(
-    `image ${reference} runs as ${actual.join('/')} on this node, not as ${platform}: ` +
-      `omit --platform, or use a ${platform} node`,
-  )
 }

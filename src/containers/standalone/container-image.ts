@@ -1,0 +1,54 @@
+/** Selects the image of a new standalone container. Pulling a missing one is up to the client. */
+import { SwarmError } from '../../base/errors.ts'
+import { choosePlatform, formatPlatform, parsePlatform } from '../../image/oci/platform.ts'
+import type { Platform } from '../../image/oci/platform.ts'
+import type { Images, ImageSummary, ReadyImage } from '../../image/ports.ts'
+import type { CreateOptions } from '../../runtime/standalone-container.ts'
+
+/**
+ * Makes the image ready to run, and returns its ID and default settings.
+ * @throws NOT_FOUND, or INVALID_ARGUMENT if it would not run as the requested platform
+ */
+export async function prepareImage(
+  images: Images,
+  reference: string,
+  { signal, platform }: CreateOptions,
+): Promise<{ readonly id: string; readonly config: ReadyImage['config'] }> {
+  const requested = platform === undefined ? undefined : parsePlatform(platform)
+  const summary = await findImage(images, reference, signal)
+  const { digest, config } = await images.ensure(summary.id, { signal })
+  if (requested !== undefined) {
+    // The summary describes another variant if `ensure` had to fetch the one for this node.
+    const selected = (await images.find(`image@${digest}`)) ?? summary
+    assertPlatform(reference, selected, requested)
+  }
+  return { id: summary.id, config }
+}
+
+/** Fetches the image if only another node has it. */
+async function findImage(
+  images: Images,
+  reference: string,
+  signal: AbortSignal,
+): Promise<ImageSummary> {
+  const present = await images.find(reference)
+  if (present !== undefined) return present
+  const resolved = await images.resolve(reference, { signal }).catch(() => undefined)
+  if (resolved !== undefined && resolved.manifest === undefined) {
+    await images.ensure(reference, { signal })
+    const fetched = await images.find(reference)
+    if (fetched !== undefined) return fetched
+  }
+  throw new SwarmError('NOT_FOUND', `No such image: ${reference}`)
+}
+
+/** An older variant of the same architecture is accepted, such as `arm/v6` for `arm/v7`. */
+function assertPlatform(reference: string, image: ImageSummary, requested: Platform): void {
+  const isSameArchitecture = image.platform.architecture === requested.architecture
+  if (isSameArchitecture && choosePlatform([image], requested) !== undefined) return
+  const wanted = formatPlatform(requested)
+  const message =
+    `image ${reference} runs as ${formatPlatform(image.platform)} on this node, not as ${wanted}: ` +
+    `omit the platform, or use an image that is built only for ${wanted}`
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}
