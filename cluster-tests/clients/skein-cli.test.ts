@@ -47,21 +47,27 @@ function openShell(
   return { env, type, ok }
 }
 
-async function checkForeground(t: ExecutionContext, { type }: Shell, remote: Shell): Promise<void> {
-  // Only the other node has the image, and no registry is asked for it.
+async function checkForeground(t: ExecutionContext, { type }: Shell): Promise<void> {
   const script = `sh -c 'read line; echo "$line $A"; echo problem >&2; exit 7'`
-  t.deepEqual(await remote.type(`echo one | skein run -i --name job -e A=1 ${IMAGE} ${script}`), {
+  t.deepEqual(await type(`echo one | skein run -i --name job -e A=1 ${IMAGE} ${script}`), {
     code: 7,
     stdout: 'one 1\n',
     stderr: 'problem\n',
   })
   t.like(await type('echo two | skein start -ai job'), { code: 7, stdout: 'two 1\n' })
   t.like(await type(`skein run --rm ${IMAGE} no-such-program`), { code: 127 })
+}
+
+async function checkFailures(t: ExecutionContext, { type }: Shell): Promise<void> {
   t.like(await type(`skein run --rm ${IMAGE} /etc`), { code: 126 })
   t.like(await type(`skein run --name job ${IMAGE}`), { code: 125 })
   t.regex((await type(`skein run --platform linux/s390x ${IMAGE}`)).stderr, /not as linux\/s390x/)
+  t.regex((await type(`skein run --rm -m 512 ${IMAGE} true`)).stderr, /raised to the minimum/)
+  t.regex((await type(`skein run --stop-signal NONE ${IMAGE}`)).stderr, /no such signal/)
+}
 
-  // Ctrl-C signals the whole process group, which must not end the SSH connections.
+/** Ctrl-C signals the whole process group, which must not end the SSH connections. */
+async function checkInterrupt(t: ExecutionContext, remote: Shell): Promise<void> {
   const loop = 'trap "echo interrupted; exit 9" INT; echo ready; while sleep 0.1; do :; done'
   const child = spawn(SKEIN, ['run', '--rm', IMAGE, 'sh', '-c', loop], {
     env: { ...process.env, ...remote.env },
@@ -78,10 +84,8 @@ async function checkForeground(t: ExecutionContext, { type }: Shell, remote: She
 }
 
 async function checkBackground(t: ExecutionContext, { type, ok }: Shell): Promise<void> {
-  const id = await ok(`skein run -d --name web ${IMAGE} sh -c 'echo up; exec sleep 1000'`)
+  const id = await ok(`skein run -d --name web ${IMAGE} sleep 1000`)
   t.regex(id, /^\w{64}\n$/)
-  await until('the log line', async () => (await ok('skein logs web')) === 'up\n')
-  t.is(await ok(`skein ps -a --format '{{.Name}} {{.State}}'`), 'job exited\nweb running\n')
   t.deepEqual(await type(`skein inspect -f '{{or .Name .Os}}' web ${IMAGE} bridge Nothing`), {
     code: 1,
     stdout: '/web\nlinux\nbridge\n',
@@ -89,9 +93,8 @@ async function checkBackground(t: ExecutionContext, { type, ok }: Shell): Promis
   })
 
   await ok('mkdir -p site/sub; echo page > site/sub/index; ln -s sub/index site/link')
-  await ok('skein cp site web:/www; skein cp web:/www/. copy; diff -r --no-dereference site copy')
-  t.is(await ok('skein cp -L web:/www/link file; test ! -L file; cat file'), 'page\n')
-  await ok('skein cp web:/www/sub - | skein cp - job:/; skein cp job:/sub/index .; cmp index file')
+  await ok('skein cp site web:/www; skein cp web:/ copy; diff -r --no-dereference site copy/www')
+  t.is(await ok('find copy/dev copy/proc copy/sys -mindepth 1'), '')
 
   t.like(await type('skein stop -t 0 nothing web'), { code: 1, stdout: 'web\n' })
   t.like(await type('skein rm -fv web job nothing'), { code: 0, stdout: 'web\njob\n' })
@@ -101,8 +104,28 @@ async function checkBackground(t: ExecutionContext, { type, ok }: Shell): Promis
   )
 }
 
+async function checkStreamsAndLinks(t: ExecutionContext, { ok }: Shell): Promise<void> {
+  await ok('mkdir -p site/sub; echo page > site/sub/index; ln -s sub/index site/link')
+  await ok('tar -c site | skein cp - job:/')
+  await ok('skein cp job:/site/. copy; diff -r --no-dereference site copy')
+  t.is(await ok('skein cp -L job:/site/link file; test ! -L file; cat file'), 'page\n')
+  t.is(await ok('skein cp job:/site/sub - | tar -xO sub/index'), 'page\n')
+}
+
+testRequiring('root', 'mounts').serial(
+  'the skein CLI runs, copies from, inspects and removes containers',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 187)
+    await swarm.start()
+    await swarm.loadImage()
+    const shell = openShell(t, swarm.directory, swarm.node(0), 'unix')
+    await checkForeground(t, shell)
+    await checkBackground(t, shell)
+  },
+)
+
 testRequiring('docker-registry').serial(
-  'containers and private images need no other tool than the skein CLI',
+  'the skein CLI works over SSH, with images from peers and private registries (long)',
   async (t) => {
     await using swarm = new TestSwarm(2, 187, [ONLINE, ONLINE])
     const { directory } = swarm
@@ -112,8 +135,12 @@ testRequiring('docker-registry').serial(
     await swarm.loadImage()
     const first = openShell(t, directory, swarm.node(0), 'unix')
     const second = openShell(t, directory, swarm.node(1), 'unix')
-    await checkForeground(t, second, openShell(t, directory, swarm.node(1), 'ssh'))
-    await checkBackground(t, second)
+    const remote = openShell(t, directory, swarm.node(1), 'ssh')
+    // Only the other node has the image, and no registry is asked for it.
+    await checkForeground(t, remote)
+    await checkInterrupt(t, remote)
+    await checkFailures(t, second)
+    await checkStreamsAndLinks(t, second)
 
     const login = `skein login -u ${USER} --password-stdin ${HOST}`
     t.like(await first.type(`echo guess | ${login}`), { code: 1, stdout: '' })

@@ -4,7 +4,10 @@ import { attachRoutes } from './containers/attach.ts'
 import { auditRoutes } from './swarm/audit-routes.ts'
 import { backupRoutes } from './swarm/backup-routes.ts'
 import { buildRoutes } from './build/build-routes.ts'
-import { containerCollectionRoutes, containerLifecycleRoutes } from './containers/lifecycle-routes.ts'
+import {
+  containerCollectionRoutes,
+  containerLifecycleRoutes,
+} from './containers/lifecycle-routes.ts'
 import { containerFileRoutes } from './containers/container-files.ts'
 import { containerOperationRoutes } from './containers/operation-routes.ts'
 import { containerRoutes } from './containers/container-routes.ts'

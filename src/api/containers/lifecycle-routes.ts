@@ -89,7 +89,9 @@ async function create(
 /** A tiny limit usually means that the unit was left out, as in `--memory 512`. */
 function memoryWarnings(limitBytes: number | undefined): readonly string[] {
   if (limitBytes === undefined || limitBytes <= 0 || limitBytes >= MEMORY_BYTES_MIN) return []
-  return [`memory limit of ${limitBytes} bytes: raised to the minimum, ${MEMORY_BYTES_MIN / 2 ** 20} MiB`]
+  return [
+    `memory limit of ${limitBytes} bytes: raised to the minimum, ${MEMORY_BYTES_MIN / 2 ** 20} MiB`,
+  ]
 }
 
 /**

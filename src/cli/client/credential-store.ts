@@ -139,7 +139,8 @@ export class CredentialStore {
       throw new CommandError(`${program}: ${error.message}; ${advice}`)
     }
     if (status === 0) return stdout
-    if (verb === 'get' || (verb === 'erase' && MISSING_SECRET.test(stdout + stderr))) return undefined
+    if (verb === 'get' || (verb === 'erase' && MISSING_SECRET.test(stdout + stderr)))
+      return undefined
     throw new CommandError(`${program} ${verb}: ${(stdout + stderr).trim() || 'failed'}`)
   }
 }

@@ -19,7 +19,8 @@ test('a container is created only if its image runs as the requested platform', 
   await load(images, layout.tar([{ ...layout.index(variants), annotations }]))
   await load(images, dockerArchive(['single:1'], [baseLayer], { platform: FOREIGN }))
   const { signal } = new AbortController()
-  const prepare = (name: string, platform?: string) => prepareImage(images, name, { signal, platform })
+  const prepare = (name: string, platform?: string) =>
+    prepareImage(images, name, { signal, platform })
 
   const host = formatPlatform(hostPlatform())
   t.deepEqual(await prepare('multi:1', host), await prepare('multi:1'))

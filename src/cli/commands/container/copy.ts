@@ -163,6 +163,9 @@ function toLocalFileError(error: unknown, subject: string): unknown {
   const { errno, path = '' } = error as NodeJS.ErrnoException
   if (errno === undefined) return error
   const name = basename(path.replace(/^\/proc\/self\/fd\/\d+/, ''))
-  const detail = name === '' || name === '.' || name.startsWith(STAGING_PREFIX) || subject.endsWith(name) ? '' : `${name}: `
+  const detail =
+    name === '' || name === '.' || name.startsWith(STAGING_PREFIX) || subject.endsWith(name)
+      ? ''
+      : `${name}: `
   return new CommandError(`${subject}: ${detail}${getSystemErrorMessage(errno)}`)
 }
