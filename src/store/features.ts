@@ -71,6 +71,11 @@ const FIRST_FORMATS = {
   /** Volumes can have driver options. Older nodes would write to a plain directory instead. */
   volumeOptions: 2,
   /**
+   * Tasks of 32-bit images are scheduled on 64-bit nodes. Older nodes cannot run 386 images, and an
+   * older leader would stop such tasks of a global service.
+   */
+  compatiblePlatforms: 3,
+  /**
    * Services can take images with short names from Docker Hub, and the store records which names
    * are the swarm's own.
    */

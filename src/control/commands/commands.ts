@@ -271,7 +271,7 @@ function jobCounts(
 }
 
 function eligibleCount(store: StoreView, service: Service): number {
-  return store.list('nodes').filter((node) => isEligible(service, node)).length
+  return store.list('nodes').filter((node) => isEligible(store, service, node)).length
 }
 
 function listManagers(store: StoreView): Node[] {

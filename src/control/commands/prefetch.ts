@@ -31,7 +31,7 @@ const IMAGE_COPIES_MAX = 10_000
 export function eligibleNodes(store: StoreView, template: TaskSpec): readonly Node[] {
   const constraints = parseConstraints(template.Placement?.Constraints ?? [])
   const isEligible = (node: Node): boolean =>
-    meetsConstraints(constraints, node) && meetsPlatforms({ spec: template }, node)
+    meetsConstraints(constraints, node) && meetsPlatforms({ spec: template }, node, features(store))
   return store.list('nodes').filter(isEligible)
 }
 

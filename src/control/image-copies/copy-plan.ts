@@ -11,6 +11,7 @@
  * image (rendezvous hashing), which spreads images evenly and makes every leader choose the same
  * nodes.
  */
+import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import type { ImageStatus, ImageHolders } from '../../store/image-holders.ts'
@@ -164,7 +165,7 @@ function canReceive(
   node: Node,
   { image, templates }: NeededImage,
 ): boolean {
-  const supportsPlatform = templates.some((spec) => meetsPlatforms({ spec }, node))
+  const supportsPlatform = templates.some((spec) => meetsPlatforms({ spec }, node, features(store)))
   return supportsPlatform && store.get('imageCopies', imageCopyId(node.id, image)) === undefined
 }
 

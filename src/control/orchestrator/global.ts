@@ -4,6 +4,8 @@
  * its task but gets no new one. Removing a node also deletes its task history. The behaviour
  * follows SwarmKit's `manager/orchestrator/global/global.go`.
  */
+import { features } from '../../store/features.ts'
+import type { FormatSource } from '../../store/format.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -19,7 +21,7 @@ import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask, listSlots } fr
 export function planGlobal(context: ServiceContext): void {
   const { plan, service } = context
   const nodes = plan.list('nodes')
-  const eligible = new Set(nodes.filter((node) => isEligible(service, node)).map(({ id }) => id))
+  const eligible = new Set(nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id))
   for (const slot of listSlots(plan, service)) {
     if (eligible.has(slot.nodeId)) restartInSlot(context, slot)
     else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
@@ -40,12 +42,12 @@ export function planGlobal(context: ServiceContext): void {
 }
 
 /** Whether the node should run a task of this global service. */
-export function isEligible(service: Service, node: Node): boolean {
+export function isEligible(store: FormatSource, service: Service, node: Node): boolean {
   const template = service.spec.TaskTemplate
   return (
     isUsable(node) &&
     meetsConstraintExpressions(template.Placement?.Constraints, node) &&
-    meetsPlatforms({ spec: template }, node)
+    meetsPlatforms({ spec: template }, node, features(store))
   )
 }
 

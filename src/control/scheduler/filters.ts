@@ -4,6 +4,8 @@
  * filter that rejects it. The order and messages come from SwarmKit's
  * `manager/scheduler/filter.go`.
  */
+import { features } from '../../store/features.ts'
+import type { Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
@@ -17,6 +19,7 @@ import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 /** The requirements of a group of identical tasks, computed once per group. */
 export interface TaskRequirements {
   readonly task: Task
+  readonly features: Features
   /** Undefined if a constraint is invalid, in which case no node qualifies. */
   readonly constraints: readonly Constraint[] | undefined
   readonly hostPorts: readonly string[]
@@ -41,6 +44,7 @@ export function buildRequirements(
   const raisedVersion = store.cluster()?.raisedVersion ?? Number.MAX_SAFE_INTEGER
   return {
     task,
+    features: features(store),
     predatesUpgrade: service.meta.createdVersion < raisedVersion,
     constraints: maybeParseConstraints(task.spec.Placement?.Constraints ?? []),
     hostPorts: hostPortKeys({ ports }),
@@ -122,7 +126,7 @@ const constraints: Filter = {
 }
 
 const platform: Filter = {
-  accepts: ({ task }, { node }) => meetsPlatforms(task, node),
+  accepts: (requirements, { node }) => meetsPlatforms(requirements.task, node, requirements.features),
   explain: (nodes) => `unsupported platform on ${nodeCount(nodes)}`,
 }
 
@@ -216,18 +220,16 @@ export function explainNoSuitableNode(
  * Whether the image supports the node's platform. Kernel and Go architecture names are both
  * accepted.
  */
-export function meetsPlatforms(task: Pick<Task, 'spec'>, node: Node): boolean {
+export function meetsPlatforms(task: Pick<Task, 'spec'>, node: Node, { compatiblePlatforms }: Features): boolean {
   const requested = task.spec.Placement?.Platforms ?? task.spec.ImagePlatforms ?? []
   if (requested.length === 0) return true
   const { os, architecture } = node.description.platform
-  return requested.some(
-    (candidate) =>
-      matchesOrUnset(candidate.OS, os) &&
-      matchesOrUnset(
-        toGoArchitecture(candidate.Architecture ?? ''),
-        toGoArchitecture(architecture),
-      ),
-  )
+  const native = toGoArchitecture(architecture)
+  const fallback = compatiblePlatforms ? FALLBACK_ARCHITECTURES.get(native) : undefined
+  return requested.some(({ OS, Architecture = '' }) => {
+    const offered = toGoArchitecture(Architecture)
+    return matchesOrUnset(OS, os) && (matchesOrUnset(offered, native) || offered === fallback)
+  })
 }
 
 function matchesOrUnset(requested: string | undefined, actual: string): boolean {
@@ -235,6 +237,12 @@ function matchesOrUnset(requested: string | undefined, actual: string): boolean 
     requested === undefined || requested === '' || requested.toLowerCase() === actual.toLowerCase()
   )
 }
+
+/** The 32-bit images that 64-bit nodes fall back to (see `image/oci/platform.ts`). */
+const FALLBACK_ARCHITECTURES: ReadonlyMap<string, string> = new Map([
+  ['amd64', '386'],
+  ['arm64', 'arm'],
+])
 
 /** Maps kernel architecture names to Go's where they differ. */
 const GO_NAMES: ReadonlyMap<string, string> = new Map([

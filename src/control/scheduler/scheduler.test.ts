@@ -204,6 +204,25 @@ test('Go and kernel names of an architecture match each other', async (t) => {
   t.is(swarm.tasks(arm)[0]?.status.err, 'no suitable node (unsupported platform on 1 node)')
 })
 
+test('a 32-bit image runs on 64-bit nodes once every node has been upgraded', async (t) => {
+  for (const format of [2, 3]) {
+    const swarm = new FakeSwarm(1, 24, format)
+    await swarm.start(2)
+    swarm.updateNode('n1', ({ description }) => ({
+      description: { ...description, platform: { os: 'linux', architecture: 'aarch64' } },
+    }))
+    for (const [Architecture, nodeId] of [['386', 'n0'], ['arm', 'n1']] as const) {
+      const template = { ImagePlatforms: [{ Architecture, OS: 'linux' }] }
+      const replicated = withTemplate(serviceSpec(`one-${Architecture}`), template)
+      const global = { ...replicated, Name: `all-${Architecture}`, Mode: { Global: {} } }
+      const ids = [swarm.createService(replicated), swarm.createService(global)]
+      await swarm.settle()
+      const expected = format === 3 ? { [nodeId]: 1 } : {}
+      for (const id of ids) t.deepEqual(perNode(swarm.running(id)), expected)
+    }
+  }
+})
+
 test('spread preferences balance tasks across label values', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(4)

@@ -103,7 +103,7 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
   const records = awaited.flatMap((saved): Action[] => {
     const { slot, volumes } = saved
     const choice = chosen.bySlot.get(slot) ?? chosen.others
-    const node = pickHome(choice ? [choice] : byHostname.get(saved.hostname), service, saved)
+    const node = pickHome(store, choice ? [choice] : byHostname.get(saved.hostname), service, saved)
     const id = slotVolumesId(service.spec.Name, slot)
     const current = { nodeId: node.id, hostname: node.description.hostname, volumes }
     const object = { id, serviceId: service.id, slot, current, abandoned: [] }
@@ -138,6 +138,7 @@ function assertSlotsExist(
  * any other node, the slot would start without its data.
  */
 function pickHome(
+  store: StoreView,
   candidates: readonly Node[] = [],
   service: Service,
   { slot, hostname, volumes }: SavedVolumes,
@@ -153,7 +154,7 @@ function pickHome(
     throw resumeError(`node ${hostname} is not in this swarm; join it, or`)
   }
   const [home, duplicate] = candidates.filter((node) => {
-    return node.status.state === 'ready' && isEligible(service, node)
+    return node.status.state === 'ready' && isEligible(store, service, node)
   })
   if (duplicate !== undefined) throw resumeError(`several nodes are named ${name};`)
   if (home !== undefined) return home
