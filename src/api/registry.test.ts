@@ -50,8 +50,11 @@ test('pull and push stream their progress, and return an error status if they fa
     onStep({ status: '', pushed })
     return Promise.resolve()
   }
-  const fixture = await startFixture({ registries: { pull, push, login: () => Promise.resolve() } })
+  const fixture = await startFixture({ registries: { pull, push, login: () => Promise.resolve('refresh') } })
   t.teardown(() => fixture.close())
+  const body = { username: 'ann', password: 'x' }
+  const login = await send(fixture.socketPath, { method: 'POST', path: '/auth', body })
+  t.deepEqual(JSON.parse(login.text), { IdentityToken: 'refresh', Status: 'Login Succeeded' })
   const create = (query: string): ReturnType<typeof send> => {
     const headers = { 'X-Registry-Auth': encodeAuthHeader({ username: 'ann', password: 'x' }) }
     return send(fixture.socketPath, { method: 'POST', path: `/images/create?${query}`, headers })

@@ -305,7 +305,7 @@ test('image pull and push show progress and use the credentials from docker logi
         onStep({ status: 'Pull complete', id: '0123456789ab' })
         return Promise.resolve([])
       },
-      login: () => Promise.resolve(),
+      login: () => Promise.resolve(''),
       push(reference, { onStep }) {
         onStep({ status: `${reference}: pushed` })
         onStep({ status: '', pushed: { tag: '1', digest: 'sha256:0', size: 7 } })

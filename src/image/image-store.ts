@@ -296,7 +296,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return await publishNames(this.#names, named, options.requester)
   }
 
-  login(address: string, options: RegistryOptions): Promise<void> {
+  login(address: string, options: RegistryOptions): Promise<string> {
     const signal = this.#withCloseSignal(options.signal)
     return this.#requireRegistries().login(address, { ...options, signal })
   }

@@ -63,7 +63,7 @@ export interface ResolvedImage {
 export interface RegistryCredentials {
   readonly username: string
   readonly password: string
-  /** A token that `docker login` received in exchange for a password. It replaces the password. */
+  /** A token that a login received in exchange for a password. It replaces the password. */
   readonly identityToken: string
   /** A bearer token that is sent to the registry as is. */
   readonly registryToken: string
@@ -122,10 +122,11 @@ export interface RegistryImages {
   /** Pushes a local image to the registry that its name specifies. */
   push(reference: string, options: TransferOptions): Promise<void>
   /**
-   * Verifies credentials with a registry.
+   * Verifies credentials with a registry. Returns the identity token that replaces the password, or
+   * an empty string if the registry issues none.
    * @throws PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
-  login(address: string, options: RegistryOptions): Promise<void>
+  login(address: string, options: RegistryOptions): Promise<string>
 }
 
 interface ImageLayer {

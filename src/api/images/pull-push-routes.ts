@@ -41,9 +41,9 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
 async function login(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = await jsonBody(request)
   const credentials = decodeCredentials(body, 'login: a user name and a password are required')
-  const { signal } = request
-  await requireRegistries(components).login(decodeServerAddress(body), { signal, credentials })
-  return json({ IdentityToken: '', Status: 'Login Succeeded' })
+  const options = { signal: request.signal, credentials }
+  const token = await requireRegistries(components).login(decodeServerAddress(body), options)
+  return json({ IdentityToken: token, Status: 'Login Succeeded' })
 }
 
 async function push(components: ApiComponents, request: ApiRequest): Promise<Reply> {

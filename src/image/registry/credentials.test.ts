@@ -78,6 +78,43 @@ test('a login goes to the specified host, even one without a dot or port', async
   t.deepEqual(receivers, [])
 })
 
+test('a login returns the identity token, which then replaces the password', async (t) => {
+  await using registry = await TestRegistry.start()
+  await using fixture = await registryFixture()
+  const store = await fixture.store()
+  publish(registry)
+  registry.authentication = { type: 'token', user: 'ann:secret' }
+  t.is(await store.login(registry.host, { credentials }), '')
+  registry.intercept = (request, response) => {
+    if (/^POST \/token|offline_token=true&client_id=skein/.test(request)) {
+      send(response, 200, '{"access_token":"a-token","refresh_token":"refresh"}')
+    }
+    return response.headersSent
+  }
+  const identityToken = await store.login(registry.host, { credentials })
+  t.is(identityToken, 'refresh')
+  const name = `${registry.host}/web:1`
+  await pull(store, name, { credentials: { ...credentials, password: '', identityToken } })
+  await pull(store, name, { credentials })
+  t.is(registry.count(/^POST \/token/), 1)
+  t.is(registry.count(/offline_token/), 2, 'only logins ask for an identity token')
+})
+
+test('a failed login says what to check', async (t) => {
+  await using registry = await TestRegistry.start()
+  await using fixture = await registryFixture()
+  const store = await fixture.store()
+  const login = async (): Promise<string> =>
+    (await rejectionOf(store.login(registry.host, { credentials }))).message
+  registry.authentication = { type: 'basic', user: 'ann:other' }
+  t.regex(await login(), /denied access \(.*\); check the user name and password$/)
+  registry.intercept = (_, response) => {
+    send(response, 404, '')
+    return true
+  }
+  t.regex(await login(), /does not seem to be a registry.*check the host and port$/)
+})
+
 test('credentials for one registry are never sent to another or to a mirror', async (t) => {
   await using fixture = await registryFixture()
   const { receivers, fetch } = credentialRecorder()

@@ -12,11 +12,13 @@ import type { BearerChallenge, Challenge } from './challenges.ts'
 const DEFAULT_LIFETIME_SECONDS = 60
 /** The part of its lifetime after which a token is renewed. */
 const RENEWAL_FRACTION = 0.8
+const CLIENT_ID = 'skein'
 
 const text = z.string().nullish()
 const tokenSchema = z.object({
   token: text,
   access_token: text,
+  refresh_token: text,
   expires_in: z.number().positive().catch(DEFAULT_LIFETIME_SECONDS),
 })
 
@@ -37,6 +39,8 @@ interface AuthenticatorOptions {
   readonly credentials: RegistryCredentials | undefined
   /** The scopes to ask for if a challenge names none. */
   readonly defaultScopes: readonly string[]
+  /** Whether to ask for an identity token, which a client can store instead of the password. */
+  readonly wantsIdentityToken: boolean
 }
 
 /** Answers the challenges of one host, and remembers the result for later requests. */
@@ -46,10 +50,16 @@ export class Authenticator {
   /** The last Bearer challenge that yielded a token, with the scopes of the earlier ones. */
   #bearer: BearerChallenge | undefined
   #current: { readonly header: string; readonly renewAtMs: number } | undefined
+  #identityToken = ''
 
   constructor(clock: Clock, options: AuthenticatorOptions) {
     this.#clock = clock
     this.#options = options
+  }
+
+  /** Empty unless the token server has issued one. */
+  get identityToken(): string {
+    return this.#identityToken
   }
 
   /** Returns the `Authorization` header for a new request, renewing the token if it is due. */
@@ -80,16 +90,16 @@ export class Authenticator {
     client: TokenClient,
   ): Promise<string | undefined> {
     if (bearer === undefined) return undefined
-    const { credentials, subject } = this.#options
     const requestedMs = this.#clock.monotonicMs()
-    const body = await client(tokenRequest(bearer, credentials))
+    const body = await client(tokenRequest(bearer, this.#options))
     const { data } = tokenSchema.safeParse(tryParseJson(body))
     const token = data?.token || data?.access_token
     if (!data || !token) {
       const problem = "the token server's response contains no token"
-      throw new SwarmError('UNAVAILABLE', `${subject}: ${problem}`)
+      throw new SwarmError('UNAVAILABLE', `${this.#options.subject}: ${problem}`)
     }
     this.#bearer = bearer
+    this.#identityToken = data.refresh_token ?? ''
     return this.#keep(`Bearer ${token}`, requestedMs + data.expires_in * 1_000 * RENEWAL_FRACTION)
   }
 
@@ -109,14 +119,14 @@ function basicAuthorization({ username, password }: RegistryCredentials): string
 
 function tokenRequest(
   { realm, service, scopes }: BearerChallenge,
-  credentials: RegistryCredentials | undefined,
+  { credentials, wantsIdentityToken }: AuthenticatorOptions,
 ): TokenRequest {
   const url = new URL(realm)
   if (credentials?.identityToken) {
     const form = new URLSearchParams({
       grant_type: 'refresh_token',
       refresh_token: credentials.identityToken,
-      client_id: 'skein',
+      client_id: CLIENT_ID,
       ...(service !== '' && { service }),
       ...(scopes.length > 0 && { scope: scopes.join(' ') }),
     })
@@ -125,6 +135,10 @@ function tokenRequest(
   if (service !== '') url.searchParams.set('service', service)
   for (const scope of scopes) url.searchParams.append('scope', scope)
   if (credentials === undefined || credentials.username === '') return { url }
+  if (wantsIdentityToken) {
+    url.searchParams.set('offline_token', 'true')
+    url.searchParams.set('client_id', CLIENT_ID)
+  }
   return { url, authorization: basicAuthorization(credentials) }
 }
 

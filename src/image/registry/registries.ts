@@ -88,17 +88,18 @@ export class Registries {
   }
 
   /**
-   * Verifies credentials. `address` is a host or one of the names that clients use for Docker Hub.
+   * Verifies credentials and returns the identity token, if any. `address` is a host or one of the
+   * names that clients use for Docker Hub.
    * @throws PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
-  async login(address: string, { signal, credentials }: RequestOptions): Promise<void> {
+  async login(address: string, { signal, credentials }: RequestOptions): Promise<string> {
     const endpoint = parseServerAddress(address)
     if (endpoint === undefined) {
       const problem = `login: ${JSON.stringify(address)} is not a registry address`
       throw new SwarmError('INVALID_ARGUMENT', `${problem}; use HOST or HOST:PORT`)
     }
     const config = { endpoint, path: '', subject: 'login', credentials, options: this.#options }
-    await new Repository(this.#components, config).send('/v2/', { signal })
+    return await new Repository(this.#components, config).login(signal)
   }
 
   /**

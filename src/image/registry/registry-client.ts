@@ -69,6 +69,12 @@ export class Repository {
     return this.config.endpoint.host
   }
 
+  /** Verifies the credentials. Returns the identity token, which is empty if none was issued. */
+  async login(signal: AbortSignal): Promise<string> {
+    await this.send('/v2/', { signal })
+    return this.#session.identityToken
+  }
+
   /** Returns a runner that retries an operation on this repository and its fallbacks. */
   failover(options: RetryOptions): Failover<Repository> {
     return new Failover(this.#components, this.#withFallbacks(), options)

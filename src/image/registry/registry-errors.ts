@@ -40,8 +40,7 @@ export function responseError(
   { subject, host }: ErrorContext,
   { status, body, retryAfterMs }: FailedResponse,
 ): SwarmError {
-  const detail = parseErrorDetail(body)
-  const suffix = detail === '' ? '' : ` (${detail})`
+  const suffix = detailSuffix(body)
   const prefix = `${subject}: ${host}`
   if (status === 401 || status === 403) {
     const login = host === HUB_HOST ? 'skein login' : `skein login ${host}`
@@ -63,6 +62,19 @@ export function responseError(
     return new TransientError(message, retryAfterMs)
   }
   return new SwarmError('UNAVAILABLE', `${prefix} returned status ${status}${suffix}`)
+}
+
+/** Like {@link responseError}, for a login, which concerns no image. */
+export function loginError(context: ErrorContext, response: FailedResponse): SwarmError {
+  const error = responseError(context, response)
+  const prefix = `${context.subject}: ${context.host}`
+  if (error.code === 'PERMISSION_DENIED') {
+    const problem = `${prefix} denied access${detailSuffix(response.body)}`
+    return new SwarmError(error.code, `${problem}; check the user name and password`)
+  }
+  if (error.code !== 'NOT_FOUND') return error
+  const problem = `${prefix} does not seem to be a registry (status 404)`
+  return new SwarmError(error.code, `${problem}; check the host and port`)
 }
 
 /**
@@ -141,6 +153,12 @@ function describeCause(cause: unknown): string {
 
 function codeOf(error: unknown): string {
   return systemErrorCode(error) ?? ''
+}
+
+/** Returns the registry's own error text in parentheses, or an empty string. */
+function detailSuffix(body: string): string {
+  const detail = parseErrorDetail(body)
+  return detail === '' ? '' : ` (${detail})`
 }
 
 function parseErrorDetail(body: string): string {

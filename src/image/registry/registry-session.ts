@@ -18,7 +18,7 @@ import type { TokenRequest } from './credentials.ts'
 import { isInsecure } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
 import { connectionError, isCertificateError } from './registry-errors.ts'
-import { parseRetryAfter, responseError } from './registry-errors.ts'
+import { loginError, parseRetryAfter, responseError } from './registry-errors.ts'
 import { TransientError } from './retry.ts'
 import type { Fetcher, HttpRequest } from './transport/fetcher.ts'
 
@@ -86,6 +86,15 @@ export class RegistrySession {
   constructor(components: ClientComponents, config: RepositoryConfig) {
     this.#components = components
     this.#config = config
+  }
+
+  /** The identity token that the registry's own token server has issued, or an empty string. */
+  get identityToken(): string {
+    return this.#authenticators.get(this.#origin?.origin ?? '')?.identityToken ?? ''
+  }
+
+  get #isLogin(): boolean {
+    return this.#config.path === ''
   }
 
   /**
@@ -166,7 +175,8 @@ export class RegistrySession {
       new Authenticator(this.#components.clock, {
         subject,
         credentials: isOwn ? credentials : undefined,
-        defaultScopes: isOwn && path !== '' ? [`repository:${path}:pull`] : [],
+        defaultScopes: isOwn && !this.#isLogin ? [`repository:${path}:pull`] : [],
+        wantsIdentityToken: this.#isLogin,
       })
     this.#authenticators.set(url.origin, authenticator)
     const client = async (tokenRequest: TokenRequest): Promise<string> => {
@@ -287,8 +297,8 @@ export class RegistrySession {
       return this.error(`redirects to ${url.host}, which denied access`, 'UNAVAILABLE')
     }
     const retryAfterMs = parseRetryAfter(headers, this.#components.clock.wallMs())
-    const { subject, endpoint } = this.#config
-    return responseError({ subject, host: endpoint.host }, { status, body, retryAfterMs })
+    const context = { subject: this.#config.subject, host: this.#config.endpoint.host }
+    return (this.#isLogin ? loginError : responseError)(context, { status, body, retryAfterMs })
   }
 
   /** Reads the start of an error response. A gateway's error page may be of any size. */
