@@ -1,4 +1,5 @@
 // Unit tests, which live next to the sources. `cluster-tests/` has its own configuration.
+import { withoutProxies } from './src/base/testing/proxy-variables.ts'
 import { countSkips } from './src/base/testing/skip-count.ts'
 
 export default {
@@ -14,7 +15,7 @@ export default {
   ],
   require: ['./src/base/testing/seed-properties.ts'],
   // Each file runs in its own process, so they share a compile cache.
-  environmentVariables: { ...countSkips(), NODE_COMPILE_CACHE: 'node_modules/.cache/compiled' },
+  environmentVariables: { ...countSkips(), ...withoutProxies(), NODE_COMPILE_CACHE: 'node_modules/.cache/compiled' },
   // Idle timeout. It is longer than the time that a test may wait in `base/testing/until.ts`.
   timeout: '600s',
   // Tuned for two cores: the tests spend a third of their time waiting.

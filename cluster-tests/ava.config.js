@@ -1,4 +1,5 @@
 // These tests start real containers and daemons on fixed addresses, so one file runs at a time.
+import { withoutProxies } from '../src/base/testing/proxy-variables.ts'
 import { countSkips } from '../src/base/testing/skip-count.ts'
 
 export default {
@@ -9,7 +10,7 @@ export default {
     // This file runs with the unit tests.
     '!cluster-tests/docker-answers/recorded.test.ts',
   ],
-  environmentVariables: countSkips(),
+  environmentVariables: { ...countSkips(), ...withoutProxies() },
   // This is an idle timeout. On a busy machine some tests wait for minutes.
   timeout: '300s',
   concurrency: 1,

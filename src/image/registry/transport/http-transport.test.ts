@@ -49,8 +49,8 @@ test.after.always(() => rmSync(directory, { recursive: true }))
 const sayHello: RequestListener = (_, response) => response.end('hello')
 
 /** Starts a server and returns its `host:port`. */
-async function listen(t: ExecutionContext, server: Server, port = 0): Promise<string> {
-  await once(server.listen(port, '127.0.0.1'), 'listening')
+async function listen(t: ExecutionContext, server: Server): Promise<string> {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => server.close().closeAllConnections())
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
@@ -219,8 +219,14 @@ testWithTls("the system's trust store and NODE_EXTRA_CA_CERTS are both used", as
   }
 })
 
-test('a registry without TLS is explained, and ports that browsers block work', async (t) => {
-  const host = await listen(t, createServer(sayHello), 10_080)
+test('a port that browsers block is not refused', async (t) => {
+  // The proxy answers by itself, so the test does not depend on a free port.
+  const client = newClient({ HTTP_PROXY: await listen(t, createServer(sayHello)) })
+  t.is(await client.get('http://far.test:10080'), 'hello')
+})
+
+test('a registry without TLS is explained', async (t) => {
+  const host = await listen(t, createServer(sayHello))
   t.is(await newClient().get(`http://${host}`), 'hello')
   t.regex(await newClient().get(`https://${host}`), /does not speak TLS.*--insecure-registry/)
 })
