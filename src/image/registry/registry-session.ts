@@ -78,7 +78,10 @@ export class RegistrySession {
   readonly #config: RepositoryConfig
   /** By origin. */
   readonly #authenticators = new Map<string, Authenticator>()
-  /** Forgotten when a connection fails, since an outage may have looked like a lack of TLS. */
+  /**
+   * Final once the registry has responded. Until then it is chosen again after each failure, since
+   * an outage looks like a lack of TLS.
+   */
   #origin: Origin | undefined
   /** The hosts that have sent a response. */
   readonly #responders = new Set<string>()
@@ -213,6 +216,7 @@ export class RegistrySession {
     authorization: string | undefined,
   ): Promise<Response> {
     const { host } = this.#config.endpoint
+    const { origin, isInsecure: insecure } = await this.#findOrigin(watch)
     const request: HttpRequest = {
       method,
       headers: {
@@ -221,7 +225,7 @@ export class RegistrySession {
         ...(body && { 'Content-Length': String(body.sizeBytes) }),
       },
       ...(body && { body: watched(body, watch) }),
-      registry: { host, isInsecure: (await this.#findOrigin(watch)).isInsecure },
+      registry: { host, isInsecure: insecure },
       signal: watch.signal,
     }
     try {
@@ -230,7 +234,7 @@ export class RegistrySession {
       watch.reset()
       return response
     } catch (error) {
-      this.#origin = undefined
+      if (!this.#responders.has(new URL(origin).host)) this.#origin = undefined
       throw this.#toSwarmError(error, watch, url.host)
     }
   }

@@ -53,6 +53,25 @@ function sendPart(response: ServerResponse, content: Uint8Array = layer): void {
   send(response, 200, content.subarray(0, PART_BYTES))
 }
 
+test('an outage does not make a pull from an insecure registry give up TLS', async (t) => {
+  await using registry = await startRegistry()
+  await using fixture = await registryFixture()
+  const clock = new SimulatedClock()
+  let failures = 0
+  const protocols = new Set<string>()
+  const fetch: Fetcher = (url, request) => {
+    protocols.add(new URL(url).protocol)
+    const isDown = failures === 1 || (failures === 0 && url.endsWith(sha256(layer)))
+    if (!isDown) return transport(url.replace('https:', 'http:'), request)
+    failures++
+    return Promise.reject(new Error('no route'))
+  }
+  const store = await fixture.store({ clock, fetch })
+  await pull(store, `${registry.host}/library/web:1`, { onStep: skipRetryWaits(clock) })
+  t.is(failures, 2)
+  t.deepEqual([...protocols], ['https:'])
+})
+
 test('a pull waits for as long as Retry-After says', async (t) => {
   await using registry = await startRegistry()
   await using fixture = await registryFixture()
