@@ -331,7 +331,7 @@ export class RegistrySession {
     const { subject } = this.#config
     if (signal.aborted && !hasExpired) return abortError(subject, signal)
     if (!hasExpired && isSwarmError(error)) {
-      return new SwarmError(error.code, `${subject}: ${error.message}`, { cause: error })
+      return new SwarmError(error.code, `${subject}: ${error.message}`)
     }
     const cause = hasExpired ? new Error('timed out waiting for a response') : error
     const wasReachable = hasExpired ? this.#responders.size > 0 : this.#responders.has(host)

@@ -3,6 +3,7 @@ import { readdirSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
 import { until } from '../../base/testing/until.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
@@ -70,6 +71,13 @@ test('an outage does not make a pull from an insecure registry give up TLS', asy
   await pull(store, `${registry.host}/library/web:1`, { onStep: skipRetryWaits(clock) })
   t.is(failures, 2)
   t.deepEqual([...protocols], ['https:'])
+})
+
+test("a problem with the node's own settings is reported once and not retried", async (t) => {
+  await using fixture = await registryFixture()
+  const fetch: Fetcher = () => Promise.reject(new SwarmError('UNAVAILABLE', 'ca.crt is damaged'))
+  const error = await t.throwsAsync(pull(await fixture.store({ fetch }), 'a.test/web:1'))
+  t.is(errorText(error), 'image "a.test/web:1": ca.crt is damaged')
 })
 
 test('a pull waits for as long as Retry-After says', async (t) => {
