@@ -40,7 +40,7 @@ export class Certificates {
     const files = new Map<string, string>()
     for (const host of new Set(hosts)) {
       for (const path of await listFiles(join(this.#directory, host))) {
-        files.set(path, await readFile(path, 'utf8').catch(unreadable(path)))
+        files.set(path, decodePem(await readFile(path).catch(unreadable(path))))
       }
     }
     const id = sha256(Buffer.from(JSON.stringify([...files])))
@@ -60,6 +60,11 @@ async function listFiles(directory: string): Promise<readonly string[]> {
     .filter((name) => /\.(crt|cert|key)$/.test(name))
     .toSorted()
     .map((name) => join(directory, name))
+}
+
+/** PEM is ASCII, so dropping zero bytes and the byte-order mark also decodes UTF-16. */
+function decodePem(bytes: Buffer): string {
+  return Buffer.from(bytes.filter((byte) => byte > 0 && byte < 0x80)).toString()
 }
 
 function createContext(files: ReadonlyMap<string, string>): SecureContext {

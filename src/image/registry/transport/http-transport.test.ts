@@ -196,6 +196,10 @@ testWithTls(
     client.install('client.key', host, 'me.key')
     writeFileSync(authority, `\uFEFF${readFileSync(authority, 'utf8').replaceAll('\n', '\r\n')}`)
     t.is(await get(), 'hello')
+    for (const path of [authority, certificate, certificate.replace(/cert$/, 'key')]) {
+      writeFileSync(path, `\uFEFF${readFileSync(path, 'utf8')}`, 'utf16le')
+    }
+    t.is(await get(), 'hello')
     writeFileSync(authority, 'not a certificate')
     t.regex(await get(), /ca\.crt contains no certificate in PEM format/)
     rmSync(certificate)
