@@ -15,7 +15,11 @@ export default {
   ],
   require: ['./src/base/testing/seed-properties.ts'],
   // Each file runs in its own process, so they share a compile cache.
-  environmentVariables: { ...countSkips(), ...withoutProxies(), NODE_COMPILE_CACHE: 'node_modules/.cache/compiled' },
+  environmentVariables: {
+    ...countSkips(),
+    ...withoutProxies(),
+    NODE_COMPILE_CACHE: 'node_modules/.cache/compiled',
+  },
   // Idle timeout. It is longer than the time that a test may wait in `base/testing/until.ts`.
   timeout: '600s',
   // Tuned for two cores: the tests spend a third of their time waiting.

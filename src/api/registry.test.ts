@@ -50,7 +50,9 @@ test('pull and push stream their progress, and return an error status if they fa
     onStep({ status: '', pushed })
     return Promise.resolve()
   }
-  const fixture = await startFixture({ registries: { pull, push, login: () => Promise.resolve('refresh') } })
+  const fixture = await startFixture({
+    registries: { pull, push, login: () => Promise.resolve('refresh') },
+  })
   t.teardown(() => fixture.close())
   const body = { username: 'ann', password: 'x' }
   const login = await send(fixture.socketPath, { method: 'POST', path: '/auth', body })

@@ -28,7 +28,13 @@ function missingFeatures(format: number): readonly string[] {
 
 test('each feature is available in its own format and all later ones, even unknown ones', (t) => {
   t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
-  t.deepEqual(missingFeatures(2), ['compatiblePlatforms', 'hubNames', 'offlineSetting', 'restoreHold', 'slotVolumes'])
+  t.deepEqual(missingFeatures(2), [
+    'compatiblePlatforms',
+    'hubNames',
+    'offlineSetting',
+    'restoreHold',
+    'slotVolumes',
+  ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])
 })

@@ -21,7 +21,9 @@ import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask, listSlots } fr
 export function planGlobal(context: ServiceContext): void {
   const { plan, service } = context
   const nodes = plan.list('nodes')
-  const eligible = new Set(nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id))
+  const eligible = new Set(
+    nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id),
+  )
   for (const slot of listSlots(plan, service)) {
     if (eligible.has(slot.nodeId)) restartInSlot(context, slot)
     else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)

@@ -27,7 +27,9 @@ export function planJob(context: ServiceContext): void {
   stopPreviousIterations(plan, service)
   const nodes = plan.list('nodes')
   const isGlobal = service.spec.Mode?.ReplicatedJob === undefined
-  const eligible = new Set(nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id))
+  const eligible = new Set(
+    nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id),
+  )
   for (const slot of currentSlots(plan, service)) {
     if (isCompleted(slot)) stopDuplicates(plan, slot)
     else if (!isGlobal || eligible.has(slot.nodeId)) restartInSlot(context, slot)

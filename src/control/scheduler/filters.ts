@@ -126,7 +126,8 @@ const constraints: Filter = {
 }
 
 const platform: Filter = {
-  accepts: (requirements, { node }) => meetsPlatforms(requirements.task, node, requirements.features),
+  accepts: (requirements, { node }) =>
+    meetsPlatforms(requirements.task, node, requirements.features),
   explain: (nodes) => `unsupported platform on ${nodeCount(nodes)}`,
 }
 
@@ -220,7 +221,11 @@ export function explainNoSuitableNode(
  * Whether the image supports the node's platform. Kernel and Go architecture names are both
  * accepted.
  */
-export function meetsPlatforms(task: Pick<Task, 'spec'>, node: Node, { compatiblePlatforms }: Features): boolean {
+export function meetsPlatforms(
+  task: Pick<Task, 'spec'>,
+  node: Node,
+  { compatiblePlatforms }: Features,
+): boolean {
   const requested = task.spec.Placement?.Platforms ?? task.spec.ImagePlatforms ?? []
   if (requested.length === 0) return true
   const { os, architecture } = node.description.platform

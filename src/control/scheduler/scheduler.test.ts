@@ -211,7 +211,10 @@ test('a 32-bit image runs on 64-bit nodes once every node has been upgraded', as
     swarm.updateNode('n1', ({ description }) => ({
       description: { ...description, platform: { os: 'linux', architecture: 'aarch64' } },
     }))
-    for (const [Architecture, nodeId] of [['386', 'n0'], ['arm', 'n1']] as const) {
+    for (const [Architecture, nodeId] of [
+      ['386', 'n0'],
+      ['arm', 'n1'],
+    ] as const) {
       const template = { ImagePlatforms: [{ Architecture, OS: 'linux' }] }
       const replicated = withTemplate(serviceSpec(`one-${Architecture}`), template)
       const global = { ...replicated, Name: `all-${Architecture}`, Mode: { Global: {} } }
