@@ -13,7 +13,7 @@ import type { AuthEntry, DockerConfig } from './docker-config.ts'
 export const HUB_KEY = 'https://index.docker.io/v1/'
 /** The user name that marks the password as an identity token. */
 const TOKEN_USER = '<token>'
-/** What the helpers print if there is nothing to erase. */
+/** Matches the error of a helper that has nothing to erase. */
 const MISSING_SECRET = /not (?:be )?found|not in the password store/i
 const HELPER_TIMEOUT_MS = 30_000
 
