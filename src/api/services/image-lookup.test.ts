@@ -3,6 +3,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { at, defined } from '../../base/assert.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import { LOCAL_REPOSITORIES_MAX, localRepositoryId } from '../../store/tables/local-repositories.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { writeTo } from '../../store/testing/fixtures.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
@@ -67,6 +68,24 @@ test('a swarm with older nodes never uses Docker Hub for a short name', async (t
   const { text } = await createService(fixture, { Name: 'web' })
   t.regex(text, /before all nodes ran Skein 0\.3\.0.*skein image pull docker\.io\/library\/web:1/)
   t.is(await update(fixture, 'web:2'), undefined)
+})
+
+test('a restored service uses Docker Hub only if the local names are restored too', async (t) => {
+  const original = await startManager(t, LATEST_FORMAT)
+  await createService(original, { Name: 'web' })
+  const ids = Array.from({ length: LOCAL_REPOSITORIES_MAX }, (_, n) => localRepositoryId(`app${n}`))
+  writeTo(original.swarm.store, { type: 'recordRepositories', ids })
+  const { text } = await send(original.socketPath, { path: '/skein/backup' })
+  const { Key, Data } = JSON.parse(text) as Record<'Key' | 'Data', string>
+  const body = Buffer.concat([Buffer.from(`${Key}\n`), Buffer.from(Data, 'base64')])
+  const restoreAt = async (format: number): Promise<readonly unknown[]> => {
+    const fixture = await startManager(t, format)
+    await send(fixture.socketPath, { method: 'POST', path: '/skein/backup', body })
+    const { ImageLookup } = onlyService(fixture).spec.TaskTemplate
+    return [ImageLookup, fixture.swarm.store.list('localRepositories').length]
+  }
+  t.deepEqual(await restoreAt(LATEST_FORMAT), ['hub', ids.length])
+  t.deepEqual(await restoreAt(2), [undefined, 0])
 })
 
 test('an update that leaves out the offline setting keeps it', async (t) => {

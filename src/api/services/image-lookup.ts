@@ -35,7 +35,6 @@ export function lookupForNewImage(components: ApiComponents): ShortNameLookup {
 
 function chooseLookup(components: ApiComponents, image: string): TaskSpec['ImageLookup'] {
   if (registryHost(image) !== undefined || lookupForNewImage(components) !== 'hub') return undefined
-  // Storing this protects the service even if its backup is restored in an empty swarm.
   return components.pullPolicy?.isLocal(image) === true ? 'swarm' : 'hub'
 }
 

@@ -8,6 +8,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import {
   restoreDefinition,
+  restoreRepositories,
   saveDefinitions,
   parseDefinitions,
 } from '../../control/commands/backup.ts'
@@ -82,7 +83,11 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const end = body.indexOf('\n')
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
-  const objects = parseDefinitions(await management.openBackup(key, body.subarray(end + 1)))
+  const content = await management.openBackup(key, body.subarray(end + 1))
+  const { objects, repositories } = parseDefinitions(content)
+  const records = restoreRepositories(store, repositories)
+  // The lower part numbers belong to the objects.
+  if (records.length > 0) await requireWriter(components, request).propose(records, objects.length)
   const ids = new Map<string, string>()
   const at = wallTimeText(components.clock.wallMs())
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }

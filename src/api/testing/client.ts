@@ -2,7 +2,7 @@
 import { request as httpRequest } from 'node:http'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 
-/** A string body is sent as is; any other body is sent as JSON. */
+/** A string or a buffer is sent as is; any other body is sent as JSON. */
 interface TestRequest {
   readonly method?: string
   readonly path: string
@@ -48,6 +48,7 @@ export function open(socketPath: string, request: TestRequest): Promise<Incoming
       resolve,
     )
     outgoing.once('error', reject)
-    outgoing.end(body === undefined || typeof body === 'string' ? body : JSON.stringify(body))
+    const isRaw = body === undefined || typeof body === 'string' || Buffer.isBuffer(body)
+    outgoing.end(isRaw ? body : JSON.stringify(body))
   })
 }

@@ -37,9 +37,9 @@ async function backUp(spec: ServiceSpec, format?: number): Promise<SavedObject> 
 }
 
 function savedService(swarm: FakeSwarm): SavedObject {
-  const all = parseDefinitions(saveDefinitions(swarm.store))
+  const { objects } = parseDefinitions(saveDefinitions(swarm.store))
   return defined(
-    all.find(({ table }) => table === 'services'),
+    objects.find(({ table }) => table === 'services'),
     'service',
   )
 }

@@ -5,10 +5,14 @@
  *
  * A restore never starts a job, because a job that was unfinished in the backup has probably
  * completed since. Services with node-local volumes wait for their data (`restored-volumes.ts`).
+ *
+ * A backup also holds the swarm's local image repositories. Without them, a restored service could
+ * take an image of the same name from Docker Hub.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { pack, unpack } from '../../store/codec.ts'
+import { features } from '../../store/features.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
@@ -47,6 +51,13 @@ export type SavedObject =
       readonly job?: { readonly completed: number; readonly lastExecution: string }
     }
 
+/** The content of a backup. */
+interface Definitions {
+  readonly objects: readonly SavedObject[]
+  /** IDs in the `localRepositories` table. Release 0.2.0 does not save or read them. */
+  readonly repositories: readonly string[]
+}
+
 /**
  * Serialises all definitions, unencrypted.
  * @throws UNAVAILABLE while this manager cannot decrypt secrets
@@ -63,7 +74,9 @@ export function saveDefinitions(store: StoreView): Uint8Array {
     throw new SwarmError('UNAVAILABLE', message)
   })
   const services = store.list('services').map((service) => saveService(store, service))
-  return pack({ version: VERSION, objects: [...networks, ...configs, ...secrets, ...services] })
+  const objects = [...networks, ...configs, ...secrets, ...services]
+  const repositories = store.list('localRepositories').map(({ id }) => id)
+  return pack({ version: VERSION, objects, repositories })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -83,16 +96,22 @@ function saveService(store: StoreView, service: Service): object {
  * Parses the output of {@link saveDefinitions}.
  * @throws INVALID_ARGUMENT, NEWER_FORMAT
  */
-export function parseDefinitions(bytes: Uint8Array): readonly SavedObject[] {
+export function parseDefinitions(bytes: Uint8Array): Definitions {
   const value = unpack(bytes)
   if (isRecord(value) && value['version'] === VERSION && Array.isArray(value['objects'])) {
-    // The cast is safe: only `saveDefinitions` writes this data, and a backup is encrypted.
-    return value['objects'] as readonly SavedObject[]
+    // The casts are safe: only `saveDefinitions` writes this data, and a backup is encrypted.
+    const repositories = (value['repositories'] ?? []) as readonly string[]
+    return { objects: value['objects'] as readonly SavedObject[], repositories }
   }
   throw new SwarmError(
     'NEWER_FORMAT',
     'backup: written by a newer version of Skein; install that release',
   )
+}
+
+/** Returns the actions that must be applied before any service is restored. */
+export function restoreRepositories(store: StoreView, ids: readonly string[]): readonly Action[] {
+  return features(store).hubNames && ids.length > 0 ? [{ type: 'recordRepositories', ids }] : []
 }
 
 /** The result of restoring one object. */
@@ -124,7 +143,7 @@ export function restoreDefinition(
   if (saved.table !== 'services') {
     return { actions: createFile(store, saved.table, saved), notes: [] }
   }
-  const spec = withMappedIds(saved.spec, saved.account, ids)
+  const spec = withMappedIds(withSupportedLookup(store, saved.spec), saved.account, ids)
   const { completed = 0, lastExecution = at } = saved.job ?? {}
   const state = withoutUndefined({
     awaitedVolumes: awaitedVolumes(spec, saved.volumes),
@@ -136,6 +155,12 @@ export function restoreDefinition(
     ...(isJob(spec) ? [jobNote(spec, saved.job?.completed)] : []),
   ]
   return { actions: createService(store, { id, spec, ...state }), notes }
+}
+
+/** A swarm that cannot record its local repositories must not use Docker Hub. */
+function withSupportedLookup(store: StoreView, spec: ServiceSpec): ServiceSpec {
+  const { ImageLookup: _lookup, ...TaskTemplate } = spec.TaskTemplate
+  return features(store).hubNames ? spec : { ...spec, TaskTemplate }
 }
 
 function jobNote({ Name: name }: ServiceSpec, completed: number | undefined): string {
