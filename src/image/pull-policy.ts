@@ -49,28 +49,38 @@ export class PullPolicy implements ImagePullPolicy {
     return name !== undefined && (tags.localRepositories().has(name) || rules.isLocal(name))
   }
 
+  get #hasMirrors(): boolean {
+    return (this.#options.registries?.mirrors.length ?? 0) > 0
+  }
+
   #decideByName(reference: string, lookup: ShortNameLookup | undefined): PullDecision {
     const parsed = tryParseReference(reference)
     // An image ID parses as the tag of a repository named `sha256`.
     if (parsed === undefined || reference.startsWith('sha256:')) return { sources: 'none' }
     if (registryHost(reference) !== undefined) return { sources: 'all' }
-    const { mirrors = [] } = this.#options.registries ?? {}
-    const sources = mirrors.length > 0 ? 'mirrors' : 'none'
+    const sources = this.#hasMirrors ? 'mirrors' : 'none'
     if (lookup === 'legacy') return { sources }
-    const name = canonicalTag(parsed)
-    const explain = (cause: string): string =>
-      `Docker Hub is not asked because ${cause}; to use its image, run on a manager: ` +
-      `skein image pull ${name}`
     const { rules } = this.#components
+    // This digest belongs to an image of the user's, so Docker Hub is not mentioned.
+    if (lookup === 'swarm' && parsed.digest !== undefined) return { sources: 'none' }
     if (lookup === 'swarm' || this.isLocal(reference)) {
       const cause = rules.isFull
         ? 'the swarm has too many image names of its own to keep track of'
         : `an image named ${familiarName(parsed.name)} was loaded, built or tagged in this swarm`
-      return { sources: 'none', reason: explain(cause) }
+      return { sources: 'none', reason: explain(parsed, cause) }
     }
     if (lookup === undefined) return { sources }
-    const service = rules.serviceReserving(name)
+    const service = rules.serviceReserving(canonicalTag(parsed))
     if (service === undefined) return { sources: 'all' }
-    return { sources, reason: explain(`service ${service} expects this image from the swarm`) }
+    const cause = `service ${service} expects this image from the swarm`
+    return { sources, reason: explain(parsed, cause) }
   }
+}
+
+function explain(reference: NonNullable<ReturnType<typeof tryParseReference>>, cause: string): string {
+  const { name, digest } = reference
+  // Pulling the tag would not help a pinned service, and could replace the user's own image.
+  const wanted = digest === undefined ? canonicalTag(reference) : `${name}@${digest}`
+  const advice = `to use its image, run on a manager: skein image pull ${wanted}`
+  return `Docker Hub is not asked because ${cause}; ${advice}`
 }

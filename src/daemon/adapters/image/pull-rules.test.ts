@@ -1,16 +1,19 @@
 /** Tests how the swarm remembers its own image names, which are never looked up on Docker Hub. */
 import { readFile, writeFile } from 'node:fs/promises'
 import test from 'ava'
+import { defined } from '../../../base/assert.ts'
 import { authorize } from '../../../cluster/roles/authorization.ts'
 import type { ImageStore } from '../../../image/image-store.ts'
 import { temporaryDirectory } from '../../../image/testing/image-fixtures.ts'
 import { load, open } from '../../../image/testing/store-helpers.ts'
 import { LATEST_FORMAT } from '../../../store/format.ts'
 import { REPORTED_REPOSITORIES_MAX } from '../../../store/report-limits.ts'
+import type { ServiceSpec } from '../../../store/specs/spec.ts'
 import {
   LOCAL_REPOSITORIES_MAX,
   localRepositoryId,
 } from '../../../store/tables/local-repositories.ts'
+import { serviceDraft, serviceSpec } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { ImageTestCluster, buildImageArchive } from '../../testing/image-test-cluster.ts'
 
@@ -36,6 +39,27 @@ test('a repository that any node ever named stays local to the swarm', async (t)
     'Docker Hub is not asked because an image named shop/app was loaded, built or tagged in this ' +
       'swarm; to use its image, run on a manager: skein image pull docker.io/shop/app:2',
   )
+})
+
+test('the advice for a pinned image never replaces a name', async (t) => {
+  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  const { pullPolicy } = await cluster.node('m1', { loaded: [buildImageArchive('a', 'web:1')] })
+  const pinned = `web:1@sha256:${'a'.repeat(64)}`
+  t.regex(pullPolicy.decide(pinned, 'hub').reason ?? '', /pull docker\.io\/library\/web@sha256:a+$/)
+  t.deepEqual(pullPolicy.decide(pinned, 'swarm'), { sources: 'none' })
+})
+
+test('an older service reserves its current image and its rollback image', async (t) => {
+  await using cluster = await ImageTestCluster.create(LATEST_FORMAT)
+  const manager = await cluster.node('m1')
+  const specFor = (Image: string): ServiceSpec =>
+    serviceSpec('app', 1, { TaskTemplate: { ContainerSpec: { Image } } })
+  cluster.write({ type: 'create', table: 'services', object: serviceDraft('s1', specFor('app:1')) })
+  const { meta, ...service } = defined(cluster.store.get('services', 's1'), 'the service')
+  const object = { ...service, spec: specFor('app:2') }
+  cluster.write({ type: 'update', table: 'services', object, version: meta.version })
+  const asked = ['app:1', 'app:2', 'app:3'].filter((name) => asksHub(manager, name))
+  t.deepEqual(asked, ['app:3'])
 })
 
 test('every short name counts as local once the record is full', async (t) => {

@@ -4,6 +4,7 @@ import { canonicalTag, tryParseReference } from '../../../image/oci/reference.ts
 import type { SwarmPullRules } from '../../../image/swarm-ports.ts'
 import { features } from '../../../store/features.ts'
 import { REPORTED_REPOSITORIES_MAX } from '../../../store/report-limits.ts'
+import type { TaskSpec } from '../../../store/specs/spec.ts'
 import {
   LOCAL_REPOSITORIES_MAX,
   localRepositoryId,
@@ -35,12 +36,10 @@ export class StorePullRules implements SwarmPullRules {
 
   serviceReserving(name: string): string | undefined {
     const services = this.#store()?.list('services') ?? []
-    const found = services.find(({ spec }) => {
-      const { ImageLookup: lookup, ContainerSpec: container } = spec.TaskTemplate
-      if (lookup === 'hub' || registryHost(container.Image) !== undefined) return false
-      const parsed = tryParseReference(container.Image)
-      return parsed !== undefined && canonicalTag(parsed) === name
-    })
+    // After a rollback, a service would run whichever image the nodes have under the name.
+    const found = services.find(({ spec, previousSpec = spec }) =>
+      [spec, previousSpec].some(({ TaskTemplate }) => reservedName(TaskTemplate) === name),
+    )
     return found?.spec.Name
   }
 }
@@ -56,6 +55,13 @@ export function repositoryReports(
     .filter((id) => store.get('localRepositories', id) === undefined)
     .slice(0, REPORTED_REPOSITORIES_MAX)
   return ids.length === 0 ? [] : [{ type: 'recordRepositories', ids }]
+}
+
+/** Returns the template's canonical image name if it is short and must not mean Docker Hub. */
+function reservedName({ ImageLookup: lookup, ContainerSpec }: TaskSpec): string | undefined {
+  if (lookup === 'hub' || registryHost(ContainerSpec.Image) !== undefined) return undefined
+  const parsed = tryParseReference(ContainerSpec.Image)
+  return parsed && canonicalTag(parsed)
 }
 
 function isFull(store: StoreView): boolean {
