@@ -1,6 +1,7 @@
 /** Tests when a node asks a registry for an image on its own. */
 import { gzipSync } from 'node:zlib'
 import test from 'ava'
+import { defined } from '../base/assert.ts'
 import type { ImageStore } from './image-store.ts'
 import { MEDIA_TYPES } from './oci/oci-document.ts'
 import { hostPlatform } from './oci/platform.ts'
@@ -81,4 +82,35 @@ test('an image can be obtained for another platform without changing what runs h
   t.deepEqual(await peer.platformsOf(digest), [RISCV])
   await store.ensure('web:1')
   t.is((await store.platformsOf(digest)).length, 2)
+})
+
+test('a node that cannot reach the registry does not hold up one that can', async (t) => {
+  await using mirror = await startMirror()
+  await using fixture = await registryFixture()
+  const network = new PeerNetwork()
+  const registries = settingsFor(mirror)
+  const online = await fixture.store({ registries, peers: network.node('a') })
+  const { digest } = defined(await online.resolve('web:1'), 'the image')
+  const pinned = `web:1@${digest}`
+  let whileConnecting = (): Promise<unknown> => Promise.resolve()
+  const fetch = async (): Promise<never> => {
+    await whileConnecting()
+    throw new Error('no route to host')
+  }
+  const isolated = await fixture.store({ registries, peers: network.node('b'), fetch })
+  t.regex((await rejectionOf(isolated.ensure(pinned))).message, /cannot be reached/)
+
+  // The other node gets the whole image while this one's next attempt to connect is pending.
+  whileConnecting = () => online.ensure(pinned)
+  t.deepEqual((await isolated.ensure(pinned)).config.command, ['1'])
+})
+
+test('a name that Docker Hub denies may be a typo', async (t) => {
+  await using fixture = await registryFixture()
+  const store = await fixture.store({
+    fetch: () => Promise.resolve(new Response(undefined, { status: 401 })),
+  })
+  const { code, message } = await rejectionOf(store.ensure('ngnix', { lookup: 'hub' }))
+  t.is(code, 'NOT_FOUND')
+  t.regex(message, /^image "ngnix": not found on Docker Hub, or private; check the name/)
 })

@@ -4,8 +4,10 @@
  *
  * To elect the puller, each node that needs the image draws a random ticket and queries the others.
  * A node that is already pulling wins; otherwise the lowest ticket does. Two nodes may both pull if
- * links are down or a pull outlasts the others' timeout, which only wastes bandwidth. A node
- * that may not pull (`pull-policy.ts`) draws no ticket.
+ * links are down or a pull outlasts the others' timeout, which only wastes bandwidth.
+ *
+ * A node draws no ticket if it may not pull (`pull-policy.ts`), or if it failed to reach the
+ * registry and still cannot. Otherwise such nodes could take turns and lock out one that can.
  */
 import assert from 'node:assert/strict'
 import { backoffMs } from '../../base/backoff.ts'
@@ -24,7 +26,7 @@ import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
 import type { ImagePullPolicy, PullDecision } from '../policy-ports.ts'
 import type { ImagePeers, LookupOptions } from '../ports.ts'
-import { parseReference } from '../oci/reference.ts'
+import { tryParseReference } from '../oci/reference.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
@@ -71,6 +73,8 @@ interface Ticket {
 export class ServiceImages {
   readonly #components: ServiceImageComponents
   readonly #tickets = new Map<Digest, Ticket>()
+  /** The registries that the last lookup could not reach. Undefined stands for Docker Hub. */
+  readonly #unreachable = new Set<string | undefined>()
 
   constructor(components: ServiceImageComponents) {
     this.#components = components
@@ -128,28 +132,28 @@ export class ServiceImages {
 
   /** Fetches the image for `fetch.host` from a node that has it, or else from a registry. */
   async fetch(reference: string, digest: Digest, fetch: ServiceFetch): Promise<void> {
-    const { clock, fetcher, policy } = this.#components
+    const { clock, policy } = this.#components
     const { signal } = fetch
+    const isPinned = tryParseReference(reference)?.digest !== undefined
+    const pinned = isPinned ? reference : `${reference}@${digest}`
     const deadlineMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
     for (let round = 0; ; round += 1) {
       const failure = await this.#tryPeers(digest, fetch)
       if (failure === undefined) return
       const decision = policy.decide(reference, fetch.lookup)
       const mayWait = clock.monotonicMs() < deadlineMs
-      if (!this.#mayPull(decision)) {
-        // The highest ticket never makes a peer yield.
-        const request = { digest, ticket: TICKET_RANGE }
-        const canWait = mayWait && decision.peersMayPull === true
-        const isComing = canWait && (await fetcher?.isPulledElsewhere(request, signal)) === true
-        if (!isComing) throw withReason(failure, decision)
-      } else if (await this.#drawTicket(digest, { signal, mayWait })) {
-        try {
-          // A peer may have finished its pull since it was asked for the image.
-          if ((await this.#tryPeers(digest, fetch)) === undefined) return
-          return await this.#pull(reference, decision, { digest, fetch })
-        } finally {
-          this.#tickets.delete(digest)
-        }
+      const obstacle = this.#mayPull(decision)
+        ? await this.#probe(pinned, decision, fetch)
+        : withReason(failure, decision)
+      if (obstacle === undefined) {
+        const hasWon = await this.#drawTicket(digest, { signal, mayWait })
+        if (hasWon) return await this.#pull(pinned, decision, { digest, fetch })
+      } else if (!mayWait || (decision.sources === 'none' && decision.peersMayPull !== true)) {
+        throw obstacle
+      } else if (!(await this.#isPulledByPeer(digest, signal))) {
+        // A peer may have finished its pull since it was asked for the image.
+        if ((await this.#tryPeers(digest, fetch)) === undefined) return
+        throw obstacle
       }
       const delayMs = backoffMs(round, { minMs: MIN_BACKOFF_MS, maxMs: MAX_BACKOFF_MS })
       await delay(clock, delayMs, signal)
@@ -173,6 +177,22 @@ export class ServiceImages {
     return sources !== 'none' && this.#components.registries !== undefined
   }
 
+  /** If the registry was unreachable last time, asks it again and returns the error, if any. */
+  async #probe(
+    reference: string,
+    decision: PullDecision,
+    options: LookupOptions,
+  ): Promise<SwarmError | undefined> {
+    if (!this.#unreachable.has(registryHost(reference))) return undefined
+    try {
+      await this.#find(reference, decision, options)
+      return undefined
+    } catch (error) {
+      if (isMissing(error)) return error
+      throw error
+    }
+  }
+
   async #find(
     reference: string,
     decision: PullDecision,
@@ -181,31 +201,51 @@ export class ServiceImages {
     const { registries } = this.#components
     assert(registries !== undefined, 'the caller has checked that this node may pull')
     const isMirrorOnly = decision.sources === 'mirrors'
+    const host = registryHost(reference)
     try {
-      return await registries.findForService(reference, { signal, credentials, isMirrorOnly })
+      const options = { signal, credentials, isMirrorOnly }
+      const found = await registries.findForService(reference, options)
+      this.#unreachable.delete(host)
+      return found
     } catch (error) {
-      const isHub = !isMirrorOnly && registryHost(reference) === undefined
+      if (isSwarmError(error, 'UNAVAILABLE')) this.#unreachable.add(host)
+      const isHub = !isMirrorOnly && host === undefined
       if (!isHub || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       // Docker Hub also denies access to repositories that do not exist. The image may yet be
       // loaded, so report it like any other missing image.
-      const message = `${error.message}; or load or build the image on a manager`
+      const message =
+        credentials === undefined
+          ? `image "${reference}": not found on Docker Hub, or private; check the name, load or ` +
+            'build the image on a manager, or log in and use --with-registry-auth'
+          : `${error.message}; or check the name, or load or build the image on a manager`
       throw new SwarmError('NOT_FOUND', message)
     }
   }
 
+  /** Pulls the image, and then gives up this node's ticket. */
   async #pull(
     reference: string,
     decision: PullDecision,
     { digest, fetch }: { readonly digest: Digest; readonly fetch: ServiceFetch },
   ): Promise<void> {
-    const isPinned = parseReference(reference).digest !== undefined
-    const pinned = isPinned ? reference : `${reference}@${digest}`
-    const { repository } = await this.#find(pinned, decision, fetch)
-    const { content, progress } = fetch
-    const onStep = progress?.followRegistry(repository.host)
-    const source = new RegistrySource({ ...this.#components, content, repository, onStep })
-    await fetchImage({ ...fetch, source }, digest)
-    this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
+    try {
+      // A peer may have finished its pull since it was asked for the image.
+      if ((await this.#tryPeers(digest, fetch)) === undefined) return
+      const { repository } = await this.#find(reference, decision, fetch)
+      const { content, progress } = fetch
+      const onStep = progress?.followRegistry(repository.host)
+      const source = new RegistrySource({ ...this.#components, content, repository, onStep })
+      await fetchImage({ ...fetch, source }, digest)
+      this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
+    } finally {
+      this.#tickets.delete(digest)
+    }
+  }
+
+  async #isPulledByPeer(digest: Digest, signal: AbortSignal): Promise<boolean> {
+    // The highest ticket never makes a peer yield.
+    const request = { digest, ticket: TICKET_RANGE }
+    return (await this.#components.fetcher?.isPulledElsewhere(request, signal)) === true
   }
 
   /** Returns whether this node should pull. If so, its ticket is kept until the pull ends. */
