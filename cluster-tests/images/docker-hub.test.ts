@@ -75,7 +75,7 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
   await using hub = await StandInHub.start(hosts)
   const offline = { ...hub.settings(1), env: { ...hub.settings(1).env, SKEIN_OFFLINE: 'true' } }
   await using swarm = new HostSwarm(hosts, 2, [hub.settings(0), offline])
-  for (const tag of ['1', '2', '3', '4', '5']) await hub.publish('library/nginx', tag)
+  for (const tag of ['1', '2', '3', '4', '5', '6', '7']) await hub.publish('library/nginx', tag)
   await swarm.start()
   await swarm.form(1)
   const [manager, worker] = [swarm.node(0), swarm.node(1)]
@@ -95,6 +95,8 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
   await run(`docker stack deploy -c ${stack} two`)
   await untilTasksShow(manager, 'two_app', RUNNING)
 
+  t.regex((await skein(manager, 'image', 'prefetch', 'nginx:7')).stdout, /2 out of 2 nodes/)
+
   const onManager = '-d --constraint node.role==manager'
   hub.registry.intercept = () => true
   t.regex(
@@ -107,8 +109,8 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
   }
   await untilTasksShow(manager, 'slow', RUNNING)
 
-  t.regex(await run(`skein service create ${onManager} --name app shop/app:2`), /denied access/)
-  await untilTasksShow(manager, 'app', /denied access/)
+  t.regex(await run(`skein service create ${onManager} --name app shop/app:2`), /check the name/)
+  await untilTasksShow(manager, 'app', /not found on Docker Hub/)
   await run('skein image tag nginx:5 shop/app:1')
   await untilTasksShow(manager, 'app', /Docker Hub is not asked/)
   await run('skein image tag nginx:5 shop/app:2')

@@ -14,6 +14,7 @@ import {
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { locationJson } from './image-json.ts'
+import { lookupForNewImage } from '../services/image-lookup.ts'
 import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { Writer } from '../access/manager.ts'
@@ -59,9 +60,11 @@ export function prefetchRoutes(components: ApiComponents): readonly Route[] {
 async function prefetch(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const { Image, Constraints } = decode(prefetchBody, await jsonBody(request))
-  const found = await resolveReference(components, Image, { signal: request.signal })
+  const lookup = lookupForNewImage(components)
+  const found = await resolveReference(components, Image, { signal: request.signal, lookup })
   if (found === undefined) {
-    const advice = 'load or pull it on a manager'
+    const { reason: advice = 'load or pull it on a manager' } =
+      components.pullPolicy?.decide(Image, lookup) ?? {}
     throw new SwarmError('NOT_FOUND', `image ${Image}: not found on any reachable node; ${advice}`)
   }
   const template = { ContainerSpec: { Image }, Placement: { Constraints } }

@@ -11,6 +11,7 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { Images } from '../../../image/ports.ts'
+import { features } from '../../../store/features.ts'
 import { truncateReportText } from '../../../store/report-limits.ts'
 import type { ImageCopy } from '../../../store/tables/image-copies.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
@@ -166,14 +167,16 @@ export class ImageReplicator {
   }
 
   async #fetch({ id, image, state }: ImageCopy): Promise<Outcome> {
-    const { images, log } = this.#components
+    const { images, log, store } = this.#components
     const controller = new AbortController()
     this.#fetching = { id, controller }
     const signal = AbortSignal.any([this.#stop.signal, controller.signal])
     try {
       const isPresent = state === 'present' && (await images.find(image)) !== undefined
       if (!isPresent) {
-        await images.ensure(image, { signal })
+        // With a digest, Docker Hub can only send the image that was chosen.
+        const mayUseHub = features(store).hubNames && image.includes('@')
+        await images.ensure(image, { signal, lookup: mayUseHub ? 'hub' : undefined })
         log.info({ image }, 'fetched image copy')
       }
       return { state: 'present', message: '' }
