@@ -38,6 +38,15 @@ export interface Program {
 /** `--isolation copy` lets tests and the quickstart run even where mounts are not permitted. */
 const THIS_RELEASE: Program = { command: [SKEIN], flags: ['--isolation', 'copy'] }
 
+/**
+ * Sends requests for outside registries to a proxy that does not exist, so that even an explicit
+ * pull fails immediately. Loopback addresses and the networks of simulated hosts stay reachable.
+ */
+const NO_OUTSIDE_REGISTRIES = {
+  HTTPS_PROXY: 'http://127.0.0.1:1',
+  NO_PROXY: '10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,198.51.100.0/24,fd00::/8',
+}
+
 export interface DaemonOptions {
   readonly name: string
   readonly directory: string
@@ -46,6 +55,8 @@ export interface DaemonOptions {
   /** Prefix for the command, such as `['ip', 'netns', 'exec', 'a']`. */
   readonly wrapper?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
+  /** Whether the daemon can contact outside registries. Tests must not set this. */
+  readonly allowsOutsideRegistries?: boolean
   /** Default: `<directory>/<name>`. */
   readonly dataDirectory?: string
   /** Default: this release. */
@@ -103,7 +114,8 @@ export class Daemon {
     // address. Run offline so that a missing image is never looked up on Docker Hub. These are
     // variables because earlier releases would reject the flags.
     const defaults = { SKEIN_REGISTRY_LISTEN: 'off', SKEIN_OFFLINE: 'true' }
-    const env = { ...defaults, ...process.env, ...this.options.env }
+    const proxy = this.options.allowsOutsideRegistries === true ? {} : NO_OUTSIDE_REGISTRIES
+    const env = { ...defaults, ...process.env, ...proxy, ...this.options.env }
     const child = spawn(file, args, {
       stdio: ['ignore', log, log],
       detached: true,

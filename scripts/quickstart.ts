@@ -115,6 +115,7 @@ async function startNodes(): Promise<Daemon[]> {
         name: `node-${index + 1}`,
         directory: DIRECTORY,
         listenAddress: `${host}:${SWARM_PORT}`,
+        allowsOutsideRegistries: true,
       }),
   )
   for (const daemon of daemons) {

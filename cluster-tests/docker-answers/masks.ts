@@ -49,6 +49,7 @@ const VOLATILE_FIELDS = new RegExp(
     ],
     ...['KernelVersion', 'OperatingSystem', 'OSVersion', 'Architecture', 'Arch', 'Hostname'],
     ...['DockerRootDir', 'ServerVersion', 'EngineVersion', 'GitCommit', 'GoVersion', 'BuildTime'],
+    ...['HttpsProxy', 'NoProxy'],
     ...[
       'SystemTime',
       'Mountpoint',

@@ -49,7 +49,11 @@ export class StandInHub implements AsyncDisposable {
     const network = TestHosts.inside(at(this.#hosts.names, index))
     return {
       wrapper: [...network, 'unshare', '--mount', 'sh', '-c', WITH_HOSTS_FILE, this.#path('hosts')],
-      env: { SKEIN_OFFLINE: 'false', NODE_EXTRA_CA_CERTS: this.#path('hub.crt'), no_proxy: '*' },
+      env: {
+        SKEIN_OFFLINE: 'false',
+        NODE_EXTRA_CA_CERTS: this.#path('hub.crt'),
+        NO_PROXY: HUB_HOST,
+      },
     }
   }
 

@@ -39,7 +39,11 @@ containerTest(
     const run = (name: string, ...args: readonly string[]): Promise<string> =>
       dockerOk('run', '--detach', '--network', 'none', '--name', name, ...args)
 
-    t.regex(await expectFailure('create', 'nothing:1'), /No such image|manifest|pull|registry/i)
+    // The client asks for a pull, which the harness keeps from reaching Docker Hub.
+    t.regex(
+      await expectFailure('create', 'nothing:1'),
+      /registry-1\.docker\.io.*the proxy .* failed/,
+    )
     await swarm.loadImage()
     const id = await run(
       'app',
