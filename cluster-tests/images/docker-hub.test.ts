@@ -97,6 +97,10 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
 
   t.regex((await skein(manager, 'image', 'prefetch', 'nginx:7')).stdout, /2 out of 2 nodes/)
 
+  // The manager pulls on behalf of the offline worker, even without a task of its own.
+  await run('skein service create -d --name edge --constraint node.role==worker nginx:6')
+  await untilTasksShow(manager, 'edge', RUNNING)
+
   const onManager = '-d --constraint node.role==manager'
   hub.registry.intercept = () => true
   t.regex(

@@ -77,7 +77,10 @@ export class PullPolicy implements ImagePullPolicy {
   }
 }
 
-function explain(reference: NonNullable<ReturnType<typeof tryParseReference>>, cause: string): string {
+function explain(
+  reference: NonNullable<ReturnType<typeof tryParseReference>>,
+  cause: string,
+): string {
   const { name, digest } = reference
   // Pulling the tag would not help a pinned service, and could replace the user's own image.
   const wanted = digest === undefined ? canonicalTag(reference) : `${name}@${digest}`

@@ -261,3 +261,24 @@ test('in a 300-node swarm, a new image adds one log entry for the plan and one p
   const passMs = process.cpuUsage(start).user / 10_000
   t.log(`${before} entries for 49 images; a pass over 9,801 tasks takes ${passMs.toFixed(1)} ms`)
 })
+
+test('a manager pulls an image from Docker Hub once a task has failed to get it', (t) => {
+  const pullers = (state: 'preparing' | 'rejected', ImageLookup: 'hub' | 'swarm'): string[] => {
+    const swarm = new TestSwarm()
+    swarm.addNode('m', 'manager')
+    swarm.addNode('w', 'worker')
+    const spec = { ContainerSpec: { Image: imageName(1) }, ImageLookup }
+    const service = serviceDraft('s', serviceSpec('s', 1, { TaskTemplate: spec }))
+    const task = taskDraft('t', { serviceId: 's', nodeId: 'w', spec })
+    writeTo(
+      swarm.store,
+      { type: 'create', table: 'services', object: service },
+      { type: 'create', table: 'tasks', object: { ...task, status: { ...task.status, state } } },
+    )
+    swarm.settle()
+    return swarm.holders(1).map(({ id }) => id)
+  }
+  t.true(pullers('rejected', 'hub').includes('m'))
+  t.deepEqual(pullers('preparing', 'hub'), [])
+  t.deepEqual(pullers('rejected', 'swarm'), [])
+})

@@ -120,7 +120,8 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
   const missing = COPIES_MIN - counted.length
   const missingManagers = MANAGERS_MIN - counted.filter(isManager).length
   const hasSource = nodes.some((node) => isUp(node) && byNode.get(node.id) === 'present')
-  if ((missing <= 0 && missingManagers <= 0) || !hasSource) return []
+  if (!hasSource) return choosePullers(state, needed, byNode)
+  if (missing <= 0 && missingManagers <= 0) return []
   const rejections = [...byNode.values()].filter((status) => status === 'rejected').length
   if (rejections >= REJECTIONS_MAX) return []
   const candidates = nodes
@@ -138,6 +139,23 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
     if (counted.length + chosen.length < target) chosen.push(node)
   }
   return chosen
+}
+
+/**
+ * Asks the managers for an image from Docker Hub that a task could not get, because they may have
+ * internet access that the task's node lacks.
+ */
+function choosePullers(
+  state: PlanningState,
+  needed: NeededImage,
+  byNode: ReadonlyMap<string, ImageStatus>,
+): readonly Node[] {
+  const { image, templates } = needed
+  const isFromHub = image.includes('@') && templates.some((spec) => spec.ImageLookup === 'hub')
+  if (!isFromHub || ![...byNode.values()].includes('rejected')) return []
+  return state.nodes
+    .filter((node) => isManager(node) && isUp(node) && !hasOrIsFetching(byNode, node))
+    .filter((node) => canReceive(state, node, needed))
 }
 
 /**
