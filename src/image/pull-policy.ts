@@ -8,6 +8,7 @@
  */
 import { registryHost } from '../formats/image-registry.ts'
 import { canonicalTag, familiarName, tryParseReference } from './oci/reference.ts'
+import type { ImageReference } from './oci/reference.ts'
 import type { ImagePullPolicy, PullDecision, ShortNameLookup } from './policy-ports.ts'
 import type { TagTable } from './storage/tag-table.ts'
 import type { SwarmPullRules } from './swarm-ports.ts'
@@ -77,10 +78,7 @@ export class PullPolicy implements ImagePullPolicy {
   }
 }
 
-function explain(
-  reference: NonNullable<ReturnType<typeof tryParseReference>>,
-  cause: string,
-): string {
+function explain(reference: ImageReference, cause: string): string {
   const { name, digest } = reference
   // Pulling the tag would not help a pinned service, and could replace the user's own image.
   const wanted = digest === undefined ? canonicalTag(reference) : `${name}@${digest}`

@@ -12,7 +12,7 @@ import { isDigest } from './digest.ts'
 import type { Digest } from './digest.ts'
 
 /** A parsed reference. */
-interface ImageReference {
+export interface ImageReference {
   /** Host and path, such as `docker.io/library/web`. */
   readonly name: string
   readonly tag?: string
