@@ -60,8 +60,7 @@ export class Build {
     const bases = await this.#resolveBases(plan)
     const dockerfile = await rewriteDockerfile(plan, {
       imageIds: new Map([...bases].map(([source, { id }]) => [source, id])),
-      hashContext: (path) =>
-        this.#fileHashes.getOrInsertComputed(path, () => hashFiles(this.#components.context, path)),
+      hashContext: (path) => this.#hashContext(path),
     })
     const id = await this.#reuseOrBuild(plan, bases, dockerfile)
     const layers = (await storage.images()).get(id)?.layers
@@ -74,6 +73,12 @@ export class Build {
       : inheritedPlatform(plan.stages.at(-1) as Stage, bases)
     const config = finishConfig(await storage.config(id), platform, this.#request.labels)
     return { platform, config, layers }
+  }
+
+  #hashContext(path: string): Promise<string> {
+    const result = this.#fileHashes.get(path) ?? hashFiles(this.#components.context, path)
+    this.#fileHashes.set(path, result)
+    return result
   }
 
   async #resolveBases({ stages }: BuildPlan): Promise<Bases> {
