@@ -16,7 +16,7 @@ import { TRANSFER_RETRY_MS } from './retry.ts'
 
 interface UploadComponents {
   readonly clock: Clock
-  readonly content: BlobSource
+  readonly content: Pick<BlobSource, 'read'>
   readonly repository: Repository
   readonly onStep: ProgressHandler
 }
@@ -39,12 +39,18 @@ export async function uploadBlob(
 ): Promise<void> {
   const { digest, size, mountFrom } = upload
   const progress = new LayerProgress(clock, onStep, digest)
+  const onRetry = (status: string): void => progress.report(status)
+  const failover = repository.failover({ limitMs: TRANSFER_RETRY_MS, signal, onRetry })
+  let furthestBytes = 0
   async function* read(): AsyncGenerator<Uint8Array, void> {
     let sentBytes = 0
     for await (const chunk of content.read(digest, 0)) {
       yield chunk
       sentBytes += chunk.length
       progress.reportBytes('Pushing', sentBytes, size)
+      if (sentBytes <= furthestBytes) continue
+      furthestBytes = sentBytes
+      failover.onProgress()
     }
   }
   const attempt = async (): Promise<string> => {
@@ -59,8 +65,6 @@ export async function uploadBlob(
     })
     return 'Pushed'
   }
-  const onRetry = (status: string): void => progress.report(status)
-  const failover = repository.failover({ limitMs: TRANSFER_RETRY_MS, signal, onRetry })
   progress.report(await failover.run(attempt))
 }
 
