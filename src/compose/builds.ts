@@ -8,7 +8,8 @@ import { PathError } from './errors.ts'
 import type { Path } from './errors.ts'
 import * as field from './fields.ts'
 import type { LoadedStack, Stack } from './load.ts'
-import { extraHosts } from './service-schema.ts'
+import { extraHosts, ulimits } from './service-schema.ts'
+import { buildUlimits } from './specs/container-spec.ts'
 import { absolutePath, contextPath } from './specs/resolve-content.ts'
 
 /** The build of one service's image. */
@@ -35,12 +36,14 @@ interface Recipe {
   readonly extraHosts: readonly string[]
   readonly target: string | undefined
   readonly network: string | undefined
+  readonly sharedMemoryBytes: number | undefined
+  readonly ulimits: ReturnType<typeof buildUlimits>
   readonly noCache: boolean
   readonly pull: boolean
 }
 
 /** Options that do not affect the content of the image. */
-const IGNORED = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom', 'shm_size', 'ulimits']
+const IGNORED = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom']
 
 /** Options without which the build would fail or produce a different image. */
 const REJECTED = ['additional_contexts', 'entitlements', 'privileged', 'secrets', 'ssh']
@@ -56,6 +59,8 @@ const buildSection = field.mapping({
   extra_hosts: extraHosts,
   target: field.text,
   network: field.text,
+  shm_size: field.size,
+  ulimits,
   no_cache: field.flag,
   pull: field.flag,
   ...Object.fromEntries([...IGNORED, ...REJECTED].map((name) => [name, z.unknown()])),
@@ -139,6 +144,8 @@ function toRecipe(section: BuildSection, { directory, variables }: LoadedStack):
     extraHosts: section.extra_hosts ?? [],
     target: section.target,
     network: section.network,
+    sharedMemoryBytes: section.shm_size,
+    ulimits: buildUlimits(section.ulimits),
     noCache: section.no_cache ?? false,
     pull: section.pull ?? false,
   }

@@ -146,6 +146,7 @@ const ulimit = z.preprocess(
   (value) => (typeof value === 'string' ? { single: value } : value),
   mapping({ single: integer, soft: integer, hard: integer }),
 )
+export const ulimits = z.record(z.string(), ulimit)
 
 /** An `env_file` entry: either a path, or a path with a `required` flag. */
 type EnvironmentFile = string | { readonly path?: string; readonly required?: boolean }
@@ -231,7 +232,7 @@ export const service = mapping({
   sysctls: labels,
   tmpfs: stringOrList,
   tty: flag,
-  ulimits: z.record(z.string(), ulimit),
+  ulimits,
   user: text,
   userns_mode: ignored,
   volumes: field.listOf<Mount>(parseMount, mount),

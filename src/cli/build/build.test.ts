@@ -282,7 +282,7 @@ test('build sends its flags and the stored credentials, and reports the image ID
   const flags =
     `-q -t a:1 -t b:1 -f ${directory}/ci/Buildfile --build-arg A=x=y --build-arg B --build-arg C ` +
     '--label l=1 --target t --platform linux/amd64,linux/arm64 --no-cache --pull --network none ' +
-    `--add-host db=10.0.0.1 --iidfile ${idFile}`
+    `--add-host db=10.0.0.1 --shm-size 1m --ulimit nofile=9 --iidfile ${idFile}`
   const environment = { B: 'b', DOCKER_CONFIG: directory }
   const { exitCode, out, err } = await daemon.skein(
     ['build', ...flags.split(' '), directory],
@@ -296,7 +296,8 @@ test('build sends its flags and the stored credentials, and reports the image ID
   t.is(
     decodeURIComponent(String(build?.query)),
     't=a:1&t=b:1&dockerfile=ci/Buildfile&buildargs={"A":"x=y","B":"b"}&labels={"l":"1"}&' +
-      'platform=linux/amd64,linux/arm64&extrahosts=db:10.0.0.1&target=t&networkmode=none&nocache=1&pull=1',
+      'platform=linux/amd64,linux/arm64&extrahosts=db:10.0.0.1&target=t&networkmode=none&' +
+      'shmsize=1048576&ulimits=[{"Name":"nofile","Soft":9,"Hard":9}]&nocache=1&pull=1',
   )
   const credentials = Buffer.from(String(build?.headers['x-registry-config']), 'base64url')
   t.like(JSON.parse(credentials.toString()), { 'a.test': { serveraddress: 'a.test' } })
@@ -388,7 +389,9 @@ include: [api/stack.yml]
 services:
   web: {build: ./web}
   worker: {build: {context: web/, tags: [worker:old], cache_from: [x]}, image: worker:1}
-  tool: {build: {dockerfile_inline: FROM inline, args: [A=1, B, C, D=1], target: t}}
+  tool:
+    build: {dockerfile_inline: FROM inline, args: [A=1, B, C, D=1], target: t,
+      shm_size: 2m, ulimits: {nofile: {soft: 8, hard: 9}}}
   db: {image: web:1}`,
     'site/more.yml':
       'services: {tool: {build: {args: {D: 2}, platforms: [linux/arm64], pull: yes}}}',
@@ -421,6 +424,8 @@ services:
     buildargs: '{"A":"1","B":"b","D":"2"}',
     platform: 'linux/arm64',
     target: 't',
+    shmsize: '2097152',
+    ulimits: '[{"Name":"nofile","Soft":8,"Hard":9}]',
     pull: '1',
   })
   const before = daemon.images()

@@ -1,6 +1,6 @@
 /** Typed wrappers for the API calls about builds and disk usage, like those in `swarm-api.ts`. */
 import type { Readable } from 'node:stream'
-import type { Labels } from '../../store/specs/spec.ts'
+import type { ContainerSpec, Labels } from '../../store/specs/spec.ts'
 import { ConnectionError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 
@@ -15,6 +15,9 @@ export interface BuildOptions {
   readonly extraHosts: readonly string[]
   readonly target: string | undefined
   readonly network: string | undefined
+  /** The size of `/dev/shm` in RUN steps. */
+  readonly sharedMemoryBytes: number | undefined
+  readonly ulimits: NonNullable<ContainerSpec['Ulimits']>
   readonly noCache: boolean
   readonly pull: boolean
 }
@@ -74,6 +77,8 @@ export class BuildApi {
       extrahosts: options.extraHosts,
       target: options.target,
       networkmode: options.network,
+      shmsize: options.sharedMemoryBytes?.toString(),
+      ulimits: options.ulimits.length === 0 ? undefined : JSON.stringify(options.ulimits),
       nocache: options.noCache ? '1' : undefined,
       pull: options.pull ? '1' : undefined,
     }

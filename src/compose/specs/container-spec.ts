@@ -33,7 +33,7 @@ export function buildContainerSpec(
       Hosts: service.extra_hosts?.map(hostLine),
       Secrets: secretReferences(service, context, path),
       Configs: configReferences(service, context, path),
-      Ulimits: buildUlimits(service),
+      Ulimits: buildUlimits(service.ulimits),
       CapabilityAdd: normaliseCapabilities(service.cap_add),
       CapabilityDrop: droppedCapabilities(service),
     }),
@@ -79,7 +79,7 @@ function hostLine(entry: string): string {
   return `${address.join(':')} ${name}`
 }
 
-function buildUlimits({ ulimits: limits = {} }: Service): NonNullable<ContainerSpec['Ulimits']> {
+export function buildUlimits(limits: Service['ulimits'] = {}): NonNullable<ContainerSpec['Ulimits']> {
   return Object.entries(limits)
     .map(([Name, { single, soft = 0, hard = 0 }]) => {
       return { Name, Soft: single ?? soft, Hard: single ?? hard }

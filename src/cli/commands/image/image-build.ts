@@ -5,6 +5,7 @@ import { directoryContext, streamContext } from '../../build/build-context.ts'
 import type { BuildContext } from '../../build/build-context.ts'
 import { ImageBuilder } from '../../build/image-builder.ts'
 import type { BuildOptions } from '../../client/build-api.ts'
+import { parseUlimit } from '../../flags/container-flags.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, EXIT_INVALID_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
@@ -39,8 +40,10 @@ export const build: Command = {
     },
     { name: 'pull', kind: 'boolean', help: 'Always try to pull newer versions of the base images' },
     { ...QUIET_FLAG, help: 'Print only the image ID, or the output if the build fails' },
+    { name: 'shm-size', kind: 'bytes', help: 'Size of /dev/shm for RUN instructions' },
     { name: 'tag', short: 't', kind: 'list', help: 'Name of the image (NAME[:TAG])' },
     { name: 'target', kind: 'string', help: 'Stage of the Dockerfile to build' },
+    { name: 'ulimit', kind: 'list', help: 'Set a ulimit for RUN instructions (NAME=SOFT[:HARD])' },
   ],
   async run(context, args) {
     const options = parseBuildOptions(context, args)
@@ -65,6 +68,8 @@ function parseBuildOptions({ environment }: CommandContext, args: Arguments): Bu
     extraHosts: args.list('add-host').map((entry) => entry.replace(/^([^:=]+)=/, '$1:')),
     target: args.text('target'),
     network: args.text('network'),
+    sharedMemoryBytes: args.number('shm-size', 'bytes'),
+    ulimits: args.list('ulimit').map(parseUlimit),
     noCache: args.flag('no-cache'),
     pull: args.flag('pull'),
   }
