@@ -3,7 +3,7 @@ import { createWriteStream } from 'node:fs'
 import { mkdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, errorText } from '../base/errors.ts'
 import type { BuildImages, PlainImage } from '../image/build-images.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import { digestHex, sha256 } from '../image/oci/digest.ts'
@@ -12,6 +12,7 @@ import type { Descriptor } from '../image/oci/oci-document.ts'
 import { formatPlatform } from '../image/oci/platform.ts'
 import type { Platform } from '../image/oci/platform.ts'
 import { parseReference, tryParseReference } from '../image/oci/reference.ts'
+import { PeerDeniedError } from '../image/peers/peer-denied-error.ts'
 import type { RegistryCredentials } from '../image/ports.ts'
 import { parseServerAddress, splitName } from '../image/registry/endpoints.ts'
 import type { Buildah } from './buildah/buildah.ts'
@@ -66,8 +67,7 @@ export class BaseImages {
     const options = { signal, credentials, platform: formatPlatform(platform) }
     if (pulls) await this.#refresh(reference, options)
     const digest = await store.obtain(reference, options).catch((error: unknown) => {
-      // A peer's refusal has the same code as a peer that does not respond.
-      if (!isSwarmError(error) || !error.message.includes('a worker may only fetch')) throw error
+      if (!(error instanceof PeerDeniedError)) throw error
       const advice = 'build on a manager, or load or pull the image on this node'
       throw new SwarmError(error.code, `${errorText(error)}; ${advice}`)
     })

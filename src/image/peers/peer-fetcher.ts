@@ -22,6 +22,7 @@ import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { LayerTransfer, MissingLayer } from '../fetch-progress.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
+import { PeerDeniedError } from './peer-denied-error.ts'
 import { MAX_RESPONSE_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
 import type { ResolveResponse } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
@@ -388,10 +389,10 @@ function takesPrecedence(a: PeerResolution, b: PeerResolution): boolean {
 
 function unreachable(subject: string, failures: readonly unknown[]): SwarmError {
   const denial = failures.find((error) => isSwarmError(error, 'PERMISSION_DENIED'))
-  const reason =
-    denial === undefined
-      ? `not found, and ${failures.length} of the nodes did not respond`
-      : `denied by another node: ${errorText(denial)}`
+  if (denial !== undefined) {
+    return new PeerDeniedError(`${subject}: denied by another node: ${errorText(denial)}`)
+  }
+  const reason = `not found, and ${failures.length} of the nodes did not respond`
   return new SwarmError('UNAVAILABLE', `${subject}: ${reason}`)
 }
 

@@ -22,6 +22,7 @@ import type { Digest } from '../oci/digest.ts'
 import { fetchImage, notFound } from '../image-fetch.ts'
 import type { FetchContext } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
+import { PeerDeniedError } from '../peers/peer-denied-error.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
 import type { ImagePullPolicy, PullDecision } from '../policy-ports.ts'
@@ -308,6 +309,7 @@ export function isMissing(error: unknown): error is SwarmError {
 
 /** Adds the reason why no registry was asked to the error for a missing image. */
 function withReason(error: SwarmError, { reason }: PullDecision): SwarmError {
-  if (reason === undefined) return error
+  // If a peer has refused the image, advice about registries would mislead.
+  if (reason === undefined || error instanceof PeerDeniedError) return error
   return new SwarmError(error.code, `${error.message}; ${reason}`)
 }

@@ -1,4 +1,5 @@
 import test from 'ava'
+import { PeerDeniedError } from '../../../image/peers/peer-denied-error.ts'
 import { rejectionOf, load } from '../../../image/testing/store-helpers.ts'
 import { Store } from '../../../store/store.ts'
 import { serviceDraft, serviceSpec, taskDraft, writeTo } from '../../../store/testing/fixtures.ts'
@@ -66,6 +67,7 @@ test('a worker may fetch only the images of its tasks, and a manager may fetch a
   const denied = await rejectionOf(w1.ensure('web:1'))
   t.is(denied.code, 'UNAVAILABLE', 'the error is retryable')
   t.regex(denied.message, DENIED)
+  t.true(denied instanceof PeerDeniedError)
 
   cluster.write(assignTask('new', 'w1', `web:1@${digest}`))
   t.is((await w1.ensure(`web:1@${digest}`)).digest, digest)
