@@ -24,7 +24,8 @@ FROM unknown:1 AS unused
 FROM \${BASE}:1 AS compile
 ARG GREETING=hello
 COPY . /source
-RUN echo "$GREETING $(cat /source/name)" > /greeting
+WORKDIR /work
+RUN --mount=source=name,target=mounted echo "$GREETING $(cat mounted)" > /greeting
 
 FROM registry.example:5000/base:1
 COPY --from=1 /greeting /greeting

@@ -54,10 +54,14 @@ export class BaseImages {
 
   /** @throws the image store's errors */
   async get(reference: string, platform: Platform): Promise<BaseImage> {
-    const key = `${reference} ${formatPlatform(platform)}`
-    const image = this.#known.get(key) ?? (await this.#obtain(reference, platform))
-    this.#known.set(key, image)
+    const image = this.find(reference, platform) ?? (await this.#obtain(reference, platform))
+    this.#known.set(keyOf(reference, platform), image)
     return image
+  }
+
+  /** Returns an image that `get` has already obtained. */
+  find(reference: string, platform: Platform): BaseImage | undefined {
+    return this.#known.get(keyOf(reference, platform))
   }
 
   async #obtain(reference: string, platform: Platform): Promise<BaseImage> {
@@ -119,6 +123,10 @@ export async function copyToBuildah(
     signal,
   })
   await rm(directory, { recursive: true })
+}
+
+function keyOf(reference: string, platform: Platform): string {
+  return `${reference} ${formatPlatform(platform)}`
 }
 
 function hostOf(address: string): string | undefined {

@@ -6,7 +6,12 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import { IgnoreRules } from '../compose/ignore-rules.ts'
 import { decodeSource } from '../compose/source-text.ts'
 import { unpackInRoot } from '../containers/tar-in.ts'
-import { findInRoot, ignoreUnresolved, openFile } from '../host/files/rooted-files.ts'
+import {
+  findInRoot,
+  fromByteString,
+  ignoreUnresolved,
+  openFile,
+} from '../host/files/rooted-files.ts'
 import { TreeReader } from '../host/files/tree-reader.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import { DiskReserve } from '../image/storage/disk-reserve.ts'
@@ -68,6 +73,17 @@ export async function unpackContext(
   const { path, text } = await readDockerfile(directory, dockerfile)
   await removeIgnored(directory, [path, IGNORE_FILE])
   return { directory, dockerfile: text, archiveHash: hash.digest('hex') }
+}
+
+/** Returns a path with its links resolved inside the context, or undefined if it does not exist. */
+export async function findFile(
+  { directory }: BuildContext,
+  path: string,
+): Promise<string | undefined> {
+  await using location = await findInRoot(directory, path, { followsLast: true }).catch(
+    ignoreUnresolved,
+  )
+  return location?.stats === undefined ? undefined : fromByteString(location.path) || '.'
 }
 
 /** Hashes the names, modes and contents of the files at `path`, but not their times. */

@@ -16,7 +16,9 @@ interface LogComponents {
 }
 
 /** For example `[1/2] STEP 3/5: RUN make`. A build with one stage has no brackets. */
-const STEP = /^(?:\[(\d+)\/\d+\] )?STEP (\d+)(?:\/\d+)?: (\w+)/
+const STEP = /^(?:\[(\d+)\/\d+\] )?STEP (\d+)(?:\/\d+)?: (?=[A-Z]{3,} )/
+/** Buildah expands the variables of a step before it announces the step. */
+const UNRESOLVED_STEP = /^resolving step \{.* EndLine:\d+[^}]*\}: (.*)/s
 const CACHE_HIT = /^--> Using cache ([0-9a-f]{64})$/m
 /** The exit code of a process that SIGKILL ended. */
 const KILLED = '137'
@@ -26,6 +28,8 @@ const FILE_LIMIT = /file too large|file size limit exceeded|runtime: exit status
 export class BuildLog {
   readonly #components: LogComponents
   #current: { readonly stage: Stage; readonly instruction: Instruction } | undefined
+  /** The last step that Buildah announced. A stage's FROM has the number 1. */
+  #position: { readonly stage: Stage; readonly number: number } | undefined
   #hasFormatError = false
   #wasKilled = false
   #hasReachedFileLimit = false
@@ -43,38 +47,57 @@ export class BuildLog {
     this.#wasKilled ||= line.startsWith('container exited on killed')
     this.#hasReachedFileLimit ||= FILE_LIMIT.test(line)
     const step = STEP.exec(line)
-    if (step !== null) this.#beginStep(step)
-    onOutput(step === null ? line : this.#restore(line))
+    onOutput(step === null ? line : this.#beginStep(step, line))
   }
 
-  #beginStep([, stageNumber = '1', stepNumber, keyword = '']: RegExpExecArray): void {
+  /** Returns the line to print. */
+  #beginStep([prefix, stageNumber = '1', stepNumber]: RegExpExecArray, line: string): string {
+    const stage = this.#components.plan.stages[Number(stageNumber) - 1]
+    const number = Number(stepNumber)
+    const previous = this.#position
+    // The line may be the output of a RUN step that looks like Buildah's.
+    if (stage === undefined || (stage === previous?.stage && number <= previous.number)) return line
+    this.#position = { stage, number }
     this.#hasFormatError = false
     this.#wasKilled = false
     this.#hasReachedFileLimit = false
-    const stage = this.#components.plan.stages[Number(stageNumber) - 1]
-    const instruction =
-      stepNumber === '1' ? stage?.from : stage?.steps[Number(stepNumber) - 2]?.instruction
+    const instruction = number === 1 ? stage.from : stage.steps[number - 2]?.instruction
+    const text = this.#restore(line.slice(prefix.length))
     // Buildah inserts steps of its own, such as those of ONBUILD, which shift the numbers.
-    const isKnown = stage !== undefined && instruction?.keyword === keyword.toUpperCase()
+    const isKnown =
+      instruction !== undefined && (number === 1 || text.trimEnd().endsWith(instruction.rest))
     this.#current = isKnown ? { stage, instruction } : undefined
+    const hasImage = number === 1 && stage.base.type === 'image'
+    return prefix + (isKnown && !hasImage ? `${formatInstruction(instruction)}\n` : text)
   }
 
   /** Rewords Buildah's error to name the line, and the likely cause if there is one. */
   explain(error: SwarmError): SwarmError {
     if (this.#hasReachedFileLimit || FILE_LIMIT.test(error.message)) return diskFull()
     const message = this.#restore(error.message)
-    if (this.#current === undefined) return new SwarmError(error.code, `build: ${message}`)
-    const { stage, instruction } = this.#current
-    const [, reported] = /while running runtime: exit status (\d+)$/.exec(message) ?? []
-    const code = this.#wasKilled ? KILLED : reported
+    const [, unresolved] = UNRESOLVED_STEP.exec(message) ?? []
+    const instruction =
+      unresolved === undefined ? this.#current?.instruction : this.#nextInstruction()
+    if (instruction === undefined)
+      return new SwarmError(error.code, `build: ${withoutPaths(message)}`)
     const reason =
-      code === undefined
-        ? message
-            .replace(/^building at STEP ".*?": /s, '')
-            .replace(/under "\/.*?": copier: /, 'in the context: ')
-        : `exit code ${code}${this.#likelyCause(stage, code)}`
+      unresolved ??
+      this.#exitReason(message) ??
+      withoutPaths(message).replace(/^building at STEP ".*?": /s, '')
     const step = `Dockerfile line ${instruction.line}: ${formatInstruction(instruction)}`
     return new SwarmError(error.code, `${step}: ${reason}`)
+  }
+
+  #nextInstruction(): Instruction | undefined {
+    if (this.#current === undefined || this.#position === undefined) return undefined
+    return this.#position.stage.steps[this.#position.number - 1]?.instruction
+  }
+
+  #exitReason(message: string): string | undefined {
+    const [, reported] = /while running runtime: exit status (\d+)$/.exec(message) ?? []
+    const code = this.#wasKilled ? KILLED : reported
+    if (code === undefined || this.#current === undefined) return undefined
+    return `exit code ${code}${this.#likelyCause(this.#current.stage, code)}`
   }
 
   #likelyCause(stage: Stage, exitCode: string): string {
@@ -96,6 +119,13 @@ export class BuildLog {
     }
     return restored
   }
+}
+
+/** Removes the paths of the build's temporary files, which mean nothing to the user. */
+function withoutPaths(message: string): string {
+  return message
+    .replace(/^parsing main Dockerfile: \/.*?\/Dockerfile: /, 'invalid Dockerfile: ')
+    .replace(/under "\/.*?": .*?copier: /, 'in the context: ')
 }
 
 function rootOf(stage: Stage): Stage {

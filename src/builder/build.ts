@@ -15,16 +15,18 @@ import type { Platform } from '../image/oci/platform.ts'
 import { BaseImages, copyToBuildah } from './base-images.ts'
 import type { BaseImage, ImageSources } from './base-images.ts'
 import type { BuildCache } from './build-cache.ts'
-import { hashFiles } from './build-context.ts'
+import { findFile, hashFiles } from './build-context.ts'
 import type { BuildContext } from './build-context.ts'
 import { BuildLog } from './build-log.ts'
 import { buildArguments } from './buildah/build-arguments.ts'
 import type { Buildah } from './buildah/buildah.ts'
 import type { DiskGuard } from './disk-guard.ts'
+import { dockerfileError } from './dockerfile/instructions.ts'
+import type { Dockerfile } from './dockerfile/instructions.ts'
 import { rewriteDockerfile } from './dockerfile/rewrite.ts'
-import { sourcesOf } from './dockerfile/stages.ts'
+import { mayDownload, planBuild, sourcesOf } from './dockerfile/stages.ts'
 import type { BuildPlan, Source, Stage } from './dockerfile/stages.ts'
-import { finishConfig } from './image-config.ts'
+import { finishConfig, stageSettings } from './image-config.ts'
 import type { BuildRequest } from '../api/build/ports.ts'
 
 interface BuildComponents extends ImageSources {
@@ -32,6 +34,7 @@ interface BuildComponents extends ImageSources {
   readonly cache: BuildCache
   readonly guard: DiskGuard
   readonly context: BuildContext
+  readonly dockerfile: Dockerfile
   /** A directory for temporary files, which the caller removes. */
   readonly workDirectory: string
 }
@@ -55,11 +58,17 @@ export class Build {
   }
 
   /** Builds the image for one platform. */
-  async run(plan: BuildPlan): Promise<PlainImage> {
-    const { storage } = this.#components.buildah
+  async run(draft: BuildPlan): Promise<PlainImage> {
+    const { buildah, context, workDirectory } = this.#components
+    const { storage } = buildah
+    await this.#resolveBases(draft)
+    const plan = this.#completePlan(draft)
     const bases = await this.#resolveBases(plan)
+    this.#checkPlatforms(plan, bases)
     const dockerfile = await rewriteDockerfile(plan, {
       imageIds: new Map([...bases].map(([source, { id }]) => [source, id])),
+      buildId: workDirectory,
+      findInContext: (path) => findFile(context, path),
       hashContext: (path) => this.#hashContext(path),
     })
     const id = await this.#reuseOrBuild(plan, bases, dockerfile)
@@ -81,15 +90,27 @@ export class Build {
     return result
   }
 
+  /** Plans again, with the environment and the working directory of each base image. */
+  #completePlan({ platform, host }: BuildPlan): BuildPlan {
+    const { target, buildArgs } = this.#request
+    return planBuild(this.#components.dockerfile, {
+      target,
+      buildArgs,
+      platform,
+      host,
+      settingsOf: (reference, wanted) => {
+        const image = this.#bases.find(reference, wanted)
+        return image && stageSettings(image.config)
+      },
+    })
+  }
+
   async #resolveBases({ stages }: BuildPlan): Promise<Bases> {
     const bases = new Map<Source, BaseImage>()
     for (const { source, instruction } of stages.flatMap(sourcesOf)) {
       if (source.type !== 'image') continue
       try {
-        const image = await this.#bases.get(source.reference, source.platform)
-        const isBase = instruction.keyword === 'FROM'
-        if (isBase) this.#checkPlatform(image, source.platform, instruction.flags.length > 0)
-        bases.set(source, image)
+        bases.set(source, await this.#bases.get(source.reference, source.platform))
       } catch (error) {
         if (!isSwarmError(error) || this.#request.signal.aborted) throw error
         throw new SwarmError(error.code, `Dockerfile line ${instruction.line}: ${errorText(error)}`)
@@ -99,15 +120,18 @@ export class Build {
   }
 
   /** A base for the wrong platform is an error if the user chose one, and a warning otherwise. */
-  #checkPlatform(image: BaseImage, wanted: Platform, hasFlag: boolean): void {
-    if (choosePlatform([image], wanted) !== undefined) return
-    const [actual, expected] = [image.platform, wanted].map(formatPlatform)
-    const problem = `image "${image.reference}" is for ${actual}, not ${expected}`
-    if (hasFlag || this.#request.platforms.length > 0) {
-      const advice = 'use a base image that has a variant for that platform'
-      throw new SwarmError('INVALID_ARGUMENT', `${problem}; ${advice}`)
+  #checkPlatforms({ stages }: BuildPlan, bases: Bases): void {
+    for (const { base, from, platform: wanted } of stages) {
+      const image = bases.get(base)
+      if (image === undefined || choosePlatform([image], wanted) !== undefined) continue
+      const [actual, expected] = [image.platform, wanted].map(formatPlatform)
+      const problem = `image "${image.reference}" is for ${actual}, not ${expected}`
+      if (from.flags.length > 0 || this.#request.platforms.length > 0) {
+        const advice = 'use a base image that has a variant for that platform'
+        throw dockerfileError(from.line, `${problem}; ${advice}`)
+      }
+      this.#request.onOutput(`[Warning] ${problem}\n`)
     }
-    this.#request.onOutput(`[Warning] ${problem}\n`)
   }
 
   /** Returns the ID of the image in Buildah's storage. */
@@ -126,7 +150,8 @@ export class Build {
       result = { inputs, id, uses: [...new Set([...this.used, ...added, id])] }
     }
     for (const id of result.uses) this.used.add(id)
-    if (!mayDownload(plan)) cache.addResult(result)
+    const instructions = plan.stages.flatMap(({ steps }) => steps.map((step) => step.instruction))
+    if (!mayDownload(instructions)) cache.addResult(result)
     return result.id
   }
 
@@ -169,10 +194,4 @@ export class Build {
 function inheritedPlatform({ base, platform }: Stage, bases: Bases): Platform {
   if (base.type === 'stage') return inheritedPlatform(base.stage, bases)
   return bases.get(base)?.platform ?? platform
-}
-
-/** Whether an ADD may fetch a URL, whose content can change while the inputs stay the same. */
-function mayDownload({ stages }: BuildPlan): boolean {
-  const instructions = stages.flatMap(({ steps }) => steps.map(({ instruction }) => instruction))
-  return instructions.some(({ keyword, rest }) => keyword === 'ADD' && /[$:]/.test(rest))
 }

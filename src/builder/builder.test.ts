@@ -2,10 +2,12 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
 import test from 'ava'
+import { SwarmError } from '../base/errors.ts'
 import { formatPlatform, parsePlatform } from '../image/oci/platform.ts'
 import { buildTar, stream, temporaryDirectory } from '../image/testing/image-fixtures.ts'
 import type { Member } from '../image/testing/image-fixtures.ts'
-import { hashFiles, unpackContext } from './build-context.ts'
+import { findFile, hashFiles, unpackContext } from './build-context.ts'
+import { BuildLog } from './build-log.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
 import { assertSupported } from './dockerfile/features.ts'
 import { parseDockerfile } from './dockerfile/instructions.ts'
@@ -31,6 +33,8 @@ function imagesOf({ stages }: BuildPlan): string[] {
     )
 }
 
+let buildCount = 0
+
 /** Rewrites a Dockerfile with upper-case names in place of image IDs. */
 function rewrite(text: string, args: Record<string, string> = {}, fileHash = ''): Promise<string> {
   const planned = plan(text, args)
@@ -42,6 +46,8 @@ function rewrite(text: string, args: Record<string, string> = {}, fileHash = '')
         source.type === 'image' ? source.reference.toUpperCase() : '',
       ]),
     ),
+    buildId: String(++buildCount),
+    findInContext: (path) => Promise.resolve(path === 'absent' ? undefined : path),
     hashContext: () => Promise.resolve(fileHash),
   })
 }
@@ -110,7 +116,7 @@ test('the rewritten Dockerfile refers to images by ID and to stages by name', as
     '\tEND',
     'FROM scratch AS stage-2',
     'COPY --from=stage-1 --chmod=755 / /',
-    'RUN --mount=from=B,target=/b,ro echo "<<NOT" $((1 << 2))',
+    'RUN --mount=type=bind,from=B,target=/b,ro echo "<<NOT" $((1 << 2))',
     '',
   ])
 })
@@ -130,10 +136,94 @@ test("a step's text changes only with the arguments and mounted files that it de
     return after.filter((line) => !before.includes(line)).map(withoutCacheKeys)
   }
   t.deepEqual(await changed({ V: '1' }, ''), ['ENV A=$V'])
-  t.deepEqual(await changed({ OTHER: '1' }, 'edited'), ['RUN --mount=target=/m true'])
+  t.deepEqual(await changed({ OTHER: '1' }, 'edited'), [
+    'RUN --mount=type=bind,target=/m,source=. true',
+  ])
   t.regex(
     await rewrite('FROM a\nVOLUME ["/$V"]\nENV A=$V$'),
     /"\/\$V\$\{\w+\}"\]\nENV A=\$V\$\{\w+\}\$\n/,
+  )
+})
+
+test('stages that share a name stay distinct', async (t) => {
+  const text = 'FROM a AS b\nFROM b AS b\nFROM a AS stage-0\nCOPY --from=0 / /\nCOPY --from=B / /'
+  t.deepEqual(
+    withoutCacheKeys(await rewrite(text))
+      .split('\n')
+      .slice(1, -1),
+    [
+      'FROM A AS stage-0',
+      'FROM stage-0 AS stage-1',
+      'FROM A AS stage-2',
+      'COPY --from=stage-0 / /',
+      'COPY --from=stage-1 / /',
+    ],
+  )
+})
+
+test('a long instruction is wrapped, because Buildah ignores the rest of the file after a long line', async (t) => {
+  const command = 'echo \\\\ # \u{1F600} x'.repeat(10_000)
+  const rewritten = await rewrite(`FROM a\nRUN ${command}`)
+  t.true(rewritten.split('\n').every((line) => line.length < 10_000))
+  t.true(parseDockerfile(rewritten).instructions[1]?.rest === command)
+  await t.throwsAsync(rewrite(`FROM a\nRUN a ${'#'.repeat(70_000)}`), {
+    message: /line 2: .* 64 KiB/,
+  })
+})
+
+test("a mount's target uses the working directory and the environment of the base image", (t) => {
+  const text =
+    'FROM a AS b\nWORKDIR src\nFROM b\nRUN --mount=dst=go.sum --mount=target=$GOPATH/pkg true'
+  const platform = parsePlatform('linux/amd64')
+  const { stages } = planBuild(parseDockerfile(text), {
+    platform,
+    host: platform,
+    target: undefined,
+    buildArgs: new Map(),
+    settingsOf: () => ({ env: new Map([['GOPATH', '/go']]), workingDirectory: '/app' }),
+  })
+  const targets = stages[1]?.steps[0]?.inputs.map(({ mount }) => mount?.get('target'))
+  t.deepEqual(targets, ['/app/src/go.sum', '/go/pkg'])
+})
+
+test('the options of a mount stay text, and its source must exist', async (t) => {
+  const mount = async (options: string, V = ''): Promise<string> =>
+    withoutCacheKeys(await rewrite(`FROM a\nARG V\nRUN --mount=${options} true`, { V }))
+  t.regex(await mount('src="a b",target=/$V', 'c d'), /="type=bind,source=a b,target=\/c d" true/)
+  t.regex(
+    await mount('id=../..,target=/c,type=cache,sharing=private'),
+    /=type=cache,id=\w{32},target=\/c true/,
+  )
+  await t.throwsAsync(mount('target=/$V', 'a\nFROM b'), { message: /line 3: .* cannot contain/ })
+  await t.throwsAsync(mount('source=absent,target=/m'), {
+    message: /line 3: cannot mount "absent"/,
+  })
+})
+
+test('a step that mounts a stage is never cached if the stage may download a file', async (t) => {
+  const text = (source: string): string =>
+    `FROM a\nADD ${source} /\nFROM a\nRUN --mount=from=0,target=/m true`
+  t.is(await rewrite(text('file')), await rewrite(text('file')))
+  t.not(await rewrite(text('http://a.test/')), await rewrite(text('http://a.test/')))
+})
+
+test("Buildah's errors name the step that failed, whatever a RUN step prints", (t) => {
+  const explain = (lines: readonly string[], message: string): string => {
+    const planned = plan('FROM a\nRUN make\nENV A="x')
+    const log = new BuildLog({ plan: planned, bases: new Map(), onOutput() {}, onCacheHit() {} })
+    for (const line of ['STEP 1/3: FROM a', 'STEP 2/3: RUN make', ...lines]) log.write(`${line}\n`)
+    return log.explain(new SwarmError('RUNTIME_FAILED', message)).message
+  }
+  t.is(
+    explain(['STEP 1: FROM x', 'STEP 3: Install'], 'while running runtime: exit status 2'),
+    'Dockerfile line 2: RUN make: exit code 2',
+  )
+  t.is(
+    explain(
+      [],
+      'resolving step {Value:env Original:ENV A="x Flags:[] StartLine:4 EndLine:4}: no quote',
+    ),
+    'Dockerfile line 3: ENV A="x: no quote',
   )
 })
 
@@ -148,7 +238,13 @@ test('a mistake or a feature that Buildah lacks is reported with its line', (t) 
     'FROM a AS b\nCOPY --from=b / /': /line 2: stage "b" must be defined before/,
     'FROM a\nRUN <<END\ntrue': /line 2: the here-document END is not terminated/,
     'FROM a\nRUN <<END\ntrue\nEND':
-      /line 2: Buildah 1.28.2 does not support here-documents; .* 1.33 or later/,
+      /line 2: Buildah 1.28.2 does not support here-documents; .* 1.35 or later/,
+    'FROM a\nRUN cat << END\ntrue\nEND': /line 2: .* does not support here-documents/,
+    'FROM a\nADD https://a.test/b.git#main /b': /line 2: .* does not support ADD from Git/,
+    'FROM a AS $B': /line 1: the stage name "\$B" must start with a letter/,
+    'FROM a\nENV A': /line 2: expected ENV NAME=VALUE/,
+    'FROM a\nRUN --mount=type=cache true': /line 2: --mount needs a target/,
+    [`ARG A=ab${'\nARG A=$A$A'.repeat(40)}`]: /line 18: a value is longer than the limit/,
     'FROM a\nRUN \\\n true\nCOPY --link a b':
       /line 4: .* does not support COPY --link; remove the flag/,
     'FROM a\nRUN --network=none true': /line 2: .* does not support RUN --network/,
@@ -210,6 +306,20 @@ test('a context that is too large, is damaged or has no Dockerfile of its own is
       { message },
     )
   }
+})
+
+test('a link in the context is resolved inside the context', async (t) => {
+  await using directory = await temporaryDirectory()
+  const tar = buildTar([
+    DOCKERFILE,
+    { path: 'inside', type: 'symlink', linkPath: '/Dockerfile' },
+    { path: 'outside', type: 'symlink', linkPath: import.meta.filename },
+  ])
+  const context = await unpackContext(stream(tar), directory.path, OPTIONS)
+  const found = await Promise.all(
+    ['inside', 'outside', '..'].map((path) => findFile(context, path)),
+  )
+  t.deepEqual(found, ['Dockerfile', undefined, '.'])
 })
 
 test('the hash of mounted files depends on their contents, but not on their times or other files', async (t) => {

@@ -1,6 +1,9 @@
 /** Edits image configs for Buildah and for the finished image. Unknown fields are preserved. */
+import { posix } from 'node:path'
 import type { Platform } from '../image/oci/platform.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
+import type { StageSettings } from './dockerfile/stages.ts'
+import { splitAssignment } from './dockerfile/variables.ts'
 
 interface HistoryStep {
   readonly created?: string | undefined
@@ -12,7 +15,11 @@ interface HistoryStep {
 interface Config {
   readonly created?: string
   readonly variant?: string | undefined
-  readonly config?: { readonly Labels?: Readonly<Record<string, string>> | null } | null
+  readonly config?: {
+    readonly Labels?: Readonly<Record<string, string>> | null
+    readonly Env?: readonly string[] | null
+    readonly WorkingDir?: string | null
+  } | null
   readonly rootfs: { readonly diff_ids?: readonly string[] | null }
   readonly history?: readonly HistoryStep[] | null
 }
@@ -55,6 +62,16 @@ export function finishConfig(
       created_by: withoutCacheKeys(step.created_by ?? ''),
     })),
   })
+}
+
+/** Returns what a stage inherits from the image. */
+export function stageSettings(bytes: Uint8Array): StageSettings {
+  const { config } = decode(bytes)
+  const assignments = (config?.Env ?? []).map(splitAssignment)
+  return {
+    env: new Map(assignments.map(([name, value = '']) => [name, value])),
+    workingDirectory: posix.resolve('/', config?.WorkingDir ?? ''),
+  }
 }
 
 /** Returns the instruction that produced an image. */

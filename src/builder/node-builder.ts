@@ -24,6 +24,7 @@ import { Buildah } from './buildah/buildah.ts'
 import { DiskGuard, diskFull } from './disk-guard.ts'
 import { assertSupported } from './dockerfile/features.ts'
 import { parseDockerfile } from './dockerfile/instructions.ts'
+import type { Dockerfile } from './dockerfile/instructions.ts'
 import { planBuild } from './dockerfile/stages.ts'
 import type { BuildPlan } from './dockerfile/stages.ts'
 import type {
@@ -46,6 +47,7 @@ interface BuilderComponents extends ImageSources {
 interface Job {
   readonly request: BuildRequest
   readonly context: BuildContext
+  readonly dockerfile: Dockerfile
   readonly workDirectory: string
   /** One for each platform. */
   readonly plans: readonly BuildPlan[]
@@ -129,18 +131,18 @@ export class NodeBuilder implements Builder {
       if (this.#isStorageBusy)
         request.onOutput('Waiting for another build on this node to finish\n')
       return await this.#storageLock.run(signal, () =>
-        this.#run({ request, context, workDirectory, plans }),
+        this.#run({ request, context, dockerfile: parsed, workDirectory, plans }),
       )
     } finally {
       await rm(workDirectory, { recursive: true, force: true })
     }
   }
 
-  async #run({ request, context, workDirectory, plans }: Job): Promise<BuiltImage> {
+  async #run({ request, plans, ...job }: Job): Promise<BuiltImage> {
     const [buildah, cache] = [this.#buildah, this.#cache]
     await using guard = await DiskGuard.start(this.#components.clock, buildah.directory)
     const signal = AbortSignal.any([request.signal, guard.signal])
-    const components = { ...this.#components, buildah, cache, guard, context, workDirectory }
+    const components = { ...this.#components, ...job, buildah, cache, guard }
     const build = new Build(components, { ...request, signal })
     this.#isStorageBusy = true
     try {

@@ -56,6 +56,9 @@ const CACHE_MOUNTS = 'buildah-cache'
 /** How much of the end of Buildah's error output is kept for the error message. */
 const ERROR_CHARACTERS_MAX = 8192
 
+/** Buildah's last message after a failed build. It is reported as the error, not as output. */
+const FINAL_ERROR = /^Error: (?:building at STEP|resolving step|parsing main Dockerfile)/
+
 interface RunOptions {
   readonly signal?: AbortSignal
   /** Receives each line of standard output and standard error, with its line ending. */
@@ -111,7 +114,7 @@ export class Buildah {
       readLines(child.stdout, (line) => onLine?.(line))
       readLines(child.stderr, (line) => {
         errors = (errors + line).slice(-ERROR_CHARACTERS_MAX)
-        if (!line.startsWith('Error: building at STEP')) onLine?.(line)
+        if (!FINAL_ERROR.test(line)) onLine?.(line)
       })
       const [code] = (await once(child, 'close')) as [number | null]
       signal?.throwIfAborted()

@@ -4,6 +4,7 @@
  */
 import { dockerfileError } from './instructions.ts'
 import type { Instruction } from './instructions.ts'
+import type { Mount } from './mounts.ts'
 import type { BuildPlan } from './stages.ts'
 
 interface Feature {
@@ -12,13 +13,17 @@ interface Feature {
   readonly workaround: string
 }
 
+/** Buildah 1.33 and 1.34 accept them, but reuse a cached step after its text has changed. */
 const HERE_DOCUMENTS: Feature = {
-  minorVersion: 33,
+  minorVersion: 35,
   workaround: 'join the commands with &&, or COPY a file from the context',
 }
 
+const GIT_SOURCES: Feature = { minorVersion: 38, workaround: 'clone it in a RUN step' }
+const GIT_URL = /(?:^|[\s"])(?:git@|git:\/\/|https?:\/\/[^\s"]+\.git[\s"#])/
+
 const FLAGS: Readonly<Record<string, Feature>> = {
-  'RUN --network': { minorVersion: 31, workaround: 'use the --network option of the build' },
+  'RUN --network': { minorVersion: 30, workaround: 'use the --network option of the build' },
   'RUN --security': { minorVersion: Infinity, workaround: 'remove the flag' },
   'RUN --device': { minorVersion: Infinity, workaround: 'remove the flag' },
   'COPY --link': { minorVersion: 41, workaround: 'remove the flag' },
@@ -28,7 +33,7 @@ const FLAGS: Readonly<Record<string, Feature>> = {
   'ADD --exclude': { minorVersion: 38, workaround: 'list the files in .dockerignore' },
   'ADD --checksum': { minorVersion: 33, workaround: 'verify the file in a RUN step' },
   'ADD --keep-git-dir': { minorVersion: Infinity, workaround: 'clone it in a RUN step' },
-  'HEALTHCHECK --start-interval': { minorVersion: 35, workaround: 'remove the flag' },
+  'HEALTHCHECK --start-interval': { minorVersion: 37, workaround: 'remove the flag' },
 }
 
 /** `version` is Buildah's, such as `1.28.2`. @throws INVALID_ARGUMENT */
@@ -46,17 +51,19 @@ export function assertSupported({ stages }: BuildPlan, version: string): void {
   }
 }
 
-function featuresOf({ keyword, flags, hereDocuments }: Instruction): [string, Feature][] {
+function featuresOf({ keyword, flags, rest, hereDocuments }: Instruction): [string, Feature][] {
   const features = flags.flatMap((flag): [string, Feature][] => {
     const name = `${keyword} ${flag.split('=', 1)[0]}`
     const feature = FLAGS[name]
     return feature === undefined ? [] : [[name, feature]]
   })
-  return hereDocuments.length === 0 ? features : [['here-documents', HERE_DOCUMENTS], ...features]
+  if (hereDocuments.length > 0) features.unshift(['here-documents', HERE_DOCUMENTS])
+  if (keyword === 'ADD' && GIT_URL.test(rest)) features.push(['ADD from Git', GIT_SOURCES])
+  return features
 }
 
 /** Secrets and SSH agents need a BuildKit session, which Skein does not serve. */
-function assertMountable({ line }: Instruction, mount: ReadonlyMap<string, string>): void {
+function assertMountable({ line }: Instruction, mount: Mount): void {
   const type = mount.get('type')
   const isRequired = ['', 'true'].includes(mount.get('required') ?? 'false')
   if (!isRequired || (type !== 'secret' && type !== 'ssh')) return

@@ -34,6 +34,11 @@ const KEYWORDS: ReadonlySet<string> = new Set(
 const WORD = /(?:"(?:[^"\\]|\\.)*"|'[^']*'|\\.|\S)+/g
 const HERE_DOCUMENT = /^\d*<<(-?)(["']?)([A-Za-z_][\w.-]*)\2(?:[>|;&].*)?$/
 
+/** At a line of this size, Buildah 1.28 stops reading and builds what it has read so far. */
+const LINE_BYTES_MAX = 64 * 1024 - 1
+/** Matches the start of a long line, up to a point where it can be continued on the next. */
+const LONG_LINE = /.{8000,}?[^\\`](?=[^\s#])/gsuy
+
 /** Returns the error for a problem with one instruction. */
 export function dockerfileError(line: number, reason: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `Dockerfile line ${line}: ${reason}`)
@@ -53,11 +58,14 @@ export function parseDockerfile(text: string): Dockerfile {
   return { escape, instructions }
 }
 
+/** @throws INVALID_ARGUMENT */
 export function formatDockerfile({ escape, instructions }: Dockerfile): string {
-  const lines = instructions.flatMap((instruction) => [
-    formatInstruction(instruction),
-    ...instruction.hereDocuments,
-  ])
+  const lines = instructions.flatMap((instruction) => {
+    const wrapped = formatInstruction(instruction).replaceAll(LONG_LINE, `$&${escape}\n`)
+    const own = [...wrapped.split('\n'), ...instruction.hereDocuments]
+    if (own.every((line) => Buffer.byteLength(line) < LINE_BYTES_MAX)) return own
+    throw dockerfileError(instruction.line, 'a line is longer than the limit of 64 KiB')
+  })
   return [`# escape=${escape}`, ...lines, ''].join('\n')
 }
 
@@ -126,13 +134,15 @@ function parseInstruction(line: number, text: string): Instruction {
 function readHereDocuments({ line, keyword, rest }: Instruction, remaining: Lines): string[] {
   if (!['RUN', 'COPY', 'ADD', 'ONBUILD'].includes(keyword)) return []
   const lines: string[] = []
-  for (const word of splitWords(rest)) {
+  // A space may follow the operator, but then it must not be a shift in `$((a << b))`.
+  const text = rest.includes('((') ? rest : rest.replaceAll(/(?<=<<-?)\s+/g, '')
+  for (const word of splitWords(text)) {
     const [, dash, , name] = HERE_DOCUMENT.exec(word) ?? []
     if (name === undefined) continue
     let isTerminated = false
-    for (const [, text] of remaining) {
-      lines.push(text)
-      isTerminated = (dash === '-' ? text.replace(/^\t+/, '') : text) === name
+    for (const [, next] of remaining) {
+      lines.push(next)
+      isTerminated = (dash === '-' ? next.replace(/^\t+/, '') : next) === name
       if (isTerminated) break
     }
     if (!isTerminated) throw dockerfileError(line, `the here-document ${name} is not terminated`)

@@ -1,10 +1,13 @@
 /** Finds the stages of a Dockerfile that a build needs, and the images that they refer to. */
+import { posix } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { formatPlatform, parsePlatform } from '../../image/oci/platform.ts'
 import type { Platform } from '../../image/oci/platform.ts'
 import { dockerfileError, flagValue, splitWords } from './instructions.ts'
 import type { Dockerfile, Instruction } from './instructions.ts'
-import { expandWord } from './variables.ts'
+import { parseMount } from './mounts.ts'
+import type { Mount } from './mounts.ts'
+import { expandWord, splitAssignment } from './variables.ts'
 import type { Variables } from './variables.ts'
 
 /** The origin of a stage's files, or of those that a step copies or mounts. */
@@ -19,7 +22,7 @@ export interface StepInput {
   /** Undefined if the flag names neither a stage nor an image. */
   readonly source: Source | undefined
   /** The options of a mount, with variables expanded. Undefined for `--from`. */
-  readonly mount: ReadonlyMap<string, string> | undefined
+  readonly mount: Mount | undefined
 }
 
 export interface Step {
@@ -54,11 +57,27 @@ export interface BuildPlan {
   readonly args: Variables
 }
 
+/** The settings that a stage inherits from its base. */
+export interface StageSettings {
+  readonly env: Variables
+  readonly workingDirectory: string
+}
+
+const NO_SETTINGS: StageSettings = { env: new Map(), workingDirectory: '/' }
+
 interface PlanOptions {
   readonly target: string | undefined
   readonly buildArgs: Variables
   readonly platform: Platform
   readonly host: Platform
+  /** The settings of the base images. Without them, the paths of mounts may be wrong. */
+  readonly settingsOf?: (reference: string, platform: Platform) => StageSettings | undefined
+}
+
+/** The position of a step, and the settings that apply to it. */
+interface StepScope extends Pick<Stage, 'index' | 'platform'> {
+  readonly variables: Variables
+  readonly workingDirectory: string
 }
 
 /** The instructions of a stage, before their variables are expanded. */
@@ -81,6 +100,11 @@ export function sourcesOf(stage: Stage): { source: Source; instruction: Instruct
   return [{ source: stage.base, instruction: stage.from }, ...ofSteps]
 }
 
+/** Whether an ADD may fetch a URL, whose content can change while the Dockerfile stays the same. */
+export function mayDownload(instructions: readonly Instruction[]): boolean {
+  return instructions.some(({ keyword, rest }) => keyword === 'ADD' && /[$:]/.test(rest))
+}
+
 class Planner {
   readonly #escape: string
   readonly #options: PlanOptions
@@ -89,8 +113,8 @@ class Planner {
   /** The variables that FROM can use. */
   readonly #globals: Map<string, string>
   readonly #args: Variables
-  /** The stages that have been needed so far, each with its final environment, by index. */
-  readonly #stages = new Map<number, { readonly stage: Stage; readonly env: Variables }>()
+  /** The stages that have been needed so far, each with its final settings, by index. */
+  readonly #stages = new Map<number, StageSettings & { readonly stage: Stage }>()
 
   constructor({ escape, instructions }: Dockerfile, options: PlanOptions) {
     this.#escape = escape
@@ -148,18 +172,29 @@ class Planner {
     if (known !== undefined) return known.stage
     const { name, from, body } = this.#sections[index] as Section
     const { base, platform } = this.#resolveBase(from, index)
-    const env = new Map(base.type === 'stage' ? this.#stages.get(base.stage.index)?.env : [])
+    const inherited = this.#settingsOf(base) ?? NO_SETTINGS
+    const env = new Map(inherited.env)
+    let { workingDirectory } = inherited
     const args = new Map<string, string>()
     const steps = body.map((instruction): Step => {
       const variables = new Map([...args, ...env])
       if (instruction.keyword === 'ARG') this.#declareArgs(instruction, args, variables)
       if (instruction.keyword === 'ENV') this.#declareEnv(instruction, env, variables)
-      const inputs = this.#inputs(instruction, { index, platform, variables })
+      if (instruction.keyword === 'WORKDIR') {
+        const path = this.#preview(instruction.rest, instruction, variables)
+        workingDirectory = posix.resolve(workingDirectory, path)
+      }
+      const inputs = this.#inputs(instruction, { index, platform, variables, workingDirectory })
       return { instruction, inputs, args: new Map(args) }
     })
     const stage = { index, name, from, base, platform, steps }
-    this.#stages.set(index, { stage, env })
+    this.#stages.set(index, { stage, env, workingDirectory })
     return stage
+  }
+
+  #settingsOf(base: Source): StageSettings | undefined {
+    if (base.type === 'image') return this.#options.settingsOf?.(base.reference, base.platform)
+    return base.type === 'stage' ? this.#stages.get(base.stage.index) : undefined
   }
 
   #resolveBase(from: Instruction, index: number): Pick<Stage, 'base' | 'platform'> {
@@ -182,15 +217,14 @@ class Planner {
     return index < 0 ? undefined : this.#stage(index)
   }
 
-  #inputs(
-    instruction: Instruction,
-    scope: Pick<Stage, 'index' | 'platform'> & { readonly variables: Variables },
-  ): StepInput[] {
+  #inputs(instruction: Instruction, scope: StepScope): StepInput[] {
     return instruction.flags.flatMap((flag) => {
       const value = flagValue(flag, 'from') ?? flagValue(flag, 'mount')
       if (value === undefined) return []
       const text = this.#expand(value, instruction, scope.variables)
-      const mount = flag.startsWith('--mount') ? parseMount(text) : undefined
+      const mount = flag.startsWith('--mount')
+        ? parseMount(text, scope.workingDirectory, instruction.line)
+        : undefined
       const name = mount === undefined ? text : mount.get('from')
       const source = name === undefined ? undefined : this.#source(name, instruction, scope)
       return [{ flag, source, mount }]
@@ -224,6 +258,9 @@ class Planner {
   #declareEnv(instruction: Instruction, env: Map<string, string>, variables: Variables): void {
     const words = splitWords(instruction.rest)
     const [first = '', ...others] = words
+    if (!first.includes('=') && others.length === 0) {
+      throw dockerfileError(instruction.line, 'expected ENV NAME=VALUE')
+    }
     const assignments = first.includes('=') ? words : [`${first}=${others.join(' ')}`]
     for (const [name, text = ''] of assignments.map(splitAssignment)) {
       env.set(name, this.#preview(text, instruction, variables))
@@ -250,17 +287,12 @@ function parseFrom(from: Instruction): Section {
   if ((words.length !== 1 && !isNamed) || hasOtherFlags) {
     throw dockerfileError(from.line, 'expected FROM [--platform=PLATFORM] IMAGE [AS NAME]')
   }
-  return { name: words[2]?.toLowerCase(), from, body: [] }
-}
-
-function parseMount(text: string): ReadonlyMap<string, string> {
-  const options = text.split(',').map(splitAssignment)
-  return new Map(options.map(([name, value = '']) => [name.toLowerCase(), value]))
-}
-
-function splitAssignment(word: string): readonly [name: string, value?: string] {
-  const at = word.indexOf('=')
-  return at < 0 ? [word] : [word.slice(0, at), word.slice(at + 1)]
+  const name = words[2]?.toLowerCase()
+  if (name !== undefined && !/^[a-z][\w.-]*$/.test(name)) {
+    const rule = 'must start with a letter, and contain only letters, digits, "-", "_" and "."'
+    throw dockerfileError(from.line, `the stage name ${JSON.stringify(words[2])} ${rule}`)
+  }
+  return { name, from, body: [] }
 }
 
 function platformArgs(prefix: string, { os, architecture, variant }: Platform): [string, string][] {

@@ -3,6 +3,9 @@ import { dockerfileError } from './instructions.ts'
 
 export type Variables = ReadonlyMap<string, string>
 
+/** Linux's limit for one environment variable. It also stops a value from doubling without end. */
+const VALUE_LENGTH_MAX = 128 * 1024
+
 interface Scope {
   readonly variables: Variables
   readonly escape: string
@@ -28,9 +31,17 @@ export function expandWord(word: string, scope: Scope): string {
       const { value, length } = expandVariable(word.slice(at), scope)
       result += value
       at += length
+      if (result.length > VALUE_LENGTH_MAX) {
+        throw dockerfileError(scope.line, 'a value is longer than the limit of 128 KiB')
+      }
     } else result += character
   }
   return result
+}
+
+export function splitAssignment(word: string): readonly [name: string, value?: string] {
+  const at = word.indexOf('=')
+  return at < 0 ? [word] : [word.slice(0, at), word.slice(at + 1)]
 }
 
 /** Expands the variable at the start of `text`, which follows a dollar sign. */

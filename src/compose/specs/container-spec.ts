@@ -79,7 +79,9 @@ function hostLine(entry: string): string {
   return `${address.join(':')} ${name}`
 }
 
-export function buildUlimits(limits: Service['ulimits'] = {}): NonNullable<ContainerSpec['Ulimits']> {
+export function buildUlimits(
+  limits: Service['ulimits'] = {},
+): NonNullable<ContainerSpec['Ulimits']> {
   return Object.entries(limits)
     .map(([Name, { single, soft = 0, hard = 0 }]) => {
       return { Name, Soft: single ?? soft, Hard: single ?? hard }
