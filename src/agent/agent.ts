@@ -419,7 +419,8 @@ export class Agent {
     const { task } = record
     const credentials = this.#components.credentialsOf?.(task)
     const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
-    const image = await images.ensure(container.Image, { signal, credentials, lookup })
+    const options = { signal, credentials, lookup, isRepeated: true } as const
+    const image = await images.ensure(container.Image, options)
     const node = store.get('nodes', this.#options.nodeId)
     const resolver = await this.#options.resolver?.()
     const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}

@@ -100,6 +100,8 @@ export interface RegistryOptions {
 export interface LookupOptions extends RegistryOptions {
   /** By default, only mirrors are asked, and only if the repository is not local to the swarm. */
   readonly lookup?: ShortNameLookup | undefined
+  /** Whether the caller retries on its own. If so, a registry that refuses is asked less often. */
+  readonly isRepeated?: boolean
 }
 
 /** Options for a pull or push. */

@@ -2,6 +2,7 @@
 import { gzipSync } from 'node:zlib'
 import test from 'ava'
 import { defined } from '../base/assert.ts'
+import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import type { ImageStore } from './image-store.ts'
 import { MEDIA_TYPES } from './oci/oci-document.ts'
 import { hostPlatform } from './oci/platform.ts'
@@ -113,4 +114,25 @@ test('a name that Docker Hub denies may be a typo', async (t) => {
   const { code, message } = await rejectionOf(store.ensure('ngnix', { lookup: 'hub' }))
   t.is(code, 'NOT_FOUND')
   t.regex(message, /^image "ngnix": not found on Docker Hub, or private; check the name/)
+})
+
+test('a task whose image does not exist asks the registry less and less often', async (t) => {
+  await using fixture = await registryFixture()
+  const clock = new SimulatedClock()
+  let lookups = 0
+  const store = await fixture.store({
+    clock,
+    fetch: (_, { method }) => {
+      if (method === 'HEAD') lookups += 1
+      return Promise.resolve(new Response(undefined, { status: 404 }))
+    },
+  })
+  const options = { lookup: 'hub', isRepeated: true } as const
+  for (let seconds = 0; seconds < 600; seconds += 5) {
+    t.is((await rejectionOf(store.ensure('ngnix', options))).code, 'NOT_FOUND')
+    await clock.advance(5_000)
+  }
+  t.is(lookups, 10)
+  await rejectionOf(store.obtain('ngnix', {}))
+  t.is(lookups, 11, 'a build asks immediately')
 })

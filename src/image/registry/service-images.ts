@@ -31,6 +31,7 @@ import { tryParseReference } from '../oci/reference.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
+import { Refusals } from './refusals.ts'
 import { remotePlatforms } from './registries.ts'
 import type { Registries, RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
@@ -76,9 +77,11 @@ export class ServiceImages {
   readonly #tickets = new Map<Digest, Ticket>()
   /** The registries that the last lookup could not reach. Undefined stands for Docker Hub. */
   readonly #unreachable = new Set<string | undefined>()
+  readonly #refusals: Refusals
 
   constructor(components: ServiceImageComponents) {
     this.#components = components
+    this.#refusals = new Refusals(components.clock)
     components.peers?.handle(METHODS.pulling, (body) => {
       const { digest, ticket } = decodeBody('pullingRequest', body)
       return Promise.resolve(this.#hasPriority(digest, ticket))
@@ -197,7 +200,7 @@ export class ServiceImages {
   async #find(
     reference: string,
     decision: PullDecision,
-    { signal = NEVER_ABORTED, credentials }: LookupOptions,
+    { signal = NEVER_ABORTED, credentials, isRepeated }: LookupOptions,
   ): Promise<RemoteImage> {
     const { registries } = this.#components
     assert(registries !== undefined, 'the caller has checked that this node may pull')
@@ -205,7 +208,9 @@ export class ServiceImages {
     const host = registryHost(reference)
     try {
       const options = { signal, credentials, isMirrorOnly }
-      const found = await registries.findForService(reference, options)
+      const find = (): Promise<RemoteImage> => registries.findForService(reference, options)
+      const key = JSON.stringify([reference, isMirrorOnly, credentials])
+      const found = await (isRepeated === true ? this.#refusals.run(key, find) : find())
       this.#unreachable.delete(host)
       return found
     } catch (error) {
