@@ -1,11 +1,13 @@
-/** The ps options that read-only users may pass, tried against the real ps(1). */
+/** What read-only users can see. The ps options are tried against the real ps(1). */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import test from 'ava'
 import { runCommand } from '../../host/run-command.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
-import { assertSafePsArguments } from './reader-view.ts'
+import { json } from '../http/reply.ts'
+import { HIDDEN } from './callers.ts'
+import { assertSafePsArguments, redactReply } from './reader-view.ts'
 
 const ALLOWED = ['-e', '-ef', '-eF', '-el', '-elf', '-eLf', '-efww', 'aux', '-aux', 'ax ww']
 const WITH_COLUMNS = ['-eo pid,etime,args', '-e -o user,pid,%cpu,cmd', 'axo pid,user,command']
@@ -17,6 +19,14 @@ const check = (args: string): void => assertSafePsArguments(new URLSearchParams(
 async function ps(args: string): Promise<string> {
   return (await runCommand(['ps', ...args.split(' ').filter(Boolean)])).stdout
 }
+
+test('read-only users do not see the variables and arguments of cached build steps', (t) => {
+  const usage = (...steps: string[]) => json({ BuildCache: steps.map((Description) => ({ Description })) })
+  t.deepEqual(
+    redactReply({ user: 'ann', access: 'read' }, usage('ENV KEY=a', '|1 KEY=a /bin/sh -c make')),
+    usage(`ENV KEY=${HIDDEN}`, `|1 KEY=${HIDDEN}`),
+  )
+})
 
 test('read-only users may pass common ps options, but none that reveal the environment', (t) => {
   for (const args of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(args), args)

@@ -9,6 +9,9 @@ import type { Caller } from './callers.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 
+/** The values in a build step: `ENV KEY=…`, `ENV KEY …`, `RUN |1 KEY=… make`. */
+const BUILD_STEP_VALUES = /(=|\bENV\s+[^\s=]+\s)[^]*/i
+
 /** Returns the reply with everything masked that `caller` may not see. */
 export function redactReply(caller: Caller | undefined, reply: Reply): Reply {
   if (caller?.access !== 'read' || reply.type !== 'json') return reply
@@ -19,10 +22,11 @@ function hideSecrets(name: string, value: unknown): unknown {
   switch (name.toLowerCase()) {
     case 'env':
       return Array.isArray(value) ? hide(value, /(=)[^]*/) : value
-    // Build steps of an image: `ENV KEY=…`, `ENV KEY …`, `RUN |1 KEY=… make`.
     case 'createdby':
     case 'onbuild':
-      return hide(value, /(=|\bENV\s+[^\s=]+\s)[^]*/i)
+      return hide(value, BUILD_STEP_VALUES)
+    case 'buildcache':
+      return Array.isArray(value) ? value.map(hideCachedStep) : value
     // Options of a volume, such as a CIFS share.
     case 'o':
     case 'device':
@@ -38,6 +42,10 @@ function hideSecrets(name: string, value: unknown): unknown {
     default:
       return value
   }
+}
+
+function hideCachedStep(record: { readonly Description?: unknown }): object {
+  return { ...record, Description: hide(record.Description, BUILD_STEP_VALUES) }
 }
 
 /**
