@@ -146,9 +146,9 @@ export class ServiceImages {
       if (failure === undefined) return
       const decision = policy.decide(reference, fetch.lookup)
       const mayWait = clock.monotonicMs() < deadlineMs
-      const obstacle = this.#mayPull(decision)
-        ? await this.#probe(pinned, decision, fetch)
-        : withReason(failure, decision)
+      // After a broken transfer, advice about registries would mislead.
+      const missing = failure.code === 'NOT_FOUND' ? withReason(failure, decision) : failure
+      const obstacle = this.#mayPull(decision) ? await this.#probe(pinned, decision, fetch) : missing
       if (obstacle === undefined) {
         const hasWon = await this.#drawTicket(digest, { signal, mayWait })
         if (hasWon) return await this.#pull(pinned, decision, { digest, fetch })
