@@ -21,7 +21,8 @@ async function ps(args: string): Promise<string> {
 }
 
 test('read-only users do not see the variables and arguments of cached build steps', (t) => {
-  const usage = (...steps: string[]) => json({ BuildCache: steps.map((Description) => ({ Description })) })
+  const usage = (...steps: string[]) =>
+    json({ BuildCache: steps.map((Description) => ({ Description })) })
   t.deepEqual(
     redactReply({ user: 'ann', access: 'read' }, usage('ENV KEY=a', '|1 KEY=a /bin/sh -c make')),
     usage(`ENV KEY=${HIDDEN}`, `|1 KEY=${HIDDEN}`),

@@ -148,7 +148,9 @@ export class ServiceImages {
       const mayWait = clock.monotonicMs() < deadlineMs
       // After a broken transfer, advice about registries would mislead.
       const missing = failure.code === 'NOT_FOUND' ? withReason(failure, decision) : failure
-      const obstacle = this.#mayPull(decision) ? await this.#probe(pinned, decision, fetch) : missing
+      const obstacle = this.#mayPull(decision)
+        ? await this.#probe(pinned, decision, fetch)
+        : missing
       if (obstacle === undefined) {
         const hasWon = await this.#drawTicket(digest, { signal, mayWait })
         if (hasWon) return await this.#pull(pinned, decision, { digest, fetch })

@@ -67,7 +67,7 @@ test('a worker may fetch only the images of its tasks, and a manager may fetch a
   const denied = await rejectionOf(w1.ensure('web:1'))
   t.is(denied.code, 'UNAVAILABLE', 'the error is retryable')
   t.regex(denied.message, DENIED)
-  t.true(denied instanceof PeerDeniedError)
+  await t.throwsAsync(w1.obtain('web:1'), { instanceOf: PeerDeniedError })
 
   cluster.write(assignTask('new', 'w1', `web:1@${digest}`))
   t.is((await w1.ensure(`web:1@${digest}`)).digest, digest)
