@@ -13,7 +13,7 @@ import { Layout, buildTar } from '../../src/image/testing/image-fixtures.ts'
 import { openImageStoreAs } from '../harness/image-peer.ts'
 import { PASSWORD, USER, startRegistry } from '../harness/registry.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { dockerOk, inspect, leftovers, sourceFolder } from './fixture.ts'
+import { dockerOk, inspect, leftovers, sourceFolder } from '../builds/fixture.ts'
 
 const QEMU = findTool('qemu-aarch64-static')
 const canEmulate = QEMU !== undefined && process.arch === 'x64'
@@ -100,7 +100,7 @@ async function openEmulationNamespace(): Promise<
   }
 }
 
-test('one build makes an image for amd64 and arm64, and each node gets its own variant (long)', async (t) => {
+test('one build makes an image for amd64 and arm64, and each node gets its own variant', async (t) => {
   using namespace = await openEmulationNamespace()
   await using swarm = new TestSwarm(2, 212, [{ wrapper: namespace.wrapper }])
   await swarm.start()

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { PASSWORD, USER, startRegistry } from '../harness/registry.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { docker, dockerOk, inspect, loadBase, runIn, sourceFolder } from './fixture.ts'
+import { docker, dockerOk, inspect, loadBase, runIn, sourceFolder } from '../builds/fixture.ts'
 
 const test = testRequiring(
   'root',
@@ -16,7 +16,7 @@ const test = testRequiring(
 
 const REGISTRY = '127.213.0.9:5000'
 
-test('a manager builds on an image that only another node has, and a worker says why it cannot (long)', async (t) => {
+test('a manager builds on an image that only another node has, and a worker says why it cannot', async (t) => {
   await using swarm = new TestSwarm(3, 214)
   await swarm.start()
   await swarm.form(2)
@@ -47,7 +47,7 @@ test('a manager builds on an image that only another node has, and a worker says
   )
 })
 
-test("a base image comes from a registry with the client's credentials, and --pull updates it (long)", async (t) => {
+test("a base image comes from a registry with the client's credentials, and --pull updates it", async (t) => {
   await using swarm = new TestSwarm(2, 213, [{}, { env: { SKEIN_OFFLINE: 'false' } }])
   await using _registry = await startRegistry(join(swarm.directory, 'registry'), REGISTRY)
   await swarm.start()

@@ -19,7 +19,7 @@ import {
   loadBase,
   processesWith,
   sourceFolder,
-} from './fixture.ts'
+} from '../builds/fixture.ts'
 
 const test = testRequiring('root', 'overlays', 'busybox', 'buildah', 'docker').serial
 
@@ -64,7 +64,7 @@ function untilClean(node: Daemon): Promise<boolean> {
   return until('the cleanup', () => Promise.resolve(leftovers(node).length === 0))
 }
 
-test('a build ends with its client or its daemon, and leaves nothing behind (long)', async (t) => {
+test('a build ends with its client or its daemon, and leaves nothing behind', async (t) => {
   await using swarm = new TestSwarm(1, 207)
   await swarm.start()
   const node = swarm.node(0)
@@ -103,7 +103,7 @@ test('a build ends with its client or its daemon, and leaves nothing behind (lon
   t.deepEqual([...leftovers(node), ...processesWith(SLEEP)], [])
 })
 
-test('a bad Dockerfile or option is reported with its cause (long)', async (t) => {
+test('a bad Dockerfile or option is reported with its cause', async (t) => {
   await using swarm = new TestSwarm(1, 208)
   await swarm.start()
   const node = swarm.node(0)
@@ -151,7 +151,7 @@ test('a bad Dockerfile or option is reported with its cause (long)', async (t) =
   t.notRegex(await dockerOk(node, 'images'), /bad|<none>/)
 })
 
-test('a client that is still uploading learns that Buildah is missing (long)', async (t) => {
+test('a client that is still uploading learns that Buildah is missing', async (t) => {
   const hide = `mount --bind /dev/null ${findTool('buildah')} && exec "$@"`
   await using swarm = new TestSwarm(1, 209, [
     { wrapper: ['unshare', '--mount', 'sh', '-c', hide, 'sh'] },
@@ -166,7 +166,7 @@ test('a client that is still uploading learns that Buildah is missing (long)', a
   t.deepEqual(leftovers(node), [])
 })
 
-test('a context over the limit is refused (long)', async (t) => {
+test('a context over the limit is refused', async (t) => {
   await using swarm = new TestSwarm(1, 210)
   await swarm.start()
   const node = swarm.node(0)
@@ -179,7 +179,7 @@ test('a context over the limit is refused (long)', async (t) => {
   t.deepEqual(leftovers(node), [])
 })
 
-test("builds do not take the space that is reserved for the swarm's log (long)", async (t) => {
+test("builds do not take the space that is reserved for the swarm's log", async (t) => {
   const diskMib = 256
   using disk = new SmallDisk(diskMib)
   await using swarm = new TestSwarm(1, 211, [{ dataDirectory: join(disk.path, 'n1') }])
