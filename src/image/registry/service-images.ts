@@ -31,7 +31,7 @@ import { tryParseReference } from '../oci/reference.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
-import { Refusals } from './refusals.ts'
+import { RejectedLookups } from './rejected-lookups.ts'
 import { remotePlatforms } from './registries.ts'
 import type { Registries, RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
@@ -77,11 +77,11 @@ export class ServiceImages {
   readonly #tickets = new Map<Digest, Ticket>()
   /** The registries that the last lookup could not reach. Undefined stands for Docker Hub. */
   readonly #unreachable = new Set<string | undefined>()
-  readonly #refusals: Refusals
+  readonly #rejected: RejectedLookups
 
   constructor(components: ServiceImageComponents) {
     this.#components = components
-    this.#refusals = new Refusals(components.clock)
+    this.#rejected = new RejectedLookups(components.clock)
     components.peers?.handle(METHODS.pulling, (body) => {
       const { digest, ticket } = decodeBody('pullingRequest', body)
       return Promise.resolve(this.#hasPriority(digest, ticket))
@@ -212,7 +212,7 @@ export class ServiceImages {
       const options = { signal, credentials, isMirrorOnly }
       const find = (): Promise<RemoteImage> => registries.findForService(reference, options)
       const key = JSON.stringify([reference, isMirrorOnly, credentials])
-      const found = await (isRepeated === true ? this.#refusals.run(key, find) : find())
+      const found = await (isRepeated === true ? this.#rejected.run(key, find) : find())
       this.#unreachable.delete(host)
       return found
     } catch (error) {

@@ -1,5 +1,5 @@
 /**
- * Remembers which lookups a registry has refused. A task with a mistyped image is retried every few
+ * Remembers the lookups that a registry rejected. A task with a mistyped image is retried every few
  * seconds for as long as its service exists, and must not query the registry each time.
  */
 import { backoffMs } from '../../base/backoff.ts'
@@ -13,38 +13,38 @@ const BACKOFF = { minMs: 2_000, maxMs: 2 * 60_000 }
 /** A lookup that has been evicted starts its backoff over. */
 const LOOKUPS_MAX = 256
 
-interface Refusal {
+interface Rejection {
   readonly error: SwarmError
-  /** The number of refusals in a row. */
+  /** The number of rejections in a row. */
   readonly count: number
   /** The monotonic time from which the registry is asked again. */
   readonly retryAtMs: number
 }
 
-export class Refusals {
+export class RejectedLookups {
   readonly #clock: Clock
-  readonly #refusals = new BoundedMap<string, Refusal>(LOOKUPS_MAX)
+  readonly #rejected = new BoundedMap<string, Rejection>(LOOKUPS_MAX)
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
   /**
-   * Runs `lookUp`, unless the lookup identified by `key` was refused recently.
-   * @throws the error of `lookUp`, or that of the last refusal
+   * Runs `lookUp`, unless the lookup identified by `key` was rejected recently.
+   * @throws the error of `lookUp`, or that of the last rejection
    */
   async run<T>(key: string, lookUp: () => Promise<T>): Promise<T> {
-    const last = this.#refusals.get(key)
+    const last = this.#rejected.get(key)
     if (last !== undefined && this.#clock.monotonicMs() < last.retryAtMs) throw last.error
     try {
       const result = await lookUp()
-      this.#refusals.delete(key)
+      this.#rejected.delete(key)
       return result
     } catch (error) {
       if (isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'PERMISSION_DENIED')) {
         const count = last?.count ?? 0
         const retryAtMs = this.#clock.monotonicMs() + backoffMs(count, BACKOFF)
-        this.#refusals.set(key, { error, count: count + 1, retryAtMs })
+        this.#rejected.set(key, { error, count: count + 1, retryAtMs })
       }
       throw error
     }
