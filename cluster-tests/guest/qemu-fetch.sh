@@ -5,6 +5,7 @@
 # unpacked programs find the downloaded libraries through LD_LIBRARY_PATH. The file `complete` is
 # written last and holds the kernel release.
 set -eu
+. "$(dirname "$0")/apt-proxy.sh"
 target=$1
 [ ! -s "$target/complete" ] || exit 0
 command -v apt-get >/dev/null 2>&1 || { echo "apt-get is required to fetch QEMU and a kernel" >&2; exit 1; }

@@ -2,6 +2,7 @@
 # Downloads exactly these Debian packages and unpacks them into FOLDER/root without installing
 # them. Usage: unpack-packages.sh FOLDER PACKAGE...
 set -eu
+. "$(dirname "$0")/apt-proxy.sh"
 target=$1
 shift
 rm -rf "$target/packages" "$target/root"

@@ -1,6 +1,7 @@
 #!/bin/sh
 # Downloads the NFS server tools and Samba and unpacks them into a folder. Usage: fetch.sh FOLDER
 set -eu
+. "$(dirname "$0")/../guest/apt-proxy.sh"
 target=$1
 [ ! -e "$target/complete" ] || exit 0
 command -v apt-get >/dev/null 2>&1 || { echo "apt-get is required to fetch the servers" >&2; exit 1; }
