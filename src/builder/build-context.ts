@@ -61,10 +61,16 @@ export async function unpackContext(
       yield chunk
     }
   }
+  // A header reveals that a file is too large before its content has been uploaded.
+  let fileBytes = 0
+  const onEntry = ({ sizeBytes }: { readonly sizeBytes: number }): void => {
+    fileBytes += sizeBytes
+    if (fileBytes > bytesMax) throw tooLarge(bytesMax)
+  }
   try {
     // The docker CLI omits the final padding when it adds a Dockerfile from outside the context.
     const rules = { noOverwriteDirNonDir: false, mayLackPadding: true }
-    await unpackInRoot(directory, '/', { tar: chunks(), ...rules })
+    await unpackInRoot(directory, '/', { tar: chunks(), onEntry, ...rules })
   } catch (error) {
     if (!isSwarmError(error, 'INVALID_ARGUMENT') && !isSwarmError(error, 'RESOURCE_EXHAUSTED'))
       throw error

@@ -294,7 +294,8 @@ test('a context that is too large, is damaged or has no Dockerfile of its own is
   const large = buildTar([DOCKERFILE, { path: 'large', content: Buffer.alloc(OPTIONS.bytesMax) }])
   const cases = [
     [gzipSync(large), /build context: larger than the limit of 1 MiB; .*\.dockerignore/],
-    [large.subarray(0, 4000), /^build context: tar/],
+    [large.subarray(0, 4000), /build context: larger than the limit/],
+    [large.subarray(0, 515), /^build context: tar/],
     [
       buildTar([{ path: 'Dockerfile', type: 'symlink', linkPath: import.meta.filename }]),
       /no file named "Dockerfile"/,

@@ -26,6 +26,8 @@ export interface UnpackOptions {
   readonly needsEndMarker?: boolean
   /** Accepts an archive whose last entry is complete but is not padded to a full block. */
   readonly mayLackPadding?: boolean
+  /** Is called before an entry is written, and may throw to reject the archive. */
+  readonly onEntry?: (entry: TarEntry) => void
 }
 
 type Owner = Pick<TarEntry, 'uid' | 'gid'>
@@ -45,6 +47,7 @@ export async function unpackInRoot(
     owner,
     needsEndMarker = false,
     mayLackPadding = false,
+    onEntry,
   }: UnpackOptions,
 ): Promise<void> {
   await using directory = await Directory.openRoot(root)
@@ -62,9 +65,10 @@ export async function unpackInRoot(
   try {
     for await (const chunk of tar) {
       for (const event of reader.push(chunk)) {
-        if (event.type === 'entry')
+        if (event.type === 'entry') {
+          onEntry?.(event.entry)
           await beginEntry(writer, { ...event.entry, ...ownership }, noOverwriteDirNonDir)
-        else if (event.type === 'data') await writer.write(event.bytes)
+        } else if (event.type === 'data') await writer.write(event.bytes)
         else if (event.type === 'hole') writer.skip(event.sizeBytes)
         else await writer.end()
       }
