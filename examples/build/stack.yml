@@ -6,7 +6,7 @@ services:
       args:
         VERSION: ${VERSION:-1}
     ports:
-      - "8000:8000"
+      - '8000:8000'
     deploy:
       replicas: 2
       update_config:
