@@ -6,10 +6,14 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Results, parseComparisonOptions } from './comparison.ts'
-import { poll } from './engine-client.ts'
+import { poll } from '../cluster-tests/harness/peers/engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
-import { readCpuSeconds, readMemory, findProcesses } from './process-table.ts'
+import {
+  readCpuSeconds,
+  readMemory,
+  findProcesses,
+} from '../cluster-tests/harness/peers/process-table.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
 /** Idle time before memory is read. */

@@ -13,7 +13,7 @@ import { earlierRelease } from '../cluster-tests/harness/releases.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'
 import { countWakeups } from '../cluster-tests/harness/wakeups.ts'
-import { readCpuSeconds } from './process-table.ts'
+import { readCpuSeconds } from '../cluster-tests/harness/peers/process-table.ts'
 import { markdownTable } from './statistics.ts'
 
 const { values } = parseArgs({

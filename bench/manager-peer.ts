@@ -1,7 +1,7 @@
 /**
  * Turns a daemon into a peer: the only manager of its own swarm, with the benchmark image loaded.
  */
-import type { Daemon } from './daemon.ts'
+import type { Daemon } from '../cluster-tests/harness/peers/daemon.ts'
 import { benchImage } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
 

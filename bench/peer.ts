@@ -1,5 +1,5 @@
 /** The interface between the benchmarks and a peer, which is an orchestrator being measured. */
-import type { EngineClient } from './engine-client.ts'
+import type { EngineClient } from '../cluster-tests/harness/peers/engine-client.ts'
 
 export type PeerName = 'skein' | 'docker'
 

@@ -4,13 +4,13 @@
  * image and run in interleaved rounds. Both events are detected by polling `GET /tasks` every
  * `POLL_MS`.
  */
-import { killIfRunning } from './daemon.ts'
+import { killIfRunning } from '../cluster-tests/harness/peers/daemon.ts'
 import { Results, parseComparisonOptions } from './comparison.ts'
-import { poll } from './engine-client.ts'
-import type { EngineTask } from './engine-client.ts'
+import { poll } from '../cluster-tests/harness/peers/engine-client.ts'
+import type { EngineTask } from '../cluster-tests/harness/peers/engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
-import { isAlive } from './process-table.ts'
+import { isAlive } from '../cluster-tests/harness/peers/process-table.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
 const POLL_MS = 20

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { mkdtempSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
-import { Daemon } from './daemon.ts'
+import { Daemon } from '../cluster-tests/harness/peers/daemon.ts'
 import { startManager } from './manager-peer.ts'
 import type { Peer } from './peer.ts'
 

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Daemon, run } from '../scripts/daemon-process.ts'
 import { HELP, exitWithUsage, parseCommandLine } from '../scripts/usage.ts'
-import { readCpuSeconds } from './process-table.ts'
+import { readCpuSeconds } from '../cluster-tests/harness/peers/process-table.ts'
 import { markdownTable, formatRange, summarise } from './statistics.ts'
 
 const USAGE = `Usage: node bench/starts.ts [--rounds N] PROGRAM...

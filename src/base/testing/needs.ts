@@ -28,6 +28,7 @@ const PROBES = {
   busybox: probeBusybox,
   ptrace: probePtrace,
   docker: () => commandError('docker', '--version'),
+  dockerd: () => commandError('dockerd', '--version'),
   'docker-compose': () => commandError('docker-compose', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
   buildah: () => commandError('buildah', '--version'),
