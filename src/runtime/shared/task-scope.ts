@@ -8,9 +8,10 @@
  * scope's subtree is delegated to us (`Delegate=`, systemd.resource-control(5)), and the monitor
  * moves into a sibling of the container's group.
  */
+import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { runCommand, runTool } from '../../host/run-command.ts'
+import { runCommand, runTool, toolEnvironment } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
 import type { TaskPlan } from '../executor.ts'
 import { stopGraceMs } from './stop-process.ts'
@@ -19,8 +20,8 @@ import { stopGraceMs } from './stop-process.ts'
 const SLICE = 'skein.slice'
 const CGROUPS = '/sys/fs/cgroup'
 
-/** Creates and joins the cgroup $0, then executes the command. */
-const ENTER_CGROUP_SCRIPT = 'mkdir "$0" && echo $$ >"$0/cgroup.procs" && exec "$@"'
+/** Creates and joins the cgroup $0, then executes the command. PID 0 means the writer itself. */
+const ENTER_CGROUP_SCRIPT = 'mkdir "$0" && echo 0 >"$0/cgroup.procs" && exec "$@"'
 
 export interface TaskScope {
   readonly taskId: string
@@ -89,8 +90,18 @@ export function buildTaskScope({ task, directory, local }: TaskPlan): TaskScope 
   }
 }
 
-/** Wraps `argv` to run in a new scope. Returns it unchanged if `scope` is undefined. */
-export function inScope(scope: TaskScope | undefined, argv: readonly string[]): readonly string[] {
+/**
+ * Wraps `argv` to run in a new scope. Returns it unchanged if `scope` is undefined.
+ *
+ * Dollar signs in `argv` must reach the program. systemd 258 and later expand them as variables,
+ * and 254 to 257 print a warning about them, unless expansion is switched off. Older versions
+ * leave them alone, and reject that option.
+ */
+export function inScope(
+  scope: TaskScope | undefined,
+  argv: readonly string[],
+  readHelp: () => string = systemdRunHelp,
+): readonly string[] {
   if (scope === undefined) return argv
   const { taskId, slice = SLICE, serviceName, directory, graceMs } = scope
   const properties = [
@@ -106,6 +117,7 @@ export function inScope(scope: TaskScope | undefined, argv: readonly string[]): 
     '--scope',
     '--quiet',
     '--collect',
+    ...(readHelp().includes('--expand-environment') ? ['--expand-environment=no'] : []),
     `--description=Skein task of ${serviceName}`,
     `--slice=${slice}`,
     `--unit=${unitName(taskId)}`,
@@ -116,6 +128,17 @@ export function inScope(scope: TaskScope | undefined, argv: readonly string[]): 
     `${CGROUPS}${scopeCgroup(taskId, slice)}/monitor`,
     ...argv,
   ]
+}
+
+let cachedHelp = ''
+
+/** Lists the options of systemd-run. If it cannot be run, starting the task will report that. */
+function systemdRunHelp(): string {
+  if (cachedHelp === '') {
+    const { status, stdout } = spawnSync('systemd-run', ['--help'], { env: toolEnvironment() })
+    if (status === 0) cachedHelp = stdout.toString()
+  }
+  return cachedHelp
 }
 
 /** Stops a scope that an interrupted attempt left behind, so that its name can be reused. */
