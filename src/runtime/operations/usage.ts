@@ -13,7 +13,7 @@ import type { Cgroups } from './cgroup.ts'
 /** `USER_HZ` is 100 on every machine that Node runs on. */
 const NS_PER_TICK = 1e7
 const NS_PER_US = 1000
-const PAGE_BYTES = 4096
+const KIB = 1024
 /** cgroup v1 reports a number at least this large when there is no limit. */
 const UNLIMITED_BYTES = 2 ** 60
 
@@ -117,16 +117,19 @@ interface ProcessUsage {
 
 async function readProcessUsage(pid: number): Promise<ProcessUsage> {
   const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
-  // The list starts at the state field, after the name. `utime` is field 14 and `rss` field 24.
+  // The list starts at the state field, after the name. `utime` is field 14.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   const field = (number: number): number => Number(fields[number - 3] ?? 0)
+  // `stat` counts memory in pages, whose size varies: it is 16 KiB on a Raspberry Pi 5.
+  const status = (await readTextFile(`/proc/${pid}/status`)) ?? ''
+  const residentKib = Number(/^VmRSS:\s*(\d+) kB$/m.exec(status)?.[1] ?? 0)
   const io = await readProcessIo(pid)
   const count = (name: string): number =>
     Number(new RegExp(`^${name}: (\\d+)$`, 'm').exec(io)?.[1] ?? 0)
   return {
     userNs: field(14) * NS_PER_TICK,
     systemNs: field(15) * NS_PER_TICK,
-    memoryBytes: field(24) * PAGE_BYTES,
+    memoryBytes: residentKib * KIB,
     readBytes: count('read_bytes'),
     writtenBytes: count('write_bytes'),
   }
