@@ -230,7 +230,7 @@ export function meetsPlatforms(
   if (requested.length === 0) return true
   const { os, architecture } = node.description.platform
   const native = toGoArchitecture(architecture)
-  const fallback = compatiblePlatforms ? FALLBACK_ARCHITECTURES.get(native) : undefined
+  const fallback = compatiblePlatforms ? ARCHITECTURES_32_BIT.get(native) : undefined
   return requested.some(({ OS, Architecture = '' }) => {
     const offered = toGoArchitecture(Architecture)
     return matchesOrUnset(OS, os) && (matchesOrUnset(offered, native) || offered === fallback)
@@ -243,10 +243,12 @@ function matchesOrUnset(requested: string | undefined, actual: string): boolean 
   )
 }
 
-/** The 32-bit images that 64-bit nodes fall back to (see `image/oci/platform.ts`). */
-const FALLBACK_ARCHITECTURES: ReadonlyMap<string, string> = new Map([
+/** The 32-bit images that each kind of node can run (see `image/oci/platform.ts`). */
+const ARCHITECTURES_32_BIT: ReadonlyMap<string, string> = new Map([
   ['amd64', '386'],
+  ['i686', '386'],
   ['arm64', 'arm'],
+  ['armv7l', 'arm'],
 ])
 
 /** Maps kernel architecture names to Go's where they differ. */

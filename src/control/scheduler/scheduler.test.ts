@@ -226,6 +226,21 @@ test('a 32-bit image runs on 64-bit nodes once every node has been upgraded', as
   }
 })
 
+test('an image for 32-bit ARM runs on both kinds of Raspberry Pi OS, and not on a PC', async (t) => {
+  const swarm = new FakeSwarm(1, 24, 3)
+  await swarm.start(3)
+  for (const [id, architecture] of Object.entries({ n1: 'armv7l', n2: 'aarch64' })) {
+    swarm.updateNode(id, ({ description }) => ({
+      description: { ...description, platform: { os: 'linux', architecture } },
+    }))
+  }
+  const template = { ImagePlatforms: [{ Architecture: 'arm', OS: 'linux' }] }
+  const spec = { ...withTemplate(serviceSpec('sensor'), template), Mode: { Global: {} } }
+  const id = swarm.createService(spec)
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(id)), { n1: 1, n2: 1 })
+})
+
 test('spread preferences balance tasks across label values', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(4)
