@@ -107,6 +107,7 @@ int attach_open(const char *path);
 ssize_t attach_write(int fd, const uint8_t *data, size_t bytes);
 read_function attach_read;
 napi_value js_open_terminal(napi_env env, napi_callback_info info);
+napi_value js_open_pipe(napi_env env, napi_callback_info info);
 napi_value js_resize_terminal(napi_env env, napi_callback_info info);
 
 /* exchange.c */

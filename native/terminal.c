@@ -1,6 +1,6 @@
 /*
- * Pseudo-terminals for exec processes, and conmon's attach socket, which carries the streams of a
- * container's main process. It is a sequenced-packet socket. Packets sent to it are the container's
+ * Pipes and pseudo-terminals for exec processes, and conmon's attach socket, which carries the streams
+ * of a container's main process. It is a sequenced-packet socket. Packets sent to it are the container's
  * input. Packets received from it start with a stream number (2 or 3), followed by the output.
  */
 #define _GNU_SOURCE
@@ -84,17 +84,28 @@ static int open_terminal(int sides[2]) {
   return error;
 }
 
-napi_value js_open_terminal(napi_env env, napi_callback_info info) {
-  (void)info;
-  int sides[2];
-  int error = open_terminal(sides);
-  if (error != 0) return throw_errno(env, error, "openTerminal");
+static napi_value descriptor_pair(napi_env env, const int sides[2]) {
   napi_value result, side;
   if (napi_create_array_with_length(env, 2, &result) != napi_ok) return NULL;
   for (uint32_t index = 0; index < 2; index++)
     if (napi_create_int32(env, sides[index], &side) != napi_ok || napi_set_element(env, result, index, side) != napi_ok)
       return NULL;
   return result;
+}
+
+napi_value js_open_terminal(napi_env env, napi_callback_info info) {
+  (void)info;
+  int sides[2];
+  int error = open_terminal(sides);
+  return error == 0 ? descriptor_pair(env, sides) : throw_errno(env, error, "openTerminal");
+}
+
+/* ---- openPipe(): returns the descriptors [read end, write end], which the caller closes ---- */
+
+napi_value js_open_pipe(napi_env env, napi_callback_info info) {
+  (void)info;
+  int ends[2];
+  return pipe2(ends, O_CLOEXEC) == 0 ? descriptor_pair(env, ends) : throw_errno(env, errno, "openPipe");
 }
 
 /* ---- resizeTerminal(descriptor, rows, columns): returns 0 or an errno ---- */

@@ -6,13 +6,16 @@
  * is killed. Background processes are also killed when the check exits, so that they do not pile
  * up.
  */
-import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
+import type { Readable } from 'node:stream'
+import { finished } from 'node:stream/promises'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { CheckResult } from '../executor.ts'
 import { killGroup, killOrphanedGroup } from '../../host/process-identity.ts'
+import { spawnWithPipes } from '../../host/spawn-with-pipes.ts'
+import type { PipedProcess } from '../../host/spawn-with-pipes.ts'
 
 /** Maximum amount of output kept per check. Docker uses the same limit. */
 const CHECK_OUTPUT_BYTES_MAX = 4096
@@ -35,16 +38,17 @@ export interface CheckCommand {
 
 /** Runs a check. Never throws: a check that cannot be run counts as failed. */
 export async function runCheck(clock: Clock, command: CheckCommand): Promise<CheckResult> {
-  let child
+  let spawned
   try {
-    child = spawnCheck(command)
+    spawned = spawnWithPipes(command.argv, { env: command.env, hasInput: false })
   } catch (error) {
     return { exitCode: undefined, output: errorText(error), hasExited: () => true }
   }
+  const { child } = spawned
   // Use the bare PID, not a process identity: a check may exit before its start time can be read
   // and still leave children behind.
   const group = child.pid
-  const output = new Output(child)
+  const output = new Output(spawned)
   const exited = waitForExit(child)
   let exitSeen = false
   const hasExited = (): boolean => exitSeen
@@ -68,17 +72,6 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
   await settlesWithin(clock, exited, KILL_WAIT_MS)
   output.close()
   return { exitCode: undefined, output: output.text(reason), hasExited }
-}
-
-/** @throws TypeError if the arguments cannot be passed to a program */
-function spawnCheck(command: CheckCommand): ChildProcess {
-  const [file = '', ...args] = command.argv
-  return spawn(file, args, {
-    // In its own session, the check can be killed as a group and does not receive our signals.
-    detached: true,
-    stdio: ['ignore', 'pipe', 'pipe'],
-    env: { ...command.env },
-  })
 }
 
 interface CheckExit {
@@ -133,26 +126,20 @@ async function settlesWithin(
 
 /** Collects the first bytes of stdout and stderr in order of arrival. */
 class Output {
-  readonly #child: ChildProcess
+  readonly #streams: readonly Readable[]
   readonly #chunks: Buffer[] = []
   /** Resolves when no process can write any more output. */
-  readonly closed: Promise<void>
+  readonly closed: Promise<unknown>
   #size = 0
 
-  constructor(child: ChildProcess) {
-    this.#child = child
-    this.closed = new Promise((resolve) => {
-      child.once('close', () => resolve())
-      child.once('error', () => resolve())
-    })
-    for (const stream of [child.stdout, child.stderr]) {
-      stream?.on('data', (chunk: Buffer) => this.#add(chunk))
-    }
+  constructor({ stdout, stderr }: PipedProcess) {
+    this.#streams = [stdout, stderr]
+    this.closed = Promise.allSettled(this.#streams.map((stream) => finished(stream)))
+    for (const stream of this.#streams) stream.on('data', (chunk: Buffer) => this.#add(chunk))
   }
 
   close(): void {
-    this.#child.stdout?.destroy()
-    this.#child.stderr?.destroy()
+    for (const stream of this.#streams) stream.destroy()
   }
 
   /** Returns the output, preceded by `reason` if there is one. */

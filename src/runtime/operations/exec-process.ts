@@ -4,15 +4,17 @@
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
-import { Socket } from 'node:net'
-import { PassThrough, Readable, Writable, pipeline } from 'node:stream'
+import { Readable, Writable } from 'node:stream'
+import { finished } from 'node:stream/promises'
 import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest, TerminalSize } from './process-session.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { identifyProcess } from '../../host/process-identity.ts'
+import { spawnWithPipes } from '../../host/spawn-with-pipes.ts'
+import type { PipedProcess } from '../../host/spawn-with-pipes.ts'
 import { ProcessOutput } from './process-output.ts'
 import { Terminal, resizeProcessTerminal } from './terminal.ts'
 
@@ -24,6 +26,9 @@ const { signals } = process.getBuiltinModule('node:os').constants
 /** How long a terminal resize waits for the exec process to appear. */
 const START_WAIT_MS = 5_000
 const POLL_MS = 25
+
+/** How long the output stays open after the process has exited, the same as in Docker. */
+const LINGER_MS = 2_000
 
 interface ExecCommand extends Pick<ExecProcessRequest, 'streams' | 'terminal'> {
   readonly argv: readonly string[]
@@ -40,42 +45,45 @@ interface ExecCommand extends Pick<ExecProcessRequest, 'streams' | 'terminal'> {
  * @throws UNAVAILABLE if it cannot be run, or if terminals are not available
  */
 export async function startExecProcess(clock: Clock, command: ExecCommand): Promise<ExecProcess> {
-  return command.terminal === undefined
-    ? await startWithPipes(command)
-    : await startWithTerminal(clock, command, command.terminal)
+  if (command.terminal !== undefined) return startWithTerminal(clock, command, command.terminal)
+  return await (command.streams === 'none' ? startDetached(command) : startWithPipes(clock, command))
 }
 
-async function startWithPipes(command: ExecCommand): Promise<ExecProcess> {
-  const { argv, env, streams } = command
+async function startDetached({ argv, env, pid }: ExecCommand): Promise<ExecProcess> {
   const [file = '', ...args] = argv
-  const stdio = streams === 'none' ? 'ignore' : 'pipe'
-  const child = spawn(file, args, {
-    // In its own session, the process does not receive signals that are sent to the daemon.
-    detached: true,
-    stdio: [streams === 'all' ? 'pipe' : 'ignore', stdio, stdio],
-    env: { ...env },
-  })
+  const child = spawn(file, args, { detached: true, stdio: 'ignore', env: { ...env } })
   const exitCode = waitForExitCode(child)
   await untilStarted(child)
-  if (streams === 'none') child.unref()
-  const { stdin, stdout, stderr } = child
+  child.unref()
+  return {
+    input: discardingStream(),
+    output: Readable.from([]),
+    errors: Readable.from([]),
+    resize: () => {},
+    hangUp: () => {},
+    pid: pid ?? (() => child.pid),
+    exitCode,
+  }
+}
+
+async function startWithPipes(clock: Clock, command: ExecCommand): Promise<ExecProcess> {
+  const { argv, env, streams } = command
+  const spawned = spawnWithPipes(argv, { env, hasInput: streams === 'all' })
+  const { child, stdin } = spawned
+  const exitCode = waitForExitCode(child)
   // The process may exit without reading all its input.
   stdin?.on('error', () => {})
-  const [output, errors] = [bufferOutput(stdout), bufferOutput(stderr)]
+  const piped = pipedOutput(clock, spawned)
+  await untilStarted(child)
   return {
     input: stdin ?? discardingStream(),
-    output,
-    errors,
+    output: piped.output,
+    errors: piped.errors,
     resize: () => {},
     hangUp: () => {
       child.unref()
       stdin?.end()
-      output.resume()
-      errors.resume()
-      for (const stream of [stdout, stderr]) {
-        // Abandoned streams must not keep the daemon from exiting.
-        if (stream instanceof Socket) stream.unref()
-      }
+      piped.end()
     },
     pid: command.pid ?? (() => child.pid),
     exitCode,
@@ -83,15 +91,38 @@ async function startWithPipes(command: ExecCommand): Promise<ExecProcess> {
 }
 
 /**
- * Pipes a child's output into a buffer right away, because Node discards the output of a child that
- * exits before anything has read it.
+ * Collects a process's output until its pipes close. A background process that it leaves behind may
+ * keep them open, so the output also ends `LINGER_MS` after the exit.
  */
-function bufferOutput(stream: Readable | null): Readable {
-  if (stream === null) return Readable.from([])
-  const copy = new PassThrough()
-  // Errors are ignored here because `pipeline` passes them on to the reader of the copy.
-  pipeline(stream, copy, () => {})
-  return copy
+function pipedOutput(clock: Clock, { child, stdout, stderr }: PipedProcess): ProcessOutput {
+  const pipes = [stdout, stderr]
+  let isClosed = false
+  let linger: Timer | undefined
+  const streams = new ProcessOutput(clock, {
+    hasTerminal: false,
+    setPaused: (isPaused) => {
+      for (const pipe of pipes) pipe[isPaused ? 'pause' : 'resume']()
+    },
+    hasExited: () => child.exitCode !== null || child.signalCode !== null,
+    close: () => {
+      isClosed = true
+      linger?.cancel()
+      // Discard the rest, because closing the pipes would kill the remaining writers with SIGPIPE.
+      for (const pipe of pipes) pipe.resume().unref()
+    },
+  })
+  stdout.on('data', (chunk: Uint8Array) => streams.write('stdout', chunk))
+  stderr.on('data', (chunk: Uint8Array) => streams.write('stderr', chunk))
+  Promise.all(pipes.map((pipe) => finished(pipe))).then(
+    () => streams.end(),
+    (error: Error) => streams.end(error),
+  )
+  child.once('exit', () => {
+    streams.onExit()
+    // If the event loop stalls, the timer fires before the pipes are read, so yield once more.
+    if (!isClosed) linger = clock.after(LINGER_MS, () => setImmediate(() => streams.end()))
+  })
+  return streams
 }
 
 async function startWithTerminal(

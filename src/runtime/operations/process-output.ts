@@ -57,6 +57,12 @@ export class ProcessOutput {
     }
   }
 
+  /** Releases the back-pressure without waiting for the next poll. */
+  onExit(): void {
+    this.#hasExited = true
+    this.#resume()
+  }
+
   /** Closes the source. Without an error, the client can still read what is buffered. */
   end(error?: Error): void {
     this.#exitPoll?.cancel()
@@ -80,8 +86,7 @@ export class ProcessOutput {
 
   #pollExit(): void {
     this.#exitPoll = this.#clock.after(EXIT_POLL_MS, () => {
-      this.#hasExited = this.#source.hasExited()
-      if (this.#hasExited) this.#resume()
+      if (this.#source.hasExited()) this.onExit()
       else this.#pollExit()
     })
   }

@@ -31,6 +31,7 @@ export function operationsConformance(
   fixture: () => ExecutorFixture,
 ): void {
   outputConformance(test, name, fixture)
+  terminalConformance(test, name, fixture)
 
   test(`${name}: an exec process has the task’s files, streams and an exit code`, async (t) => {
     const { operations } = fixture().executor
@@ -68,6 +69,24 @@ export function operationsConformance(
     await t.throwsAsync(operations.exec(directory, shell('true')), { code: 'FAILED_PRECONDITION' })
   })
 
+  test(`${name}: an exec process can open its streams by path`, async (t) => {
+    const { operations } = fixture().executor
+    const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
+    await untilOutput(directory, 'up')
+    // The streams' paths lead through /proc, which a task in a copied root does not have.
+    const script = '[ -d /proc/self ] || exit 9; cat /dev/stdin >/dev/stdout; echo bad >/dev/stderr'
+    const exec = await operations.exec(directory, shell(script))
+    exec.input.end('typed')
+    const printed = await Promise.all([text(exec.output), text(exec.errors ?? exec.output)])
+    t.deepEqual(printed, (await exec.exitCode) === 9 ? ['', ''] : ['typed', 'bad\n'])
+  })
+}
+
+function terminalConformance(
+  test: DeclareTest,
+  name: string,
+  fixture: () => ExecutorFixture,
+): void {
   test(`${name}: an exec process’s terminal supports resizing and Ctrl-C`, async (t) => {
     const { operations } = fixture().executor
     const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
