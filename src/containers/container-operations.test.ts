@@ -56,6 +56,7 @@ function operationsFor(
       openRoot: () => Promise.resolve(undefined),
       onChange: () => () => {},
       onEvent: () => () => {},
+      onSignal: () => {},
       ...lifecycle,
     },
   }
@@ -120,7 +121,9 @@ testUnless(prerequisite ?? firstMissing('overlays'))(
 )
 
 withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
-  const { container, operations } = await startContainer(t, { script: 'echo problem >&2' })
+  const { container } = await startContainer(t, { script: 'echo problem >&2' })
+  // No agent reports the exit here, so the container is left out of the list.
+  const operations = operationsFor([])
   const ended = operations.waitForExit(container, {
     condition: 'not-running',
     signal: timeoutSignal(),

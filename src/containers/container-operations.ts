@@ -11,7 +11,7 @@ import { INIT_PATH } from '../runtime/oci/init.ts'
 import { readBundle } from '../runtime/oci/bundle.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { readTaskLog } from '../runtime/output/task-log.ts'
-import { exitCodeOf, isUp } from '../api/containers/container-filters.ts'
+import { isUp } from '../api/containers/container-filters.ts'
 import type {
   ContainerFile,
   ContainerLayer,
@@ -35,6 +35,7 @@ import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Images } from '../image/ports.ts'
 import { toLogRecord } from '../logs/log-reader.ts'
+import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
 import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
@@ -43,14 +44,11 @@ import { syncRoot } from './root-sync.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
 
-/** Docker's exit code for a container whose exit was not observed. */
-const EXIT_CODE_LOST = 255
-
 export interface ContainerOperationsComponents {
   readonly executor: Executor
   readonly clock: Clock
   readonly containers: NodeContainers
-  readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onEvent'>
+  readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onEvent' | 'onSignal'>
   readonly images: Pick<Images, 'ensure'>
   readonly pauses: ContainerPauses
 }
@@ -84,18 +82,21 @@ export class NodeContainerOperations implements ContainerOperations {
 
   async waitForExit(
     container: NodeContainer,
-    { condition, signal }: Parameters<ContainerOperations['waitForExit']>[1],
+    options: Parameters<ContainerOperations['waitForExit']>[1],
   ): Promise<number> {
-    if (container.local !== undefined) return this.#waitForStandalone(container, condition, signal)
-    if (!isUp(container)) return exitCodeOf(container) ?? EXIT_CODE_LOST
-    const { executor } = this.#components
-    const { exitCode } = await executor.wait(this.#directory(container), { signal })
-    return exitCode ?? EXIT_CODE_LOST
+    const { containers, lifecycle, executor, clock } = this.#components
+    if (container.local !== undefined) {
+      return waitForStandalone({ containers, lifecycle }, container, options)
+    }
+    const exit = () => executor.wait(this.#directory(container), options)
+    return waitForTask({ containers, clock, exit }, container, options)
   }
 
   async kill(container: NodeContainer, signalName: string): Promise<void> {
+    const { lifecycle } = this.#components
     const signal = signalNumber(signalName)
     const directory = this.#directory(container)
+    if (container.local !== undefined) lifecycle.onSignal(container.id, signalName)
     await this.#operations.signal(directory, signal)
     // A frozen process only handles signals once it is thawed, so thaw it to make KILL take effect
     // immediately.
@@ -241,41 +242,6 @@ export class NodeContainerOperations implements ContainerOperations {
   #directory({ id, local }: NodeContainer): string {
     return join(this.#dataDirectory, local === undefined ? 'tasks' : 'containers', id)
   }
-
-  /**
-   * Waits for a standalone container by watching lifecycle events, because its restart policy may
-   * start it again, or it may be removed as soon as it exits.
-   */
-  #waitForStandalone(
-    container: NodeContainer,
-    condition: 'not-running' | 'next-exit' | 'removed',
-    signal: AbortSignal,
-  ): Promise<number> {
-    const { containers, lifecycle } = this.#components
-    const { promise, resolve, reject } = Promise.withResolvers<number>()
-    let exitCode = exitCodeOf(container) ?? 0
-    const check = (): void => {
-      const current = maybeFind(containers, container.id)
-      if (current === undefined) resolve(exitCode)
-      else if (condition === 'not-running' && !isUp(current))
-        resolve(exitCodeOf(current) ?? exitCode)
-    }
-    const unwatch = lifecycle.onChange((id) => id === container.id && check())
-    const unsubscribe = lifecycle.onEvent(({ id, action, attributes }) => {
-      if (id !== container.id || action !== 'die') return
-      exitCode = Number(attributes['exitCode'])
-      if (condition === 'next-exit') resolve(exitCode)
-    })
-    const onAbort = (): void => reject(signal.reason)
-    signal.addEventListener('abort', onAbort, { once: true })
-    if (signal.aborted) onAbort()
-    check()
-    return promise.finally(() => {
-      unwatch()
-      unsubscribe()
-      signal.removeEventListener('abort', onAbort)
-    })
-  }
 }
 
 /** Timeout for getting the layers of a container's image, which are already on this node. */
@@ -284,13 +250,4 @@ const IMAGE_TIMEOUT_MS = 10_000
 function cannotCommitError({ name }: NodeContainer, reason: string): SwarmError {
   const advice = 'use "docker export CONTAINER | docker import - IMAGE" instead'
   return new SwarmError('UNAVAILABLE', `container ${name}: cannot commit it: ${reason}; ${advice}`)
-}
-
-function maybeFind(containers: NodeContainers, id: string): NodeContainer | undefined {
-  try {
-    return containers.find(id)
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return undefined
-    throw error
-  }
 }

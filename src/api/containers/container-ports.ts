@@ -73,7 +73,7 @@ export interface ContainerOperations {
   attach(container: NodeContainer, options: WaitOptions): Promise<ProcessSession>
   /** Resizes the terminal of the main process. */
   resize(container: NodeContainer, size: TerminalSize): Promise<void>
-  /** Waits for `condition` and returns the exit code. */
+  /** Waits until `inspect` shows that `condition` is met, and returns the exit code. */
   waitForExit(
     container: NodeContainer,
     options: WaitOptions & { readonly condition: 'not-running' | 'next-exit' | 'removed' },

@@ -10,6 +10,7 @@ import { MEMORY_BYTES_MIN } from '../../runtime/standalone-container.ts'
 import type { ContainerLifecycle, StopOptions } from '../../runtime/standalone-container.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
+import { untilExited } from './operation-routes.ts'
 import { Filters } from '../http/filters.ts'
 import { ensureLocalCopy } from '../networks/unscoped-networks.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -41,8 +42,8 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
   if (lifecycle === undefined) return []
   const idOf = (request: ApiRequest): string => requireStandaloneId(components, request)
   return [
-    route('POST', '/containers/{name}/start', 'change', async (request) =>
-      empty((await lifecycle.start(idOf(request))) ? 204 : 304),
+    route('POST', '/containers/{name}/start', 'change', (request) =>
+      start(components, lifecycle, request),
     ),
     route('POST', '/containers/{name}/stop', 'change', async (request) => {
       const wasTaskRunning = await stopTask(components, request)
@@ -86,6 +87,29 @@ async function create(
   return json({ Id, Warnings }, 201)
 }
 
+async function start(
+  components: ApiComponents,
+  lifecycle: ContainerLifecycle,
+  request: ApiRequest,
+): Promise<Reply> {
+  const id = requireStandaloneId(components, request)
+  const container = components.containers.find(id)
+  if (request.query.get('checkpoint')) {
+    throw new SwarmError('INVALID_ARGUMENT', 'checkpoints are not supported')
+  }
+  if (Object.keys((await jsonBody(request)) ?? {}).length > 0) {
+    const advice = 'pass the settings when you create the container'
+    throw new SwarmError('INVALID_ARGUMENT', `a start request cannot have a body: ${advice}`)
+  }
+  if (container.local?.status === 'removing') {
+    return errorJson(409, 'container is marked for removal and cannot be started')
+  }
+  if ((await components.operations?.isFrozen(container)) === true) {
+    return errorJson(409, 'cannot start a paused container, try unpause instead')
+  }
+  return empty((await lifecycle.start(id)) ? 204 : 304)
+}
+
 /** A tiny limit usually means that the unit was left out, as in `--memory 512`. */
 function memoryWarnings(limitBytes: number | undefined): readonly string[] {
   if (limitBytes === undefined || limitBytes <= 0 || limitBytes >= MEMORY_BYTES_MIN) return []
@@ -112,13 +136,15 @@ function requireStandaloneId({ containers }: ApiComponents, request: ApiRequest)
  * does not belong to a task.
  */
 async function stopTask(
-  { containers, stopTask: stop }: ApiComponents,
+  { containers, operations, stopTask: stop }: ApiComponents,
   request: ApiRequest,
 ): Promise<boolean | undefined> {
   const container = containers.find(parameter(request, 'name'))
-  if (container.local !== undefined || stop === undefined) return undefined
+  if (container.local !== undefined || stop === undefined || operations === undefined)
+    return undefined
+  const options = parseStopOptions(request)
   if (!isUp(container)) return false
-  await stop(container.task.id, parseStopOptions(request))
+  await untilExited(operations, container, () => stop(container.task.id, options))
   return true
 }
 

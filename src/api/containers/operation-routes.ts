@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { delay, wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
+import { signalNumber } from '../../formats/signals.ts'
 import { isUp } from './container-filters.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { usageJson } from './stats-json.ts'
@@ -22,13 +23,17 @@ const STATS_INTERVAL_MS = 1_000
 
 const CHANGE_KINDS = { modified: 0, added: 1, deleted: 2 } as const
 
+interface OperationComponents {
+  readonly operations: ContainerOperations
+}
+
 export function containerOperationRoutes(components: ApiComponents): readonly Route[] {
   const { operations, containers, clock } = components
   if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
     route('POST', '/containers/{name}/kill', 'change', (request) =>
-      kill(operations, find(request), request),
+      kill({ ...components, operations }, find(request), request),
     ),
     route('POST', '/containers/{name}/pause', 'change', (request) =>
       setPaused(operations, find(request), true),
@@ -66,14 +71,45 @@ async function top(
   return json({ Titles: table.titles, Processes: table.rows })
 }
 
+/** As in Docker, the response to SIGKILL is sent when the container has exited. */
 async function kill(
+  { operations, lifecycle }: Pick<ApiComponents, 'lifecycle'> & OperationComponents,
+  container: NodeContainer,
+  request: ApiRequest,
+): Promise<Reply> {
+  const signalName = request.query.get('signal') || 'KILL'
+  const isFatal = signalNumber(signalName) === signalNumber('KILL')
+  const subject = `cannot kill container: ${parameter(request, 'name')}`
+  const notRunning = errorJson(409, `${subject}: container ${container.id} is not running`)
+  if (!isUp(container)) return notRunning
+  if (container.local?.status === 'restarting') {
+    // There is no process to signal, so the request can only mean that the restarts should stop.
+    await lifecycle?.stop(container.id, { signalName, graceMs: isFatal ? 0 : undefined })
+    return empty(204)
+  }
+  const send = (): Promise<void> => operations.kill(container, signalName)
+  try {
+    await (isFatal ? untilExited(operations, container, send) : send())
+  } catch (error) {
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return notRunning
+    throw error
+  }
+  return empty(204)
+}
+
+/** Calls `stop` and waits for the exit. It subscribes first, so that it cannot miss the exit. */
+export async function untilExited(
   operations: ContainerOperations,
   container: NodeContainer,
-  { query }: ApiRequest,
-): Promise<Reply> {
-  if (!isUp(container)) return notRunningReply(container)
-  await operations.kill(container, query.get('signal') || 'KILL')
-  return empty(204)
+  stop: () => Promise<void>,
+): Promise<void> {
+  const watch = new AbortController()
+  const options = { condition: 'not-running', signal: watch.signal } as const
+  try {
+    await Promise.all([operations.waitForExit(container, options), stop()])
+  } finally {
+    watch.abort()
+  }
 }
 
 async function setPaused(
@@ -86,7 +122,7 @@ async function setPaused(
   return errorJson(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
 }
 
-type StatsComponents = Pick<ApiComponents, 'clock'> & { readonly operations: ContainerOperations }
+type StatsComponents = Pick<ApiComponents, 'clock'> & OperationComponents
 
 /**
  * Sends one line of stats per second, or a single line if the client does not want a stream. Each

@@ -16,6 +16,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { AttachableNetworks, LocalNetworks } from '../../network/local/local-network.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
   ContainerEvent,
   ContainerStatus,
@@ -31,13 +32,14 @@ import type { TaskRecord } from '../../runtime/task-directory.ts'
 import { TaskFiles } from '../../runtime/shared/task-files.ts'
 import { TaskRunner } from '../../agent/task-runner.ts'
 import type { RunnerComponents } from '../../agent/task-runner.ts'
+import { stopOptions } from '../../agent/task-watch.ts'
 import type {
   ContainerDefinition,
   ContainerDirectories,
   ContainerState,
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
-import { restartDelayMs } from './restart-rule.ts'
+import { isStopRequest, restartDelayMs } from './restart-rule.ts'
 import { closeFiles, openFiles } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
@@ -200,8 +202,17 @@ export class StandaloneContainer {
   async stop({ signalName, graceMs }: StopOptions = {}): Promise<boolean> {
     if (this.#loop === undefined) return false
     this.#state = { ...this.#state, isStopped: true }
+    const loop = this.#loop
     const runner = this.#runner
-    if (runner !== undefined) {
+    if (runner?.shouldRun === false && runner.status.container !== undefined) {
+      // An earlier stop is waiting for its grace period, which may be longer than this one.
+      const { executor, directories } = this.#components
+      const options = {
+        ...stopOptions(runner.record),
+        ...withoutUndefined({ signalName, graceMs }),
+      }
+      if (!isTerminal(runner.status.state)) await executor.stop(directories.path(this.id), options)
+    } else if (runner !== undefined) {
       const { task } = runner
       const { ContainerSpec: container } = task.spec
       const stopSpec = {
@@ -212,7 +223,7 @@ export class StandaloneContainer {
       const spec = { ...task.spec, ContainerSpec: stopSpec }
       runner.update({ ...task, spec, desiredState: 'shutdown' })
     }
-    await this.#loop
+    await loop
     return true
   }
 
@@ -286,8 +297,13 @@ export class StandaloneContainer {
     })
   }
 
-  /** Records that a user signalled or stopped the container, so that it is not restarted. */
-  markStopped(): void {
+  /**
+   * Records that a user is about to send a signal. After a signal that asks the container to stop,
+   * its restart policy no longer applies.
+   */
+  onSignal(signalName: string): void {
+    const record = this.#runner?.record
+    if (record === undefined || !isStopRequest(signalName, stopOptions(record).signalName)) return
     this.#state = { ...this.#state, isStopped: true }
   }
 
@@ -307,10 +323,10 @@ export class StandaloneContainer {
     if (this.#loop !== undefined) {
       const hasExited = isTerminal(status.state)
       if (status.container !== undefined && !hasExited) return 'running'
-      if (this.#state.delayMs > 0) return 'restarting'
       // The process has exited, but the container counts as running until it has released resources
       // that others may need, such as its networks.
-      if (hasExited) return 'running'
+      if (hasExited && this.#runner !== undefined) return 'running'
+      if (this.#state.delayMs > 0) return 'restarting'
     }
     return this.#state.startedAt === undefined ? 'created' : 'exited'
   }
@@ -357,6 +373,7 @@ export class StandaloneContainer {
       if (delayMs === undefined) break
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
+      this.#runner = undefined
       record = { ...(await this.#newRun()), delayNs: delayMs * NANOSECONDS_PER_MS }
       this.#components.onChange(this.id)
     }

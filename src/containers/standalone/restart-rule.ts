@@ -3,6 +3,7 @@
  * `restartmanager/restartmanager.go`.
  */
 import { backoffMs } from '../../base/backoff.ts'
+import { signalNumber } from '../../formats/signals.ts'
 import type { ContainerRestartPolicy } from '../../runtime/standalone-container.ts'
 
 /** The delay starts at the minimum and doubles with each restart, up to the maximum. */
@@ -31,4 +32,16 @@ export function restartDelayMs(policy: ContainerRestartPolicy, run: EndedRun): n
   const isStable = run.ranMs === undefined || run.ranMs >= STABLE_RUN_MS
   if (isStable || run.delayMs === 0) return MIN_DELAY_MS
   return backoffMs(1, { minMs: run.delayMs, maxMs: MAX_DELAY_MS })
+}
+
+/**
+ * Whether a signal from a user asks the container to stop for good. Docker treats every signal that
+ * way unless the container has a stop signal, so that a SIGHUP to reload the configuration silently
+ * disables the restart policy.
+ */
+export function isStopRequest(signalName: string, stopSignal: string): boolean {
+  const signal = signalNumber(signalName)
+  const isDefault = signalNumber(stopSignal) === signalNumber('TERM')
+  const stopSignals = ['KILL', stopSignal, ...(isDefault ? ['INT', 'QUIT'] : [])]
+  return stopSignals.some((name) => signalNumber(name) === signal)
 }

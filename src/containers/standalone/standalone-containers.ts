@@ -237,6 +237,11 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return this.#get(id).stop(options)
   }
 
+  /** Must be called before a user's signal is sent to the container. */
+  onSignal(id: string, signalName: string): void {
+    this.#get(id).onSignal(signalName)
+  }
+
   async restart(id: string, options: StopOptions = {}): Promise<void> {
     await this.#get(id).restart(options)
   }

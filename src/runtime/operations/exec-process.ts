@@ -46,7 +46,9 @@ interface ExecCommand extends Pick<ExecProcessRequest, 'streams' | 'terminal'> {
  */
 export async function startExecProcess(clock: Clock, command: ExecCommand): Promise<ExecProcess> {
   if (command.terminal !== undefined) return startWithTerminal(clock, command, command.terminal)
-  return await (command.streams === 'none' ? startDetached(command) : startWithPipes(clock, command))
+  return await (command.streams === 'none'
+    ? startDetached(command)
+    : startWithPipes(clock, command))
 }
 
 async function startDetached({ argv, env, pid }: ExecCommand): Promise<ExecProcess> {

@@ -1,0 +1,100 @@
+/**
+ * Implements the conditions of `docker wait`. A wait ends only when `inspect` shows the exit, so
+ * that the client can inspect, remove or start the container straight away.
+ */
+import { exitCodeOf, isUp } from '../api/containers/container-filters.ts'
+import type {
+  ContainerOperations,
+  NodeContainer,
+  NodeContainers,
+} from '../api/containers/container-ports.ts'
+import { delay } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
+import { isSwarmError } from '../base/errors.ts'
+import type { TaskExit } from '../runtime/executor.ts'
+import type { ContainerLifecycle } from '../runtime/standalone-container.ts'
+
+/** Docker's exit code for a container whose exit was not observed. */
+const EXIT_CODE_LOST = 255
+
+/** How often to check whether the agent has noticed a task's exit, which it does at once. */
+const EXIT_POLL_MS = 10
+/** How often to check whether a finished task has been removed, which can take days. */
+const REMOVAL_POLL_MS = 1_000
+
+type WaitOptions = Parameters<ContainerOperations['waitForExit']>[1]
+
+interface StandaloneWaitComponents {
+  readonly containers: NodeContainers
+  readonly lifecycle: Pick<ContainerLifecycle, 'onChange' | 'onEvent'>
+}
+
+/**
+ * Waits for a standalone container by watching lifecycle events, because its restart policy may
+ * start it again, or it may be removed as soon as it exits.
+ */
+export function waitForStandalone(
+  { containers, lifecycle }: StandaloneWaitComponents,
+  container: NodeContainer,
+  { condition, signal }: WaitOptions,
+): Promise<number> {
+  const { promise, resolve, reject } = Promise.withResolvers<number>()
+  let exitCode: number | undefined
+  const check = (): void => {
+    const current = maybeFind(containers, container.id)
+    const isOver =
+      current === undefined ||
+      (condition !== 'removed' && exitCode !== undefined && current.local?.status !== 'running') ||
+      (condition === 'not-running' && !isUp(current))
+    if (isOver) resolve(exitCode ?? exitCodeOf(current ?? container) ?? 0)
+  }
+  const unwatch = lifecycle.onChange((id) => id === container.id && check())
+  const unsubscribe = lifecycle.onEvent(({ id, action, attributes }) => {
+    if (id === container.id && action === 'die') exitCode = Number(attributes['exitCode'])
+  })
+  const onAbort = (): void => reject(signal.reason)
+  signal.addEventListener('abort', onAbort, { once: true })
+  if (signal.aborted) onAbort()
+  check()
+  return promise.finally(() => {
+    unwatch()
+    unsubscribe()
+    signal.removeEventListener('abort', onAbort)
+  })
+}
+
+interface TaskWaitComponents {
+  readonly containers: NodeContainers
+  readonly clock: Clock
+  /** Waits for the task's process to exit. */
+  readonly exit: () => Promise<TaskExit>
+}
+
+/** Waits for a task's container. It runs only once, so a past exit also counts as the next. */
+export async function waitForTask(
+  { containers, clock, exit }: TaskWaitComponents,
+  container: NodeContainer,
+  { condition, signal }: WaitOptions,
+): Promise<number> {
+  const exitCode = isUp(container) ? (await exit()).exitCode : exitCodeOf(container)
+  const isPending = (): boolean => {
+    const current = maybeFind(containers, container.id)
+    if (current === undefined) return false
+    // A task that restarts under the same ID has a new process.
+    const isSameRun = current.task.status.container?.pid === container.task.status.container?.pid
+    return condition === 'removed' || (isSameRun && isUp(current))
+  }
+  const pollMs = condition === 'removed' ? REMOVAL_POLL_MS : EXIT_POLL_MS
+  while (isPending()) await delay(clock, pollMs, signal)
+  return exitCode ?? EXIT_CODE_LOST
+}
+
+/** Returns the current state of a container, or undefined if it has been removed. */
+export function maybeFind(containers: NodeContainers, id: string): NodeContainer | undefined {
+  try {
+    return containers.find(id)
+  } catch (error) {
+    if (isSwarmError(error, 'NOT_FOUND')) return undefined
+    throw error
+  }
+}
