@@ -151,10 +151,6 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
     why: 'The error for a network in use gives the service’s name as well as its ID.',
   },
   {
-    where: /^GET \/tasks \[\]: .*"JobIteration"/,
-    why: 'The slots of a replicated job are numbered from 1.',
-  },
-  {
     where:
       /\.Status\.Message: "started" → "started, waiting for it to listen|^GET \/tasks \[\]\.Status\.State: "running" → "starting"/,
     commands: ['357', '359'],

@@ -12,6 +12,7 @@ import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
+import { withDockerSlot } from './services/task-slots.ts'
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
 export function findNode(store: StoreView, reference: string): Node {
@@ -43,7 +44,7 @@ export function findService(store: StoreView, reference: string): Service {
 export function findTask(store: StoreView, reference: string): Task {
   const exact = store.get('tasks', reference)
   if (exact !== undefined) return exact
-  const named = store.list('tasks').filter((task) => taskName(task) === reference)
+  const named = store.list('tasks').filter((task) => hasFullName(task, reference))
   return requireSingleMatch(
     'task',
     reference,
@@ -70,6 +71,11 @@ export function findSecretOrConfig<T extends FileTable>(
 /** Returns Docker's name for a task: `web.1.<id>`, or `web.<node id>.<id>` if it has no slot. */
 export function taskName(task: Task): string {
   return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
+}
+
+/** Whether `name` is the task's name, with either Skein's or Docker's slot number. */
+export function hasFullName(task: Task, name: string): boolean {
+  return name === taskName(task) || name === taskName(withDockerSlot(task))
 }
 
 function findByIdPrefix<T extends TableName>(

@@ -177,6 +177,7 @@ class DockerApiServer implements ApiServer {
       registryConfig: String(message.headers['x-registry-config'] ?? ''),
       requestId: this.#requestId(message),
       userAgent: message.headers['user-agent'] ?? '',
+      isSkeinClient: message.headers[COMMAND_HEADER] !== undefined,
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
       requester,
     }

@@ -10,6 +10,7 @@ import { z } from 'zod'
 import { BoundedMap } from '../base/bounded-map.ts'
 import type { RemoteContainers, RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Caller } from '../api/access/callers.ts'
+import { hasFullName } from '../api/lookup.ts'
 import type { SwarmContext } from '../api/ports.ts'
 import type { Reply } from '../api/http/reply.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -186,7 +187,7 @@ function resolveTask(store: StoreView, reference: string): Task | undefined {
     (slotOrNode === undefined || slotOrNode === (task.slot > 0 ? String(task.slot) : task.nodeId))
   const matches = store
     .find('tasks', 'serviceId', service.id)
-    .filter((task) => task.nodeId !== '' && isMatch(task))
+    .filter((task) => task.nodeId !== '' && (isMatch(task) || hasFullName(task, name)))
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   const running = matches.filter((task) => !isTerminal(task.status.state))
   if (slotOrNode === undefined && running.length > 1) {

@@ -39,6 +39,8 @@ export interface ApiRequest {
   readonly registryAuth: string
   /** The `User-Agent` header, or an empty string. */
   readonly userAgent: string
+  /** Whether the request comes from the skein CLI. */
+  readonly isSkeinClient: boolean
   /** The user who made the request, for the audit log. */
   readonly requester: Requester
 }

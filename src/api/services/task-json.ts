@@ -12,16 +12,19 @@ import { fetchNotice } from './task-fetches.ts'
 import type { FetchJson } from './task-fetches.ts'
 import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
 
-/** The progress of a task's image. */
-interface FetchView {
+/** How to present a task to one client. */
+interface TaskView {
+  /** The slot number that the client expects (`task-slots.ts`). Defaults to the stored one. */
+  readonly slot?: number
+  /** The progress of the task's image. */
   readonly fetch?: FetchJson | undefined
   /** Whether to repeat the progress in `Err`, for a client that can show it nowhere else. */
   readonly isNotice?: boolean
 }
 
 /** Builds one entry of `GET /tasks`. */
-export function taskJson(task: Task, store: StoreView, view: FetchView = {}): object {
-  const { fetch, isNotice = false } = view
+export function taskJson(task: Task, store: StoreView, view: TaskView = {}): object {
+  const { fetch, isNotice = false, slot = task.slot } = view
   const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
   return {
@@ -32,7 +35,7 @@ export function taskJson(task: Task, store: StoreView, view: FetchView = {}): ob
     Labels: {},
     Spec: templateJson(task.spec),
     ServiceID: task.serviceId,
-    ...(task.slot > 0 ? { Slot: task.slot } : {}),
+    ...(slot > 0 ? { Slot: slot } : {}),
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
     Status: statusJson(task, [
       isNotice && fetch ? fetchNotice(fetch) : undefined,

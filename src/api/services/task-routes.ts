@@ -6,6 +6,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskFetches } from './task-fetches.ts'
 import { reportedDesiredState, taskJson } from './task-json.ts'
+import { withDockerSlot } from './task-slots.ts'
 import { Filters } from '../http/filters.ts'
 import { findNode, findService, findTask, taskName } from '../lookup.ts'
 import { requireManager } from '../access/manager.ts'
@@ -36,7 +37,8 @@ export function taskRoutes(components: ApiComponents): readonly Route[] {
       const context = requireManager(components)
       const task = findTask(context.store, parameter(request, 'id'))
       const fetches = await taskFetches(components, context, [task])
-      return json(taskJson(task, context.store, { fetch: fetches.get(task.id) }))
+      const { slot } = numberedFor(request, task)
+      return json(taskJson(task, context.store, { fetch: fetches.get(task.id), slot }))
     }),
   ]
 }
@@ -56,13 +58,24 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const isSelected = (task: Task): boolean =>
     (services.size === 0 || services.has(task.serviceId)) &&
     (nodes.size === 0 || nodes.has(task.nodeId)) &&
+    filters.prefix('name', taskName(numberedFor(request, task))) &&
     matches(store, task, filters)
   const tasks = candidateTasks(store, services).filter(isSelected)
   const fetches = await taskFetches(components, { store, nodeId }, tasks)
   // The docker CLI has no column for progress except ERROR. Other clients would take it for a
   // failure there.
   const isNotice = request.userAgent.startsWith('Docker-Client/')
-  return json(tasks.map((task) => taskJson(task, store, { fetch: fetches.get(task.id), isNotice })))
+  return json(
+    tasks.map((task) => {
+      const { slot } = numberedFor(request, task)
+      return taskJson(task, store, { fetch: fetches.get(task.id), isNotice, slot })
+    }),
+  )
+}
+
+/** Returns the task with the slot number that the client expects. */
+function numberedFor({ isSkeinClient }: ApiRequest, task: Task): Task {
+  return isSkeinClient ? task : withDockerSlot(task)
 }
 
 /** Looks up the tasks of the given services in the index, or returns all tasks. */
@@ -74,7 +87,6 @@ function candidateTasks(store: StoreView, services: ReadonlySet<string>): Task[]
 function matches(store: StoreView, task: Task, filters: Filters): boolean {
   return (
     filters.prefix('id', task.id) &&
-    filters.prefix('name', taskName(task)) &&
     filters.labels('label', task.spec.ContainerSpec.Labels) &&
     filters.some('desired-state', (state) => reportedDesiredState(task) === state) &&
     filters.some('runtime', (runtime) => runtime === (task.spec.Runtime ?? 'container')) &&

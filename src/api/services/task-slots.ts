@@ -1,0 +1,13 @@
+/**
+ * Skein numbers every slot from 1, but Docker numbers the slots of a replicated job from 0, and the
+ * docker CLI waits for exactly those. Docker clients therefore get Docker's numbers. The store,
+ * templates, container names and the skein CLI of every release use Skein's.
+ */
+import type { Task } from '../../store/tables/tasks.ts'
+
+/** Returns the task with the slot number that Docker would have given it. */
+export function withDockerSlot(task: Task): Task {
+  return task.jobIteration === undefined || task.slot === 0
+    ? task
+    : { ...task, slot: task.slot - 1 }
+}
