@@ -13,6 +13,7 @@ import { withoutUndefined } from '../base/without-undefined.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { monitorTask } from './health/health-monitor.ts'
 import type { MonitorComponents } from './health/health-monitor.ts'
+import { watchTargetPorts } from './health/target-ports.ts'
 import { watchConfigReloads } from './config-reload.ts'
 import type { ReloadComponents, ReloadableTask } from './config-reload.ts'
 import type { Executor, TaskExit } from '../runtime/executor.ts'
@@ -50,7 +51,9 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   const { executor, signal } = components
   const done = new AbortController()
   const unhealthy = new AbortController()
-  const monitoring = monitorHealth(components, task, done.signal)
+  const ready = Promise.withResolvers<void>()
+  const monitoring = monitorHealth(components, { ...task, onReady: ready.resolve }, done.signal)
+  const portsWatched = ready.promise.then(() => watchPorts(components, task, done.signal))
   const monitored = monitoring.then(
     (isHealthy) => (isHealthy ? undefined : unhealthy.abort()),
     () => unhealthy.abort(),
@@ -70,7 +73,8 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
     if (!interruptSignal.aborted) throw error
   } finally {
     done.abort()
-    await Promise.all([monitored, reloaded])
+    ready.resolve()
+    await Promise.all([monitored, reloaded, portsWatched])
   }
   // Rethrow the error if monitoring failed.
   await monitoring
@@ -79,13 +83,34 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   return executor.wait(task.directory, { signal })
 }
 
+/** Reports closed target ports. A failure is only logged, because the task may be fine. */
+async function watchPorts(
+  components: WatchComponents,
+  task: WatchedTask,
+  signal: AbortSignal,
+): Promise<void> {
+  if (signal.aborted || task.process.ports !== undefined) return
+  const { id, ports } = task.record().task
+  const running = {
+    pid: task.process.pid,
+    ports,
+    status: () => task.record().status,
+    report: (details: Partial<TaskStatus>) => task.enter('running', details),
+  }
+  try {
+    await watchTargetPorts(components, running, signal)
+  } catch (error) {
+    components.log.warn({ err: error, task: id }, 'cannot check the target ports of a task')
+  }
+}
+
 /**
  * Monitors the task's readiness and health. Returns false if the task is unhealthy, after recording
  * the reason in its status.
  */
 async function monitorHealth(
   components: WatchComponents,
-  task: WatchedTask,
+  task: WatchedTask & { readonly onReady: () => void },
   signal: AbortSignal,
 ): Promise<boolean> {
   const record = task.record()
@@ -115,7 +140,10 @@ async function monitorHealth(
     wasReady,
     lastHealthError: record.status.health === 'unhealthy' ? record.status.err : undefined,
     onWaiting: enter('starting'),
-    onReady: enter('running'),
+    async onReady(details: Partial<TaskStatus>) {
+      await enter('running')(details)
+      task.onReady()
+    },
     onUnhealthy: keepsUnhealthy
       ? (err: string) => enter('running')({ health: 'unhealthy', err })
       : undefined,
