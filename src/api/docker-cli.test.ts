@@ -413,6 +413,9 @@ withDocker(
       await load(store, dockerArchive(name === undefined ? null : [name], [layer]))
     }
     const prune = (...args: string[]) => docker(fixture, 'image', 'prune', '-f', ...args)
+    const outside = await prune('--filter', 'label=none')
+    t.like(outside, { exitCode: 0, out: 'Total reclaimed space: 0B\n' }, 'outside a swarm')
+    await docker(fixture, 'swarm', 'init')
     t.regex((await prune()).err, /cannot determine which images services need/)
     needed = new Set(['used:1'])
     t.is((await prune('--filter', 'until=2026-01-01')).out, 'Total reclaimed space: 0B\n')

@@ -199,9 +199,9 @@ export class LocalImageCommands implements ImageCommands {
 
   async prune(options: Parameters<ImageCommands['prune']>[0]): Promise<PrunedImages> {
     const { parts, local, lookup, retention, collect } = this.#components
-    const needed = await retention.requiredImages()
+    const needed = options.isInSwarm ? await retention.requiredImages() : new Set<Digest>()
     if (needed === undefined) {
-      const reason = 'this node is not in a swarm, or the swarm has no leader'
+      const reason = 'the swarm is locked or has no leader; check it with `skein status`'
       throw new SwarmError(
         'UNAVAILABLE',
         `images: cannot determine which images services need: ${reason}`,

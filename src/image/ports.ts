@@ -251,6 +251,8 @@ export interface ImageCommands {
     readonly matchesFilters: (image: ImageSummary) => boolean
     /** References to keep in addition to those that services use. */
     readonly inUse: ReadonlySet<string>
+    /** Outside a swarm there are no services, so only `inUse` is kept. */
+    readonly isInSwarm: boolean
     readonly requester?: Requester
   }): Promise<PrunedImages>
   /**

@@ -234,6 +234,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
     matchesFilters: prunePredicate(filters, components.clock.wallMs()),
     inUse: imagesInUse(components),
+    isInSwarm: components.swarm.status().state !== 'inactive',
     requester: request.requester,
   })
   const lines = removalJson({ untagged, deleted })
