@@ -23,7 +23,7 @@ import { unpackInRoot } from './tar-in.ts'
 import { packPath } from './tar-out.ts'
 
 interface VolumeFilesComponents {
-  readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
+  readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'spaceUsedBy' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
   readonly operations: Pick<
     NodeContainerOperations,
@@ -80,7 +80,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     volume: Volume,
     { files, signal }: { readonly files: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>> {
-    const needed = await this.#components.volumes.sizeOf(volume)
+    const needed = await this.#components.volumes.spaceUsedBy(volume)
     if (needed > (await bytesAboveReserve(this.#dataDirectory))) {
       const problem = `volume ${volume.name}: not enough disk space for a temporary copy`
       const hint = 'stop the containers that use it, or use --no-pause'

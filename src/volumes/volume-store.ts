@@ -46,6 +46,7 @@ import type {
   VolumeRequest,
 } from '../store/specs/local-volume.ts'
 import type { Logger } from '../base/log.ts'
+import { treeSize } from '../host/files/tree-size.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
@@ -218,7 +219,12 @@ export class VolumeStore implements NodeVolumes {
     return this.#users.buildLookup()
   }
 
-  async sizeOf({ mountpoint }: Volume): Promise<number> {
+  sizeOf({ mountpoint }: Volume): Promise<number> {
+    return treeSize(mountpoint)
+  }
+
+  /** Returns the disk space that a volume occupies in bytes, or -1 if it is unknown. */
+  async spaceUsedBy({ mountpoint }: Volume): Promise<number> {
     const argv = ['du', '-s', '-k', `${mountpoint}/`]
     const { stdout } = await runCommand(argv, { timeoutMs: SIZE_TIMEOUT_MS })
     const kibibytes = Number.parseInt(stdout, 10)

@@ -108,7 +108,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
     const sizeBytes = await removeUnused(volumes, volume)
     if (sizeBytes === undefined) continue
     removed.push(volume.name)
-    freedBytes += Math.max(0, sizeBytes)
+    freedBytes += sizeBytes
   }
   volumes.emit({ action: 'prune', name: '', attributes: { reclaimed: String(freedBytes) } })
   return json({ VolumesDeleted: removed, SpaceReclaimed: freedBytes })

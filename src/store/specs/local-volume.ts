@@ -64,7 +64,7 @@ export interface NodeVolumes {
    * including exited containers.
    */
   users(): Promise<(name: string) => readonly string[]>
-  /** Returns the size on disk in bytes, or -1 if it is unknown. */
+  /** Returns the total size of the volume's files in bytes. */
   sizeOf(volume: Volume): Promise<number>
   /** Publishes an event whose details only the caller knows. */
   emit(event: VolumeEvent): void
