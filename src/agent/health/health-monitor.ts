@@ -7,6 +7,7 @@
  * A task's checks never overlap, even if a check cannot be killed. All tasks share
  * `CONCURRENT_CHECKS_MAX` slots, and waiting for a slot does not count against a check's timeout.
  */
+import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
@@ -14,6 +15,8 @@ import type { TaskStatus } from '../../store/tables/tasks.ts'
 import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { pause } from '../status-reporter.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
+import type { HealthLog } from '../../runtime/health/health-log.ts'
+import { HealthRecorder } from './health-recorder.ts'
 import { HealthState } from './health-state.ts'
 import { isConditionMet, findMissingPorts } from './listening.ts'
 import type { OpenPortReader } from './listening.ts'
@@ -127,7 +130,9 @@ async function runHealthChecks(
   const { wasReady, lastHealthError, onUnhealthy, startedMs } = task
   const isUnhealthy = lastHealthError !== undefined && onUnhealthy !== undefined
   const known = wasReady ? 'healthy' : 'starting'
-  const state = new HealthState(check, { startedMs, known: isUnhealthy ? 'unhealthy' : known })
+  await using recorder = await HealthRecorder.open(components.log, task)
+  const initial = { startedMs, failures: recorder.failingStreak }
+  const state = new HealthState(check, { ...initial, known: isUnhealthy ? 'unhealthy' : known })
   if (isUnhealthy) await onUnhealthy(lastHealthError)
   else await (wasReady ? task.onReady({ health: known }) : task.onWaiting({ health: known }))
   let last: CheckResult | undefined
@@ -139,6 +144,7 @@ async function runHealthChecks(
     if (signal.aborted || run === undefined) return undefined
     last = run.result
     const status = state.onResult(last.exitCode === 0, run.begunMs)
+    await recorder.add(toLogEntry(clock, run), state.failures)
     if (status === before) continue
     if (status !== 'unhealthy') await task.onReady({ health: status })
     else if (task.onUnhealthy === undefined) return describeFailure(components, task, last)
@@ -160,6 +166,17 @@ async function untilResumed(
 interface CheckRun {
   readonly begunMs: number
   readonly result: CheckResult
+}
+
+/** Describes a check that has just ended. */
+function toLogEntry(clock: Clock, { begunMs, result }: CheckRun): HealthLog['results'][number] {
+  const endedMs = clock.wallMs()
+  return {
+    startedAt: wallTimeText(endedMs - (clock.monotonicMs() - begunMs)),
+    endedAt: wallTimeText(endedMs),
+    exitCode: result.exitCode,
+    output: result.output,
+  }
 }
 
 /** Runs the next health check. Returns undefined if the check was cancelled before it started. */
@@ -196,7 +213,7 @@ function describeFailure(
 ): string {
   const { exitCode, output } = result
   log.info({ task: task.id, exitCode, output }, 'a task is unhealthy')
-  const excerpt = output.replaceAll(/\s+/g, ' ').slice(0, EXCERPT_LENGTH_MAX)
+  const excerpt = output.trim().replaceAll(/\s+/g, ' ').slice(0, EXCERPT_LENGTH_MAX)
   return excerpt === '' ? 'unhealthy container' : `unhealthy container: ${excerpt}`
 }
 

@@ -30,20 +30,29 @@ export class HealthState {
   readonly #startedMs: number
   #status: HealthStatus
   /** Failures since the last successful check, excluding those in the start period. */
-  #failures = 0
+  #failures: number
 
-  /** `known` is the initial status, which may have been recorded by an earlier daemon. */
+  /** The initial status and number of failures may have been recorded by an earlier daemon. */
   constructor(
     check: HealthCheck,
-    initial: { readonly startedMs: number; readonly known: HealthStatus },
+    initial: {
+      readonly startedMs: number
+      readonly known: HealthStatus
+      readonly failures?: number
+    },
   ) {
     this.#check = check
     this.#startedMs = initial.startedMs
     this.#status = initial.known
+    this.#failures = initial.failures ?? 0
   }
 
   get status(): HealthStatus {
     return this.#status
+  }
+
+  get failures(): number {
+    return this.#failures
   }
 
   /** Returns the delay before the next check, given that the last one ended at `nowMs`. */

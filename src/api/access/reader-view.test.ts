@@ -29,6 +29,12 @@ test('read-only users do not see the variables and arguments of cached build ste
   )
 })
 
+test('read-only users see the results of health checks, but not their output', (t) => {
+  const container = (Output: string) =>
+    json({ State: { Health: { Log: [{ ExitCode: 1, Output }] } }, Labels: { health: 'on' } })
+  t.deepEqual(redactReply({ user: 'ann', access: 'read' }, container('KEY=a')), container(HIDDEN))
+})
+
 test('read-only users may pass common ps options, but none that reveal the environment', (t) => {
   for (const args of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(args), args)
   for (const args of [

@@ -26,7 +26,7 @@ function hideSecrets(name: string, value: unknown): unknown {
     case 'onbuild':
       return hide(value, BUILD_STEP_VALUES)
     case 'buildcache':
-      return Array.isArray(value) ? value.map(hideCachedStep) : value
+      return hideCachedSteps(value)
     // Options of a volume, such as a CIFS share.
     case 'o':
     case 'device':
@@ -35,6 +35,8 @@ function hideSecrets(name: string, value: unknown): unknown {
     case 'err':
     case 'error':
       return hide(value, /(unhealthy container: |expanding template )[^]*/)
+    case 'health':
+      return hideCheckOutput(value)
     case 'jointokens':
       return Object.fromEntries(Object.keys(Object(value)).map((role) => [role, HIDDEN]))
     case 'unlockkey':
@@ -44,8 +46,17 @@ function hideSecrets(name: string, value: unknown): unknown {
   }
 }
 
-function hideCachedStep(record: { readonly Description?: unknown }): object {
-  return { ...record, Description: hide(record.Description, BUILD_STEP_VALUES) }
+function hideCheckOutput(health: unknown): unknown {
+  const { Log: results } = Object(health) as { readonly Log?: unknown }
+  if (!Array.isArray(results)) return health
+  return { ...Object(health), Log: results.map((result) => ({ ...result, Output: HIDDEN })) }
+}
+
+function hideCachedSteps(records: unknown): unknown {
+  if (!Array.isArray(records)) return records
+  return records.map((record: { readonly Description?: unknown }) => {
+    return { ...record, Description: hide(record.Description, BUILD_STEP_VALUES) }
+  })
 }
 
 /**

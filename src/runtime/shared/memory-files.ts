@@ -83,6 +83,11 @@ export async function writeSensitiveFile(
   if (target !== path) await symlink(target, path)
 }
 
+/** Returns the task's in-memory directory, if it has one. */
+export function memoryDirectoryOf(directory: string): Promise<string | undefined> {
+  return readTextFile(join(directory, POINTER_FILE))
+}
+
 /** Deletes the task's in-memory files. The task must not be running. Idempotent. */
 export async function removeMemoryFiles(directory: string): Promise<void> {
   const pointer = join(directory, POINTER_FILE)
@@ -104,7 +109,7 @@ export async function replaceMemoryFiles(
   directory: string,
   { pid, files }: { readonly pid: number; readonly files: readonly InjectedFile[] },
 ): Promise<boolean> {
-  const memoryDirectory = await readTextFile(join(directory, POINTER_FILE))
+  const memoryDirectory = await memoryDirectoryOf(directory)
   if (memoryDirectory === undefined) return false
   const marker = join(memoryDirectory, NOTIFY_MARKER)
   for (const file of files) {
@@ -123,7 +128,7 @@ export async function replaceMemoryFiles(
 
 /** Records that the process has been notified of its new files. */
 export async function markNotified(directory: string): Promise<void> {
-  const memoryDirectory = await readTextFile(join(directory, POINTER_FILE))
+  const memoryDirectory = await memoryDirectoryOf(directory)
   if (memoryDirectory !== undefined) await rm(join(memoryDirectory, NOTIFY_MARKER), { force: true })
 }
 

@@ -11,12 +11,23 @@ import { saveRoot } from '../oci/overlay.ts'
 /** The record of a standalone container; see `containers/standalone/`. */
 export const CONTAINER_FILE = 'container.json'
 
+/** The latest results of the health check; see `health/health-log.ts`. */
+export const HEALTH_LOG_FILE = 'health.json'
+
 /**
  * The record files, which are always kept. The list includes the temporary file, because renaming
  * or updating the container may write a new record at any time.
  */
 const RECORD_FILES = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
-const STANDALONE_FILES = ['upper', 'root', 'log', 'logs', 'stdout.log', 'stderr.log']
+const STANDALONE_FILES = [
+  'upper',
+  'root',
+  'log',
+  'logs',
+  'stdout.log',
+  'stderr.log',
+  HEALTH_LOG_FILE,
+]
 
 /** The agent's and the monitor's files, which are kept after a task has exited. */
 const EXITED_TASK_FILES = [
@@ -29,6 +40,11 @@ const EXITED_TASK_FILES = [
   'stderr.log',
   'monitor.log',
   'runtime.log',
+  HEALTH_LOG_FILE,
+  // `inspect` reports the paths of these files.
+  'hosts',
+  'hostname',
+  'resolv.conf',
 ]
 
 /** Whether the directory belongs to a standalone container. */

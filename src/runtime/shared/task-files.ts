@@ -10,15 +10,16 @@
  *     started        created just before the user's process is allowed to run
  *     exits/<id>     exit code in decimal, written atomically by the monitor
  *     exits/oom      exists if the task was killed for running out of memory
+ *     health.json    the last results of the health check (health/health-log.ts)
  *     log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
  *     logs/          rotated files (output/conmon-rotation.ts), or start offsets of raw logs
  *     stdout.log, stderr.log   raw bytes (sh monitor)
  * ```
  */
 import { existsSync } from 'node:fs'
-import { rm, writeFile } from 'node:fs/promises'
+import { rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
+import { hasErrno, readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../executor.ts'
 import { decodeProcessIdentity } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
@@ -103,6 +104,16 @@ export class TaskFiles {
 
   wasStarted(): boolean {
     return existsSync(this.#started)
+  }
+
+  /** Returns the wall time at which the process was started, or undefined if it was not. */
+  async startedMs(): Promise<number | undefined> {
+    try {
+      return (await stat(this.#started)).mtimeMs
+    } catch (error) {
+      if (hasErrno(error, 'ENOENT')) return undefined
+      throw error
+    }
   }
 
   /** Deletes the state of the last run, so that the directory can be used for another. */
