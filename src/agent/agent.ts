@@ -154,7 +154,7 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       signal: this.#stopping.signal,
       plan: (record, signal) => this.#plan(record, signal),
-      files: (task) => buildTaskFiles(this.#taskContext(task)),
+      files: (task) => buildTaskFiles(this.taskContext(task)),
       predecessorReleased: (task, signal) => this.#untilPredecessorReleased(task, signal),
       onStopRequested: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
@@ -435,7 +435,7 @@ export class Agent {
     if (attachment?.isEncrypted === true && !executor.hasNetwork) throw cannotEncryptError(task.id)
     const networking = executor.hasNetwork ? attachment : undefined
     const directory = this.#directories.path(task.id)
-    const context = this.#taskContext(task)
+    const context = this.taskContext(task)
     return buildPlan({
       ...context,
       task: this.#withVolumeOptions(task),
@@ -456,7 +456,8 @@ export class Agent {
     return { ...task, spec: { ...task.spec, ContainerSpec } }
   }
 
-  #taskContext(task: Task): TaskContext {
+  /** @throws if the task's environment cannot be decrypted */
+  taskContext(task: Task): TaskContext {
     const {
       store,
       decryptTaskEnvironment,

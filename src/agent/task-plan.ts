@@ -5,6 +5,7 @@ import { MTU_OPTION } from '../store/specs/network-options.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { ReadyImage } from '../image/ports.ts'
 import { logDriverOf } from '../store/specs/log-driver.ts'
+import type { MountSpec } from '../store/specs/spec.ts'
 import { isEncrypted } from '../store/tables/networks.ts'
 import type { Network } from '../store/tables/networks.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -48,25 +49,39 @@ interface PlanInputs extends TaskContext {
  */
 export function buildPlan(inputs: PlanInputs): TaskPlan {
   const { task, image, directory, networking } = inputs
-  const values = templateValues(inputs)
+  const { mounts, ...settings } = resolveSettings(inputs)
   const container = task.spec.ContainerSpec
-  const mounts = container.Mounts?.map((mount) => expandMount(mount, values))
   const spec = {
     ...task.spec,
     ...withoutUndefined({ LogDriver: logDriverOf(task) }),
-    ContainerSpec: mounts === undefined ? container : { ...container, Mounts: mounts },
+    ContainerSpec: container.Mounts === undefined ? container : { ...container, Mounts: mounts },
   }
-  const requested = container.Hostname ?? ''
-  const defaultHostname = isOnHostNetwork(task) ? hostname() : task.id.slice(0, HOSTNAME_LENGTH)
   return {
     task: { ...task, spec },
     image,
     directory,
-    hostname: requested === '' ? defaultHostname : expandTemplate(requested, values),
-    env: inputs.environment.map((entry) => expandVariable(entry, values)),
+    ...settings,
     files: buildTaskFiles(inputs),
     networking,
     readiness: readinessCondition(task, image.config),
+  }
+}
+
+/** The settings of a task that may contain templates. */
+export interface TaskSettings extends Pick<TaskPlan, 'hostname' | 'env'> {
+  readonly mounts: readonly MountSpec[]
+}
+
+/** Expands a task's templates. @throws INVALID_ARGUMENT for an invalid template */
+export function resolveSettings(context: TaskContext): TaskSettings {
+  const { task, environment } = context
+  const { Hostname: requested = '', Mounts: mounts = [] } = task.spec.ContainerSpec
+  const values = templateValues(context)
+  const defaultHostname = isOnHostNetwork(task) ? hostname() : task.id.slice(0, HOSTNAME_LENGTH)
+  return {
+    hostname: requested === '' ? defaultHostname : expandTemplate(requested, values),
+    env: environment.map((entry) => expandVariable(entry, values)),
+    mounts: mounts.map((mount) => expandMount(mount, values)),
   }
 }
 

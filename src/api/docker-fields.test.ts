@@ -86,7 +86,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'api/networks/network-json.ts': ['network.Labels'],
   'api/services/service-spec-json.ts': ['service.Labels'],
   'api/nodes/node-json.ts': ['node.Labels'],
-  'api/containers/container-routes.ts': [`${CONTAINER}.Labels`],
+  'api/containers/container-filters.ts': [`${CONTAINER}.Labels`],
   'api/containers/schemas/container-create.ts': [
     ...containerFields(
       'Hostname Domainname User Image WorkingDir StopSignal Tty OpenStdin StdinOnce Env Cmd Entrypoint ' +
@@ -118,7 +118,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     ),
   ],
   // Ports that are exposed but not published are only displayed.
-  'api/containers/standalone-json.ts': containerFields('ExposedPorts'),
+  'api/containers/port-json.ts': containerFields('ExposedPorts'),
   'api/volumes/volume-schema.ts': ['volume.Name', 'volume.DriverOpts', 'volume.Labels'],
   'api/secrets/secret-schema.ts': ['secret', 'config'].flatMap((field) => [
     ...['Name', 'Labels', 'Data'].map((name) => `${field}.${name}`),

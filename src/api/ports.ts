@@ -20,6 +20,7 @@ import type { Callers } from './access/callers.ts'
 import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
+import type { ContainerInspector } from './containers/inspector-ports.ts'
 
 /** This node's swarm membership. */
 export interface SwarmStatus {
@@ -303,6 +304,8 @@ export interface ApiComponents {
   readonly localNetworks?: LocalNetworks | undefined
   /** If omitted, `exec`, `attach`, `stats` and similar endpoints return 501. */
   readonly operations?: ContainerOperations
+  /** If omitted, containers are described from their specs alone and have no size. */
+  readonly inspector?: ContainerInspector
   /** If omitted, only containers on this node are accessible. */
   readonly remoteContainers?: RemoteContainers
   /**

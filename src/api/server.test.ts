@@ -457,7 +457,7 @@ test('a dual-stack network shows both subnets, and its endpoints show both addre
     NetworkSettings: { Networks: Record<string, object> }
   }[]
   const ipv4 = { IPAddress: '10.32.3.7', IPPrefixLen: 32 }
-  t.deepEqual(
+  t.like(
     containers.map(({ NetworkSettings }) => NetworkSettings.Networks),
     [
       {

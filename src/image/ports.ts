@@ -136,6 +136,8 @@ interface ImageLayer {
   readonly diffId: Digest
   /** Total size of the layer's files. */
   readonly sizeBytes: number
+  /** The directory with the layer's files. Undefined until the layer is unpacked. */
+  readonly directory?: string | undefined
 }
 
 /** An entry in an image's build history. */

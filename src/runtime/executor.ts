@@ -139,6 +139,15 @@ export interface TaskLimits {
   readonly kernel: StandaloneSettings['limits']
 }
 
+/** The security modules and file restrictions that apply to a container. */
+export interface TaskSecurity {
+  readonly appArmorProfile: string | undefined
+  /** SELinux labels. */
+  readonly labels: { readonly process?: string; readonly files: string } | undefined
+  readonly maskedPaths: readonly string[]
+  readonly readonlyPaths: readonly string[]
+}
+
 /** Runs tasks. Implemented by `oci/` (crun or runc) and `process/`. */
 export interface Executor {
   readonly name: string
@@ -178,6 +187,8 @@ export interface Executor {
   ): Promise<CheckResult>
   /** Updates a running task's limits. Without this method, new limits apply from the next start. */
   updateLimits?(directory: string, limits: TaskLimits): Promise<void>
+  /** Describes how a task is confined, whether or not it runs. Undefined for plain processes. */
+  securityOf?(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity | undefined
   /** Returns the task's current state. Used to adopt tasks after a daemon restart. */
   inspect(directory: string): Promise<ProcessState>
   /** Resolves when the task has exited. Supports concurrent callers. */

@@ -15,6 +15,7 @@ import type {
   TaskExit,
   TaskLimits,
   TaskPlan,
+  TaskSecurity,
   ProcessState,
 } from './executor.ts'
 
@@ -122,6 +123,10 @@ class RetryingExecutor implements Executor, AsyncDisposable {
 
   async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
     await this.#delegate.updateLimits?.(directory, limits)
+  }
+
+  securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity | undefined {
+    return this.#delegate.securityOf?.(plan)
   }
 
   inspect(directory: string): Promise<ProcessState> {

@@ -1,4 +1,4 @@
-/** Keeps a task's health log up to date. A full disk must not stop a task, so failures are logged. */
+/** Updates a task's health log. Failures are only logged, so a full disk does not stop the task. */
 import type { Logger } from '../../base/log.ts'
 import {
   resumeHealthLog,

@@ -1,110 +1,131 @@
-/** Builds the response of `GET /containers/{id}/json` (`docker inspect`) for a task's container. */
+/** Builds the response of `GET /containers/{id}/json` (`docker inspect`). */
 import type { ImageDetails } from '../../image/ports.ts'
-import { logDriverOf } from '../../store/specs/log-driver.ts'
-import type { ResourceSpec } from '../../store/specs/spec.ts'
-import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
-import type { StoreView } from '../../store/view.ts'
+import { layerDirectories } from '../images/image-json.ts'
+import type { ApiComponents } from '../ports.ts'
+import { commandOf, configJson } from './config-json.ts'
+import { exitCodeOf, isUp, stateOf } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
-import { containerLabels } from './container-filters.ts'
-import { environmentJson, mountsJson } from './standalone-json.ts'
-import { commandOf, portMap, portsOf, entrypointAndCmd } from './task-container-json.ts'
-import { containerNetworks } from '../services/task-json.ts'
+import { hostConfigJson } from './host-config-json.ts'
+import type { ContainerDetails } from './inspector-ports.ts'
+import { mountsJson } from './mount-json.ts'
+import { networkSettingsJson } from './network-settings-json.ts'
+import { portsOf } from './port-json.ts'
 
 /** Go's zero time, which stands for an unknown time. */
 const NO_TIME = '0001-01-01T00:00:00Z'
 
+/** The exit code of a health check that timed out or could not be run. */
+const CHECK_NOT_RUN = -1
+
 interface InspectContext {
-  readonly store: StoreView | undefined
   /** Undefined if the node no longer has the image. */
   readonly image: ImageDetails | undefined
-  readonly volumesDirectory: string
+  readonly details: ContainerDetails
+  readonly isPaused: boolean
 }
 
 export function containerInspectJson(
-  { id, name, task }: NodeContainer,
-  { store, image, volumesDirectory }: InspectContext,
+  components: ApiComponents,
+  container: NodeContainer,
+  context: InspectContext,
 ): object {
-  const { ContainerSpec: container } = task.spec
-  const [path = '', ...args] = commandOf(task, image)
-  const hasEnded = isTerminal(task.status.state)
+  const { id, name, task, local } = container
+  const { image, details } = context
+  const [path = '', ...args] = commandOf(container, image)
+  const graphDriver = graphDriverJson(context)
   return {
     Id: id,
     Created: task.meta.createdAt,
     Path: path,
     Args: args,
-    State: stateJson(task),
-    Image: image?.id ?? container.Image,
+    State: stateJson(container, context),
+    Image: local?.imageId ?? image?.id ?? task.spec.ContainerSpec.Image,
+    ...pathsJson(details),
     Name: `/${name}`,
-    RestartCount: 0,
-    Driver: 'overlay',
+    // A task never restarts: its service replaces it with another.
+    RestartCount: local?.restartCount ?? 0,
+    Driver: graphDriver.Name,
     Platform: 'linux',
-    HostConfig: hostConfigJson(task),
-    Mounts: mountsJson(container.Mounts ?? [], volumesDirectory),
-    Config: configJson(task, image),
-    NetworkSettings: {
-      Ports: hasEnded ? {} : portMap(portsOf(task, image)),
-      Networks: store === undefined || hasEnded ? {} : containerNetworks(task, store),
-    },
+    ...securityJson(details),
+    ExecIDs: null,
+    HostConfig: hostConfigJson(container, details),
+    GraphDriver: graphDriver,
+    Mounts: mountsJson(components, container),
+    Config: configJson(container, image, details),
+    NetworkSettings: networkSettingsJson(components, container, {
+      ports: portsOf(container, image),
+      namespace: details.networkNamespace,
+    }),
   }
 }
 
-function configJson(task: Task, image: ImageDetails | undefined): object {
-  const { ContainerSpec: container } = task.spec
-  const defaults = image?.config ?? {}
+function stateJson(container: NodeContainer, { details, isPaused }: InspectContext): object {
+  const { task, local } = container
+  const { container: process, err = '' } = task.status
+  const state = stateOf(container)
   return {
-    Hostname: container.Hostname ?? '',
-    User: container.User || defaults.User || '',
-    ExposedPorts: defaults.ExposedPorts,
-    Tty: container.TTY === true,
-    OpenStdin: container.OpenStdin === true,
-    Env: environmentJson(container.Env ?? [], defaults.Env ?? []),
-    ...entrypointAndCmd(task, image),
-    Image: container.Image,
-    WorkingDir: container.Dir || defaults.WorkingDir || '',
-    Labels: containerLabels(task),
-  }
-}
-
-function stateJson({ status }: Task): object {
-  const { container, state, timestamp, err = '', health } = status
-  const hasEnded = isTerminal(state)
-  return {
-    Status: hasEnded ? 'exited' : 'running',
-    Running: !hasEnded,
-    Paused: false,
-    Restarting: false,
-    OOMKilled: false,
+    Status: isPaused ? 'paused' : state,
+    // Docker's clients also count a container that is waiting to restart as running.
+    Running: isUp(container),
+    Paused: isPaused,
+    Restarting: state === 'restarting',
+    OOMKilled: local?.isOutOfMemory ?? details.isOutOfMemory ?? false,
     Dead: false,
-    Pid: hasEnded ? 0 : (container?.pid ?? 0),
-    ExitCode: container?.exitCode ?? 0,
-    Error: err,
-    StartedAt: hasEnded ? NO_TIME : timestamp,
-    FinishedAt: hasEnded ? timestamp : NO_TIME,
-    ...(health !== undefined && { Health: { Status: health, FailingStreak: 0, Log: null } }),
+    Pid: state === 'running' ? (process?.pid ?? 0) : 0,
+    ExitCode: exitCodeOf(container) ?? 0,
+    Error: local === undefined || process === undefined ? err : '',
+    ...timesJson(container, details),
+    Health: healthJson(container, details),
   }
 }
 
-function hostConfigJson(task: Task): object {
-  const { ContainerSpec: container, Resources: resources } = task.spec
-  const driver = logDriverOf(task)
+function timesJson({ task, local }: NodeContainer, { startedAt }: ContainerDetails): object {
+  if (local !== undefined) {
+    return { StartedAt: local.startedAt ?? NO_TIME, FinishedAt: local.finishedAt ?? NO_TIME }
+  }
+  const { state, timestamp } = task.status
+  return isTerminal(state)
+    ? { StartedAt: startedAt ?? NO_TIME, FinishedAt: timestamp }
+    : { StartedAt: startedAt ?? timestamp, FinishedAt: NO_TIME }
+}
+
+function healthJson(container: NodeContainer, { health }: ContainerDetails): object | undefined {
+  const { health: status } = container.task.status
+  if (status === undefined && health === undefined) return undefined
   return {
-    Binds: null,
-    LogConfig: { Type: driver?.Name || 'json-file', Config: driver?.Options ?? {} },
-    NetworkMode: 'default',
-    PortBindings: {},
-    RestartPolicy: { Name: '', MaximumRetryCount: 0 },
-    AutoRemove: false,
-    CapAdd: container.CapabilityAdd ?? null,
-    CapDrop: container.CapabilityDrop ?? null,
-    ExtraHosts: container.Hosts ?? null,
-    Privileged: false,
-    ReadonlyRootfs: container.ReadOnly === true,
-    ...limitsJson(resources?.Limits),
-    Ulimits: container.Ulimits ?? null,
+    // As in Docker, a container that has stopped is unhealthy.
+    Status: status ?? (stateOf(container) === 'running' ? 'starting' : 'unhealthy'),
+    FailingStreak: health?.failingStreak ?? 0,
+    Log: (health?.results ?? []).map(({ startedAt, endedAt, exitCode, output }) => ({
+      Start: startedAt,
+      End: endedAt,
+      ExitCode: exitCode ?? CHECK_NOT_RUN,
+      Output: output,
+    })),
   }
 }
 
-function limitsJson({ MemoryBytes = 0, NanoCPUs = 0, Pids }: ResourceSpec = {}): object {
-  return { Memory: MemoryBytes, NanoCpus: NanoCPUs, PidsLimit: Pids ?? null }
+function pathsJson({ paths = {} }: ContainerDetails): object {
+  const { resolvConf = '', hostname = '', hosts = '', log = '' } = paths
+  return { ResolvConfPath: resolvConf, HostnamePath: hostname, HostsPath: hosts, LogPath: log }
+}
+
+function securityJson({ security }: ContainerDetails): object {
+  return {
+    MountLabel: security?.labels?.files ?? '',
+    ProcessLabel: security?.labels?.process ?? '',
+    AppArmorProfile: security?.appArmorProfile ?? '',
+  }
+}
+
+/** Describes the container's storage, using the name of the equivalent Docker driver. */
+function graphDriverJson({ image, details: { storage } }: InspectContext): {
+  readonly Name: string
+  readonly Data: object | null
+} {
+  if (storage?.type === 'copy') return { Data: null, Name: 'vfs' }
+  const { merged: MergedDir, upper: UpperDir, work: WorkDir } = storage?.directories ?? {}
+  const LowerDir = layerDirectories(image).join(':') || undefined
+  return { Data: { LowerDir, MergedDir, UpperDir, WorkDir }, Name: 'overlay2' }
 }

@@ -1,27 +1,11 @@
 /** Lists and inspects the containers on this node (`docker ps`, `docker inspect`). */
-import { join } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { StoreView } from '../../store/view.ts'
-import {
-  CONTAINER_FILTERS,
-  containerPredicate,
-  containerLabels,
-  containerState,
-  isUp,
-} from './container-filters.ts'
-import { elapsedText } from '../system/elapsed.ts'
+import { isUp } from './container-filters.ts'
 import { containerInspectJson } from './container-json.ts'
-import {
-  isStandalone,
-  standaloneInspectJson,
-  standaloneListJson,
-  mountJson,
-} from './standalone-json.ts'
-import { commandOf, portsOf } from './task-container-json.ts'
-import { containerNetworks } from '../services/task-json.ts'
+import { containerListJson } from './container-list-json.ts'
+import type { ListedContainer } from './container-list-json.ts'
+import { CONTAINER_FILTERS, containerPredicate } from './list-filters.ts'
 import { Filters } from '../http/filters.ts'
 import type { NodeContainer } from './container-ports.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -41,35 +25,89 @@ export function containerRoutes(components: ApiComponents): readonly Route[] {
 
 async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const filters = Filters.parse(request.query, CONTAINER_FILTERS)
-  filters.requireOneOf('health', ['starting', 'healthy', 'unhealthy', 'none'])
   const limit = Number(request.query.get('limit') ?? '') || 0
   const all =
     flag(request, 'all') || limit > 0 || ['status', 'exited'].some((key) => filters.has(key))
-  const isSelected = containerPredicate(components.containers, filters, components.context()?.store)
-  const listed = await listContainers(components, (container) => {
-    return (all || isUp(container)) && isSelected(container)
-  })
-  // The status filter is applied last, because the paused state is known only once the list entries
-  // have been built.
-  const matching = listed.filter((entry) =>
-    filters.some('status', (state) => state === entry['State']),
+  const ancestors = await Promise.all(
+    filters.values('ancestor').map((reference) => inspectImage(components, reference)),
   )
-  return json(limit > 0 ? matching.slice(0, limit) : matching)
+  const isSelected = containerPredicate(components, filters, ancestors)
+  const listed = await listContainers(components, (container) => all || isUp(container))
+  const selected = listed.filter(isSelected).slice(0, limit > 0 ? limit : undefined)
+  return json(
+    flag(request, 'size')
+      ? await withSizesJson(components, selected, request.signal)
+      : selected.map((container) => containerListJson(components, container)),
+  )
 }
 
 async function inspect(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const container = components.containers.find(parameter(request, 'name'))
-  const store = components.context()?.store
-  const volumesDirectory = join(components.dataDirectory, 'volumes')
-  const isPaused = await components.operations?.isFrozen(container)
-  const body = isStandalone(container)
-    ? standaloneInspectJson(container, volumesDirectory)
-    : containerInspectJson(container, {
-        store,
-        image: await inspectImage(components, container.task.spec.ContainerSpec.Image),
-        volumesDirectory,
-      })
-  return json(isPaused === true ? pausedInspectJson(body) : body)
+  const [image, details = {}, isPaused = false] = await Promise.all([
+    inspectImage(components, imageReference(container)),
+    components.inspector?.details(container),
+    components.operations?.isFrozen(container),
+  ])
+  return json({
+    ...containerInspectJson(components, container, { image, details, isPaused }),
+    ...(flag(request, 'size') &&
+      (await sizesJson(components, { ...container, image }, request.signal))),
+  })
+}
+
+/** Lists the containers on this node, newest first. By default, exited ones are included. */
+export function listContainers(
+  components: ApiComponents,
+  isSelected: (container: NodeContainer) => boolean = () => true,
+): Promise<readonly ListedContainer[]> {
+  const lookups = new Map<string, Promise<ImageDetails | undefined>>()
+  const lookUp = (reference: string): Promise<ImageDetails | undefined> => {
+    const lookup = lookups.get(reference) ?? inspectImage(components, reference)
+    lookups.set(reference, lookup)
+    return lookup
+  }
+  const newestFirst = components.containers
+    .list()
+    .filter(isSelected)
+    .toSorted((a, b) => b.task.meta.createdAt.localeCompare(a.task.meta.createdAt))
+  return Promise.all(
+    newestFirst.map(async (container) => {
+      const { Image: requested } = container.task.spec.ContainerSpec
+      const image = await lookUp(imageReference(container))
+      const hasMoved = image !== undefined && (await lookUp(requested))?.id !== image.id
+      const isPaused = (await components.operations?.isFrozen(container)) ?? false
+      return { ...container, image, imageName: hasMoved ? image.id : requested, isPaused }
+    }),
+  )
+}
+
+/** Builds list entries with sizes. Containers are measured one at a time, to spare the disk. */
+export async function withSizesJson(
+  components: ApiComponents,
+  containers: readonly ListedContainer[],
+  signal: AbortSignal,
+): Promise<readonly object[]> {
+  const entries: object[] = []
+  for (const container of containers) {
+    const sizes = await sizesJson(components, container, signal)
+    entries.push({ ...containerListJson(components, container), ...sizes })
+  }
+  return entries
+}
+
+async function sizesJson(
+  { inspector }: ApiComponents,
+  container: NodeContainer & Pick<ListedContainer, 'image'>,
+  signal: AbortSignal,
+): Promise<object> {
+  if (inspector === undefined) return {}
+  const { sizeBytes, includesImage } = await inspector.size(container, signal)
+  const imageBytes = includesImage ? 0 : (container.image?.sizeBytes ?? 0)
+  return { SizeRw: sizeBytes, SizeRootFs: sizeBytes + imageBytes }
+}
+
+function imageReference({ task, local }: NodeContainer): string {
+  return local?.imageId ?? task.spec.ContainerSpec.Image
 }
 
 async function inspectImage(
@@ -84,91 +122,4 @@ async function inspectImage(
       return undefined
     throw error
   }
-}
-
-function pausedListJson(body: ContainerJson): ContainerJson {
-  return { ...body, State: 'paused', Status: `${String(body['Status'])} (Paused)` }
-}
-
-function pausedInspectJson(body: object): object {
-  const state = 'State' in body ? body.State : {}
-  return { ...body, State: { ...Object(state), Status: 'paused', Paused: true } }
-}
-
-/** One entry of the container list. */
-interface ContainerJson {
-  /** The image reference as the service specifies it. */
-  readonly Image: string
-  readonly [field: string]: unknown
-}
-
-/** Lists the containers on this node. By default, exited ones are included. */
-export async function listContainers(
-  components: ApiComponents,
-  isSelected: (container: NodeContainer) => boolean = () => true,
-): Promise<readonly ContainerJson[]> {
-  const store = components.context()?.store
-  const nowMs = components.clock.wallMs()
-  const newestFirst = components.containers
-    .list()
-    .toSorted((a, b) => b.task.meta.createdAt.localeCompare(a.task.meta.createdAt))
-  const images = new Map<string, Promise<ImageDetails | undefined>>()
-  const toJson = async (container: NodeContainer): Promise<ContainerJson> => {
-    if (isStandalone(container)) return standaloneListJson(container, nowMs)
-    const { Image: reference } = container.task.spec.ContainerSpec
-    if (!images.has(reference)) images.set(reference, inspectImage(components, reference))
-    const Networks = networksOf(container.task, store)
-    const body = containerJson(container, await images.get(reference), nowMs)
-    return { ...body, NetworkSettings: { Networks } }
-  }
-  return await Promise.all(
-    newestFirst.filter(isSelected).map(async (container) => {
-      const isPaused = await components.operations?.isFrozen(container)
-      const body = await toJson(container)
-      return isPaused === true ? pausedListJson(body) : body
-    }),
-  )
-}
-
-function containerJson(
-  { id, name, task }: NodeContainer,
-  image: ImageDetails | undefined,
-  nowMs: number,
-): ContainerJson {
-  return {
-    Id: id,
-    Names: [`/${name}`],
-    Image: task.spec.ContainerSpec.Image,
-    ImageID: image?.id ?? '',
-    Command: commandOf(task, image).join(' '),
-    Created: Math.floor(Date.parse(task.meta.createdAt) / 1000) || 0,
-    Ports: isTerminal(task.status.state) ? [] : portsOf(task, image),
-    Labels: containerLabels(task),
-    State: containerState(task),
-    Status: formatStatus(task, nowMs),
-    HostConfig: { NetworkMode: 'default' },
-    Mounts: (task.spec.ContainerSpec.Mounts ?? []).map(mountJson),
-  }
-}
-
-/** Returns the networks of a task's container. An exited container is not on any network. */
-function networksOf(task: Task, store: StoreView | undefined): object {
-  return store === undefined || isTerminal(task.status.state) ? {} : containerNetworks(task, store)
-}
-
-/** Formats the status that clients print: `Up 3 minutes (healthy)`, `Exited (0) 5 seconds ago`. */
-function formatStatus(task: Task, nowMs: number): string {
-  const { container, message, timestamp } = task.status
-  const state = containerState(task)
-  const elapsed = elapsedText(nowMs - Date.parse(timestamp))
-  if (state === 'running') return `Up ${elapsed}${formatHealthSuffix(task)}`
-  const exitCode = container?.exitCode
-  return state !== 'exited' || exitCode === undefined
-    ? message
-    : `Exited (${exitCode}) ${elapsed} ago`
-}
-
-function formatHealthSuffix({ status: { health } }: Task): string {
-  if (health === undefined) return ''
-  return health === 'starting' ? ' (health: starting)' : ` (${health})`
 }

@@ -71,10 +71,21 @@ export function imageInspectJson(
     Size: image.sizeBytes,
     ...virtualSize(image, apiVersion),
     Config: configJson(image.config),
+    GraphDriver: graphDriverJson(image),
     RootFS: { Type: 'layers', Layers: image.layers.map(({ diffId }) => diffId) },
     Metadata: { LastTagTime: '0001-01-01T00:00:00Z' },
     ...(locations && { Copies: locations.map(locationJson) }),
   }
+}
+
+/** Returns the directories of the layers that are unpacked, topmost first. */
+export function layerDirectories(image: ImageDetails | undefined): readonly string[] {
+  return (image?.layers ?? []).flatMap(({ directory }) => directory ?? []).toReversed()
+}
+
+function graphDriverJson(image: ImageDetails): object {
+  const [UpperDir, ...lower] = layerDirectories(image)
+  return { Data: { LowerDir: lower.join(':') || undefined, UpperDir }, Name: 'overlay2' }
 }
 
 /** The zero values of Docker's container config, used for fields that an image does not set. */

@@ -53,7 +53,7 @@ export function membersJson(members: ReadonlyMap<string, NetworkMember>): object
 }
 
 /** Derives a Docker-style endpoint ID for a container on a network. */
-function deriveEndpointId(containerId: string, networkId: string): string {
+export function deriveEndpointId(containerId: string, networkId: string): string {
   return createHash('sha256').update(`${containerId} ${networkId}`).digest('hex')
 }
 

@@ -101,7 +101,7 @@ interface TaskNetwork {
  * Returns the task's networks and its addresses on them. The task has the same address on every
  * network unless the attachment has its own, plus an IPv6 address on dual-stack networks.
  */
-function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
+export function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
   const { address } = task
   if (address === undefined) return []
   const ipv6 = hasIpv6(store, task) ? ipv6WithPrefix(address, undefined, store) : []
@@ -168,22 +168,4 @@ function attachmentJson(taskNetwork: TaskNetwork, store: StoreView): object {
     IPAMOptions,
   }
   return { Network, Addresses: addresses }
-}
-
-/** Returns the networks of a task's container by name, as in `GET /containers/json`. */
-export function containerNetworks(task: Task, store: StoreView): Readonly<Record<string, object>> {
-  return Object.fromEntries(
-    taskNetworks(task, store).map(({ id, name, addresses }) => {
-      const [ipv4 = '', ipv4Bits = '0'] = addresses[0]?.split('/') ?? []
-      const [ipv6 = '', ipv6Bits = '0'] = addresses[1]?.split('/') ?? []
-      const endpoint = {
-        NetworkID: id,
-        IPAddress: ipv4,
-        IPPrefixLen: Number(ipv4Bits),
-        GlobalIPv6Address: ipv6,
-        GlobalIPv6PrefixLen: Number(ipv6Bits),
-      }
-      return [name, endpoint]
-    }),
-  )
 }

@@ -10,7 +10,8 @@ import type { Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { listContainers } from '../containers/container-routes.ts'
+import type { ListedContainer } from '../containers/container-list-json.ts'
+import { listContainers, withSizesJson } from '../containers/container-routes.ts'
 
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 
@@ -20,7 +21,7 @@ export function diskUsageRoutes(components: ApiComponents): readonly Route[] {
 
 async function diskUsage(
   components: ApiComponents,
-  { query, apiVersion }: ApiRequest,
+  { query, apiVersion, signal }: ApiRequest,
 ): Promise<Reply> {
   const requested = query.getAll('type')
   const unknown = requested.find((kind) => !KINDS.some((known) => known === kind))
@@ -29,11 +30,12 @@ async function diskUsage(
   }
   const includes = (kind: (typeof KINDS)[number]): boolean =>
     requested.length === 0 || requested.includes(kind)
+  const containers = await listContainers(components)
   return json({
     ...(includes('image')
-      ? await imagesUsage(components, apiVersion)
+      ? await imagesUsage(components, containers, apiVersion)
       : { LayersSize: 0, Images: null }),
-    Containers: includes('container') ? await listContainers(components) : null,
+    Containers: includes('container') ? await withSizesJson(components, containers, signal) : null,
     Volumes: includes('volume') ? await volumesUsage(components.volumes) : null,
     ...(includes('build-cache')
       ? await buildCacheUsage(components)
@@ -45,7 +47,11 @@ async function diskUsage(
  * Reports the disk usage of images. Each layer is stored and counted once, however many images
  * share it.
  */
-async function imagesUsage(components: ApiComponents, apiVersion: string): Promise<object> {
+async function imagesUsage(
+  components: ApiComponents,
+  containers: readonly ListedContainer[],
+  apiVersion: string,
+): Promise<object> {
   const images = await inspectAllImages(components)
   const sizes = new Map<string, number>()
   const imageCounts = new Map<string, number>()
@@ -55,7 +61,6 @@ async function imagesUsage(components: ApiComponents, apiVersion: string): Promi
       imageCounts.set(diffId, (imageCounts.get(diffId) ?? 0) + 1)
     }
   }
-  const containers = await listContainers(components)
   return {
     LayersSize: sum([...sizes.values()]),
     Images: images.map((image) => {
@@ -64,7 +69,7 @@ async function imagesUsage(components: ApiComponents, apiVersion: string): Promi
       return {
         ...imageJson({ ...image, sizeBytes }, apiVersion),
         SharedSize: sum(shared.map(sizeOf)),
-        Containers: containers.filter(({ Image }) => matchesImage(image, Image)).length,
+        Containers: containers.filter((container) => container.image?.id === image.id).length,
       }
     }),
   }
@@ -77,14 +82,6 @@ async function inspectAllImages({ images, imageCommands }: ApiComponents): Promi
     if (found !== undefined) details.push(found)
   }
   return details
-}
-
-/**
- * Reports whether a container's image reference refers to this image. Like a service, a container
- * may refer to it by name, digest or both.
- */
-function matchesImage({ id, digest, tags }: ImageDetails, reference: string): boolean {
-  return reference.endsWith(`@${digest}`) || reference === id || tags.includes(reference)
 }
 
 function sizeOf({ sizeBytes }: { readonly sizeBytes: number }): number {

@@ -7,6 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { LazyBuilder } from '../../builder/lazy-builder.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
+import { NodeContainerInspector } from '../../containers/container-inspector.ts'
 import { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
@@ -112,7 +113,7 @@ function buildContainerComponents(
   { engine, swarm }: NodeComponents,
 ): Pick<
   ApiComponents,
-  'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'volumeFiles'
+  'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'inspector' | 'volumeFiles'
 > {
   const { executor, images, volumes, pauses, standaloneContainers } = engine
   const containers = new AllContainers([
@@ -132,6 +133,14 @@ function buildContainerComponents(
       isManager: () => swarm.status().controlAvailable,
     }),
     operations,
+    inspector: new NodeContainerInspector(
+      {
+        executor,
+        taskContext: (task) => swarm.attachment?.agent.taskContext(task),
+        subnet: () => swarm.member?.store.get('nodes', swarm.member.nodeId)?.subnet,
+      },
+      options.dataDirectory,
+    ),
     volumeFiles: new NodeVolumeFiles({ volumes, containers, operations }, options.dataDirectory),
   }
 }

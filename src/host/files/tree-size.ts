@@ -1,9 +1,9 @@
-/** Measures a tree that running programs may be changing, through descriptors (`rooted-files.ts`). */
+/** Measures a tree that programs may be changing, through descriptors (`rooted-files.ts`). */
 import type { Stats } from 'node:fs'
 import { hasErrno } from '../../base/json-file.ts'
 import { Directory } from './rooted-files.ts'
 
-/** Files that are looked up at once. A small number leaves room in the thread pool for other work. */
+/** Files that are looked up at once. A small number leaves room in the thread pool. */
 const BATCH_FILES = 16
 
 /** Each level holds a descriptor open, so deeper directories are not counted. */
@@ -11,8 +11,8 @@ const DEPTH_MAX = 256
 
 /**
  * Returns the total length of the files below `root` in bytes, as Docker counts it: directories are
- * free, links are not followed, and a file with several names counts once. Files that vanish or that
- * this process may not read are left out.
+ * free, links are not followed, and a file with several names counts once. Files that vanish or
+ * that this process may not read are left out.
  */
 export async function treeSize(root: string, signal?: AbortSignal): Promise<number> {
   await using directory = await Directory.openRoot(root).catch(ignoreUnreachable)

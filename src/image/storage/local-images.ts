@@ -127,13 +127,18 @@ export class LocalImages {
     const image = summary && this.primaryImage(await this.tree(digest))
     if (summary === undefined || image === undefined) return undefined
     const { author, comment, config, history, rootfs } = image.config
+    const { layers } = this.#storage
     const sizes = this.#layerSizes(image)
     return {
       ...summary,
       author: author ?? '',
       comment: comment || history?.at(-1)?.comment || '',
       config: config ?? {},
-      layers: rootfs.diff_ids.map((diffId, index) => ({ diffId, sizeBytes: sizes[index] ?? 0 })),
+      layers: rootfs.diff_ids.map((diffId, index) => ({
+        diffId,
+        sizeBytes: sizes[index] ?? 0,
+        directory: layers.has(diffId) ? layers.filesDirectory(diffId) : undefined,
+      })),
       history: buildHistory(image.config, sizes),
     }
   }

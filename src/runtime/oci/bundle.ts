@@ -7,12 +7,17 @@ import { IMAGE_ANNOTATION } from './spec.ts'
 const bundleSchema = z.object({
   mounts: z.array(z.object({ destination: z.string() })),
   annotations: z.record(z.string(), z.string()),
+  linux: z.object({
+    namespaces: z.array(z.object({ type: z.string(), path: z.string().optional() })),
+  }),
 })
 
 interface Bundle {
   /** Digest of the image's manifest. Undefined if an older release created the container. */
   readonly imageDigest: string | undefined
   readonly mountPoints: readonly string[]
+  /** Path of the network namespace that the container joined, if it was prepared beforehand. */
+  readonly networkNamespace: string | undefined
 }
 
 /** Returns undefined if the container has exited, or runs as a plain process. */
@@ -20,5 +25,6 @@ export async function readBundle(directory: string): Promise<Bundle | undefined>
   const { data } = bundleSchema.safeParse(await readJsonFile(join(directory, 'config.json')))
   if (data === undefined) return undefined
   const mountPoints = data.mounts.map(({ destination }) => destination)
-  return { imageDigest: data.annotations[IMAGE_ANNOTATION], mountPoints }
+  const networkNamespace = data.linux.namespaces.find(({ type }) => type === 'network')?.path
+  return { imageDigest: data.annotations[IMAGE_ANNOTATION], mountPoints, networkNamespace }
 }

@@ -26,6 +26,7 @@ import type {
   TaskLimits,
   TaskNetworks,
   TaskPlan,
+  TaskSecurity,
   ProcessState,
 } from '../executor.ts'
 import { canReplaceMounts } from '../shared/replace-mount.ts'
@@ -55,7 +56,7 @@ import type { OciRuntime } from './runtime.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { containerLabels, relabel } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
-import { buildOciSpec } from './spec.ts'
+import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
 import type { SpecInputs } from './spec.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
 import { resolveUser } from '../shared/user.ts'
@@ -168,6 +169,15 @@ export class OciExecutor implements Executor {
     await updateContainerLimits(runtime, new TaskFiles(directory), limits)
   }
 
+  securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity {
+    const { confinement, host } = this.#components
+    return {
+      appArmorProfile: appArmorProfileOf(plan, confinement.appArmorProfile),
+      labels: this.#labels(plan),
+      ...restrictedPathsOf(plan, host),
+    }
+  }
+
   async inspect(directory: string): Promise<ProcessState> {
     const files = new TaskFiles(directory)
     const exit = await files.readExit()
@@ -271,7 +281,7 @@ export class OciExecutor implements Executor {
     }
   }
 
-  #labels({ task }: TaskPlan): SelinuxLabels | undefined {
+  #labels({ task }: Pick<TaskPlan, 'task'>): SelinuxLabels | undefined {
     const { labels } = this.#components.confinement
     const context = task.spec.ContainerSpec.Privileges?.SELinuxContext
     return labels === undefined ? undefined : containerLabels(task.id, labels, context)

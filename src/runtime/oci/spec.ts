@@ -153,12 +153,27 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
     // Do not inherit the daemon's negative OOM score adjustment, which is meant to protect only the
     // daemon.
     oomScoreAdj: oomScoreAdj ?? Math.max(0, inputs.host.oomScoreAdj),
-    apparmorProfile:
-      isDisabled(privileges?.AppArmor) || plan.local?.isPrivileged === true
-        ? undefined
-        : inputs.appArmorProfile,
+    apparmorProfile: appArmorProfileOf(plan, inputs.appArmorProfile),
     selinuxLabel: inputs.labels?.process,
   }
+}
+
+/** Returns the host's profile, unless the container is exempt from it. */
+export function appArmorProfileOf(
+  { task, local }: Pick<TaskPlan, 'task' | 'local'>,
+  profile: string | undefined,
+): string | undefined {
+  const isExempt =
+    isDisabled(task.spec.ContainerSpec.Privileges?.AppArmor) || local?.isPrivileged === true
+  return isExempt ? undefined : profile
+}
+
+export function restrictedPathsOf(
+  { local }: Pick<TaskPlan, 'local'>,
+  host: HostLimits,
+): ReturnType<typeof restrictedPaths> {
+  const masked = [...MASKED_PATHS, ...host.thermalPaths]
+  return restrictedPaths(local, { masked, readonly: READONLY_PATHS })
 }
 
 /** Whether the service disables a security module. */
@@ -177,8 +192,7 @@ function networkNamespace({ plan, networkNamespace: path }: SpecInputs): object[
 
 function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): object {
   const { plan, cgroups, devices, host } = inputs
-  const { task, local } = plan
-  const masked = [...MASKED_PATHS, ...host.thermalPaths]
+  const { task } = plan
   return {
     namespaces: [
       ...(['pid', 'ipc', 'uts'] as const).flatMap((type) =>
@@ -191,7 +205,7 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
     devices: devices.nodes,
     resources: resourcesSection(inputs),
     cgroupsPath: inputs.cgroupsPath,
-    ...restrictedPaths(local, { masked, readonly: READONLY_PATHS }),
+    ...restrictedPathsOf(plan, host),
     seccomp: seccompSection(inputs, capabilities),
     mountLabel: inputs.labels?.files,
     sysctl: { ...networkSysctls(inputs), ...task.spec.ContainerSpec.Sysctls },

@@ -1,0 +1,184 @@
+/** Builds a container's `HostConfig`, the settings that depend on the host. */
+import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
+import { logDriverOf } from '../../store/specs/log-driver.ts'
+import type { ContainerSpec } from '../../store/specs/spec.ts'
+import { isOnHostNetwork } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { NodeContainer } from './container-ports.ts'
+import type { ContainerDetails } from './inspector-ports.ts'
+import { groupBindings } from './port-json.ts'
+
+/** Default size of a container's /dev/shm. */
+const SHM_BYTES_DEFAULT = 64 * 1024 * 1024
+
+/** The values of the fields that a request omits. */
+const DEFAULTS = {
+  Binds: null,
+  ContainerIDFile: '',
+  VolumeDriver: '',
+  VolumesFrom: null,
+  CapAdd: null,
+  CapDrop: null,
+  Dns: [],
+  DnsOptions: [],
+  DnsSearch: [],
+  ExtraHosts: null,
+  GroupAdd: null,
+  Links: null,
+  OomScoreAdj: 0,
+  PidMode: '',
+  Privileged: false,
+  PublishAllPorts: false,
+  ReadonlyRootfs: false,
+  SecurityOpt: null,
+  UTSMode: '',
+  UsernsMode: '',
+  Cgroup: '',
+  Isolation: '',
+  CpuShares: 0,
+  Memory: 0,
+  NanoCpus: 0,
+  CgroupParent: '',
+  BlkioWeight: 0,
+  CpuPeriod: 0,
+  CpuQuota: 0,
+  CpusetCpus: '',
+  CpusetMems: '',
+  Devices: [],
+  DeviceCgroupRules: null,
+  DeviceRequests: null,
+  MemoryReservation: 0,
+  MemorySwap: 0,
+  Ulimits: [],
+  AutoRemove: false,
+  ConsoleSize: [0, 0],
+  BlkioWeightDevice: null,
+  BlkioDeviceReadBps: null,
+  BlkioDeviceWriteBps: null,
+  BlkioDeviceReadIOps: null,
+  BlkioDeviceWriteIOps: null,
+  CpuRealtimePeriod: 0,
+  CpuRealtimeRuntime: 0,
+  OomKillDisable: false,
+  CpuCount: 0,
+  CpuPercent: 0,
+  IOMaximumIOps: 0,
+  IOMaximumBandwidth: 0,
+}
+
+type HostConfig = Readonly<Record<string, unknown>>
+
+/** Returns the host config as it was requested, with defaults for the omitted fields. */
+export function hostConfigJson(container: NodeContainer, details: ContainerDetails): object {
+  const { task, local } = container
+  const host = local === undefined ? taskHostConfig(task, details) : standaloneHostConfig(local)
+  const { maskedPaths = [], readonlyPaths = [] } = details.security ?? {}
+  return {
+    ...DEFAULTS,
+    ...host,
+    PidsLimit: host['PidsLimit'] || null,
+    MemorySwappiness: host['MemorySwappiness'] === -1 ? null : (host['MemorySwappiness'] ?? null),
+    IpcMode: host['IpcMode'] || 'private',
+    CgroupnsMode: host['CgroupnsMode'] || 'private',
+    Runtime: host['Runtime'] || 'runc',
+    ShmSize: host['ShmSize'] || SHM_BYTES_DEFAULT,
+    NetworkMode: networkMode(container),
+    LogConfig: logConfig(task),
+    MaskedPaths: nullIfEmpty(maskedPaths),
+    ReadonlyPaths: nullIfEmpty(readonlyPaths),
+  }
+}
+
+export function networkMode({ task, local }: NodeContainer): unknown {
+  if (local === undefined) return isOnHostNetwork(task) ? 'host' : 'default'
+  return local.asked.hostConfig['NetworkMode'] || 'default'
+}
+
+function logConfig(task: Task): object {
+  const driver = logDriverOf(task)
+  return { Type: driver?.Name || 'json-file', Config: driver?.Options ?? {} }
+}
+
+function standaloneHostConfig({ asked, restart, network }: StandaloneContainerState): HostConfig {
+  const ports = network.type === 'networks' ? network.ports : []
+  return {
+    ...asked.hostConfig,
+    PortBindings: groupBindings(ports, ({ hostPort, hostPortLast: last }) => {
+      if (hostPort === 0) return ''
+      return last === undefined ? String(hostPort) : `${hostPort}-${last}`
+    }),
+    RestartPolicy: { Name: restart.name, MaximumRetryCount: restart.attemptsMax },
+  }
+}
+
+/** Expresses a task's spec as the options that `docker run` would need for the same container. */
+function taskHostConfig(task: Task, { settings }: ContainerDetails): HostConfig {
+  const { ContainerSpec: container, Resources: resources = {} } = task.spec
+  const { MemoryBytes = 0, NanoCPUs = 0, Pids } = resources.Limits ?? {}
+  const { Nameservers = null, Options = null, Search = null } = container.DNSConfig ?? {}
+  const mounts = settings?.mounts ?? container.Mounts ?? []
+  const published = task.ports
+    .filter(({ publishMode }) => publishMode === 'host')
+    .map(({ targetPort: containerPort, publishedPort: hostPort, protocol }) => {
+      return { containerPort, hostPort, protocol, hostAddress: '' }
+    })
+  return {
+    PortBindings: groupBindings(published, ({ hostPort }) => String(hostPort)),
+    // The service restarts its tasks, not the engine.
+    RestartPolicy: { Name: '', MaximumRetryCount: 0 },
+    Isolation: container.Isolation || 'default',
+    Dns: Nameservers,
+    DnsOptions: Options,
+    DnsSearch: Search,
+    ExtraHosts: nullIfEmpty((container.Hosts ?? []).flatMap(toExtraHosts)),
+    Memory: MemoryBytes,
+    NanoCpus: NanoCPUs,
+    PidsLimit: Pids,
+    Devices: null,
+    Mounts: mounts.length === 0 ? undefined : mounts,
+    ...processSettings(container),
+  }
+}
+
+function processSettings(container: ContainerSpec): HostConfig {
+  return {
+    CapAdd: container.CapabilityAdd ?? null,
+    CapDrop: container.CapabilityDrop ?? null,
+    GroupAdd: container.Groups ?? null,
+    OomScoreAdj: container.OomScoreAdj ?? 0,
+    ReadonlyRootfs: container.ReadOnly === true,
+    SecurityOpt: nullIfEmpty(securityOptions(container.Privileges)),
+    Ulimits: container.Ulimits ?? [],
+    Sysctls: container.Sysctls,
+    Init: container.Init,
+  }
+}
+
+/** Converts a line of /etc/hosts to one `NAME:ADDRESS` entry per name. */
+function toExtraHosts(line: string): readonly string[] {
+  const [address, ...names] = line.trim().split(/\s+/)
+  return names.map((name) => `${name}:${address}`)
+}
+
+function securityOptions(privileges: ContainerSpec['Privileges'] = {}): readonly string[] {
+  const { SELinuxContext: context = {}, Seccomp: seccomp = {}, AppArmor: appArmor } = privileges
+  const { Disable: isDisabled, ...parts } = context
+  const labels = Object.entries(parts).filter(([, value]) => value !== '')
+  const seccompValues: Readonly<Record<string, string>> = {
+    unconfined: 'unconfined',
+    custom: Buffer.from(seccomp.Profile ?? '', 'base64').toString(),
+  }
+  const seccompValue = seccompValues[seccomp.Mode ?? '']
+  return [
+    isDisabled === true && 'label=disable',
+    ...labels.map(([part, value]) => `label=${part.toLowerCase()}:${value}`),
+    seccompValue !== undefined && `seccomp=${seccompValue}`,
+    appArmor?.Mode === 'disabled' && 'apparmor=unconfined',
+    privileges.NoNewPrivileges === true && 'no-new-privileges=true',
+  ].filter((option) => option !== false)
+}
+
+/** Go encodes a list that was never filled as null. */
+function nullIfEmpty(list: readonly string[]): readonly string[] | null {
+  return list.length === 0 ? null : list
+}

@@ -1,0 +1,76 @@
+/** The details and sizes of containers. Implemented by `containers/container-inspector.ts`. */
+import type { MountSpec } from '../../store/specs/spec.ts'
+import type { NodeContainer } from './container-ports.ts'
+
+/** Paths on the host. A path is undefined while its file does not exist. */
+interface ContainerPaths {
+  readonly hosts?: string | undefined
+  readonly hostname?: string | undefined
+  readonly resolvConf?: string | undefined
+  readonly log?: string | undefined
+}
+
+/** How a container's root is stored: as an overlay of the image's layers, or as a full copy. */
+type ContainerStorage =
+  | {
+      readonly type: 'overlay'
+      /** Undefined while the container has no files of its own. */
+      readonly directories?: Readonly<Record<'merged' | 'upper' | 'work', string>>
+    }
+  | { readonly type: 'copy' }
+
+interface HealthResult {
+  readonly startedAt: string
+  readonly endedAt: string
+  /** Undefined if the check was killed or could not be run. */
+  readonly exitCode?: number | undefined
+  readonly output: string
+}
+
+/** The facts about a container that only its node knows. */
+export interface ContainerDetails {
+  /** The settings of a task's container, decrypted and with their templates expanded. */
+  readonly settings?:
+    | {
+        readonly hostname: string
+        readonly env: readonly string[]
+        readonly mounts: readonly MountSpec[]
+      }
+    | undefined
+  readonly startedAt?: string | undefined
+  readonly isOutOfMemory?: boolean | undefined
+  /** The latest results of the health check, oldest first. */
+  readonly health?:
+    | { readonly failingStreak: number; readonly results: readonly HealthResult[] }
+    | undefined
+  readonly paths?: ContainerPaths
+  readonly storage?: ContainerStorage
+  readonly security?:
+    | {
+        readonly appArmorProfile?: string | undefined
+        readonly labels?:
+          | { readonly process?: string | undefined; readonly files: string }
+          | undefined
+        readonly maskedPaths: readonly string[]
+        readonly readonlyPaths: readonly string[]
+      }
+    | undefined
+  /** Path of the network namespace of a running container. */
+  readonly networkNamespace?: string | undefined
+}
+
+export interface ContainerInspector {
+  details(container: NodeContainer): Promise<ContainerDetails>
+  /** Returns the container's mounts with their templates expanded. */
+  mounts(container: NodeContainer): readonly MountSpec[]
+  /** Returns the MAC address of a task's interface on the swarm's networks, if it has one. */
+  macAddress(task: NodeContainer['task']): string | undefined
+  /**
+   * Measures the files that the container has written. If its root is a copy of the image, that is
+   * all of its files, and `includesImage` is true.
+   */
+  size(
+    container: NodeContainer,
+    signal: AbortSignal,
+  ): Promise<{ readonly sizeBytes: number; readonly includesImage: boolean }>
+}

@@ -1,0 +1,161 @@
+/** Builds a container's `NetworkSettings`: its network namespace, ports and endpoints. */
+import { createHash } from 'node:crypto'
+import type { Endpoint, EndpointRequest } from '../../network/local/local-network.ts'
+import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
+import { isOnHostNetwork, isTerminal } from '../../store/tables/tasks.ts'
+import { deriveEndpointId } from '../networks/local-network-json.ts'
+import type { ApiComponents } from '../ports.ts'
+import { taskNetworks } from '../services/task-json.ts'
+import type { NodeContainer } from './container-ports.ts'
+import { portMap } from './port-json.ts'
+import type { PortJson } from './port-json.ts'
+
+/** An endpoint that is not connected. */
+const EMPTY_ENDPOINT = {
+  IPAMConfig: null as object | null,
+  Links: null as readonly string[] | null,
+  Aliases: null as readonly string[] | null,
+  MacAddress: '',
+  DriverOpts: null,
+  GwPriority: 0,
+  NetworkID: '',
+  EndpointID: '',
+  Gateway: '',
+  IPAddress: '',
+  IPPrefixLen: 0,
+  IPv6Gateway: '',
+  GlobalIPv6Address: '',
+  GlobalIPv6PrefixLen: 0,
+  DNSNames: null as readonly string[] | null,
+}
+
+type EndpointJson = typeof EMPTY_ENDPOINT
+type Endpoints = Readonly<Record<string, EndpointJson>>
+
+export function networkSettingsJson(
+  components: ApiComponents,
+  container: NodeContainer,
+  {
+    ports,
+    namespace,
+  }: { readonly ports: readonly PortJson[]; readonly namespace: string | undefined },
+): object {
+  const networks = networksJson(components, container)
+  // Docker fills in these older fields only for the default bridge network. Scripts read them
+  // regardless, so they describe the first network of a standalone container.
+  const [first = EMPTY_ENDPOINT] = container.local === undefined ? [] : Object.values(networks)
+  const { EndpointID, Gateway, IPAddress, IPPrefixLen, MacAddress } = first
+  const { IPv6Gateway, GlobalIPv6Address, GlobalIPv6PrefixLen } = first
+  return {
+    Bridge: '',
+    SandboxID: namespace === undefined ? '' : sandboxId(container),
+    SandboxKey: namespace ?? '',
+    Ports: portMap(ports),
+    HairpinMode: false,
+    LinkLocalIPv6Address: '',
+    LinkLocalIPv6PrefixLen: 0,
+    SecondaryIPAddresses: null,
+    SecondaryIPv6Addresses: null,
+    EndpointID,
+    Gateway,
+    GlobalIPv6Address,
+    GlobalIPv6PrefixLen,
+    IPAddress,
+    IPPrefixLen,
+    IPv6Gateway,
+    MacAddress,
+    Networks: networks,
+  }
+}
+
+/** Each run of a container has a new network namespace, and so a new ID. */
+function sandboxId({ id, task }: NodeContainer): string {
+  return createHash('sha256').update(`${id} ${task.status.container?.pid}`).digest('hex')
+}
+
+/** Returns the networks that the container is on, or will join when it starts, keyed by name. */
+export function networksJson(components: ApiComponents, container: NodeContainer): Endpoints {
+  const { local } = container
+  return local === undefined
+    ? taskEndpoints(components, container)
+    : standaloneEndpoints(container, local)
+}
+
+function standaloneEndpoints(container: NodeContainer, local: StandaloneContainerState): Endpoints {
+  const { network, attachment, networkNames, status } = local
+  if (network.type === 'container') return {}
+  if (network.type !== 'networks') {
+    return predefinedEndpoint(container, network.type, status === 'running')
+  }
+  return Object.fromEntries(
+    network.endpoints.map((requested) => {
+      const name = networkNames[requested.network] ?? requested.network
+      const found = attachment?.endpoints.find((endpoint) => endpoint.network === requested.network)
+      const json = {
+        ...EMPTY_ENDPOINT,
+        ...requestedFields(requested),
+        ...(found && connectedFields(container, found)),
+        // Containers on the default network cannot look each other up.
+        DNSNames: name === 'bridge' ? null : dnsNames(container, requested.aliases),
+      }
+      return [name, json]
+    }),
+  )
+}
+
+function requestedFields({ network, address, aliases }: EndpointRequest): Partial<EndpointJson> {
+  return {
+    NetworkID: network,
+    IPAMConfig: address === undefined ? null : { IPv4Address: address },
+    Aliases: aliases === undefined || aliases.length === 0 ? null : aliases,
+  }
+}
+
+function connectedFields({ id }: NodeContainer, endpoint: Endpoint): Partial<EndpointJson> {
+  return {
+    EndpointID: deriveEndpointId(id, endpoint.network),
+    Gateway: endpoint.gateway,
+    IPAddress: endpoint.address,
+    IPPrefixLen: endpoint.prefixLength,
+    MacAddress: endpoint.mac,
+  }
+}
+
+/** The networks `host` and `none` have their names as IDs. */
+function predefinedEndpoint({ id }: NodeContainer, name: string, isRunning: boolean): Endpoints {
+  const EndpointID = isRunning ? deriveEndpointId(id, name) : ''
+  return { [name]: { ...EMPTY_ENDPOINT, NetworkID: name, EndpointID } }
+}
+
+/** An exited task is not on any network. */
+export function taskEndpoints(components: ApiComponents, container: NodeContainer): Endpoints {
+  const { task } = container
+  const store = components.context()?.store
+  if (store === undefined || isTerminal(task.status.state)) return {}
+  if (isOnHostNetwork(task)) return predefinedEndpoint(container, 'host', true)
+  const mac = components.inspector?.macAddress(task) ?? ''
+  return Object.fromEntries(
+    taskNetworks(task, store).map(({ id, name, addresses }) => {
+      const [ipv4 = '', ipv4Bits = '0'] = addresses[0]?.split('/') ?? []
+      const [ipv6 = '', ipv6Bits = '0'] = addresses[1]?.split('/') ?? []
+      const endpoint = {
+        ...EMPTY_ENDPOINT,
+        IPAMConfig: { IPv4Address: ipv4 },
+        NetworkID: id,
+        EndpointID: deriveEndpointId(container.id, id),
+        // On a macvlan or ipvlan network, the kernel chooses the address of a separate interface.
+        MacAddress: ipv4 === task.address ? mac : '',
+        IPAddress: ipv4,
+        IPPrefixLen: Number(ipv4Bits),
+        GlobalIPv6Address: ipv6,
+        GlobalIPv6PrefixLen: Number(ipv6Bits),
+        DNSNames: dnsNames(container),
+      }
+      return [name, endpoint]
+    }),
+  )
+}
+
+function dnsNames({ id, name }: NodeContainer, aliases: readonly string[] = []): string[] {
+  return [...new Set([name, ...aliases, id.slice(0, 12)])]
+}
