@@ -9,6 +9,7 @@
 import { systemClock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
+import { EventLog } from '../base/event-log.ts'
 import type { DaemonOptions } from './options.ts'
 import { openLog } from './system/open-log.ts'
 import { reportReady } from './system/report-ready.ts'
@@ -55,7 +56,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
  */
 async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisposableStack> {
   await using started = new AsyncDisposableStack()
-  const base = { clock: systemClock, random: systemRandom, log }
+  const base = { clock: systemClock, random: systemRandom, log, events: new EventLog(systemClock) }
   const startup = { options, base, started, refs: new ForwardRefs() }
 
   // The data directory lock, the kernel's network features and the keeper.

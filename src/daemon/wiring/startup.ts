@@ -1,6 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import type { EventLog } from '../../base/event-log.ts'
 import type { DaemonOptions } from '../options.ts'
 import type { ForwardRefs } from './forward-refs.ts'
 
@@ -8,7 +9,7 @@ import type { ForwardRefs } from './forward-refs.ts'
 export interface Startup {
   readonly options: DaemonOptions
   /** The dependencies that nearly every component takes. */
-  readonly base: { readonly clock: Clock; readonly random: Random; readonly log: Logger }
+  readonly base: { readonly clock: Clock; readonly random: Random; readonly log: Logger; readonly events: EventLog }
   /**
    * Each step registers the resources that it starts here. They are disposed of in reverse order at
    * shutdown.
