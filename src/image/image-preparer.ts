@@ -16,6 +16,7 @@ import type { LookupOptions, ReadyImage } from './ports.ts'
 import { ServiceImages, isMissing } from './registry/service-images.ts'
 import type { ServiceFetch, ServiceImageComponents } from './registry/service-images.ts'
 import { SingleFlight } from './single-flight.ts'
+import type { ImageEvents } from './image-events.ts'
 import type { ImageStorage, LocalImages } from './storage/local-images.ts'
 import type { TagTarget } from './storage/tag-table.ts'
 
@@ -23,6 +24,7 @@ interface PreparerComponents extends ServiceImageComponents {
   readonly parts: ImageStorage
   readonly local: LocalImages
   readonly lock: CollectionLock
+  readonly events: ImageEvents
   readonly retention: Retention
   readonly collector: ImageCollector
   readonly fetches: ActiveFetches | undefined
@@ -110,6 +112,7 @@ export class ImagePreparer {
     await this.#unpack(reference, image, options)
     if (wasFetched) {
       await this.#registerFetched(reference, target)
+      await this.#components.events.emitTransfer('pull', reference, digest)
       await this.#components.collector.unfinished.end(digest)
       await this.#components.collector.dropRedundantBlobs()
     }

@@ -19,6 +19,7 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
+import type { EventSink } from '../base/event-log.ts'
 import { CollectionLock } from './gc/collection-lock.ts'
 import { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
@@ -53,6 +54,7 @@ import { Retention } from './gc/retention.ts'
 import type { RequiredReferences } from './gc/retention.ts'
 import { NO_PULL_RULES, NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
 import type { ImageAccess, SwarmNames, SwarmPullRules } from './swarm-ports.ts'
+import { ImageEvents } from './image-events.ts'
 import { TagTable } from './storage/tag-table.ts'
 import type { Tag } from './storage/tag-table.ts'
 import { DEFAULT_UNPACK_LIMITS } from './unpack/layer-unpacker.ts'
@@ -67,6 +69,8 @@ export interface ImageComponents {
   readonly log: Logger
   readonly random: Random
   readonly peers?: ImagePeers | undefined
+  /** If omitted, no events are emitted. */
+  readonly events?: EventSink | undefined
   /**
    * Returns the references of the images that must be kept. If omitted, the required images are
    * unknown, so no image is deleted for being unused.
@@ -107,6 +111,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly #storage: ImageStorage
   readonly #local: LocalImages
   readonly #names: SwarmNames
+  readonly #events: ImageEvents
   readonly #lookup: NameLookup
   readonly #registries: Registries | undefined
   readonly #preparer: ImagePreparer
@@ -129,13 +134,15 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const local = new LocalImages(log, parts)
     this.#local = local
     this.#names = names
+    this.#events = new ImageEvents(components.events, local)
     const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
     this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
     const { fetch = lazyTransport(clock), pullRules: rules = NO_PULL_RULES } = components
     this.#registries = registries && new Registries({ ...parts, clock, log, fetch }, registries)
     const wanted = requiredWithDigests(components.wanted, this.#lookup)
-    this.#retention = new Retention({ clock, log, tags: parts.tags, local, wanted, directory })
-    const common = { clock, log, parts, local, lock: this.#lock, retention: this.#retention }
+    const base = { clock, log, events: this.#events, local, peers, random: components.random }
+    this.#retention = new Retention({ ...base, tags: parts.tags, wanted, directory })
+    const common = { ...base, parts, lock: this.#lock, retention: this.#retention }
     this.#collector = new ImageCollector({
       ...common,
       access,
@@ -147,8 +154,6 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.fetches = transfer?.fetches
     this.#preparer = new ImagePreparer({
       ...common,
-      random: components.random,
-      peers,
       fetcher: transfer?.fetcher,
       fetches: this.fetches,
       lookup: this.#lookup,
@@ -161,7 +166,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       names,
       lookup: this.#lookup,
       naming: () => this.#namingOptions(),
-      publish: (named, requester) => publishNames(names, named, requester),
+      publish: (...args) => this.#publishTags(...args),
       costs: transfer && ((...args) => transfer.estimateCosts(...args)),
       collect: () => this.#collector.collect(),
     }
@@ -261,10 +266,11 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const settings = this.#namingOptions()
     const signal = this.#withCloseSignal(options.signal)
     try {
-      const { lines, named } = await this.#lock.shared(() =>
+      const { lines, named, digests } = await this.#lock.shared(() =>
         loadArchive(this.#storage, this.#local, tar, { signal, ...settings }),
       )
       this.#log.info({ lines }, 'images loaded')
+      for (const digest of digests) await this.#events.emit('load', digest)
       await this.#collector.dropRedundantBlobs()
       yield* await publishNames(this.#names, named, options.requester)
       yield* lines
@@ -292,6 +298,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       ),
     )
     this.#log.info({ image: reference, digest: found.manifest.digest }, 'image pulled')
+    await this.#events.emitTransfer('pull', reference, found.manifest.digest)
     await this.#collector.dropRedundantBlobs()
     return await publishNames(this.#names, named, options.requester)
   }
@@ -306,6 +313,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const settings = { ...options, repository, signal: this.#withCloseSignal(options.signal) }
     const parts = { clock: this.#clock, parts: this.#storage, local: this.#local }
     await this.#lock.shared(() => pushImage(parts, reference, settings))
+    await this.#events.emitTransfer('push', reference)
   }
 
   async remove(...args: Parameters<Images['remove']>): ReturnType<Images['remove']> {
@@ -354,6 +362,15 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       })
       return { setTags: new Map(tags) }
     })
+  }
+
+  /** A load or a pull publishes its names too, but Docker reports no `tag` event for them. */
+  async #publishTags(
+    named: ReadonlyMap<string, Digest>,
+    requester: Requester | undefined,
+  ): Promise<readonly string[]> {
+    await this.#events.emitTags(named)
+    return await publishNames(this.#names, named, requester)
   }
 
   /** Returns the callbacks that are needed to assign names to images. */

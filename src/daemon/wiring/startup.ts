@@ -9,7 +9,12 @@ import type { ForwardRefs } from './forward-refs.ts'
 export interface Startup {
   readonly options: DaemonOptions
   /** The dependencies that nearly every component takes. */
-  readonly base: { readonly clock: Clock; readonly random: Random; readonly log: Logger; readonly events: EventLog }
+  readonly base: {
+    readonly clock: Clock
+    readonly random: Random
+    readonly log: Logger
+    readonly events: EventLog
+  }
   /**
    * Each step registers the resources that it starts here. They are disposed of in reverse order at
    * shutdown.

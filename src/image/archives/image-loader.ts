@@ -35,6 +35,8 @@ interface LoadResult {
   readonly lines: readonly string[]
   /** Image digests by canonical name. */
   readonly named: ReadonlyMap<string, Digest>
+  /** The digests of all images, named or not. */
+  readonly digests: ReadonlySet<Digest>
 }
 
 export interface LoadOptions {
@@ -194,7 +196,7 @@ export async function nameImages(
     ),
   }))
   for (const image of images) lines.push(...loadedMessages(local, image))
-  return { lines, named: names }
+  return { lines, named: names, digests: new Set(images.map(({ tree }) => tree.digest)) }
 }
 
 /**

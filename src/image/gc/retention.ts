@@ -14,6 +14,7 @@ import type { Digest } from '../oci/digest.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
+import type { ImageEvents } from '../image-events.ts'
 
 /**
  * How long an unused image is kept. One hour lets a service that is removed and recreated still
@@ -30,6 +31,7 @@ export type RequiredReferences = () => Promise<ReadonlySet<string> | undefined>
 interface RetentionComponents {
   readonly clock: Clock
   readonly log: Logger
+  readonly events: ImageEvents
   readonly tags: TagTable
   readonly local: LocalImages
   readonly wanted: RequiredReferences
@@ -94,7 +96,7 @@ export class Retention {
    * @param isDiskFull true if a write has failed; otherwise the free space is checked
    */
   async evict({ isDiskFull }: { readonly isDiskFull: boolean }): Promise<void> {
-    const { log, tags } = this.#components
+    const { log, events, tags } = this.#components
     const hasRoom = !isDiskFull && (await this.hasFreeSpace())
     const used = (await this.requiredImages()) ?? tags.images()
     for (const digest of used) this.onUse(digest)
@@ -106,7 +108,9 @@ export class Retention {
     const expired = [...tags.images()].filter((digest) => !isKept(digest))
     if (expired.length === 0) return
     const names = expired.flatMap((digest) => tags.namesOf(digest))
+    const removed = new Map(expired.map((digest) => [digest, tags.namesOf(digest)]))
     await tags.write(() => ({ removeImages: expired, removeTags: names }))
+    await events.emitRemovals(removed)
     log.info({ images: expired, names, hasRoom }, 'unused images removed')
   }
 
