@@ -18,8 +18,10 @@ import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import { Claims } from './claims.ts'
 import { containerScopeId, containerNames, indexNetworkScopes } from './container-names.ts'
-import { mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
+import { hasStarted, mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
 import type { NameEntry, ServiceNames, NameContext } from './service-names.ts'
+
+const STACK_LABEL = 'com.docker.stack.namespace'
 
 /** The inputs that names are derived from. */
 export interface NamesSources {
@@ -42,8 +44,8 @@ export interface NamedAddresses extends NameEntry {
 export interface Caller {
   readonly taskId: string
   /**
-   * Networks in the order of the service's spec, followed by their container scopes (see
-   * `container-names.ts`).
+   * Networks in lookup order: those of the caller's stack, the others, and then their container
+   * scopes (see `container-names.ts`).
    */
   readonly networkIds: readonly string[]
   /** Whether the caller's queries may be forwarded to upstream servers. */
@@ -149,6 +151,10 @@ export class Names {
     return undefined
   }
 
+  networkNames(caller: Caller): readonly string[] {
+    return caller.networkIds.flatMap((id) => this.#networks.get(id)?.spec.Name ?? [])
+  }
+
   #lookupOn(networkId: string, name: string): NamedAddresses | undefined {
     const found = mergeEntries(this.#forward.get(nameKey(networkId, name)))
     if (found === undefined) return undefined
@@ -184,7 +190,10 @@ export class Names {
         this.#ownTasks.markStale()
         return
       case 'nodes':
-        if (change.before?.status.state !== change.after?.status.state)
+        if (
+          change.before?.status.state !== change.after?.status.state ||
+          change.before?.description.hostname !== change.after?.description.hostname
+        )
           this.#invalidateTasksOn(change.id)
         return
       case 'networks':
@@ -240,9 +249,11 @@ export class Names {
     if (changed === undefined) return
     for (const { serviceId } of changed) this.#stale.add(serviceId)
     const callers = new Map<string, Caller>()
-    for (const task of this.#ownTasks.all.filter(canQuery)) {
+    for (const task of this.#ownTasks.all.filter(hasStarted)) {
       const { Nameservers: servers = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
-      if (task.address !== undefined) callers.set(task.address, this.#buildCaller(task, servers))
+      const stack = this.#sources.store.get('services', task.serviceId)?.spec.Labels?.[STACK_LABEL]
+      if (task.address !== undefined)
+        callers.set(task.address, this.#buildCaller(task, servers, stack))
     }
     for (const attachment of this.#sources.store.find(
       'attachments',
@@ -259,8 +270,15 @@ export class Names {
    * Builds the caller for a task or attachment. A caller that is only on internal networks may use
    * only the name servers on those networks.
    */
-  #buildCaller(task: Pick<Task, 'id' | 'networks'>, configured: readonly string[]): Caller {
-    const networkIds = (task.networks ?? []).map((attachment) => attachment.networkId)
+  #buildCaller(
+    task: Pick<Task, 'id' | 'networks'>,
+    configured: readonly string[],
+    stack?: string,
+  ): Caller {
+    const attached = (task.networks ?? []).map((attachment) => attachment.networkId)
+    const isOwn = (id: string): boolean =>
+      stack !== undefined && this.#networks.get(id)?.spec.Labels?.[STACK_LABEL] === stack
+    const networkIds = [...attached.filter(isOwn), ...attached.filter((id) => !isOwn(id))]
     const networks = networkIds.flatMap((id) => this.#networks.get(id) ?? [])
     const isUnrestricted = networks.length < networkIds.length || networks.length === 0
     const canReachOutside = isUnrestricted || networks.some(({ spec }) => spec.Internal !== true)
@@ -305,9 +323,4 @@ export class Names {
 function isInAnySubnet(networks: readonly Network[], address: string): boolean {
   const number = parseIpv4(address)
   return networks.some(({ subnet }) => subnet !== undefined && isInRange(number, ipv4Range(subnet)))
-}
-
-/** A task with an address may send queries from the moment it starts. */
-function canQuery({ status }: Task): boolean {
-  return status.state === 'starting' || status.state === 'running'
 }

@@ -2,10 +2,13 @@
  * Pure functions for the DNS names that one service adds to its networks.
  *
  * On each of its networks, the service's name and aliases resolve to its virtual address, or to its
- * tasks' addresses if it has none. `tasks.<service>` always resolves to the tasks' addresses. Each
- * task also resolves by its Docker name and its hostname. Source: Docker's service discovery
- * documentation and the behaviour of libnetwork's resolver.
+ * tasks' addresses if it has none. With the prefix `tasks.` they resolve to the healthy tasks, and
+ * with `peers.` to all started tasks. Each started task also resolves by its Docker name, its ID
+ * and its hostname. Source: Docker's service discovery documentation and the behaviour of
+ * libnetwork's resolver.
  */
+import { isSwarmError } from '../../base/errors.ts'
+import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -55,26 +58,34 @@ export function mergeEntries(entries: readonly NameEntry[]): NameEntry | undefin
 
 export function buildServiceNames(context: NameContext, service: Service): ServiceNames {
   const builder = new ServiceNamesBuilder()
-  const running = runningTasks(context, service)
+  const started = startedTasks(context, service)
+  const hostnames = new Map(started.map((task) => [task, hostnameOf(context, service, task)]))
   for (const { networkId, aliases } of service.endpoint?.networks ?? []) {
     const spansNodes = context.store.get('networks', networkId)?.spec.Driver !== 'bridge'
-    const members = running.filter(
+    const members = started.filter(
       (task) => isOn(task, networkId) && (spansNodes || task.nodeId === context.nodeId),
     )
-    const addresses = members.flatMap((task) => addressOn(task, networkId) ?? [])
+    const healthy = members.filter(isHealthy)
+    const tasks = taskEntry(healthy, networkId)
     const virtual = context.hasVirtualAddresses
       ? service.endpoint?.virtualAddresses?.find((attachment) => attachment.networkId === networkId)
           ?.address
       : undefined
     const { Name: name } = service.spec
     const entry =
-      virtual === undefined
-        ? ({ addresses, kind: 'task' } as const)
-        : ({ addresses: [virtual], kind: 'service' } as const)
-    for (const label of [name, ...aliases]) builder.add(nameKey(networkId, label), entry)
+      virtual === undefined ? tasks : ({ addresses: [virtual], kind: 'service' } as const)
+    for (const label of [name, ...aliases]) {
+      builder.add(nameKey(networkId, label), entry)
+      builder.add(nameKey(networkId, `tasks.${label}`), tasks)
+      builder.add(nameKey(networkId, `peers.${label}`), taskEntry(members, networkId))
+    }
     if (virtual !== undefined) builder.name(nameKey(networkId, virtual), name)
-    builder.add(nameKey(networkId, `tasks.${name}`), { addresses, kind: 'task' })
     for (const task of members) addTask(builder, networkId, task)
+    addHostnames(
+      builder,
+      networkId,
+      Map.groupBy(members, (task) => hostnames.get(task)),
+    )
   }
   return builder
 }
@@ -99,15 +110,49 @@ function addTask(builder: ServiceNamesBuilder, networkId: string, task: Task): v
   const slotOrNode = task.slot > 0 ? String(task.slot) : task.nodeId
   const fullName = `${task.serviceName}.${slotOrNode}.${task.id}`
   const entry = { addresses: [address], kind: 'task' } as const
-  const hostname = task.spec.ContainerSpec.Hostname ?? ''
   builder.add(nameKey(networkId, fullName), entry)
   builder.add(nameKey(networkId, task.id.slice(0, HOSTNAME_LENGTH)), entry)
-  if (hostname !== '' && !hostname.includes('{{')) builder.add(nameKey(networkId, hostname), entry)
   builder.name(nameKey(networkId, address), fullName)
 }
 
-/** Returns the tasks of a service that should be discoverable. */
-function runningTasks(context: NameContext, service: Service): Task[] {
+/** A hostname that several tasks share resolves to the healthy ones, if there are any. */
+function addHostnames(
+  builder: ServiceNamesBuilder,
+  networkId: string,
+  tasksByHostname: ReadonlyMap<string | undefined, readonly Task[]>,
+): void {
+  for (const [hostname, tasks] of tasksByHostname) {
+    // A hostname must not add a task's address to the name of its service.
+    if (hostname === undefined || builder.named.has(nameKey(networkId, hostname))) continue
+    const preferred = tasks.some(isHealthy) ? tasks.filter(isHealthy) : tasks
+    builder.add(nameKey(networkId, hostname), taskEntry(preferred, networkId))
+  }
+}
+
+function taskEntry(tasks: readonly Task[], networkId: string): NameEntry {
+  return { addresses: tasks.flatMap((task) => addressOn(task, networkId) ?? []), kind: 'task' }
+}
+
+/** Returns the hostname that the task's spec sets, if any. */
+function hostnameOf({ store }: NameContext, service: Service, task: Task): string | undefined {
+  const { Hostname: template = '' } = task.spec.ContainerSpec
+  if (template === '') return undefined
+  const values = templateValues({ task, service, node: store.get('nodes', task.nodeId) })
+  try {
+    return expandTemplate(template, values)
+  } catch (error) {
+    // The task fails to start with the same error, and reports it.
+    if (isSwarmError(error)) return undefined
+    throw error
+  }
+}
+
+function isHealthy({ status }: Task): boolean {
+  return status.state === 'running' && status.health !== 'unhealthy'
+}
+
+/** Returns the tasks of a service that have started and are meant to keep running. */
+function startedTasks(context: NameContext, service: Service): Task[] {
   const { store, nodeId, own, routed } = context
   const stored = store.find('tasks', 'serviceId', service.id)
   const remote = stored.filter((task) => task.nodeId !== nodeId && routed)
@@ -116,9 +161,13 @@ function runningTasks(context: NameContext, service: Service): Task[] {
     const { state } = store.get('nodes', task.nodeId)?.status ?? { state: 'down' }
     const lost = state === 'down' && task.nodeId !== nodeId
     const desiredState = store.get('tasks', task.id)?.desiredState ?? task.desiredState
-    const isHealthy = task.status.state === 'running' && task.status.health !== 'unhealthy'
-    return isHealthy && desiredState === 'running' && !lost
+    return hasStarted(task) && desiredState === 'running' && !lost
   })
+}
+
+/** A task remains in the state `starting` until it has passed its health check. */
+export function hasStarted({ status }: Task): boolean {
+  return status.state === 'starting' || status.state === 'running'
 }
 
 function isOn(task: Task, networkId: string): boolean {
