@@ -1,11 +1,13 @@
 /*
  * Forwards queries for names outside the swarm. Each is sent from a new port with a random ID to
- * the caller's servers, or the host's, one after another. A response must match the server, port
- * and ID (RFC 5452).
+ * the caller's servers, or the host's, one after another, over the protocol that the caller used. A
+ * response must match the server, port and ID (RFC 5452).
  */
 #include "keeper.h"
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <net/if.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -19,8 +21,8 @@
 #define SERVER_TEXT 64
 
 struct pending {
-  int socket; /* the socket on which the query arrived */
-  struct sockaddr_in client;
+  struct client client; /* with its own descriptor, since the original may be closed meanwhile */
+  struct frame *frame;  /* the response so far; NULL over UDP */
   uint8_t identifier[2]; /* the ID that we sent upstream */
   int tries, servers;
   char server[SERVERS_MAX][SERVER_TEXT];
@@ -42,7 +44,7 @@ static int read_servers(char servers[SERVERS_MAX][SERVER_TEXT], const char *conf
   return count;
 }
 
-/* Parses `192.0.2.1` or `fd00::1`, optionally followed by `#<port>`. */
+/* Parses `192.0.2.1`, `fd00::1` or `fe80::1%eth0` (RFC 4007), optionally followed by `#<port>`. */
 static socklen_t read_address(const char *text, struct sockaddr_storage *address) {
   char host[SERVER_TEXT];
   snprintf(host, sizeof host, "%s", text);
@@ -57,6 +59,12 @@ static socklen_t read_address(const char *text, struct sockaddr_storage *address
     four->sin_port = port;
     return sizeof *four;
   }
+  char *zone = strchr(host, '%');
+  if (zone != NULL) {
+    *zone++ = 0;
+    six->sin6_scope_id = if_nametoindex(zone);
+    if (six->sin6_scope_id == 0) six->sin6_scope_id = (uint32_t)atoi(zone);
+  }
   if (inet_pton(AF_INET6, host, &six->sin6_addr) != 1) return 0;
   six->sin6_family = AF_INET6;
   six->sin6_port = port;
@@ -65,71 +73,91 @@ static socklen_t read_address(const char *text, struct sockaddr_storage *address
 
 static void wake(struct watch *watch, bool is_due);
 
-static void fail(struct pending *pending) {
-  uint8_t response[DATAGRAM_BYTES];
-  int bytes = names_failure(pending->query, pending->bytes, response);
-  sendto(pending->socket, response, (size_t)bytes, MSG_DONTWAIT, (struct sockaddr *)&pending->client,
-         sizeof pending->client);
+/* Responds to the client and frees the query. */
+static void finish(struct pending *pending, const uint8_t *response, size_t bytes) {
+  query_respond(&pending->client, response, bytes);
+  close(pending->client.fd);
+  free(pending->frame);
   free(pending);
 }
 
 /* Tries the next server. Fails the query if no server or no slot is left. */
 static void try_next_server(struct pending *pending) {
+  int type = pending->client.is_stream ? SOCK_STREAM : SOCK_DGRAM;
   while (pending->tries < ROUNDS * pending->servers) {
     struct sockaddr_storage address;
     socklen_t length = read_address(pending->server[pending->tries++ % pending->servers], &address);
     if (length == 0) continue;
-    int fd = socket(address.ss_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (fd < 0) break;
+    int fd = socket(address.ss_family, type | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (fd < 0) continue;
     struct watch *watch = watch_begin(POOL_FORWARDS, fd, wake, pending);
     if (watch == NULL) {
       close(fd);
       break;
     }
-    uint8_t query[DATAGRAM_BYTES];
-    memcpy(query, pending->query, pending->bytes);
-    if (getrandom(pending->identifier, 2, GRND_NONBLOCK) == 2) memcpy(query, pending->identifier, 2);
-    else memcpy(pending->identifier, query, 2);
-    if (connect(fd, (struct sockaddr *)&address, length) == 0 &&
-        send(fd, query, pending->bytes, 0) == (ssize_t)pending->bytes) {
+    if (connect(fd, (struct sockaddr *)&address, length) == 0 || errno == EINPROGRESS) {
+      watch->is_writing = true;
       watch->due_ms = now_ms() + SERVER_TIMEOUT_MS;
       return;
     }
     watch_end(watch);
   }
-  fail(pending);
+  uint8_t response[DATAGRAM_BYTES];
+  finish(pending, response, (size_t)names_failure(pending->query, pending->bytes, response));
+}
+
+static bool send_query(int fd, struct pending *pending) {
+  uint8_t query[DATAGRAM_BYTES];
+  memcpy(query, pending->query, pending->bytes);
+  if (getrandom(pending->identifier, 2, GRND_NONBLOCK) == 2) memcpy(query, pending->identifier, 2);
+  else memcpy(pending->identifier, query, 2);
+  if (pending->frame == NULL) return send(fd, query, pending->bytes, 0) == (ssize_t)pending->bytes;
+  pending->frame->used = 0;
+  return frame_write(fd, query, pending->bytes);
+}
+
+/* Returns the length of the next message and sets `message`. Returns 0 to wait, or -1 on an error. */
+static int receive(int fd, struct pending *pending, uint8_t **message) {
+  static uint8_t datagram[STREAM_BYTES_MAX]; /* the client chose the size limit, not we */
+  *message = pending->frame == NULL ? datagram : pending->frame->bytes + 2;
+  if (pending->frame != NULL) return frame_read(fd, pending->frame);
+  ssize_t bytes = recv(fd, datagram, sizeof datagram, MSG_DONTWAIT);
+  return bytes < 0 && errno == EAGAIN ? 0 : (int)bytes;
+}
+
+/* Continues the exchange with the current server. Returns false if that server has failed. */
+static bool advance(struct watch *watch, struct pending *pending) {
+  if (watch->is_writing) {
+    watch->is_writing = false;
+    return send_query(watch->fd, pending);
+  }
+  uint8_t *response;
+  int bytes = receive(watch->fd, pending, &response);
+  if (bytes < 0) return false;
+  if (bytes < 12 || memcmp(response, pending->identifier, 2) != 0 || (response[2] & 0x80) == 0) return true;
+  if (names_is_failure(response)) return false;
+  memcpy(response, pending->query, 2);
+  watch_end(watch);
+  finish(pending, response, (size_t)bytes);
+  return true;
 }
 
 static void wake(struct watch *watch, bool is_due) {
   struct pending *pending = watch->data;
-  uint8_t response[DATAGRAM_BYTES_MAX];
-  if (!is_due) {
-    ssize_t bytes = recv(watch->fd, response, sizeof response, MSG_DONTWAIT);
-    if (bytes >= 12 && memcmp(response, pending->identifier, 2) == 0 && (response[2] & 0x80) != 0) {
-      memcpy(response, pending->query, 2);
-      sendto(pending->socket, response, (size_t)bytes, MSG_DONTWAIT, (struct sockaddr *)&pending->client,
-             sizeof pending->client);
-      watch_end(watch);
-      free(pending);
-      return;
-    }
-    if (bytes >= 0 || errno == EAGAIN) return; /* not the response */
-  }
+  if (!is_due && advance(watch, pending)) return;
   watch_end(watch);
   try_next_server(pending);
 }
 
-void forward(int socket, const struct sockaddr_in *client, const uint8_t *query, size_t bytes,
-             const char *servers) {
-  struct pending *pending = calloc(1, sizeof *pending);
-  if (pending == NULL || bytes > sizeof pending->query) {
-    free(pending);
-    return;
-  }
-  pending->socket = socket;
+void forward(const struct client *client, const uint8_t *query, size_t bytes, const char *servers) {
+  struct pending *pending = bytes > DATAGRAM_BYTES ? NULL : calloc(1, sizeof *pending);
+  if (pending == NULL) return;
   pending->client = *client;
+  pending->client.fd = fcntl(client->fd, F_DUPFD_CLOEXEC, 0);
   pending->bytes = bytes;
   memcpy(pending->query, query, bytes);
-  pending->servers = read_servers(pending->server, servers);
+  if (client->is_stream) pending->frame = malloc(sizeof *pending->frame);
+  bool is_usable = pending->client.fd >= 0 && (!client->is_stream || pending->frame != NULL);
+  if (is_usable) pending->servers = read_servers(pending->server, servers);
   try_next_server(pending);
 }

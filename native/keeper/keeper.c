@@ -20,20 +20,21 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/inotify.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
 #include <time.h>
 #include <unistd.h>
 
-#define WATCHES_MAX 256
-#define HELD_MAX 16
-/*
- * Slots for the held sockets, the link, inotify and the daemon's connections, followed by slots for
- * API clients.
- */
+/* The API socket, and two DNS sockets for each of about a thousand networks. */
+#define HELD_MAX 2048
+/* The number of slots in each pool. The daemon's pool has the link, inotify and its connections. */
 #define DAEMON_WATCHES 32
 #define CLIENT_WATCHES 32
+#define STREAM_WATCHES 64
+#define FORWARD_WATCHES 192
+#define WATCHES_MAX (DAEMON_WATCHES + HELD_MAX + CLIENT_WATCHES + STREAM_WATCHES + FORWARD_WATCHES)
 #define FIRST_INHERITED_FD 3
 /* How long API clients wait for a restarting daemon before they get an error. */
 #define RESTART_GRACE_MS 15000
@@ -56,7 +57,7 @@ struct held {
 static struct watch watches[WATCHES_MAX];
 static struct held held[HELD_MAX];
 static const char *link_path;
-static bool is_daemon_here, does_daemon_answer;
+static bool is_daemon_here, does_daemon_answer[SCOPES];
 static int64_t daemon_left_ms, task_check_ms;
 
 int64_t now_ms(void) {
@@ -66,8 +67,10 @@ int64_t now_ms(void) {
 }
 
 struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data) {
-  static const int starts[] = {0, DAEMON_WATCHES, DAEMON_WATCHES + CLIENT_WATCHES, WATCHES_MAX};
-  for (struct watch *watch = watches + starts[pool]; watch < watches + starts[pool + 1]; watch++) {
+  static const int sizes[] = {DAEMON_WATCHES, HELD_MAX, CLIENT_WATCHES, STREAM_WATCHES, FORWARD_WATCHES};
+  struct watch *first = watches;
+  for (enum pool before = 0; before < pool; before++) first += sizes[before];
+  for (struct watch *watch = first; watch < first + sizes[pool]; watch++) {
     if (watch->fd >= 0) continue;
     *watch = (struct watch){.fd = fd, .wake = wake, .data = data};
     return watch;
@@ -80,30 +83,23 @@ void watch_end(struct watch *watch) {
   watch->fd = -1;
 }
 
-static void on_query(struct watch *watch, bool is_due) {
+static enum scope scope_of(const struct held *slot) {
+  return strcmp(strrchr(slot->spec, ' '), " local") == 0 ? SCOPE_LOCAL : SCOPE_SWARM;
+}
+
+static void on_datagram(struct watch *watch, bool is_due) {
   (void)is_due;
-  uint8_t query[DATAGRAM_BYTES], answer[DATAGRAM_BYTES_MAX];
-  struct sockaddr_in client;
-  socklen_t length = sizeof client;
-  char from[INET_ADDRSTRLEN];
-  const char *servers = NULL;
-  ssize_t bytes = recvfrom(watch->fd, query, sizeof query, MSG_DONTWAIT, (struct sockaddr *)&client, &length);
-  if (bytes < 0 || inet_ntop(AF_INET, &client.sin_addr, from, sizeof from) == NULL) return;
-  int result = names_answer(query, (size_t)bytes, from, answer, &servers);
-  if (result == ANSWER_FORWARD) forward(watch->fd, &client, query, (size_t)bytes, servers);
-  else if (result > 0)
-    sendto(watch->fd, answer, (size_t)result, MSG_DONTWAIT, (struct sockaddr *)&client, length);
+  query_receive(watch->fd, scope_of(watch->data));
+}
+
+static void on_connection(struct watch *watch, bool is_due) {
+  (void)is_due;
+  query_accept(watch->fd, scope_of(watch->data));
 }
 
 static void on_client(struct watch *watch, bool is_due) {
   (void)is_due;
   reject_client(watch->fd);
-}
-
-/* The keeper does not serve DNS over TCP; those queries wait for the daemon. */
-static void on_nothing(struct watch *watch, bool is_due) {
-  (void)watch;
-  (void)is_due;
 }
 
 /* Enables the sockets that the keeper must serve, which depends on the daemon's state. */
@@ -112,18 +108,20 @@ static void choose_watches(void) {
   for (struct held *slot = held; slot < held + HELD_MAX; slot++) {
     if (slot->spec == NULL) continue;
     if (slot->watch->wake == on_client) slot->watch->is_off = holds_clients;
-    else slot->watch->is_off = does_daemon_answer || !table_is_ready() || slot->watch->wake == on_nothing;
+    else slot->watch->is_off = does_daemon_answer[scope_of(slot)] || !table_is_ready(scope_of(slot));
   }
 }
 
-void on_daemon(bool is_here, bool answers_names) {
+void on_daemon(bool is_here) {
   if (is_daemon_here && !is_here) {
     daemon_left_ms = now_ms();
     task_check_ms = 0;
   }
   is_daemon_here = is_here;
-  does_daemon_answer = answers_names;
+  for (enum scope scope = 0; scope < SCOPES; scope++) set_responder(scope, false);
 }
+
+void set_responder(enum scope scope, bool is_daemon) { does_daemon_answer[scope] = is_daemon; }
 
 static bool is_own_file(const struct held *slot, const char *path) {
   struct stat found;
@@ -178,14 +176,23 @@ void drop(const char *spec) {
   if (slot != NULL) release_held(slot);
 }
 
+void drop_unlisted(void) {
+  char address[64];
+  for (struct held *slot = held; slot < held + HELD_MAX; slot++) {
+    if (slot->spec == NULL || slot->watch->wake == on_client || scope_of(slot) != SCOPE_LOCAL) continue;
+    if (sscanf(slot->spec, "%*s %63s", address) == 1 && table_get(SCOPE_LOCAL, "l", address) == NULL)
+      release_held(slot);
+  }
+}
+
 /* Holds the open socket `fd` under the name `spec`. Closes it and returns a negative errno on failure. */
 static int adopt(const char *spec, int fd) {
   bool is_unix = strncmp(spec, "unix ", 5) == 0;
   struct held *slot = held;
   while (slot < held + HELD_MAX && slot->spec != NULL) slot++;
-  void (*wake)(struct watch *, bool) = is_unix ? on_client : spec[0] == 'u' ? on_query : on_nothing;
+  void (*wake)(struct watch *, bool) = is_unix ? on_client : spec[0] == 'u' ? on_datagram : on_connection;
   char *copy = slot == held + HELD_MAX ? NULL : strdup(spec);
-  struct watch *watch = copy == NULL ? NULL : watch_begin(POOL_DAEMON, fd, wake, NULL);
+  struct watch *watch = copy == NULL ? NULL : watch_begin(POOL_HELD, fd, wake, slot);
   if (watch == NULL) {
     close(fd);
     free(copy);
@@ -300,14 +307,19 @@ static int64_t timeout_ms(void) {
 }
 
 static void poll_once(void) {
-  struct pollfd polled[WATCHES_MAX];
+  static struct pollfd polled[WATCHES_MAX];
+  static struct watch *owners[WATCHES_MAX];
+  nfds_t count = 0;
   choose_watches();
-  for (int i = 0; i < WATCHES_MAX; i++)
-    polled[i] = (struct pollfd){.fd = watches[i].is_off ? -1 : watches[i].fd, .events = POLLIN};
-  if (poll(polled, WATCHES_MAX, (int)timeout_ms()) < 0 && errno != EINTR) exit(1);
+  for (struct watch *watch = watches; watch < watches + WATCHES_MAX; watch++) {
+    if (watch->fd < 0 || watch->is_off) continue;
+    owners[count] = watch;
+    polled[count++] = (struct pollfd){.fd = watch->fd, .events = watch->is_writing ? POLLOUT : POLLIN};
+  }
+  if (poll(polled, count, (int)timeout_ms()) < 0 && errno != EINTR) exit(1);
   int64_t now = now_ms();
-  for (int i = 0; i < WATCHES_MAX; i++) {
-    struct watch *watch = &watches[i];
+  for (nfds_t i = 0; i < count; i++) {
+    struct watch *watch = owners[i];
     /* An earlier callback may have closed this watch and reused its slot. */
     if (watch->fd < 0 || watch->is_off || watch->fd != polled[i].fd) continue;
     if (polled[i].revents != 0) watch->wake(watch, false);
@@ -316,11 +328,20 @@ static void poll_once(void) {
   check_tasks();
 }
 
+/* The usual soft limit of 1,024 descriptors is less than the pools can hold. */
+static void raise_file_limit(void) {
+  struct rlimit limit;
+  if (getrlimit(RLIMIT_NOFILE, &limit) < 0) return;
+  limit.rlim_cur = limit.rlim_max;
+  (void)setrlimit(RLIMIT_NOFILE, &limit);
+}
+
 int main(int count, char **arguments) {
   if (count < 2 || arguments[1][0] != '/') {
     fputs("usage: skein-keeper SOCKET [INHERITED...]\nThe Skein daemon starts it; see docs/guides/upgrading.md.\n", stderr);
     return 2;
   }
+  raise_file_limit();
   signal(SIGPIPE, SIG_IGN);
   signal(SIGHUP, SIG_IGN);
   for (int i = 0; i < WATCHES_MAX; i++) watches[i].fd = -1;

@@ -4,7 +4,8 @@
  *
  *   keeper.c   the event loop, the held sockets, and exiting
  *   link.c     the protocol between the daemon and the keeper
- *   table.c    the name table that the daemon sends
+ *   table.c    the name tables that the daemon sends
+ *   queries.c  receives DNS queries and sends the responses, over UDP and TCP
  *   names.c    answers DNS queries as src/network/dns/responder.ts does
  *   forward.c  forwards queries for names outside the swarm
  *   reject.c   the error for API clients while the daemon is down
@@ -21,11 +22,19 @@
  * A daemon replaces a keeper with a lower version. Raise it with every fix that running keepers need, here and
  * in src/host/keeper/keeper-connection.ts. The keeper of release 0.2.0 reports none and counts as 1.
  */
-#define KEEPER_VERSION "2"
+#define KEEPER_VERSION "3"
 
 /* Size limits of a DNS message over UDP: RFC 1035's, and the customary one with RFC 6891. */
 #define DATAGRAM_BYTES 512
 #define DATAGRAM_BYTES_MAX 1232
+/* Size limit of a DNS message over TCP, where it follows a 16-bit length. */
+#define STREAM_BYTES_MAX 65535
+
+/*
+ * The swarm's networks and the node-local ones have separate resolvers in the daemon, which start
+ * and stop independently. Each scope therefore has its own table and its own sockets.
+ */
+enum scope { SCOPE_SWARM, SCOPE_LOCAL, SCOPES };
 
 /* ---- keeper.c ---- */
 
@@ -33,13 +42,14 @@
 struct watch {
   int fd; /* -1 if the slot is free */
   bool is_off;
+  bool is_writing; /* wait until it is writable instead */
   int64_t due_ms; /* 0 for no deadline */
   void (*wake)(struct watch *watch, bool is_due);
   void *data;
 };
 
 /* Each use has its own slots, so that neither DNS queries nor API clients can lock the daemon out. */
-enum pool { POOL_DAEMON, POOL_CLIENTS, POOL_FORWARDS };
+enum pool { POOL_DAEMON, POOL_HELD, POOL_CLIENTS, POOL_STREAMS, POOL_FORWARDS };
 
 /* Returns NULL if the pool is full, in which case the caller still owns the descriptor. */
 struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data);
@@ -50,8 +60,12 @@ int64_t now_ms(void);
 /* Returns the descriptor of the named socket, opening it if necessary, or a negative errno. */
 int hold(const char *spec);
 void drop(const char *spec);
-/* Records whether the daemon is connected, and whether it answers DNS queries itself. */
-void on_daemon(bool is_here, bool answers_names);
+/* Closes the node-local DNS sockets that the local table does not list. */
+void drop_unlisted(void);
+/* Records whether the daemon is connected. Either way, the keeper answers DNS queries for now. */
+void on_daemon(bool is_here);
+/* Selects which process answers the DNS queries of a scope. */
+void set_responder(enum scope scope, bool is_daemon);
 /* Removes the socket files and exits. */
 _Noreturn void end(void);
 
@@ -65,32 +79,58 @@ void link_wake(struct watch *watch, bool is_due);
 /* ---- table.c ---- */
 
 /* Starts a new table, which replaces the current one when `table_swap` is called. */
-void table_renew(void);
-void table_swap(void);
-void table_drop_new(void);
+void table_renew(enum scope scope);
+void table_swap(enum scope scope);
+void table_drop_new(enum scope scope);
 /* Whether `table_swap` has completed a table. */
-bool table_is_ready(void);
+bool table_is_ready(enum scope scope);
 /* A NULL value removes the key. */
-void table_set(const char *key, const char *value);
+void table_set(enum scope scope, const char *key, const char *value);
 /* Looks up the key formed by joining two strings. Returns NULL if it is not set. */
-const char *table_get(const char *first, const char *second);
+const char *table_get(enum scope scope, const char *first, const char *second);
+
+/* ---- queries.c ---- */
+
+/* The sender of a query. */
+struct client {
+  int fd; /* the UDP socket on which the query arrived, or the TCP connection */
+  bool is_stream;
+  enum scope scope;
+  struct sockaddr_in address;
+};
+
+/* A DNS message that is being read from a TCP connection, including its length prefix. */
+struct frame {
+  size_t used;
+  uint8_t bytes[2 + STREAM_BYTES_MAX];
+};
+
+/* Returns the message's length once it is complete, 0 before that, and -1 if the connection ended. */
+int frame_read(int fd, struct frame *frame);
+/* Writes a message with its length prefix. Returns false unless all of it was written. */
+bool frame_write(int fd, const uint8_t *message, size_t bytes);
+void query_receive(int socket, enum scope scope);
+void query_accept(int listener, enum scope scope);
+void query_respond(const struct client *client, const uint8_t *message, size_t bytes);
 
 /* ---- names.c ---- */
 
 enum { ANSWER_NONE = 0, ANSWER_FORWARD = -1 };
 
 /*
- * Writes the response to a query from a task's address and returns its length. Returns
- * ANSWER_FORWARD for an outside name, and sets `servers` to the task's own servers or NULL.
+ * Writes the response to a query, at most STREAM_BYTES_MAX bytes, and returns its length. Returns
+ * ANSWER_FORWARD for an outside name, and sets `servers` to the caller's own servers or NULL.
  */
-int names_answer(const uint8_t *query, size_t bytes, const char *from, uint8_t *answer, const char **servers);
-/* Writes a SERVFAIL response to a query of at most DATAGRAM_BYTES, and returns its length. */
-int names_failure(const uint8_t *query, size_t bytes, uint8_t *answer);
+int names_answer(const struct client *client, const uint8_t *query, size_t bytes, uint8_t *answer,
+                 const char **servers);
+/* Writes the response to a query that no upstream server could answer, and returns its length. */
+int names_failure(const uint8_t *query, size_t bytes, uint8_t answer[DATAGRAM_BYTES]);
+/* Whether a response reports a server failure or a refusal. */
+bool names_is_failure(const uint8_t *response);
 
 /* ---- forward.c ---- */
 
-void forward(int socket, const struct sockaddr_in *client, const uint8_t *query, size_t bytes,
-             const char *servers);
+void forward(const struct client *client, const uint8_t *query, size_t bytes, const char *servers);
 
 /* ---- reject.c ---- */
 

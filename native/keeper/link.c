@@ -12,6 +12,11 @@
  *   names daemon | names keeper   selects which process answers DNS queries
  *   end                           stops the keeper
  *
+ * The commands from `renew` to `names` apply to the swarm's names. Since version 3, they apply to
+ * the node-local networks if they start with `local `, and a socket belongs to those networks if
+ * its name ends with ` local`. `local ready` also closes the sockets that the new table does not
+ * list, which a previous daemon has left behind.
+ *
  * A keeper may be older than its daemon, so commands never change their meaning, and unknown ones
  * are ignored.
  */
@@ -82,23 +87,30 @@ static void answer_version(int fd) {
   (void)!send(fd, text, sizeof text - 1, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
-static void run_command(struct watch *watch, char *line) {
+static void run_names_command(enum scope scope, char *line) {
   char *value = strchr(line, ' ');
   if (line[0] == '=' && value != NULL) {
     *value = 0;
-    table_set(line + 1, value + 1);
-  } else if (line[0] == '-') table_set(line + 1, NULL);
-  else if (strncmp(line, "listen ", 7) == 0) answer(watch->fd, hold(line + 7));
+    table_set(scope, line + 1, value + 1);
+  } else if (line[0] == '-') table_set(scope, line + 1, NULL);
+  else if (strcmp(line, "renew") == 0) table_renew(scope);
+  else if (strcmp(line, "ready") == 0) {
+    table_swap(scope);
+    if (scope == SCOPE_LOCAL) drop_unlisted();
+  } else if (strcmp(line, "names daemon") == 0) set_responder(scope, true);
+  else if (strcmp(line, "names keeper") == 0) set_responder(scope, false);
+}
+
+static void run_command(struct watch *watch, char *line) {
+  if (strncmp(line, "listen ", 7) == 0) answer(watch->fd, hold(line + 7));
   else if (strncmp(line, "drop ", 5) == 0) drop(line + 5);
   else if (strcmp(line, "version") == 0) answer_version(watch->fd);
   else if (strcmp(line, "daemon") == 0) {
     daemon_watch = watch;
-    on_daemon(true, false);
-  } else if (strcmp(line, "renew") == 0) table_renew();
-  else if (strcmp(line, "ready") == 0) table_swap();
-  else if (strcmp(line, "names daemon") == 0) on_daemon(true, true);
-  else if (strcmp(line, "names keeper") == 0) on_daemon(true, false);
-  else if (strcmp(line, "end") == 0) end();
+    on_daemon(true);
+  } else if (strcmp(line, "end") == 0) end();
+  else if (strncmp(line, "local ", 6) == 0) run_names_command(SCOPE_LOCAL, line + 6);
+  else run_names_command(SCOPE_SWARM, line);
 }
 
 static void hang_up(struct watch *watch) {
@@ -111,8 +123,8 @@ static void hang_up(struct watch *watch) {
   peers--;
   if (!was_daemon) return;
   daemon_watch = NULL;
-  table_drop_new();
-  on_daemon(false, false);
+  for (enum scope scope = 0; scope < SCOPES; scope++) table_drop_new(scope);
+  on_daemon(false);
 }
 
 static void read_lines(struct watch *watch, bool is_due) {

@@ -2,14 +2,16 @@
  * Resolves names from the table in the same way as the daemon (src/network/dns/responder.ts). The
  * keys are:
  *
- *   c<address>            a local task: `<0|1: may forward> <network>,… [<server> …]`
+ *   c<address>            a caller: `<0|1: may forward> <network>,… [<server> …]`
  *   w<network>            `<name, lower case> <0|1: has IPv6>`
  *   n<network>/<name>     `<TTL in seconds> <address> …`
  *   r<network>/<address>  the address's name
  *   6                     the IPv6 address that corresponds to 0.0.0.0
  *
- * A response that does not fit is shortened without the TC flag, because a retry over TCP would not
- * be answered.
+ * The table of the node-local networks has two more:
+ *
+ *   s<address>            the address that the same container has on the swarm's networks
+ *   l<address>            present for each address that has a resolver
  */
 #include "keeper.h"
 #include <arpa/inet.h>
@@ -23,6 +25,7 @@
 #define WORD_MAX 256
 
 enum { FORMERR = 1, SERVFAIL = 2, NXDOMAIN = 3, NOTIMP = 4, REFUSED = 5 };
+enum { AUTHORITATIVE = 0x0400, TRUNCATED = 0x0200 };
 enum { TYPE_A = 1, TYPE_PTR = 12, TYPE_AAAA = 28, TYPE_OPT = 41, TYPE_ANY = 255 };
 
 struct question {
@@ -35,6 +38,7 @@ struct reply {
   uint8_t *bytes;
   size_t length, capacity;
   int count;
+  bool is_truncated;
 };
 
 static int read16(const uint8_t *bytes) { return bytes[0] << 8 | bytes[1]; }
@@ -83,14 +87,32 @@ static int begin_answer(const uint8_t *query, size_t end, int flags, uint8_t *an
   return (int)end;
 }
 
-int names_failure(const uint8_t *query, size_t bytes, uint8_t *answer) {
+/* Returns what follows `tasks.` or `peers.` in a name, or NULL for other names. */
+static const char *after_replica_prefix(const char *name) {
+  return strncmp(name, "tasks.", 6) == 0 || strncmp(name, "peers.", 6) == 0 ? name + 6 : NULL;
+}
+
+/* Whether a name has the form `web`, `tasks.web` or `peers.web`. */
+static bool is_short_name(const char *name) {
+  const char *rest = after_replica_prefix(name);
+  return name[0] != 0 && strchr(rest == NULL ? name : rest, '.') == NULL;
+}
+
+int names_failure(const uint8_t *query, size_t bytes, uint8_t answer[DATAGRAM_BYTES]) {
   struct question question;
-  size_t end = read_question(query, bytes, &question) ? question.end : HEADER;
-  return begin_answer(query, end, SERVFAIL, answer);
+  if (!read_question(query, bytes, &question)) return begin_answer(query, HEADER, SERVFAIL, answer);
+  return begin_answer(query, question.end, is_short_name(question.name) ? NXDOMAIN : SERVFAIL, answer);
+}
+
+bool names_is_failure(const uint8_t *response) {
+  return (response[3] & 0x0f) == SERVFAIL || (response[3] & 0x0f) == REFUSED;
 }
 
 static void add_record(struct reply *reply, int type, int ttl, const void *data, size_t bytes) {
-  if (reply->length + 12 + bytes > reply->capacity) return;
+  if (reply->length + 12 + bytes > reply->capacity) {
+    reply->is_truncated = true;
+    return;
+  }
   uint8_t *at = reply->bytes + reply->length;
   write16(at, 0xc000 | HEADER); /* the question's name */
   write16(at + 2, type);
@@ -103,21 +125,32 @@ static void add_record(struct reply *reply, int type, int ttl, const void *data,
   reply->count++;
 }
 
+/* Adds the records for one address, and for its IPv6 counterpart if `prefix` is set. */
+static void add_address(struct reply *reply, int type, int ttl, const char *word, const char *prefix) {
+  struct in_addr four;
+  struct in6_addr six;
+  if (inet_pton(AF_INET, word, &four) != 1) {
+    if (type != TYPE_A && inet_pton(AF_INET6, word, &six) == 1) add_record(reply, TYPE_AAAA, ttl, &six, sizeof six);
+    return;
+  }
+  if (type != TYPE_AAAA) add_record(reply, TYPE_A, ttl, &four, sizeof four);
+  if (type == TYPE_A || prefix == NULL || inet_pton(AF_INET6, prefix, &six) != 1) return;
+  memcpy(six.s6_addr + 12, &four, sizeof four);
+  add_record(reply, TYPE_AAAA, ttl, &six, sizeof six);
+}
+
 static void add_addresses(struct reply *reply, int type, const char *value, bool has_ipv6) {
-  char *at, word[WORD_MAX];
-  int ttl = (int)strtol(value, &at, 10), count = 0, read = 0;
-  struct in_addr addresses[128];
-  for (; count < 128 && sscanf(at, " %255s%n", word, &read) == 1; at += read)
-    if (inet_pton(AF_INET, word, &addresses[count]) == 1) count++;
-  const char *prefix = has_ipv6 ? table_get("6", "") : NULL;
-  int first = count == 0 ? 0 : rand() % count; /* rotate, because clients use the first address */
-  for (int i = 0; i < count; i++) {
-    struct in_addr *address = &addresses[(first + i) % count];
-    if (type != TYPE_AAAA) add_record(reply, TYPE_A, ttl, address, sizeof *address);
-    struct in6_addr six;
-    if (type == TYPE_A || prefix == NULL || inet_pton(AF_INET6, prefix, &six) != 1) continue;
-    memcpy(six.s6_addr + 12, address, sizeof *address);
-    add_record(reply, TYPE_AAAA, ttl, &six, sizeof six);
+  char *list, word[INET6_ADDRSTRLEN];
+  int ttl = (int)strtol(value, &list, 10), count = 0;
+  const char *prefix = has_ipv6 ? table_get(SCOPE_SWARM, "6", "") : NULL, *at = list;
+  for (const char *c = list; *c != 0; c++) count += *c == ' '; /* a space precedes each address */
+  /* Start at a random address, because clients use the first one. */
+  for (int skipped = count == 0 ? 0 : rand() % count; skipped > 0; skipped--) at = strchr(at + 1, ' ');
+  for (int i = 0; i < count && !reply->is_truncated; i++) {
+    size_t length = strcspn(at + 1, " ");
+    snprintf(word, sizeof word, "%.*s", (int)length, at + 1);
+    add_address(reply, type, ttl, word, prefix);
+    at = at[1 + length] == 0 ? list : at + 1 + length;
   }
 }
 
@@ -148,7 +181,7 @@ static bool reverse_address(const char *name, char address[INET_ADDRSTRLEN]) {
       name[end] == 0 && (a | b | c | d) < 256)
     return snprintf(address, INET_ADDRSTRLEN, "%u.%u.%u.%u", a, b, c, d) > 0;
   struct in6_addr six = {0}, ours;
-  const char *prefix = table_get("6", "");
+  const char *prefix = table_get(SCOPE_SWARM, "6", "");
   if (prefix == NULL || strlen(name) != 72 || strcmp(name + 64, "ip6.arpa") != 0) return false;
   for (int i = 0; i < 32; i++) {
     const char *digits = "0123456789abcdef", *digit = strchr(digits, name[2 * i]);
@@ -159,8 +192,15 @@ static bool reverse_address(const char *name, char address[INET_ADDRSTRLEN]) {
   return inet_ntop(AF_INET, six.s6_addr + 12, address, INET_ADDRSTRLEN) != NULL;
 }
 
+/* A caller's networks in one scope. */
+struct caller {
+  enum scope scope;
+  const char *networks;
+};
+
 /* One of the caller's networks. */
 struct network {
+  enum scope scope;
   char id[WORD_MAX], name[WORD_MAX];
   int has_ipv6;
 };
@@ -171,7 +211,7 @@ static bool next_network(const char **list, struct network *network) {
   memcpy(network->id, *list, length);
   network->id[length] = 0;
   *list += length + ((*list)[length] == ',');
-  const char *value = table_get("w", network->id);
+  const char *value = table_get(network->scope, "w", network->id);
   network->name[0] = 0;
   network->has_ipv6 = 0;
   if (value != NULL) (void)sscanf(value, "%255s %d", network->name, &network->has_ipv6);
@@ -181,7 +221,7 @@ static bool next_network(const char **list, struct network *network) {
 static const char *on_network(char kind, const struct network *network, const char *word) {
   char key[WORD_MAX + 3];
   snprintf(key, sizeof key, "%c%s/", kind, network->id);
-  return table_get(key, word);
+  return table_get(network->scope, key, word);
 }
 
 /*
@@ -197,9 +237,10 @@ static bool is_qualified(const char *name, const struct network *network, char w
   return true;
 }
 
-/* Adds the records for a name in the swarm. Returns false if the name is unknown. */
-static bool answer_swarm(struct reply *reply, const struct question *question, const char *networks) {
-  struct network network;
+/* Adds the records for a name on one of the caller's networks. Returns false if it is unknown. */
+static bool answer_known(struct reply *reply, const struct question *question, const struct caller *caller) {
+  struct network network = {.scope = caller->scope};
+  const char *networks = caller->networks;
   char word[WORD_MAX], address[INET_ADDRSTRLEN];
   const char *value;
   if (question->type == TYPE_PTR) {
@@ -223,28 +264,40 @@ static bool answer_swarm(struct reply *reply, const struct question *question, c
   return false;
 }
 
-/* Whether the name can only belong to the swarm, so that forwarding it is pointless. */
-static bool is_swarm_name(const char *name) {
-  return strchr(name, '.') == NULL || strncmp(name, "tasks.", 6) == 0;
+/* Whether a name has the form `tasks.web.front`, where `front` is one of the caller's networks. */
+static bool is_replica_name(const char *name, const struct caller *caller) {
+  struct network network = {.scope = caller->scope};
+  char word[WORD_MAX];
+  const char *rest = after_replica_prefix(name);
+  for (const char *list = caller->networks; rest != NULL && next_network(&list, &network);)
+    if (is_qualified(rest, &network, word)) return true;
+  return false;
 }
 
-int names_answer(const uint8_t *query, size_t bytes, const char *from, uint8_t *answer, const char **servers) {
+int names_answer(const struct client *client, const uint8_t *query, size_t bytes, uint8_t *answer,
+                 const char **servers) {
   struct question question;
+  char from[INET_ADDRSTRLEN];
   if (bytes < HEADER || (query[2] & 0x80) != 0) return ANSWER_NONE;
   if ((query[2] & 0x78) != 0) return begin_answer(query, HEADER, NOTIMP, answer);
   if (read16(query + 4) != 1 || !read_question(query, bytes, &question))
     return begin_answer(query, HEADER, FORMERR, answer);
-  const char *caller = table_get("c", from);
-  if (caller == NULL) return begin_answer(query, question.end, REFUSED, answer);
-  const char *networks = caller + 2;
-  struct reply reply = {.bytes = answer, .capacity = client_capacity(query, bytes, question.end)};
-  reply.length = (size_t)begin_answer(query, question.end, 0x0400, answer); /* authoritative */
-  if (answer_swarm(&reply, &question, networks)) {
+  inet_ntop(AF_INET, &client->address.sin_addr, from, sizeof from);
+  const char *entry = table_get(client->scope, "c", from);
+  if (entry == NULL) return begin_answer(query, question.end, REFUSED, answer);
+  const char *swarm_address = table_get(client->scope, "s", from);
+  const char *swarm_entry = swarm_address == NULL ? NULL : table_get(SCOPE_SWARM, "c", swarm_address);
+  struct caller own = {client->scope, entry + 2}, swarm = {SCOPE_SWARM, swarm_entry == NULL ? "" : swarm_entry + 2};
+  struct reply reply = {.bytes = answer};
+  reply.capacity = client->is_stream ? STREAM_BYTES_MAX : client_capacity(query, bytes, question.end);
+  reply.length = (size_t)begin_answer(query, question.end, AUTHORITATIVE, answer);
+  if (answer_known(&reply, &question, &own) || answer_known(&reply, &question, &swarm)) {
+    if (reply.is_truncated) write16(answer + 2, read16(answer + 2) | TRUNCATED);
     write16(answer + 6, reply.count);
     return (int)reply.length;
   }
-  if (is_swarm_name(question.name) || caller[0] != '1')
+  if (entry[0] != '1' || is_replica_name(question.name, &own) || is_replica_name(question.name, &swarm))
     return begin_answer(query, question.end, NXDOMAIN, answer);
-  *servers = strchr(networks, ' ');
+  *servers = strchr(own.networks, ' ');
   return ANSWER_FORWARD;
 }

@@ -1,4 +1,4 @@
-/* A hash table for the entries that the daemon sends. */
+/* Hash tables for the entries that the daemon sends. */
 #include "keeper.h"
 #include <stdlib.h>
 #include <string.h>
@@ -13,9 +13,12 @@ struct entry {
 
 typedef struct entry *buckets[BUCKETS];
 
-static buckets tables[2];
-static int current, filled;
-static bool is_ready;
+/* Lookups use `tables[current]`. Changes go to `tables[filled]`, which differs during a renewal. */
+static struct names {
+  buckets tables[2];
+  int current, filled;
+  bool is_ready;
+} scopes[SCOPES];
 
 static struct entry **find(struct entry **table, const char *first, const char *second) {
   uint32_t hash = 2166136261u; /* FNV-1a */
@@ -29,37 +32,39 @@ static struct entry **find(struct entry **table, const char *first, const char *
   return slot;
 }
 
-static void empty(int which) {
+static void empty(struct entry **table) {
   for (int i = 0; i < BUCKETS; i++)
-    while (tables[which][i] != NULL) {
-      struct entry *entry = tables[which][i];
-      tables[which][i] = entry->next;
+    while (table[i] != NULL) {
+      struct entry *entry = table[i];
+      table[i] = entry->next;
       free(entry->value);
       free(entry);
     }
 }
 
-void table_drop_new(void) {
-  if (filled != current) empty(filled);
-  filled = current;
+void table_drop_new(enum scope scope) {
+  struct names *names = &scopes[scope];
+  if (names->filled != names->current) empty(names->tables[names->filled]);
+  names->filled = names->current;
 }
 
-void table_renew(void) {
-  table_drop_new();
-  filled = 1 - current;
+void table_renew(enum scope scope) {
+  table_drop_new(scope);
+  scopes[scope].filled = 1 - scopes[scope].current;
 }
 
-void table_swap(void) {
-  if (filled == current) return;
-  empty(current);
-  current = filled;
-  is_ready = true;
+void table_swap(enum scope scope) {
+  struct names *names = &scopes[scope];
+  if (names->filled == names->current) return;
+  empty(names->tables[names->current]);
+  names->current = names->filled;
+  names->is_ready = true;
 }
 
-bool table_is_ready(void) { return is_ready; }
+bool table_is_ready(enum scope scope) { return scopes[scope].is_ready; }
 
-void table_set(const char *key, const char *value) {
-  struct entry **slot = find(tables[filled], key, "");
+void table_set(enum scope scope, const char *key, const char *value) {
+  struct entry **slot = find(scopes[scope].tables[scopes[scope].filled], key, "");
   struct entry *entry = *slot;
   if (value == NULL) {
     if (entry == NULL) return;
@@ -85,7 +90,7 @@ void table_set(const char *key, const char *value) {
   entry->value = copy;
 }
 
-const char *table_get(const char *first, const char *second) {
-  struct entry *entry = *find(tables[current], first, second);
+const char *table_get(enum scope scope, const char *first, const char *second) {
+  struct entry *entry = *find(scopes[scope].tables[scopes[scope].current], first, second);
   return entry == NULL ? NULL : entry->value;
 }

@@ -9,7 +9,10 @@ import { descriptorOf } from '../socket-descriptor.ts'
 import type { Native } from '../addon.ts'
 
 /** Must match `KEEPER_VERSION` in `native/keeper/keeper.h`. */
-const VERSION = 2
+const VERSION = 3
+
+/** The first version that serves node-local networks. */
+const LOCAL_NAMES_VERSION = 3
 
 /** Timeout for a keeper's first reply. */
 const REPLY_TIMEOUT_MS = 15_000
@@ -32,6 +35,7 @@ const GREETING = 'version\nlisten nothing\n'
 export class KeeperConnection {
   /** Whether the keeper is older than the one that this daemon would start. */
   readonly isOutdated: boolean
+  readonly hasLocalNames: boolean
   readonly #path: string
   readonly #socket: Socket
 
@@ -39,6 +43,7 @@ export class KeeperConnection {
     this.#path = path
     this.#socket = socket
     this.isOutdated = version < VERSION
+    this.hasLocalNames = version >= LOCAL_NAMES_VERSION
   }
 
   /** Returns undefined if no keeper listens at `path`. @throws UNAVAILABLE */

@@ -22,6 +22,10 @@ import { KeeperConnection } from './keeper-connection.ts'
 
 const SOCKET_FILE = 'keeper.sock'
 
+/** Commands with this prefix apply to the node-local networks, and others to the swarm. */
+const LOCAL = 'local '
+type Prefix = typeof LOCAL | ''
+
 /** A keeper, or the reason why there is none. */
 type KeeperLookup =
   | { readonly type: 'running'; readonly keeper: Keeper }
@@ -33,6 +37,9 @@ interface KeeperComponents {
   /** The result of {@link connectToKeeper}. */
   readonly link?: KeeperConnection | undefined
 }
+
+/** The operations on one of the keeper's name tables and its sockets. */
+type KeeperNames = Pick<Keeper, 'listen' | 'drop' | 'renew' | 'set' | 'ready' | 'setResponder'>
 
 /**
  * Connects to a data directory's keeper, if it has one. Call this before locking the directory:
@@ -64,6 +71,7 @@ export class Keeper {
    * while the keeper is outdated.
    */
   #commands: Map<string, string> | undefined
+  #onReplaced: (() => void) | undefined
 
   private constructor(
     components: { native: Native; log: Logger },
@@ -112,12 +120,11 @@ export class Keeper {
   }
 
   renew(): void {
-    this.#commands?.clear()
-    this.#send('renew', 'renew')
+    this.#renew('')
   }
 
   set(key: string, value: string | undefined): void {
-    this.#send(`=${key}`, value === undefined ? `-${key}` : `=${key} ${value}`)
+    this.#set('', key, value)
   }
 
   ready(): void {
@@ -127,6 +134,27 @@ export class Keeper {
 
   setResponder(to: 'daemon' | 'keeper'): void {
     this.#send('names', `names ${to}`)
+  }
+
+  /**
+   * Returns the same operations for the node-local networks, or undefined if the keeper is too old
+   * to serve them.
+   */
+  local(): KeeperNames | undefined {
+    if (!this.#connection.hasLocalNames) return undefined
+    return {
+      listen: (socketName) => this.listen(`${socketName} local`),
+      drop: (socketName) => this.drop(`${socketName} local`),
+      renew: () => this.#renew(LOCAL),
+      set: (key, value) => this.#set(LOCAL, key, value),
+      ready: () => this.#send(`${LOCAL}ready`, `${LOCAL}ready`),
+      setResponder: (to) => this.#send(`${LOCAL}names`, `${LOCAL}names ${to}`),
+    }
+  }
+
+  /** Sets the function to call once an outdated keeper has been replaced. */
+  onReplaced(listener: () => void): void {
+    this.#onReplaced = listener
   }
 
   /** Sends an empty name table, which a node outside a swarm must do. */
@@ -150,6 +178,18 @@ export class Keeper {
     this.#connection.onLost(() => {
       this.#log.warn({}, 'the keeper exited; a new one will start with the next daemon')
     })
+  }
+
+  #renew(prefix: Prefix): void {
+    for (const subject of this.#commands?.keys() ?? []) {
+      if (subject.startsWith(LOCAL) === (prefix === LOCAL)) this.#commands?.delete(subject)
+    }
+    this.#send(`${prefix}renew`, `${prefix}renew`)
+  }
+
+  #set(prefix: Prefix, key: string, value: string | undefined): void {
+    const command = value === undefined ? `-${key}` : `=${key} ${value}`
+    this.#send(`${prefix}=${key}`, `${prefix}${command}`)
   }
 
   #send(subject: string, command: string): void {
@@ -194,6 +234,7 @@ export class Keeper {
     old.destroy()
     if (pid !== undefined) process.kill(pid, 'SIGKILL')
     this.#log.info({ pid }, 'replaced an outdated keeper')
+    this.#onReplaced?.()
   }
 
   async #launchWith(sockets: readonly string[]): Promise<KeeperConnection> {
