@@ -7,6 +7,7 @@ import type {
   JoiningContainer,
   LocalNetworks,
 } from '../../network/local/local-network.ts'
+import { COMPOSE_LABEL } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { ContainerNetworkMode, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -236,5 +237,7 @@ function toJoiningContainer(
   { id, name, wish: requested }: ContainerDefinition,
   endpoints: readonly EndpointRequest[],
 ): JoiningContainer {
-  return { id, name, endpoints, nameservers: requested.spec.ContainerSpec.DNSConfig?.Nameservers }
+  const { Hostname: hostname, Labels: labels, DNSConfig: dns } = requested.spec.ContainerSpec
+  const naming = { hostname: hostname || undefined, project: labels?.[COMPOSE_LABEL] }
+  return { id, name, endpoints, ...naming, nameservers: dns?.Nameservers }
 }

@@ -47,14 +47,17 @@ export interface Engine extends ImageComponents {
 export async function openEngine(startup: Startup, host: Host): Promise<Engine> {
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
-  const { membership, kernel, native } = host
+  const { membership, kernel, native, keeper } = host
 
   const seal = createOptionsCipher(base, dataDirectory)
   const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
 
   const overlays = new NodeAttachableNetworks()
   const localNetworks = started.use(
-    await openLocalNetworks({ ...base, native, kernel, membership, overlays }, dataDirectory),
+    await openLocalNetworks(
+      { ...base, native, kernel, keeper, membership, overlays },
+      dataDirectory,
+    ),
   )
   refs.localNetworks.set(localNetworks)
 

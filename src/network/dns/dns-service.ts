@@ -7,6 +7,7 @@
  * If there is a keeper, it opens the port and answers queries while this daemon is down. Every name
  * change is pushed to the keeper shortly after it happens, even if nobody queries the name.
  */
+import { closeSync } from 'node:fs'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -17,10 +18,11 @@ import type { OwnTasks } from '../own-tasks.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { KeeperNameSync } from './keeper-name-sync.ts'
 import type { NameKeeper } from './keeper-name-sync.ts'
+import { borrowSockets, dropSockets } from './keeper-sockets.ts'
 import { Names } from './names.ts'
+import { DNS_PORT, RESOLVER_PORT } from './port-redirect.ts'
 import { ResolvConf } from './resolv-conf.ts'
-import { DNS_PORT, Resolver } from './resolver.ts'
-import type { ResolverSockets } from './resolver.ts'
+import { Resolver } from './resolver.ts'
 import { Upstream } from './upstream.ts'
 
 /** Delay between attempts to listen. */
@@ -46,14 +48,14 @@ interface DnsOptions {
   readonly nodeId: string
   readonly hasVirtualAddresses: boolean
   readonly routed: boolean
-  /** Defaults to 53. */
+  /** Defaults to {@link RESOLVER_PORT}. */
   readonly port?: number
 }
 
 /** Manages the node's resolver. */
 export class DnsService {
   readonly #components: DnsComponents
-  readonly #options: DnsOptions
+  readonly #port: number
   readonly #upstream: Upstream
   readonly #unsubscribes: readonly (() => void)[]
   readonly #names: Names
@@ -68,7 +70,7 @@ export class DnsService {
   constructor(components: DnsComponents, options: DnsOptions) {
     const { store, ownTasks, clock, random, keeper, ipv6Of } = components
     this.#components = components
-    this.#options = options
+    this.#port = options.port ?? RESOLVER_PORT
     const resolvConf = new ResolvConf(clock)
     this.#upstream = new Upstream({ clock, random, servers: () => resolvConf.servers() })
     const sources = { store, slices: new TimeSlices(clock), ownTasks: () => ownTasks.tasks() }
@@ -89,6 +91,18 @@ export class DnsService {
   /** The name server address for containers; undefined while the resolver is not listening. */
   get address(): string | undefined {
     return this.#resolver === undefined ? undefined : this.#address
+  }
+
+  /**
+   * Has the keeper answer on the resolver's port, if the address exists already. After an upgrade,
+   * this must happen before the firewall starts redirecting queries to that port.
+   */
+  async prepare(address: string): Promise<void> {
+    const { keeper, log } = this.#components
+    const sockets = keeper && (await borrowSockets({ keeper, log }, { address, port: this.#port }))
+    if (sockets === undefined) return
+    closeSync(sockets.datagrams)
+    closeSync(sockets.streams)
   }
 
   /**
@@ -146,12 +160,15 @@ export class DnsService {
     const { clock, random, log, ipv6Of, keeper } = this.#components
     // Load the names before the first query, since containers may have outlived the last daemon.
     await this.#names.refresh()
-    const sockets = await this.#borrowKeeperSockets(address)
+    const local = { address, port: this.#port }
+    const sockets = keeper && (await borrowSockets({ keeper, log }, local))
     const components = { clock, random, log, upstream: this.#upstream, ipv6Of }
     const resolver = await Resolver.listen(
       { ...components, names: () => this.currentNames() },
-      { address, port: this.#options.port, sockets },
+      { ...local, sockets },
     )
+    // The keeper still holds port 53 if release 0.2.0 ran before this daemon.
+    dropSockets(keeper, { address, port: DNS_PORT })
     if (sockets !== undefined) {
       keeper?.ready()
       keeper?.setResponder('daemon')
@@ -159,30 +176,8 @@ export class DnsService {
     return resolver
   }
 
-  /**
-   * Returns the keeper's sockets, or undefined if the keeper has exited or cannot bind the port.
-   */
-  async #borrowKeeperSockets(address: string): Promise<ResolverSockets | undefined> {
-    const { keeper, log } = this.#components
-    if (keeper === undefined) return undefined
-    const [datagrams, streams] = this.#socketSpecs(address)
-    try {
-      return { datagrams: await keeper.listen(datagrams), streams: await keeper.listen(streams) }
-    } catch (error) {
-      log.debug({ address, error: errorText(error) }, 'the keeper cannot listen')
-      this.#closeKeeperSockets(address)
-      return undefined
-    }
-  }
-
   #closeKeeperSockets(address: string | undefined): void {
-    if (address === undefined) return
-    for (const socket of this.#socketSpecs(address)) this.#components.keeper?.drop(socket)
-  }
-
-  #socketSpecs(address: string): readonly [string, string] {
-    const { port = DNS_PORT } = this.#options
-    return [`udp ${address} ${port}`, `tcp ${address} ${port}`]
+    if (address !== undefined) dropSockets(this.#components.keeper, { address, port: this.#port })
   }
 
   /** Refreshes the names and returns them. */

@@ -33,63 +33,83 @@ const SAFE_TOKEN = /^[^\s\p{Cc}]{1,512}$/u
 /** The keeper queries only this many of a caller's DNS servers (`native/keeper/forward.c`). */
 const SERVERS_MAX = 3
 
+/** A set of the keeper's entries that is replaced as a whole. Only the differences are sent. */
+export class KeeperTable {
+  readonly #keeper: NameKeeper
+  #sent: ReadonlyMap<string, string> = new Map()
+
+  constructor(keeper: NameKeeper) {
+    this.#keeper = keeper
+  }
+
+  replace(entries: ReadonlyMap<string, string>): void {
+    for (const key of this.#sent.keys()) if (!entries.has(key)) send(this.#keeper, key, undefined)
+    for (const [key, value] of entries) {
+      if (this.#sent.get(key) !== value) send(this.#keeper, key, value)
+    }
+    this.#sent = entries
+  }
+}
+
 /** Keeps the keeper's table in sync with the names. */
 export class KeeperNameSync implements NamesListener {
   readonly #keeper: NameKeeper
   readonly #ipv6Of: ((address: string) => string | undefined) | undefined
-  /**
-   * The last entries sent for networks (`w`) and callers (`c`). Both are reported as full sets,
-   * which are compared with these entries to find the changes.
-   */
-  #sent = { w: new Map<string, string>(), c: new Map<string, string>() }
+  readonly #networks: KeeperTable
+  readonly #callers: KeeperTable
 
   constructor(keeper: NameKeeper, ipv6Of?: (address: string) => string | undefined) {
     this.#keeper = keeper
     this.#ipv6Of = ipv6Of
+    this.#networks = new KeeperTable(keeper)
+    this.#callers = new KeeperTable(keeper)
     keeper.renew()
   }
 
   onName(key: string, entry: NameEntry | undefined): void {
-    this.#set(`n${key}`, entry && [ttlOf(entry), ...entry.addresses].join(' '))
+    send(this.#keeper, `n${key}`, entry && nameLine(entry))
   }
 
   onReverse(key: string, name: string | undefined): void {
-    this.#set(`r${key}`, name !== undefined && SAFE_TOKEN.test(name) ? name : undefined)
+    send(this.#keeper, `r${key}`, name !== undefined && SAFE_TOKEN.test(name) ? name : undefined)
   }
 
   onNetworks(networks: ReadonlyMap<string, Network>): void {
-    this.#replace('w', new Map([...networks].map(([id, value]) => [id, networkLine(value)])))
+    const entries = [...networks].map(([id, network]) => {
+      const line = networkLine({ id, name: network.spec.Name, hasIpv6: isIpv6Network(network) })
+      return [`w${id}`, line] as const
+    })
+    this.#networks.replace(new Map(entries))
   }
 
   onCallers(callers: ReadonlyMap<string, Caller>): void {
-    this.#replace(
-      'c',
-      new Map([...callers].map(([address, value]) => [address, callerLine(value)])),
+    this.#callers.replace(
+      new Map([...callers].map(([address, caller]) => [`c${address}`, callerLine(caller)])),
     )
     // The IPv6 prefix is known once there are tasks, but not always at daemon start-up.
-    this.#set('6', this.#ipv6Of?.('0.0.0.0'))
-  }
-
-  #replace(kind: 'w' | 'c', lines: Map<string, string>): void {
-    const before = this.#sent[kind]
-    for (const key of before.keys()) if (!lines.has(key)) this.#set(`${kind}${key}`, undefined)
-    for (const [key, line] of lines) {
-      if (before.get(key) !== line) this.#set(`${kind}${key}`, line)
-    }
-    this.#sent = { ...this.#sent, [kind]: lines }
-  }
-
-  #set(key: string, value: string | undefined): void {
-    if (SAFE_TOKEN.test(key)) this.#keeper.set(key, value)
+    send(this.#keeper, '6', this.#ipv6Of?.('0.0.0.0'))
   }
 }
 
-function networkLine(network: Network): string {
-  const name = SAFE_TOKEN.test(network.spec.Name) ? network.spec.Name.toLowerCase() : network.id
-  return `${name} ${isIpv6Network(network) ? 1 : 0}`
+function send(keeper: NameKeeper, key: string, value: string | undefined): void {
+  if (SAFE_TOKEN.test(key)) keeper.set(key, value)
 }
 
-function callerLine({ outside, networkIds, servers = [] }: Caller): string {
+export function nameLine(entry: NameEntry): string {
+  return [ttlOf(entry), ...entry.addresses].join(' ')
+}
+
+/** `hasIpv6` means that the network's IPv6 addresses are derived from its IPv4 addresses. */
+export function networkLine(network: {
+  readonly id: string
+  readonly name: string
+  readonly hasIpv6: boolean
+}): string {
+  const { id, name, hasIpv6 } = network
+  return `${SAFE_TOKEN.test(name) ? name.toLowerCase() : id} ${hasIpv6 ? 1 : 0}`
+}
+
+export function callerLine({ outside, networkIds, servers = [] }: Caller): string {
   const usable = servers.filter((server) => SAFE_TOKEN.test(server)).slice(0, SERVERS_MAX)
   return [outside ? 1 : 0, networkIds.join(','), ...usable].join(' ')
 }

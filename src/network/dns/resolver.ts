@@ -1,7 +1,6 @@
 /**
  * The node's DNS server for its containers, listening on UDP and TCP at the bridge's address. This
- * is the only name server that containers are given. It uses the standard port, so no packets need
- * rewriting. Source: RFC 1035, RFC 7766.
+ * is the only name server that containers are given. Source: RFC 1035, RFC 7766.
  */
 import { createSocket } from 'node:dgram'
 import type { RemoteInfo, Socket as DatagramSocket } from 'node:dgram'
@@ -18,8 +17,6 @@ import { Responder, reply } from './responder.ts'
 import type { ResponderComponents } from './responder.ts'
 import { encodeFrame, createFrameReader } from './stream-frames.ts'
 import { DATAGRAM_BYTES_MAX, tryDecode } from './upstream.ts'
-
-export const DNS_PORT = 53
 
 /** Maximum UDP response size if the client does not advertise one (RFC 1035). */
 const DEFAULT_UDP_BYTES = 512
@@ -66,12 +63,12 @@ export class Resolver {
     components: ResolverComponents,
     options: {
       readonly address: string
-      readonly port?: number | undefined
+      readonly port: number
       /** Sockets that are already bound to the address. */
       readonly sockets?: ResolverSockets | undefined
     },
   ): Promise<Resolver> {
-    const { address, port = DNS_PORT, sockets } = options
+    const { address, port, sockets } = options
     const datagrams = createSocket('udp4')
     const streams = createServer()
     streams.maxConnections = STREAMS_MAX

@@ -5,10 +5,11 @@
  * Rules:
  * - Only this node's tasks get answers. They are identified by source address, which is never
  *   rewritten on the way here.
- * - Names without a dot and names that start with `tasks.` belong to the swarm. They never leak to
- *   upstream servers, and a query for an unknown one fails without delay.
- * - Other unknown names are forwarded even if they end in a network name, because that may be a
- *   coincidence, as with `metadata.google.internal`.
+ * - Unknown names are forwarded even if they look like ours, because that may be a coincidence, as
+ *   with `printer`, `tasks.example.com` or `metadata.google.internal`. The exception is
+ *   `tasks.web.front` or `peers.web.front` when the caller is on the network `front`.
+ * - If no upstream server can answer for `web`, `tasks.web` or `peers.web`, the name does not
+ *   exist. A missing service is then reported as such on a node that is offline.
  * - A name that the swarm knows has only address records.
  */
 import type { Answer, DecodedPacket, OptAnswer, Packet, Question } from 'dns-packet'
@@ -37,12 +38,13 @@ export function ttlOf({ kind }: Pick<NamedAddresses, 'kind'>): number {
 const UPSTREAM_PENDING_MAX = 1_000
 
 const RCODES = { NOERROR: 0, FORMERR: 1, SERVFAIL: 2, NXDOMAIN: 3, NOTIMP: 4, REFUSED: 5 } as const
+const SHORT_NAME = /^(?:tasks\.|peers\.)?[^.]+$/i
 const IPV4_BYTES = 4
 const RECURSION_AVAILABLE = 0x0080
 const AUTHORITATIVE = 0x0400
 
 /** The name lookups that the responder needs. */
-export type KnownNames = Pick<Names, 'callerAt' | 'lookup' | 'reverse'>
+export type KnownNames = Pick<Names, 'callerAt' | 'lookup' | 'reverse' | 'networkNames'>
 
 export interface ResponderComponents {
   readonly clock: Clock
@@ -79,8 +81,11 @@ export class Responder {
     if (caller === undefined) return reply(query, 'REFUSED')
     const found = this.#answerLocally(query, question, { names, caller })
     if (found !== undefined) return found
-    if (isSwarmName(question.name) || !caller.outside) return reply(query, 'NXDOMAIN')
-    return await this.#forward(query, question, caller.servers)
+    if (!caller.outside || isReplicaName(question.name, names.networkNames(caller)))
+      return reply(query, 'NXDOMAIN')
+    const forwarded = await this.#forward(query, question, caller.servers)
+    if (forwarded !== undefined) return relayResponse(query, forwarded)
+    return reply(query, SHORT_NAME.test(question.name) ? 'NXDOMAIN' : 'SERVFAIL')
   }
 
   /** Aborts the pending upstream queries. */
@@ -140,19 +145,22 @@ export class Responder {
     return shuffled
   }
 
-  /** Forwards a query upstream. Callers with different servers do not share cache entries. */
+  /**
+   * Returns the upstream response, or undefined if every server fails. Callers with different
+   * servers do not share cache entries.
+   */
   async #forward(
     query: DecodedPacket,
     question: Question,
     servers?: readonly string[],
-  ): Promise<Packet> {
+  ): Promise<Packet | undefined> {
     const flags = (query.flags ?? 0) & (FLAGS.authentic | FLAGS.checkingDisabled)
     const options = { servers, flags, isDnssecOk: isDnssecOk(query) }
     const keyParts = [question.type, question.class ?? 'IN', question.name.toLowerCase()]
     const key = [...keyParts, flags, options.isDnssecOk, ...(servers ?? [])].join(' ')
     const cached = this.#cache.get(key, { stale: false })
-    if (cached !== undefined) return relayResponse(query, cached)
-    if (this.#pending >= UPSTREAM_PENDING_MAX) return reply(query, 'SERVFAIL')
+    if (cached !== undefined) return cached
+    if (this.#pending >= UPSTREAM_PENDING_MAX) return undefined
     this.#pending += 1
     const stale = (): Packet | undefined => this.#cache.get(key, { stale: true })
     try {
@@ -162,25 +170,20 @@ export class Responder {
         options,
       )
       this.#cache.put(key, upstreamResponse)
-      return relayResponse(
-        query,
-        (isFailure(upstreamResponse) ? stale() : undefined) ?? upstreamResponse,
-      )
+      return isFailure(upstreamResponse) ? stale() : upstreamResponse
     } catch (error) {
       if (!isSwarmError(error) && !this.#stopping.signal.aborted) throw error
-      const staleResponse = stale()
-      return staleResponse === undefined
-        ? reply(query, 'SERVFAIL')
-        : relayResponse(query, staleResponse)
+      return stale()
     } finally {
       this.#pending -= 1
     }
   }
 }
 
-/** Whether the name belongs to the swarm and must not be forwarded. */
-function isSwarmName(name: string): boolean {
-  return !name.includes('.') || name.toLowerCase().startsWith('tasks.')
+/** Whether the name has the form `tasks.web.front`, where `front` is one of these networks. */
+function isReplicaName(name: string, networks: readonly string[]): boolean {
+  const rest = /^(?:tasks|peers)\.(.+)$/.exec(name.toLowerCase())?.[1] ?? ''
+  return networks.some((network) => rest.endsWith(`.${network.toLowerCase()}`))
 }
 
 /** `4.3.2.1.in-addr.arpa` → `1.2.3.4` */

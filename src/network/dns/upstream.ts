@@ -12,6 +12,7 @@ import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
+import { DNS_PORT } from './port-redirect.ts'
 import { encodeFrame, createFrameReader } from './stream-frames.ts'
 
 /** Timeout for one attempt. */
@@ -23,7 +24,6 @@ const ROUNDS = 2
 /** Maximum UDP response size that we accept (the customary size for RFC 6891). */
 export const DATAGRAM_BYTES_MAX = 1_232
 
-const DNS_PORT = 53
 const QUERY_ID_COUNT = 2 ** 16
 
 /** Masks for the flags in a message header. */

@@ -37,6 +37,8 @@ interface LocalKernelOptions extends LocalLinksOptions {
 /** The kernel state of all node-local networks. */
 export class LocalKernel {
   readonly links: LocalLinks
+  /** Whether the rules have been installed. They never are on a host without nftables. */
+  hasRules = false
   readonly #components: LocalKernelComponents
   readonly #options: LocalKernelOptions
   readonly #netfilter: NetlinkSocket
@@ -144,6 +146,7 @@ export class LocalKernel {
     try {
       await this.#components.enableForwarding()
       if (!(await kernel.areCurrent())) await kernel.load(rules.script)
+      this.hasRules = true
       for (const { bridge, subnet } of bridged) await this.links.setPriorityRoutes(bridge, [subnet])
       this.#problem = undefined
     } catch (error) {

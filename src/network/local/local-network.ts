@@ -87,9 +87,16 @@ export interface NetworkedContainer {
   /** If empty, the container has only loopback. */
   readonly endpoints: readonly EndpointRequest[]
   readonly ports: readonly HostPortRequest[]
+  /** The hostname, if the user chose one. It resolves like an alias. */
+  readonly hostname?: string | undefined
+  /** The Compose project, whose networks are searched first when the container resolves a name. */
+  readonly project?: string | undefined
   /** Name servers for external names (`--dns`). Defaults to the host's. */
   readonly nameservers?: readonly string[] | undefined
 }
+
+/** The label that names the Compose project of a container or network. */
+export const COMPOSE_LABEL = 'com.docker.compose.project'
 
 /** This node's local networks. Implemented in `network/local/`. */
 export interface LocalNetworks {

@@ -36,12 +36,13 @@ import { NetworkRegistry, PREDEFINED_NETWORK } from './network-registry.ts'
 import { hostVethName, chooseDeviceName, withName } from './endpoints.ts'
 import type { OverlayDataPlane } from './endpoints.ts'
 import type { PublishingContainer } from './published-ports.ts'
-import { LocalResolvers } from './resolvers.ts'
+import { LocalResolvers, type ResolversComponents } from './resolvers.ts'
 
 /** Interval between checks of the kernel state while there are containers. */
 const REPAIR_INTERVAL_MS = 60_000
 
-export interface LocalNetworksComponents extends DriverComponents {
+export interface LocalNetworksComponents
+  extends DriverComponents, Pick<ResolversComponents, 'keeper'> {
   /** If omitted, containers cannot connect to swarm networks. */
   readonly overlays?: OverlayDataPlane
   /** Returns the swarm's address pools. */
@@ -57,8 +58,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   readonly #resolvers: LocalResolvers
   readonly #containers = new Map<string, ConnectedContainer>()
   readonly #queue = new SerialQueue()
-  /** Built on demand and cleared after each change. */
-  #names: LocalNames | undefined
+  #names = new LocalNames([], [])
   #repairTimer: Timer | undefined
   #isClosed = false
 
@@ -80,7 +80,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         ...(typeof drivers === 'string' ? [] : await drivers.kernel.takenRanges(this.list())),
       ],
     })
-    this.#resolvers = new LocalResolvers({ clock, random, log, names: () => this.#currentNames() })
+    this.#resolvers = new LocalResolvers({ ...components, names: () => this.#currentNames() })
   }
 
   /** Loads the stored state and adopts containers that are still running. @throws STORAGE_FULL */
@@ -309,9 +309,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   async #attach(drivers: Drivers, container: NetworkedContainer): Promise<AttachedContainer> {
-    const { id, name, endpoints, ports, nameservers } = container
-    await drivers.kernel.links.createNamespace(id)
-    let connected: ConnectedContainer = { id, name, places: [], ports: [], nameservers }
+    const { endpoints, ports, ...identity } = container
+    await drivers.kernel.links.createNamespace(container.id)
+    let connected: ConnectedContainer = { ...identity, places: [], ports: [] }
     for (const request of endpoints) {
       const endpoint = await this.#addEndpoint(drivers, connected, request)
       connected = { ...connected, places: [...connected.places, endpoint] }
@@ -327,8 +327,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     for (const member of existing?.places ?? []) await kernel.links.remove(hostVethName(id, member))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
-    this.#names = undefined
     await this.#files.dropContainer(id)
+    await this.#syncResolvers()
   }
 
   /** Disconnects a container from all networks except these. */
@@ -420,9 +420,12 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   /** Runs a resolver on each network that has containers, and schedules the periodic repair. */
   async #syncResolvers(): Promise<void> {
-    this.#names = undefined
+    if (typeof this.#drivers === 'string') return
+    const containers = [...this.#containers.values()]
+    const names = new LocalNames(this.list(), containers)
+    this.#names = names
     const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
-    await this.#resolvers.listen(new Set(used.map(({ gateway }) => gateway)))
+    await this.#resolvers.sync({ kernel: this.#drivers.kernel, networks: used, containers, names })
     if (used.length === 0 || this.#isClosed) return
     this.#repairTimer ??= this.#components.clock.after(REPAIR_INTERVAL_MS, () => {
       this.#repairTimer = undefined
@@ -439,10 +442,6 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   async #currentNames(): Promise<KnownNames> {
     const swarm = await this.#components.overlays?.names()
-    this.#names ??= new LocalNames(
-      this.list().map((network) => ({ ...network, hasNames: network.name !== PREDEFINED_NETWORK })),
-      [...this.#containers.values()],
-    )
     return swarm === undefined ? this.#names : withSwarmNames(this.#names, swarm, this.#containers)
   }
 }

@@ -1,10 +1,12 @@
 /**
- * DNS names on node-local networks. A container resolves by its name, its aliases and the
- * twelve-digit short ID that Docker shows, each optionally followed by `.<network>`. As with
+ * DNS names on node-local networks. A container resolves by its name, its aliases, its hostname and
+ * the twelve-digit short ID that Docker shows, each optionally followed by `.<network>`. As with
  * Docker, containers on the predefined network have no names, but can still resolve external ones.
  */
-import { isSwarmEndpoint } from './local-network.ts'
+import { COMPOSE_LABEL, isSwarmEndpoint } from './local-network.ts'
 import type { LocalNetwork, NetworkMember } from './local-network.ts'
+import { PREDEFINED_NETWORK } from './network-registry.ts'
+import { callerLine, nameLine, networkLine } from '../dns/keeper-name-sync.ts'
 import type { Caller, NamedAddresses } from '../dns/names.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import { nameKey } from '../dns/service-names.ts'
@@ -17,22 +19,21 @@ interface NamedContainer {
   readonly id: string
   readonly name: string
   readonly places: readonly NetworkMember[]
+  readonly hostname?: string | undefined
+  readonly project?: string | undefined
   readonly nameservers?: readonly string[] | undefined
-}
-
-/** A network, and whether its containers have DNS names on it. */
-interface DnsNetwork extends LocalNetwork {
-  readonly hasNames: boolean
 }
 
 /** A snapshot of the names. */
 export class LocalNames implements KnownNames {
-  readonly #networks: ReadonlyMap<string, DnsNetwork>
+  readonly #networks: ReadonlyMap<string, LocalNetwork>
   readonly #callers = new Map<string, Caller>()
   readonly #addresses = new Map<string, string[]>()
   readonly #reverse = new Map<string, string>()
+  /** Maps the addresses of a container that is also on swarm networks to its address there. */
+  readonly #swarmAddresses = new Map<string, string>()
 
-  constructor(networks: readonly DnsNetwork[], containers: readonly NamedContainer[]) {
+  constructor(networks: readonly LocalNetwork[], containers: readonly NamedContainer[]) {
     this.#networks = new Map(networks.map((network) => [network.id, network]))
     for (const container of containers) this.#add(container)
   }
@@ -43,12 +44,12 @@ export class LocalNames implements KnownNames {
 
   lookup(caller: Caller, name: string): NamedAddresses | undefined {
     const text = name.toLowerCase()
-    for (const id of caller.networkIds) {
+    const unqualified = caller.networkIds.flatMap((id) => {
       const suffix = `.${this.#networkName(id)}`
-      const unqualified = text.endsWith(suffix) ? text.slice(0, -suffix.length) : undefined
-      const found =
-        this.#lookupOn(id, text) ??
-        (unqualified === undefined ? undefined : this.#lookupOn(id, unqualified))
+      return text.endsWith(suffix) ? [nameKey(id, text.slice(0, -suffix.length))] : []
+    })
+    for (const key of [...caller.networkIds.map((id) => nameKey(id, text)), ...unqualified]) {
+      const found = this.#addresses.get(key)
       if (found !== undefined) return { addresses: found, kind: 'task', hasIpv6: false }
     }
     return undefined
@@ -62,19 +63,37 @@ export class LocalNames implements KnownNames {
     return undefined
   }
 
+  networkNames(caller: Caller): readonly string[] {
+    return caller.networkIds.map((id) => this.#networkName(id))
+  }
+
+  /** Returns the same names as entries of the keeper's table (`native/keeper/names.c`). */
+  keeperEntries(): ReadonlyMap<string, string> {
+    const entries = new Map<string, string>()
+    for (const { id, name } of this.#networks.values())
+      entries.set(`w${id}`, networkLine({ id, name, hasIpv6: false }))
+    for (const [address, caller] of this.#callers) entries.set(`c${address}`, callerLine(caller))
+    for (const [address, other] of this.#swarmAddresses) entries.set(`s${address}`, other)
+    for (const [key, addresses] of this.#addresses)
+      entries.set(`n${key}`, nameLine({ addresses, kind: 'task' }))
+    for (const [key, name] of this.#reverse) entries.set(`r${key}`, name)
+    return entries
+  }
+
   #networkName(id: string): string {
     return this.#networks.get(id)?.name.toLowerCase() ?? id
   }
 
-  #lookupOn(networkId: string, name: string): readonly string[] | undefined {
-    return this.#addresses.get(nameKey(networkId, name))
-  }
-
-  #add({ id, name, places, nameservers }: NamedContainer): void {
+  #add({ id, name, hostname = name, project, places, nameservers }: NamedContainer): void {
     const networks = places.flatMap((endpoint) => this.#networks.get(endpoint.network) ?? [])
+    const named = networks.filter((network) => network.name !== PREDEFINED_NETWORK)
+    const own = named.filter(
+      ({ labels }) => project !== undefined && labels?.[COMPOSE_LABEL] === project,
+    )
+    const swarmAddress = places.find(isSwarmEndpoint)?.address
     const caller = {
       taskId: id,
-      networkIds: networks.filter(({ hasNames }) => hasNames).map((network) => network.id),
+      networkIds: [...new Set([...own, ...named])].map((network) => network.id),
       outside:
         networks.some(({ isInternal }) => isInternal !== true) ||
         places.some((endpoint) => isSwarmEndpoint(endpoint) && endpoint.gateway !== ''),
@@ -82,9 +101,10 @@ export class LocalNames implements KnownNames {
     }
     for (const { network, address, aliases = [] } of places) {
       this.#callers.set(address, caller)
+      if (swarmAddress !== undefined) this.#swarmAddresses.set(address, swarmAddress)
       if (!caller.networkIds.includes(network)) continue
-      for (const label of new Set([name, id.slice(0, SHORT_ID_LENGTH), id, ...aliases])) {
-        const key = nameKey(network, label)
+      const labels = [name, hostname, id.slice(0, SHORT_ID_LENGTH), id, ...aliases]
+      for (const key of new Set(labels.map((label) => nameKey(network, label)))) {
         this.#addresses.set(key, [...(this.#addresses.get(key) ?? []), address])
       }
       this.#reverse.set(nameKey(network, address), name)
@@ -108,6 +128,10 @@ export function withSwarmNames(
     lookup: (caller, name) =>
       local.lookup(caller, name) ??
       querySwarm(caller, (swarmCaller) => swarm.lookup(swarmCaller, name)),
+    networkNames: (caller) => [
+      ...local.networkNames(caller),
+      ...(querySwarm(caller, (swarmCaller) => swarm.networkNames(swarmCaller)) ?? []),
+    ],
     reverse: (caller, address) =>
       local.reverse(caller, address) ??
       querySwarm(caller, (swarmCaller) => swarm.reverse(swarmCaller, address)),

@@ -24,6 +24,8 @@ export interface ConnectedContainer {
   readonly name: string
   readonly places: readonly DeviceEndpoint[]
   readonly ports: readonly HostPortRequest[]
+  readonly hostname?: string | undefined
+  readonly project?: string | undefined
   readonly nameservers?: readonly string[] | undefined
 }
 
@@ -45,6 +47,8 @@ const networkSchema = z.object({
 const containerSchema = z.object({
   id: text,
   name: text,
+  hostname: text.optional(),
+  project: text.optional(),
   nameservers: z.array(text).optional(),
   places: z.array(
     z.object({

@@ -1,27 +1,52 @@
 /**
  * Runs a resolver on the gateway address of each node-local network that has containers. A resolver
  * that cannot listen is retried at the next change. Until then, containers use the host's name
- * servers.
+ * servers. If there is a keeper, it holds the sockets and answers while the daemon is down.
  */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
+import { gatewayOf } from '../../base/ipv4.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import type { NativeLoad } from '../../host/addon.ts'
+import { KeeperTable } from '../dns/keeper-name-sync.ts'
+import type { NameKeeper } from '../dns/keeper-name-sync.ts'
+import { borrowSockets, dropSockets } from '../dns/keeper-sockets.ts'
+import { routeLoopbackAddress } from '../dns/loopback-address.ts'
+import type { ResolverRoute } from '../dns/loopback-address.ts'
+import { DNS_PORT, RESOLVER_PORT, resetDirectFlows } from '../dns/port-redirect.ts'
 import { ResolvConf } from '../dns/resolv-conf.ts'
 import { Resolver } from '../dns/resolver.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import { Upstream } from '../dns/upstream.ts'
 import { isLoopbackAddress } from '../ports.ts'
+import type { Drivers } from './drivers.ts'
+import { isSwarmEndpoint } from './local-network.ts'
+import type { LocalNetwork } from './local-network.ts'
+import type { LocalNames } from './names.ts'
+import type { ConnectedContainer } from './network-files.ts'
 
 /** Maximum number of servers that a container will use (`MAXNS` in resolv.conf(5)). */
 const SERVERS_MAX = 3
 
-interface ResolversComponents {
+export interface ResolversComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+  readonly native: NativeLoad
+  /** Returns the keeper, or undefined as long as there is none that can serve these networks. */
+  readonly keeper?: () => NameKeeper | undefined
   /** Returns the current names. */
   readonly names: () => Promise<KnownNames>
+}
+
+/** The state that the resolvers serve. */
+interface ServedState {
+  readonly kernel: Drivers['kernel']
+  /** The networks that have containers. */
+  readonly networks: readonly LocalNetwork[]
+  readonly containers: readonly ConnectedContainer[]
+  readonly names: LocalNames
 }
 
 /** Answers DNS queries from standalone containers. */
@@ -32,6 +57,10 @@ export class LocalResolvers {
   readonly #resolvers = new Map<string, Resolver>()
   /** The host's name servers that containers can reach. */
   #hostServers: readonly string[] = []
+  #keeper: { readonly link: NameKeeper; readonly table: KeeperTable } | undefined
+  /** The version of each container for which 127.0.0.11 has been set up. */
+  readonly #routed = new WeakSet<ConnectedContainer>()
+  #hasResetFlows = false
 
   constructor(components: ResolversComponents) {
     const { clock, random } = components
@@ -40,27 +69,28 @@ export class LocalResolvers {
     this.#upstream = new Upstream({ clock, random, servers: () => this.#resolvConf.servers() })
   }
 
-  /** Listens on exactly these addresses. */
-  async listen(addresses: ReadonlySet<string>): Promise<void> {
+  /** Brings the resolvers, the keeper and the containers up to date. Calls must not overlap. */
+  async sync(state: ServedState): Promise<void> {
     // Containers cannot reach servers on the host's loopback.
     this.#hostServers = (await this.#resolvConf.servers()).filter(
       (server) => !isLoopbackAddress(server),
     )
-    for (const [address, resolver] of this.#resolvers) {
-      if (addresses.has(address)) continue
-      this.#resolvers.delete(address)
-      await resolver.close()
-    }
-    for (const address of addresses) {
-      if (!this.#resolvers.has(address)) await this.#open(address)
-    }
+    const gateways = state.networks.map(({ gateway }) => gateway)
+    const isNewKeeper = await this.#maybeAdoptKeeper()
+    const listed = gateways.map((gateway) => [`l${gateway}`, '1'] as const)
+    this.#keeper?.table.replace(new Map([...state.names.keeperEntries(), ...listed]))
+    if (isNewKeeper) this.#keeper?.link.ready()
+    // Without nftables, nothing redirects the queries.
+    await this.#listen(new Set(gateways), state.kernel.hasRules ? RESOLVER_PORT : DNS_PORT)
+    if (isNewKeeper) this.#keeper?.link.setResponder('daemon')
+    await this.#routeContainers(state)
   }
 
   /**
    * Returns the name servers for a container with these gateways. If its networks have no container
-   * names, the host's servers are included as a fallback for when the daemon is down. Containers
-   * that rely on container names must not get this fallback, because some programs query all
-   * servers in parallel and accept the first response.
+   * names, the host's servers are included as a fallback. Containers that rely on container names
+   * must not get this fallback, because some programs query all servers in parallel and accept the
+   * first response.
    */
   serversFor(
     addresses: readonly string[],
@@ -72,20 +102,79 @@ export class LocalResolvers {
     return servers.slice(0, SERVERS_MAX)
   }
 
-  close(): Promise<void> {
-    return this.listen(new Set())
+  /** Stops answering queries. The keeper takes over. */
+  async close(): Promise<void> {
+    this.#keeper?.link.setResponder('keeper')
+    const resolvers = [...this.#resolvers.values()]
+    this.#resolvers.clear()
+    await Promise.all(resolvers.map((resolver) => resolver.close()))
   }
 
-  async #open(address: string): Promise<void> {
+  /** Starts using the keeper if it has become available. Its sockets replace any of our own. */
+  async #maybeAdoptKeeper(): Promise<boolean> {
+    const link = this.#keeper === undefined ? this.#components.keeper?.() : undefined
+    if (link === undefined) return false
+    await this.close()
+    link.renew()
+    this.#keeper = { link, table: new KeeperTable(link) }
+    return true
+  }
+
+  /** Listens on exactly these addresses. */
+  async #listen(addresses: ReadonlySet<string>, port: number): Promise<void> {
+    for (const [address, resolver] of this.#resolvers) {
+      if (addresses.has(address) && resolver.port === port) continue
+      this.#resolvers.delete(address)
+      dropSockets(this.#keeper?.link, { address, port: resolver.port })
+      await resolver.close()
+    }
+    for (const address of addresses) {
+      if (!this.#resolvers.has(address)) await this.#open(address, port)
+    }
+  }
+
+  async #open(address: string, port: number): Promise<void> {
+    const { log } = this.#components
     const components = { ...this.#components, upstream: this.#upstream }
+    const keeper = this.#keeper?.link
+    const sockets = keeper && (await borrowSockets({ keeper, log }, { address, port }))
     try {
-      this.#resolvers.set(address, await Resolver.listen(components, { address }))
+      this.#resolvers.set(address, await Resolver.listen(components, { address, port, sockets }))
     } catch (error) {
       if (!isSwarmError(error, 'UNAVAILABLE')) throw error
-      this.#components.log.warn(
+      log.warn(
         { address, error: errorText(error) },
         'the resolver for a node-local network cannot listen; container names will not resolve',
       )
     }
   }
+
+  async #routeContainers(state: ServedState): Promise<void> {
+    const { native: load, log } = this.#components
+    if (load.type === 'absent') return
+    const components = { native: load.native, log }
+    if (!this.#hasResetFlows && state.kernel.hasRules) {
+      this.#hasResetFlows = true
+      await resetDirectFlows(components, [...this.#resolvers.keys()])
+    }
+    for (const container of state.containers) {
+      const route = this.#routed.has(container) ? undefined : findRoute(container, state)
+      if (route === undefined) continue
+      this.#routed.add(container)
+      await routeLoopbackAddress(components, route)
+    }
+  }
+}
+
+/** Prefers a node-local network, whose resolver also knows the container's swarm networks. */
+function findRoute(
+  { id, places: endpoints }: ConnectedContainer,
+  { kernel, networks }: ServedState,
+): ResolverRoute | undefined {
+  const endpoint = endpoints.find((member) => !isSwarmEndpoint(member)) ?? endpoints[0]
+  if (endpoint === undefined) return undefined
+  const { network, address, prefixLength } = endpoint
+  const local = networks.find((candidate) => candidate.id === network)
+  const resolver = local?.gateway ?? gatewayOf(`${address}/${prefixLength}`)
+  return { netns: kernel.links.namespacePath(id), address, resolver }
 }

@@ -11,11 +11,12 @@
  * - Traffic within a bridge also passes these rules if the host filters it (`br_netfilter`).
  */
 import type { LocalNetwork } from './local-network.ts'
+import { redirectChain } from '../dns/port-redirect.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 
 /** A network and the name of its bridge. */
-interface BridgedNetwork extends Pick<LocalNetwork, 'subnet' | 'isInternal'> {
+interface BridgedNetwork extends Pick<LocalNetwork, 'subnet' | 'gateway' | 'isInternal'> {
   readonly bridge: string
 }
 
@@ -25,6 +26,7 @@ export function localRules(
   networks: readonly BridgedNetwork[],
 ): TableRules & { readonly script: string } {
   const ourBridges = `{ ${networks.map(({ bridge }) => `"${bridge}"`).join(', ')} }`
+  const gateways = `{ ${networks.map(({ gateway }) => gateway).join(', ')} }`
   const internal = networks.filter(({ isInternal }) => isInternal === true)
   const nonInternal = networks.filter(({ isInternal }) => isInternal !== true)
   const lines = [
@@ -48,6 +50,7 @@ export function localRules(
     '    type filter hook output priority filter; policy accept;',
     `    oifname ${ourBridges} icmp type redirect drop`,
     '  }',
+    redirectChain({ bridges: ourBridges, gateways }),
     '  chain leave {',
     '    type nat hook postrouting priority srcnat; policy accept;',
     ...nonInternal.flatMap(({ subnet, bridge }) => [

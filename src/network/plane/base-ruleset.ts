@@ -4,7 +4,8 @@
  *
  * Policy is enforced where a packet enters the node, before its destination is rewritten, so it
  * applies to every balancer. A task may reach the members of its networks, the resolver and
- * external addresses. Apart from that, only replies may enter the cluster's ranges. One more rule
+ * external addresses. The latter include its gateway's IPv4 address, which `host-gateway` stands
+ * for. Apart from that, only replies may enter the cluster's ranges. One more rule
  * runs after the balancers and rejects any packet for a virtual address that no balancer claimed.
  * Virtual addresses are local, so without that rule every port of the host would be open on each
  * virtual address. The node itself answers pings that network members send to a virtual address, so
@@ -51,6 +52,7 @@
  */
 import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
+import { redirectChain } from '../dns/port-redirect.ts'
 import { buildTypedRules } from '../nft/table-rules.ts'
 import type { TypedRules } from '../nft/table-rules.ts'
 import { DATA_PLANE_SETS } from './plane-elements.ts'
@@ -65,7 +67,11 @@ const PEER_MAC_SUFFIX = '@ll,80,16'
 /** Builds the base ruleset of a node's table for one address family. */
 export function buildBaseRuleset(names: KernelNames, family: IpFamily): TypedRules<SetName> {
   const { addressType } = FAMILY_SYNTAX[family]
-  const chains = buildChains(names, FAMILY_SYNTAX[family])
+  const resolver = redirectChain({ bridges: `"${names.bridge}"`, gateways: '@gateways' })
+  const chains = [
+    buildChains(names, FAMILY_SYNTAX[family]),
+    ...(family === 'ipv4' ? [resolver] : []),
+  ].join('\n')
   return buildTypedRules(
     { family, name: names.table },
     { sets: DATA_PLANE_SETS, chains, addressType },

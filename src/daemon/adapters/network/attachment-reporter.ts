@@ -131,10 +131,14 @@ export class AttachmentReporter {
 
   #buildEndpoint(container: JoiningContainer, address: string): ContainerEndpoint {
     const { store, nodeId } = this.#components
-    const { id: containerId, name, endpoints, nameservers = [] } = container
+    const { id: containerId, name, hostname, endpoints, nameservers = [] } = container
+    const hostnames = hostname === undefined ? [] : [hostname]
     const networks = endpoints
       .filter(({ network }) => store.get('networks', network) !== undefined)
-      .map(({ network, aliases = [] }) => ({ networkId: network, aliases }))
+      .map(({ network, aliases = [] }) => ({
+        networkId: network,
+        aliases: [...aliases, ...hostnames],
+      }))
     return { nodeId, containerId, name, address, networks, nameservers }
   }
 

@@ -136,7 +136,7 @@ export class HostKernel {
       return new HostKernel(components, dependencies)
     }
     const { native } = load
-    const networks = await PlaneTaskNetworks.open({ native, simple })
+    const networks = await PlaneTaskNetworks.open({ native, simple, log: components.log })
     return new HostKernel(components, { ...dependencies, kernel: { native, networks } })
   }
 

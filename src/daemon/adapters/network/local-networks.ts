@@ -6,6 +6,7 @@ import { NodeLocalNetworks } from '../../../network/local/local-networks.ts'
 import type { LocalNetworksComponents } from '../../../network/local/local-networks.ts'
 import type { HostPort } from '../../../network/local/published-ports.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
+import type { Keeper } from '../../../host/keeper/keeper.ts'
 import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
 import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
@@ -22,6 +23,7 @@ interface LocalNetworksDependencies extends Pick<LocalNetworksComponents, 'overl
   readonly native: NativeLoad
   readonly kernel: HostKernel
   readonly membership: LatestMembership
+  readonly keeper?: Keeper | undefined
 }
 
 /** Opens the networks. They stay usable when the node leaves a swarm. @throws STORAGE_FULL */
@@ -29,7 +31,13 @@ export async function openLocalNetworks(
   dependencies: LocalNetworksDependencies,
   dataDirectory: string,
 ): Promise<NodeLocalNetworks> {
-  return await NodeLocalNetworks.open(buildComponents(dependencies), { dataDirectory })
+  const networks = await NodeLocalNetworks.open(buildComponents(dependencies), { dataDirectory })
+  dependencies.keeper?.onReplaced(() => {
+    networks.repair().catch((error: unknown) => {
+      dependencies.log.warn({ err: error }, 'could not hand local networks to the new keeper')
+    })
+  })
+  return networks
 }
 
 /** Removes the networks' kernel state. Their containers must have stopped. */
@@ -44,11 +52,13 @@ function buildComponents({
   kernel,
   membership,
   native,
+  keeper,
   ...rest
 }: LocalNetworksDependencies): LocalNetworksComponents {
   return {
     ...rest,
     native,
+    keeper: () => keeper?.local(),
     enableForwarding: () => kernel.enableForwarding(),
     swarmRanges: membership.addressPools,
     holderOf: async (port) => {

@@ -120,7 +120,11 @@ export class MembershipNetwork {
     components: MembershipNetworkComponents,
     options: MembershipNetworkOptions,
   ): Promise<MembershipNetwork> {
-    return new MembershipNetwork(components, options, await openKernel(components, options))
+    const kernel = await openKernel(components, options)
+    const network = new MembershipNetwork(components, options, kernel)
+    const subnet = components.store.get('nodes', options.nodeId)?.subnet
+    if (subnet !== undefined) await network.#dns?.prepare(gatewayOf(subnet))
+    return network
   }
 
   /**
@@ -226,7 +230,13 @@ export class MembershipNetwork {
   #updateResolver(): void {
     const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
     if (this.#dns === undefined || subnet === this.#resolverMove.subnet) return
-    this.#resolverMove = { subnet, done: this.resolver() }
+    this.#resolverMove = { subnet, done: this.#startResolver() }
+  }
+
+  async #startResolver(): Promise<void> {
+    const { kernel, ownTasks } = this.#components
+    const resolver = await this.resolver()
+    if (resolver !== undefined) await kernel.networks?.adoptDns(ownTasks.tasks(), resolver)
   }
 
   #createDns(kernel: KernelNetworking): DnsService {

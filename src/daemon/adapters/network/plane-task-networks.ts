@@ -3,11 +3,16 @@
  * falls back to `runtime/bridge-task-networks.ts`. Both use the same device names, so disconnecting
  * and removing work the same way for either.
  */
+import { existsSync } from 'node:fs'
 import type { TaskNetworking, TaskNetworks } from '../../../runtime/executor.ts'
 import { cannotEncryptError } from '../../../runtime/encryption-error.ts'
 import { SwarmError } from '../../../base/errors.ts'
+import type { Logger } from '../../../base/log.ts'
 import type { Native } from '../../../host/addon.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
+import { routeLoopbackAddress } from '../../../network/dns/loopback-address.ts'
+import { resetDirectFlows } from '../../../network/dns/port-redirect.ts'
+import type { Task } from '../../../store/tables/tasks.ts'
 import { TaskLinks } from '../../../network/plane/task-links.ts'
 import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
 
@@ -27,19 +32,20 @@ export interface TaskDataPlane {
 
 interface PlaneTaskNetworksComponents {
   readonly native: Native
+  readonly log: Logger
   /** The fallback for a node without a data plane. */
   readonly simple: Pick<TaskNetworks, 'attach'>
 }
 
 /** Task networking on a host with the netlink addon. It must be disposed. */
 export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
-  readonly #fallback: Pick<TaskNetworks, 'attach'>
+  readonly #components: PlaneTaskNetworksComponents
   readonly #links: TaskLinks
   /** Set by the membership's network while the node uses the kernel data plane. */
   plane: TaskDataPlane | undefined
 
   private constructor(components: PlaneTaskNetworksComponents, links: TaskLinks) {
-    this.#fallback = components.simple
+    this.#components = components
     this.#links = links
   }
 
@@ -50,8 +56,22 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
 
   async attach(taskId: string, networking: TaskNetworking): Promise<string> {
     const { plane } = this
-    if (plane === undefined) return this.#fallback.attach(taskId, networking)
-    return this.#links.attach(taskId, await prepareLink(taskId, networking, plane))
+    if (plane === undefined) return this.#components.simple.attach(taskId, networking)
+    const netns = await this.#links.attach(taskId, await prepareLink(taskId, networking, plane))
+    const [address = ''] = networking.cidr.split('/')
+    await routeLoopbackAddress(this.#components, { netns, address, resolver: networking.gateway })
+    return netns
+  }
+
+  /** Brings DNS up to date for running tasks, which an earlier release may have connected. */
+  async adoptDns(tasks: readonly Task[], resolver: string): Promise<void> {
+    const running = tasks.flatMap(({ id, address, status }) => {
+      const netns = this.#links.namespacePath(id)
+      const isConnected = status.container !== undefined && existsSync(netns)
+      return address !== undefined && isConnected ? [{ netns, address, resolver }] : []
+    })
+    if (running.length > 0) await resetDirectFlows(this.#components, [resolver])
+    for (const route of running) await routeLoopbackAddress(this.#components, route)
   }
 
   /** Connects a standalone container whose namespace already exists. @throws SwarmError */

@@ -1,9 +1,12 @@
 /** Constants of nf_tables. Source: `include/uapi/linux/netfilter/nf_tables.h`. */
 
 export const NFT_MSG = {
+  newTable: 0,
   getTable: 1,
   deleteTable: 2,
+  newChain: 3,
   getChain: 4,
+  newRule: 6,
   getRule: 7,
   newElement: 12,
   getElement: 13,
@@ -11,7 +14,7 @@ export const NFT_MSG = {
 } as const
 
 export const TABLE_ATTR = { name: 1 } as const
-export const RULE_ATTR = { table: 1 } as const
+export const RULE_ATTR = { table: 1, chain: 2, expressions: 4 } as const
 export const CHAIN_ATTR = { table: 1, name: 3, hook: 4, policy: 5, type: 7 } as const
 export const HOOK_ATTR = { number: 1, priority: 2 } as const
 export const HOOKS = { prerouting: 0, input: 1, forward: 2, output: 3, postrouting: 4 } as const

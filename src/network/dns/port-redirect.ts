@@ -1,0 +1,61 @@
+/**
+ * Keeps port 53 free on the host, so that a container or service can publish it. Resolvers listen
+ * on another port of their gateway address, and a firewall rule redirects the containers' queries.
+ *
+ * The rule is part of each network's own table. An earlier release, whose resolver listens on port
+ * 53, replaces that table after a rollback and so removes the rule.
+ */
+import type { Native } from '../../host/addon.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { deleteConnections } from '../netlink/netfilter/conntrack.ts'
+import { NetlinkSocket } from '../netlink/socket.ts'
+
+export const DNS_PORT = 53
+
+/**
+ * The port on which resolvers listen. IANA has not assigned it, only root can bind it, and it lies
+ * below the ranges from which the kernel and NFS clients choose source ports.
+ */
+export const RESOLVER_PORT = 305
+
+const UDP = 17
+
+/** The balancers translate addresses at priority -100, and the first translation wins. */
+const BEFORE_BALANCERS = -110
+
+/** Returns the nftables chain that redirects queries. Both arguments are nft expressions. */
+export function redirectChain(match: {
+  readonly bridges: string
+  readonly gateways: string
+}): string {
+  const queries = `ip daddr ${match.gateways} meta l4proto { tcp, udp } th dport ${DNS_PORT}`
+  return `  chain resolver {
+    type nat hook prerouting priority ${BEFORE_BALANCERS}; policy accept;
+    iifname ${match.bridges} ${queries} dnat to :${RESOLVER_PORT}
+  }`
+}
+
+/**
+ * Deletes the UDP flows to port 53 of these gateways that began before the rule existed. NAT rules
+ * see only the first packet of a flow, so a client that keeps its socket open, as nginx does, would
+ * otherwise never be redirected.
+ */
+export async function resetDirectFlows(
+  { native, log }: { readonly native: Native; readonly log: Logger },
+  gateways: readonly string[],
+): Promise<void> {
+  try {
+    await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter' })
+    const [only] = gateways.length === 1 ? gateways : []
+    await deleteConnections(
+      socket,
+      { family: 'ipv4', ...(only === undefined ? {} : { replySource: only }) },
+      ({ protocol, reply }) =>
+        protocol === UDP && reply.sourcePort === DNS_PORT && gateways.includes(reply.source),
+    )
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    log.warn({ error: errorText(error) }, 'cannot reset the DNS flows of running containers')
+  }
+}
