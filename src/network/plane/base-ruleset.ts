@@ -102,6 +102,8 @@ interface FamilySyntax {
   readonly neighbours: string
   /** Rules that block access to this node's link-local address. */
   readonly linkLocal: string
+  /** Rules that allow access to the host at the gateway address. */
+  readonly hostGateway: string
 }
 
 const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
@@ -114,6 +116,7 @@ const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
     ping: 'echo-request',
     neighbours: '',
     linkLocal: '',
+    hostGateway: 'ip daddr @gateways ip saddr != @insiders accept',
   },
   ipv6: {
     ip: 'ip6',
@@ -124,6 +127,7 @@ const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
     ping: 'echo-request',
     neighbours: 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept',
     linkLocal: 'ip6 daddr fe80::/10 goto refuse',
+    hostGateway: '',
   },
 }
 
@@ -148,6 +152,7 @@ function ingressChains(names: KernelNames, syntax: FamilySyntax): string {
     meta mark . ${ip} daddr @members meta mark set 0 accept
     meta mark set 0
     ${syntax.linkLocal}
+    ${syntax.hostGateway}
     ${ip} daddr @inside goto refuse
     ${ip} saddr @insiders goto refuse
   }

@@ -22,7 +22,7 @@ test('each stored value stays on its own line of hosts, hostname and resolv.conf
   await writeContainerFiles({ ...plan, hostname: 'web\n10.6.6.6 bank' })
   const read = (name: string): Promise<string> => readFile(join(plan.directory, name), 'utf8')
   t.is(await read('hostname'), 'web-10.6.6.6-bank\n')
-  t.regex(await read('hosts'), /allrouters\n10.0.0.9\tweb-10.6.6.6-bank\n10.0.0.3 db\n$/)
+  t.regex(await read('hosts'), /allrouters\n10.0.0.9\tweb-10.6.6.6-bank\n10.0.0.3\tdb\n$/)
   t.is(await read('resolv.conf'), 'nameserver 10.0.0.1\nsearch example\n')
   await replaceNameservers(plan.directory, nameservers.toReversed())
   t.is(await read('resolv.conf'), 'nameserver 10.0.0.1\nsearch example\n')

@@ -100,7 +100,7 @@ function formatResolverLines(config: DnsConfig): string {
 /** Builds the hosts file. On the host network, it includes the host's entries. */
 async function buildHostsFile(plan: TaskPlan): Promise<string> {
   const hosts = plan.task.spec.ContainerSpec.Hosts ?? []
-  const extra = hosts.filter(isOneLine).map((line) => `${line}\n`)
+  const extra = hosts.filter(isOneLine).map((line) => formatExtraHost(line, hostGateway(plan)))
   if (isOnHostNetwork(plan.task)) {
     const host = (await readTextFile('/etc/hosts')) ?? LOCAL_HOSTS
     return [host.replace(/\n*$/, '\n'), ...extra].join('')
@@ -108,4 +108,19 @@ async function buildHostsFile(plan: TaskPlan): Promise<string> {
   const address = plan.networking?.cidr.split('/')[0]
   const ownEntry = address === undefined ? '' : `${address}\t${safeHostname(plan.hostname)}\n`
   return LOCAL_HOSTS + ownEntry + extra.join('')
+}
+
+/** Formats an entry such as `[fd00::1] db` or `host-gateway host.docker.internal`. */
+function formatExtraHost(entry: string, gateway: string): string {
+  const [address = '', ...names] = entry.trim().split(/\s+/)
+  const resolved = address === 'host-gateway' ? gateway : address.replace(/^\[(.*)\]$/, '$1')
+  return `${resolved}\t${names.join(' ')}\n`
+}
+
+/**
+ * Returns the address at which the container reaches its host. An internal network has no default
+ * gateway, but its resolver runs on the host.
+ */
+function hostGateway({ networking }: TaskPlan): string {
+  return networking?.gateway || (networking?.nameservers[0] ?? '127.0.0.1')
 }
