@@ -94,6 +94,7 @@ export class BuildImages {
       })
       const id = (await local.summary(digest))?.id ?? digest
       log.info({ id, tags }, 'image built')
+      await this.#components.events.emit('create', digest)
       return { id, tags: tags.map(familiarName), warnings: await publish(named, options.requester) }
     } catch (error) {
       if (isSwarmError(error)) await collect()

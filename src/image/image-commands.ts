@@ -25,6 +25,7 @@ import { parsePlatform, formatPlatform } from './oci/platform.ts'
 import type { ImageCommands, ImageDetails, ImageSummary, Images } from './ports.ts'
 import type { ImageCost, PrunedImages } from './ports.ts'
 import type { SwarmNames } from './swarm-ports.ts'
+import type { ImageEvents } from './image-events.ts'
 import type { PeerTransfer } from './peers/peer-transfer.ts'
 import { canonicalTag, familiarName, tryParseReference, parseReference } from './oci/reference.ts'
 import type { Retention } from './gc/retention.ts'
@@ -33,6 +34,7 @@ import type { Retention } from './gc/retention.ts'
 export interface CommandComponents {
   readonly clock: Clock
   readonly log: Logger
+  readonly events: ImageEvents
   readonly names: SwarmNames
   readonly lookup: NameLookup
   readonly retention: Retention
@@ -44,7 +46,7 @@ export interface CommandComponents {
    * @throws SHUTTING_DOWN
    */
   readonly naming: () => LoadOptions
-  /** Publishes newly assigned names to the swarm and returns warnings for the user. */
+  /** Reports newly assigned names as events and to the swarm. Returns warnings for the user. */
   readonly publish: (
     named: ReadonlyMap<string, Digest>,
     requester: Requester | undefined,
@@ -100,6 +102,7 @@ export class LocalImageCommands implements ImageCommands {
       const savedTree = requested === undefined ? tree : await local.tree(image.digest)
       images.push({ tree: savedTree, image, names })
     }
+    for (const { tree } of images) await this.#components.events.emit('save', tree.digest)
     return writeArchive(parts.content, images)
   }
 
@@ -120,7 +123,9 @@ export class LocalImageCommands implements ImageCommands {
       comment: message ?? '',
       platform: platform === undefined ? host : parsePlatform(platform),
     }
-    return await this.#create(tar, { name, signal, requester }, () => Promise.resolve(metadata))
+    const created = await this.#create(tar, { name, signal, requester }, () => Promise.resolve(metadata))
+    await this.#components.events.emit('import', created.id)
+    return created
   }
 
   async commit(
@@ -147,7 +152,7 @@ export class LocalImageCommands implements ImageCommands {
     },
     describe: () => Promise<ImageMetadata>,
   ): ReturnType<ImageCommands['import']> {
-    const { clock, log, parts, local, lock, naming, publish, collect } = this.#components
+    const { clock, log, events, parts, local, lock, naming, publish, collect } = this.#components
     const { name, signal, requester } = options
     const namingOptions = {
       ...naming(),
@@ -156,9 +161,13 @@ export class LocalImageCommands implements ImageCommands {
       ...(signal && { signal }),
     }
     try {
-      const { id, named } = await lock.shared(async () =>
-        importFiles(parts, local, tar, { ...namingOptions, ...(await describe()) }),
-      )
+      const { id, named } = await lock.shared(async () => {
+const metadata = await describe()
+const image = await importFiles(parts, local, tar, { ...namingOptions, ...metadata })
+// Docker reports `create` for a commit, but not for an import.
+if (metadata.base !== undefined) await events.emit('create', image.id)
+return image
+})
       log.info({ id, name: namingOptions.name }, 'image created')
       return { id, notes: await publish(named, requester) }
     } catch (error) {
@@ -219,7 +228,9 @@ export class LocalImageCommands implements ImageCommands {
     if (pruned.size === 0) return { untagged: [], deleted: [], freedBytes: 0 }
     const digests = [...pruned.keys()]
     const names = digests.flatMap((digest) => parts.tags.namesOf(digest))
+    const removed = new Map(digests.map((digest) => [digest, parts.tags.namesOf(digest)]))
     await parts.tags.write(() => ({ removeTags: names, removeImages: digests }))
+    await this.#components.events.emitRemovals(removed)
     for (const digest of digests) retention.onRemoval(await local.tree(digest))
     const freedBytes = await collect()
     await this.#unpublish(names, options.requester)
@@ -249,6 +260,7 @@ export class LocalImageCommands implements ImageCommands {
       removeTags: plan.names,
       ...(plan.deletesImage && { removeImages: digests }),
     }))
+    await this.#components.events.emitRemoval(found.digest, plan)
     const deleted = plan.deletesImage
       ? [local.primaryImage(at(trees, 0))?.manifest.config.digest]
       : []
