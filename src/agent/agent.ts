@@ -71,6 +71,7 @@ interface AgentComponents {
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
+  readonly observe?: RunnerComponents['observe']
   /**
    * Decrypts a task's environment. By default the spec's environment is used as it is.
    * @throws UNAVAILABLE if it cannot be decrypted yet
@@ -152,6 +153,7 @@ export class Agent {
       checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
       openPorts,
       checkHostPorts: components.checkHostPorts,
+      observe: components.observe,
       signal: this.#stopping.signal,
       plan: (record, signal) => this.#plan(record, signal),
       files: (task) => buildTaskFiles(this.taskContext(task)),
@@ -228,9 +230,10 @@ export class Agent {
    * @throws NOT_FOUND
    */
   async stopContainer(taskId: string, overrides: StopOptions): Promise<void> {
-    const record = this.#runners.get(taskId)?.runner.record
-    if (record === undefined) throw taskNotFoundError(taskId)
-    const options = { ...stopOptions(record), ...withoutUndefined(overrides) }
+    const runner = this.#runners.get(taskId)?.runner
+    if (runner === undefined) throw taskNotFoundError(taskId)
+    const onSignal = runner.observer?.onStopSignal
+    const options = { ...stopOptions(runner.record), ...withoutUndefined(overrides), onSignal }
     await this.#components.executor.stop(this.#directories.path(taskId), options)
   }
 

@@ -35,6 +35,7 @@ import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { watchTask } from './task-watch.ts'
 import type { TaskProcess, WatchComponents } from './task-watch.ts'
+import type { RunObserver } from './run-observer.ts'
 
 /** Delay before retrying an image that no reachable peer has. */
 const IMAGE_RETRY_MS = 2_000
@@ -55,6 +56,8 @@ export interface RunnerComponents extends WatchComponents {
   readonly volumes?: TaskVolumes | undefined
   /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
   readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
+  /** Creates a task's observer. `readTask` returns the task with its current status. */
+  readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
   /** Fetches the image and expands the templates. */
   plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
   /** Resolves when the task's predecessor has freed its address. */
@@ -78,7 +81,8 @@ export interface TaskVolumes {
    * @throws INVALID_ARGUMENT, RUNTIME_FAILED
    */
   prepare(plan: TaskPlan): Promise<void>
-  release(taskId: string): Promise<void>
+  /** Returns the names of the volumes that the task had mounted. */
+  release(taskId: string): Promise<readonly string[]>
 }
 
 /** The state with which a task starts again under the same ID. */
@@ -87,12 +91,15 @@ type RestartState = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedF
 /** Runs one task. */
 export class TaskRunner {
   readonly #components: RunnerComponents
+  readonly observer: RunObserver | undefined
   #record: TaskRecord
   /** Aborts when the task should no longer be running. */
   readonly #stopping = new AbortController()
   #released = Promise.withResolvers<void>()
   #removed = false
   #startedMs: number | undefined
+  /** How the current run's process ended, if it has. */
+  #exit: TaskExit | undefined
   /** Whether the task failed before it could be started. */
   #failedBeforeStart = false
   /** Whether the status is still the one that was read from disk. */
@@ -102,6 +109,7 @@ export class TaskRunner {
   constructor(record: TaskRecord, components: RunnerComponents) {
     this.#record = record
     this.#components = components
+    this.observer = components.observe?.(() => ({ ...this.task, status: this.status }))
     if (shouldStop(record.task)) this.#stopping.abort()
   }
 
@@ -200,6 +208,7 @@ export class TaskRunner {
       await this.#until(() => this.#removed)
       await executor.remove(directories.path(this.id))
       await directories.delete(this.id)
+      this.observer?.onRemove?.()
     } catch (error) {
       if (signal.aborted) return
       log.error({ err: error, task: this.id }, 'a task runner failed')
@@ -229,11 +238,13 @@ export class TaskRunner {
 
   async #restart(next: RestartState): Promise<void> {
     await this.#components.executor.remove(this.#components.directories.path(this.id))
+    this.observer?.onRemove?.()
     const { status, delayNs = 0, isDelayedFirst = false } = next
     const { restarts } = next.task
     const task = { ...this.task, ...withoutUndefined({ restarts }) }
     this.#record = { ...this.#record, task, status, delayNs, isDelayedFirst }
     this.#startedMs = undefined
+    this.#exit = undefined
     this.#failedBeforeStart = false
     this.#released = Promise.withResolvers()
   }
@@ -283,7 +294,7 @@ export class TaskRunner {
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     combinedSignal.throwIfAborted()
     return this.#createLogRotation().rotateWhile(async () =>
-      this.#watch(await slots.run(combinedSignal, () => this.#start(plan))),
+      this.#watch(await slots.run(combinedSignal, () => this.#start(plan)), plan),
     )
   }
 
@@ -332,12 +343,15 @@ export class TaskRunner {
     return process
   }
 
-  async #watch(process: TaskProcess): Promise<TaskStatus> {
+  /** `plan` is omitted for a process that an earlier daemon started. */
+  async #watch(process: TaskProcess, plan?: TaskPlan): Promise<TaskStatus> {
     const { pid, ports } = process
     // The container's details are recorded here, and reported with the next status change.
     const status = { ...this.status, container: { id: this.id, pid } }
     this.#record = { ...this.#record, status: ports === undefined ? status : { ...status, ports } }
+    if (plan !== undefined) this.observer?.onStart(plan.task)
     const exit = await watchTask(this.#components, {
+      observer: this.observer,
       directory: this.#components.directories.path(this.id),
       process,
       startedMs: this.#startedMs ?? this.#components.clock.monotonicMs(),
@@ -356,6 +370,7 @@ export class TaskRunner {
    * regardless of its exit code.
    */
   #exitStatus(exit: TaskExit): TaskStatus {
+    this.#exit = exit
     const ended = observeExit(this.#components.clock, exit, this.status)
     if (!this.#stopping.signal.aborted) return ended
     return this.#buildStatus('shutdown', withoutUndefined({ container: ended.container }))
@@ -381,6 +396,7 @@ export class TaskRunner {
    */
   async #finish(status: TaskStatus): Promise<RestartState | undefined> {
     this.#record = { ...this.#record, status }
+    if (this.#exit !== undefined) this.observer?.onExit?.(this.#exit, this.ranMs())
     const next = await this.#releaseAndReport()
     await this.#save()
     return next
@@ -409,7 +425,8 @@ export class TaskRunner {
     await this.#createLogRotation().finish()
     try {
       await this.#components.executor.release(this.#components.directories.path(this.id))
-      await this.#components.volumes?.release(this.id)
+      const volumes = await this.#components.volumes?.release(this.id)
+      this.observer?.onRelease?.(volumes ?? [])
     } catch (error) {
       this.#components.log.error(
         { err: error, task: this.id },
@@ -421,10 +438,13 @@ export class TaskRunner {
 
   async #transition(state: TaskState, details: Partial<TaskStatus> = {}): Promise<void> {
     this.#isStatusFromDisk = false
+    const { health = this.status.health } = details
+    const isNewHealth = health !== this.status.health && health !== 'starting'
     // Carry over the result of the last config reload.
     const { reload = this.status.reload ?? this.task.status.reload } = details
     const kept = withoutUndefined({ reload, err: reload?.err })
     this.#record = { ...this.#record, status: this.#buildStatus(state, { ...kept, ...details }) }
+    if (isNewHealth && health !== undefined) this.observer?.onHealthChange(health)
     // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
     if (state === 'accepted' || state === 'starting') await this.#save()
     this.#components.onStatus(this)

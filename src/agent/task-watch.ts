@@ -19,6 +19,7 @@ import type { ReloadComponents, ReloadableTask } from './config-reload.ts'
 import type { Executor, TaskExit } from '../runtime/executor.ts'
 import { quiesce } from './quiesce.ts'
 import type { QuiesceComponents } from './quiesce.ts'
+import type { RunObserver } from './run-observer.ts'
 import { stopGraceMs } from '../runtime/shared/stop-process.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
@@ -39,6 +40,7 @@ export interface TaskProcess {
 
 interface WatchedTask extends ReloadableTask {
   readonly process: TaskProcess
+  readonly observer: RunObserver | undefined
   /** Aborts when the task should no longer be running. */
   readonly stopping: AbortSignal
 }
@@ -79,7 +81,8 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   // Rethrow the error if monitoring failed.
   await monitoring
   await quiesce(components, () => task.record())
-  await executor.stop(task.directory, stopOptions(task.record()))
+  const onSignal = task.observer?.onStopSignal
+  await executor.stop(task.directory, { ...stopOptions(task.record()), onSignal })
   return executor.wait(task.directory, { signal })
 }
 
@@ -139,6 +142,7 @@ async function monitorHealth(
     readiness,
     wasReady,
     lastHealthError: record.status.health === 'unhealthy' ? record.status.err : undefined,
+    onCheck: task.observer?.onCheck,
     onWaiting: enter('starting'),
     async onReady(details: Partial<TaskStatus>) {
       await enter('running')(details)

@@ -9,6 +9,7 @@ import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
+import type { EventLog } from '../base/event-log.ts'
 import type { ImageCommands, Images, RegistryImages, ImagePullPolicy } from '../image/ports.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
@@ -281,6 +282,7 @@ export interface ApiComponents {
    * later. Returns a function that unsubscribes.
    */
   onCommit(listener: (commit: Commit) => void): () => void
+  readonly events: EventLog
   readonly images: Images
   readonly volumes: NodeVolumes
   /** If omitted, volumes cannot be backed up. */

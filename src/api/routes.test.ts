@@ -20,7 +20,7 @@ async function startRouteFixture(
   access: Caller['access'],
 ): Promise<RouteFixture> {
   // The routes exist only if these components are present. A rejected request never uses them.
-  const unused = { onEvent: () => () => {} } as never
+  const unused = {} as never
   const fixture = await startFixture({
     operations: unused,
     lifecycle: unused,

@@ -180,6 +180,7 @@ class DockerApiServer implements ApiServer {
       isSkeinClient: message.headers[COMMAND_HEADER] !== undefined,
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
       requester,
+      caller,
     }
     return redactReply(caller, await match.handler(request))
   }

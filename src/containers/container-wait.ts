@@ -12,7 +12,7 @@ import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import type { TaskExit } from '../runtime/executor.ts'
-import type { ContainerLifecycle } from '../runtime/standalone-container.ts'
+import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 
 /** Docker's exit code for a container whose exit was not observed. */
 const EXIT_CODE_LOST = 255
@@ -26,7 +26,7 @@ type WaitOptions = Parameters<ContainerOperations['waitForExit']>[1]
 
 interface StandaloneWaitComponents {
   readonly containers: NodeContainers
-  readonly lifecycle: Pick<ContainerLifecycle, 'onChange' | 'onEvent'>
+  readonly lifecycle: Pick<StandaloneContainers, 'onChange' | 'onEvent'>
 }
 
 /**

@@ -12,6 +12,7 @@ import type { OpenPortReader } from '../agent/health/listening.ts'
 import type { Executor } from '../runtime/executor.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
 import { SwarmError } from '../base/errors.ts'
+import type { EventSink } from '../base/event-log.ts'
 import { freeBytes } from '../host/disk-space.ts'
 import { isIpv6Host } from '../host/host-addresses.ts'
 import type { NodeAddresses } from '../cluster/discovery/advertise.ts'
@@ -28,6 +29,7 @@ import type { NodeLocalNetworks } from '../network/local/local-networks.ts'
 import type { NodeAttachableNetworks } from './adapters/network/attachable-networks.ts'
 import { CONTAINERS_METHOD } from '../containers/container-relay.ts'
 import type { RelayListener } from '../containers/container-relay.ts'
+import { observeTask } from '../containers/container-events.ts'
 import { ImageReplicator } from './adapters/image/image-replicator.ts'
 import type { HostKernel } from './adapters/network/host-kernel.ts'
 import type { NamedImages, SwarmImageNames } from './adapters/image/image-names.ts'
@@ -59,6 +61,7 @@ export interface MemberServicesComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+  readonly events: EventSink
   readonly openPorts?: OpenPortReader | undefined
   readonly keeper?: Keeper | undefined
   /** Serves the container requests that managers relay to this node. */
@@ -104,6 +107,7 @@ export class MemberServices implements AttachedServices {
         images,
         balancers: this.#drainBarrier,
         openPorts,
+        observe: (readTask) => observeTask({ ...components, store }, readTask),
         checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
         decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
         mountsOf: (task) => member.mountsOf(task),

@@ -148,6 +148,14 @@ export interface TaskSecurity {
   readonly readonlyPaths: readonly string[]
 }
 
+/** How to stop a task. */
+export interface StopRequest {
+  readonly signalName: string
+  readonly graceMs: number
+  /** Called with each signal that reached the process. */
+  readonly onSignal?: ((signal: number) => void) | undefined
+}
+
 /** Runs tasks. Implemented by `oci/` (crun or runc) and `process/`. */
 export interface Executor {
   readonly name: string
@@ -194,10 +202,7 @@ export interface Executor {
   /** Resolves when the task has exited. Supports concurrent callers. */
   wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit>
   /** Sends the stop signal, then SIGKILL after the grace period. Resolves once the task exits. */
-  stop(
-    directory: string,
-    options: { readonly signalName: string; readonly graceMs: number },
-  ): Promise<void>
+  stop(directory: string, options: StopRequest): Promise<void>
   /**
    * Frees an exited task's mounts, network and cgroup. Its log and exit status remain readable. Its
    * address can be reused once this resolves. Idempotent.

@@ -143,15 +143,6 @@ export interface ImageDefaults {
   readonly exposedPorts: readonly string[]
 }
 
-/** A container event, in Docker's format. */
-export interface ContainerEvent {
-  readonly id: string
-  /** `create`, `start`, `die`, `health_status: healthy`, `rename`, `update`, `destroy`. */
-  readonly action: string
-  /** The container's labels, image and name, plus attributes specific to the event. */
-  readonly attributes: Readonly<Record<string, string>>
-}
-
 export interface StopOptions {
   /** Defaults to the container's stop signal. */
   readonly signalName?: string | undefined
@@ -217,6 +208,4 @@ export interface ContainerLifecycle {
   disconnect(id: string, networkId: string): Promise<void>
   /** Calls `listener` whenever a container changes. Returns a function that unsubscribes. */
   onChange(listener: (id: string) => void): () => void
-  /** Calls `listener` with each event. Returns a function that unsubscribes. */
-  onEvent(listener: (event: ContainerEvent) => void): () => void
 }

@@ -8,9 +8,9 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { systemClock } from '../base/clock.ts'
 import { volumeOptionProblem, withoutPasswords } from '../store/specs/local-volume.ts'
-import type { VolumeEvent } from '../store/specs/local-volume.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
+import { EventLog } from '../base/event-log.ts'
 import { testRequiring } from '../base/testing/needs.ts'
 import { createOptionsCipher } from './option-encryption.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
@@ -23,7 +23,8 @@ const testWithMounts = testRequiring('root', 'mounts')
 async function createFixture(t: ExecutionContext) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein volumes-'))
   const seal = createOptionsCipher({ random: systemRandom }, dataDirectory)
-  const components = { clock: systemClock, log: silentLogger, seal }
+  const events = new EventLog(systemClock)
+  const components = { clock: systemClock, log: silentLogger, seal, events }
   const open = (): Promise<VolumeStore> => VolumeStore.open(components, dataDirectory)
   const volumes = await open()
   t.teardown(async () => {
@@ -37,7 +38,7 @@ async function createFixture(t: ExecutionContext) {
     const Mounts = [{ Type: 'volume' as const, Target: '/x', ...mount }]
     return testPlan({ dataDirectory, rootfs: '/none' }, { container: { Mounts } })
   }
-  return { dataDirectory, volumes, open, at: pathTo, createPlan }
+  return { dataDirectory, volumes, events, open, at: pathTo, createPlan }
 }
 
 test('volumes from 0.1.0 are listed, and new ones keep labels and options', async (t) => {
@@ -75,13 +76,11 @@ test('volumes from 0.1.0 are listed, and new ones keep labels and options', asyn
 })
 
 test('a volume is in use for as long as a task that refers to it exists', async (t) => {
-  const { dataDirectory, volumes, at: pathTo, createPlan } = await createFixture(t)
-  const seen: VolumeEvent['action'][] = []
-  volumes.onEvent(({ action }) => seen.push(action))
+  const { dataDirectory, volumes, events, at: pathTo, createPlan } = await createFixture(t)
   const plan = await createPlan({ Source: 'db', VolumeOptions: { Labels: { stack: 's' } } })
   await volumes.prepare(plan)
   t.deepEqual((await volumes.find('db'))?.labels, { stack: 's' })
-  await volumes.release(plan.task.id)
+  t.deepEqual(await volumes.release(plan.task.id), ['db'])
   const inUse = `remove db: volume is in use - [${plan.task.id}]`
   await t.throwsAsync(volumes.remove('db'), { code: 'FAILED_PRECONDITION', message: inUse })
   // This task has not been prepared, so its template could match any `cache-` volume.
@@ -103,7 +102,8 @@ test('a volume is in use for as long as a task that refers to it exists', async 
   })
   t.false(existsSync(pathTo('db')))
   t.deepEqual(await readdir(pathTo('.removed')), [])
-  t.deepEqual(seen, ['create', 'mount', 'unmount', 'destroy'])
+  const actions = events.history().map(({ action }) => action)
+  t.deepEqual(actions, ['create', 'destroy'])
 })
 
 test('a volume whose options cannot be decrypted can only be removed', async (t) => {

@@ -39,18 +39,14 @@ import {
   isExternalVolume,
   volumeOptionProblem,
 } from '../store/specs/local-volume.ts'
-import type {
-  NodeVolumes,
-  Volume,
-  VolumeEvent,
-  VolumeRequest,
-} from '../store/specs/local-volume.ts'
+import type { NodeVolumes, Volume, VolumeRequest } from '../store/specs/local-volume.ts'
 import type { Logger } from '../base/log.ts'
 import { treeSize } from '../host/files/tree-size.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { hasErrno, readJsonFile } from '../base/json-file.ts'
+import type { EventSink } from '../base/event-log.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
@@ -83,6 +79,8 @@ interface Components {
   readonly log: Logger
   readonly seal: OptionsCipher
   readonly mounter?: VolumeMounter
+  /** If omitted, no events are emitted. */
+  readonly events?: EventSink | undefined
 }
 
 export class VolumeStore implements NodeVolumes {
@@ -95,12 +93,13 @@ export class VolumeStore implements NodeVolumes {
   readonly #users: VolumeUsers
   /** Serialises changes to each volume, keyed by name. */
   readonly #queues = new SerialQueues()
-  readonly #listeners = new Set<(event: VolumeEvent) => void>()
+  readonly #events: EventSink | undefined
 
   private constructor(components: Components, root: string, dataDirectory: string) {
     const { clock, log, mounter = new VolumeMounter(clock) } = components
     this.#clock = clock
     this.#log = log
+    this.#events = components.events
     this.#cipher = components.seal
     this.#mounter = mounter
     this.#root = root
@@ -160,7 +159,7 @@ export class VolumeStore implements NodeVolumes {
       if (isExternalVolume(volume.options)) await this.#mounter.unmount(volume)
       await this.#delete(volume)
     })
-    this.#emitAction('destroy', name)
+    this.#emit('destroy', name)
   }
 
   /**
@@ -248,7 +247,6 @@ export class VolumeStore implements NodeVolumes {
         if (!isExternalVolume(volume.options)) return
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
       })
-      this.#emitAction('mount', name, { container: task.id })
     }
   }
 
@@ -268,11 +266,11 @@ export class VolumeStore implements NodeVolumes {
     return this.#users.claim(containerId, names)
   }
 
-  /** Releases a task's volumes once its container is gone. */
-  async release(taskId: string): Promise<void> {
+  /** Releases a task's volumes once its container is gone, and returns their names. */
+  async release(taskId: string): Promise<readonly string[]> {
     const names = await this.#users.close(taskId)
     await this.#unmount(names)
-    for (const name of names) this.#emitAction('unmount', name, { container: taskId })
+    return names
   }
 
   /** Unmounts the volumes that no container needs. */
@@ -281,21 +279,9 @@ export class VolumeStore implements NodeVolumes {
     await this.#unmount((await this.#names()).filter((name) => mounted.has(this.#path(name))))
   }
 
-  emit(event: VolumeEvent): void {
-    for (const listener of this.#listeners) listener(event)
-  }
-
-  onEvent(listener: (event: VolumeEvent) => void): () => void {
-    this.#listeners.add(listener)
-    return () => this.#listeners.delete(listener)
-  }
-
-  #emitAction(
-    action: VolumeEvent['action'],
-    name: string,
-    attributes: VolumeEvent['attributes'] = {},
-  ): void {
-    this.emit({ action, name, attributes: { driver: LOCAL_DRIVER, ...attributes } })
+  /** `mount` and `unmount` are emitted with the events of the container. */
+  #emit(action: 'create' | 'destroy', name: string): void {
+    this.#events?.emit({ type: 'volume', action, id: name, attributes: { driver: LOCAL_DRIVER } })
   }
 
   async #unmount(names: readonly string[]): Promise<void> {
@@ -348,7 +334,7 @@ export class VolumeStore implements NodeVolumes {
     await writeFileDurably(this.#recordPath(name), Buffer.from(JSON.stringify(record)))
     if (files === undefined) await makeDirectoryDurably(this.#path(name), 0o755)
     else await renameDurably(files, this.#path(name))
-    this.#emitAction('create', name)
+    this.#emit('create', name)
     return { name, mountpoint: this.#path(name), ...fields, ...(hasOptions ? { options } : {}) }
   }
 

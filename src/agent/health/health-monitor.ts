@@ -14,6 +14,7 @@ import type { Semaphore } from '../../base/semaphore.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { pause } from '../status-reporter.ts'
+import type { RunObserver } from '../run-observer.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import type { HealthLog } from '../../runtime/health/health-log.ts'
 import { HealthRecorder } from './health-recorder.ts'
@@ -78,6 +79,7 @@ interface MonitoredTask {
    * Used only with `onUnhealthy`.
    */
   readonly lastHealthError?: string | undefined
+  readonly onCheck?: RunObserver['onCheck'] | undefined
   /** Reports that the task is not ready yet. Called at most once, before `onReady`. */
   onWaiting(details: Partial<TaskStatus>): Promise<void>
   /** Reports that the task is ready. */
@@ -198,7 +200,10 @@ async function runNextCheck(
     return await checkSlots.run(signal, async () => {
       const begunMs = clock.monotonicMs()
       const { timeoutMs } = check
-      return { begunMs, result: await executor.check(task.directory, { timeoutMs, signal }) }
+      const onResult = task.onCheck?.(check.argv)
+      const result = await executor.check(task.directory, { timeoutMs, signal })
+      onResult?.(result.exitCode)
+      return { begunMs, result }
     })
   } catch (error) {
     if (signal.aborted) return undefined

@@ -3,6 +3,7 @@
  * in every JSON response, so new routes are covered automatically.
  */
 import { SwarmError } from '../../base/errors.ts'
+import type { LoggedEvent } from '../../base/event-log.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { FULL_ACCESS_GROUP, HIDDEN } from './callers.ts'
 import type { Caller } from './callers.ts'
@@ -12,16 +13,25 @@ import type { Reply } from '../http/reply.ts'
 /** The values in a build step: `ENV KEY=…`, `ENV KEY …`, `RUN |1 KEY=… make`. */
 const BUILD_STEP_VALUES = /(=|\bENV\s+[^\s=]+\s)[^]*/i
 
+/** The arguments in an action such as `exec_start: mysql -pPASSWORD`. */
+const EXEC_ARGUMENTS = /^(exec_\w+: \S*\s)[^]+/
+
 /** Returns the reply with everything masked that `caller` may not see. */
 export function redactReply(caller: Caller | undefined, reply: Reply): Reply {
   if (caller?.access !== 'read' || reply.type !== 'json') return reply
   return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
 }
 
+/** Masks the arguments of an exec command, which often include passwords. */
+export function redactEvent(caller: Caller | undefined, event: LoggedEvent): LoggedEvent {
+  if (caller?.access !== 'read') return event
+  return { ...event, action: event.action.replace(EXEC_ARGUMENTS, `$1${HIDDEN}`) }
+}
+
 function hideSecrets(name: string, value: unknown): unknown {
   switch (name.toLowerCase()) {
     case 'env':
-      return Array.isArray(value) ? hide(value, /(=)[^]*/) : value
+      return hideEnvironment(value)
     case 'createdby':
     case 'onbuild':
       return hide(value, BUILD_STEP_VALUES)
@@ -37,6 +47,9 @@ function hideSecrets(name: string, value: unknown): unknown {
       return hide(value, /(unhealthy container: |expanding template )[^]*/)
     case 'health':
       return hideCheckOutput(value)
+    // The arguments of an exec command.
+    case 'processconfig':
+      return { ...Object(value), arguments: hide(Object(value).arguments, /()[^]+/) }
     case 'jointokens':
       return Object.fromEntries(Object.keys(Object(value)).map((role) => [role, HIDDEN]))
     case 'unlockkey':
@@ -44,6 +57,10 @@ function hideSecrets(name: string, value: unknown): unknown {
     default:
       return value
   }
+}
+
+function hideEnvironment(variables: unknown): unknown {
+  return Array.isArray(variables) ? hide(variables, /(=)[^]*/) : variables
 }
 
 function hideCheckOutput(health: unknown): unknown {

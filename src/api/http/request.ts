@@ -6,6 +6,7 @@ import type { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { parseJson } from './go-json.ts'
+import type { Caller } from '../access/callers.ts'
 
 /**
  * Maximum size of a JSON body; larger bodies are rejected with INVALID_ARGUMENT. For comparison, a
@@ -43,6 +44,8 @@ export interface ApiRequest {
   readonly isSkeinClient: boolean
   /** The user who made the request, for the audit log. */
   readonly requester: Requester
+  /** The user's access, if known. Streams must mask secrets for read-only users themselves. */
+  readonly caller?: Caller | undefined
 }
 
 /**

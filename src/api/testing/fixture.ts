@@ -13,6 +13,7 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import type { Random } from '../../base/random.ts'
+import { EventLog } from '../../base/event-log.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
 import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
@@ -305,7 +306,7 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
   const socketPath = join(directory, 'skein.sock')
   const swarm = new LocalSwarm()
   const images = new MemoryImages()
-  const base = { clock: systemClock, log: silentLogger }
+  const base = { clock: systemClock, log: silentLogger, events: new EventLog(systemClock) }
   const components: ApiComponents = {
     ...base,
     swarm,

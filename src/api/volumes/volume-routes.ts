@@ -19,6 +19,7 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeVolumeRequest } from './volume-schema.ts'
 import { compareVersions } from '../http/version.ts'
+import { pruneEvent } from '../system/local-events.ts'
 
 const VOLUME_FILTERS = ['dangling', 'driver', 'label', 'name'] as const
 const PRUNE_FILTERS = ['all', 'label', 'label!'] as const
@@ -110,7 +111,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
     removed.push(volume.name)
     freedBytes += sizeBytes
   }
-  volumes.emit({ action: 'prune', name: '', attributes: { reclaimed: String(freedBytes) } })
+  components.events.emit(pruneEvent('volume', freedBytes))
   return json({ VolumesDeleted: removed, SpaceReclaimed: freedBytes })
 }
 

@@ -7,6 +7,8 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { withImageVolumes } from '../../runtime/shared/mounts.ts'
+import type { ContainerDefinition } from './container-record.ts'
+import { namedVolumes } from '../../volumes/volume-users.ts'
 
 /** A container's mounts, in which every volume has been given a name. */
 interface NamedMounts {
@@ -67,4 +69,9 @@ export async function removeUnusedVolumes(
       if (!expectedCodes.some((code) => isSwarmError(error, code))) throw error
     }
   }
+}
+
+/** Returns the names of the volumes that a container mounts. */
+export function volumeNames({ wish: request }: ContainerDefinition): readonly string[] {
+  return namedVolumes(request.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
 }

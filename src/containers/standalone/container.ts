@@ -18,7 +18,6 @@ import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
-  ContainerEvent,
   ContainerStatus,
   StandaloneContainerState,
   StopOptions,
@@ -43,6 +42,10 @@ import { isStopRequest, restartDelayMs } from './restart-rule.ts'
 import { closeFiles, openFiles } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
+import { describeNetworks } from './event-networks.ts'
+import { volumeNames } from './container-volumes.ts'
+import { ContainerEvents } from '../container-events.ts'
+import type { EventComponents } from '../container-events.ts'
 
 const NANOSECONDS_PER_MS = 1e6
 
@@ -58,7 +61,7 @@ const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
 }
 
 /** The dependencies that the node provides to each container. */
-export interface ContainerComponents {
+export interface ContainerComponents extends EventComponents {
   readonly executor: Executor
   readonly directories: ContainerDirectories
   readonly networks: LocalNetworks | undefined
@@ -75,8 +78,6 @@ export interface ContainerComponents {
   plan(definition: ContainerDefinition, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
   /** Called whenever the container's state or definition changes. */
   onChange(id: string): void
-  /** Called with events in Docker's vocabulary. */
-  onEvent(event: ContainerEvent): void
   /** Called when a container with auto-remove has exited and must be removed. */
   onAutoRemove(id: string): Promise<void>
 }
@@ -85,6 +86,7 @@ type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'wish'>>
 
 /** A standalone container and the loop that runs it. */
 export class StandaloneContainer {
+  readonly events: ContainerEvents
   readonly #components: ContainerComponents
   #definition: ContainerDefinition
   #state: ContainerState
@@ -94,8 +96,6 @@ export class StandaloneContainer {
   /** Settles when the loop's first run has started or has failed to start. */
   #started = createStartPromise()
   #isRemoving = false
-  /** The PID and health status that were last reported in an event. */
-  #lastReported: { readonly pid?: number | undefined; readonly health?: string | undefined } = {}
   /**
    * Number of `restart` calls in progress. While there are any, auto-remove does not apply when a
    * run ends.
@@ -114,6 +114,9 @@ export class StandaloneContainer {
     this.#definition = definition
     this.#state = state ?? { ...INITIAL_STATE, bootId: bootId() }
     this.#components = components
+    this.events = new ContainerEvents(components, () => {
+      return { id: this.id, name: this.#definition.name, task: this.task }
+    })
   }
 
   get id(): string {
@@ -202,6 +205,7 @@ export class StandaloneContainer {
   async stop({ signalName, graceMs }: StopOptions = {}): Promise<boolean> {
     if (this.#loop === undefined) return false
     this.#state = { ...this.#state, isStopped: true }
+    this.events.isStopping = true
     const loop = this.#loop
     const runner = this.#runner
     if (runner?.shouldRun === false && runner.status.container !== undefined) {
@@ -209,6 +213,7 @@ export class StandaloneContainer {
       const { executor, directories } = this.#components
       const options = {
         ...stopOptions(runner.record),
+        onSignal: runner.observer?.onStopSignal,
         ...withoutUndefined({ signalName, graceMs }),
       }
       if (!isTerminal(runner.status.state)) await executor.stop(directories.path(this.id), options)
@@ -232,6 +237,7 @@ export class StandaloneContainer {
     try {
       await this.stop(options)
       await this.start()
+      this.events.emit('restart')
     } finally {
       this.#restartsInProgress -= 1
     }
@@ -337,6 +343,7 @@ export class StandaloneContainer {
     if (resumedRun === undefined) {
       this.#state = { ...this.#state, ...INITIAL_STATE, bootId: bootId() }
     }
+    this.events.isStopping = false
     this.#components.overlays?.hold(this.id)
     const loop = this.#runLoop(resumedRun)
     this.#loop = this.#supervise(loop)
@@ -370,6 +377,9 @@ export class StandaloneContainer {
       await runner.runOnce()
       await this.#detach()
       const delayMs = await this.#recordExit(runner, record === resumedRun ? resumedRun : undefined)
+      const networks = describeNetworks(this.#components, this.#definition)
+      this.events.emitDetached(networks, volumeNames(this.#definition))
+      if (!this.#isRemoving) this.events.maybeEmitStop()
       if (delayMs === undefined) break
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
@@ -419,26 +429,17 @@ export class StandaloneContainer {
       },
       plan: (record, signal) =>
         this.#changes.run(() => this.#components.plan(this.#definition, record, signal)),
+      observe: () => this.events.whileRunning,
       onStopRequested: () => {},
       onStatus: ({ status }) => this.#onStatus(status),
       onEnded: () => Promise.resolve(undefined),
     }
   }
 
-  #onStatus({ container, health, state }: TaskStatus): void {
+  #onStatus({ container, state }: TaskStatus): void {
     this.#components.onChange(this.id)
     if (container === undefined || isTerminal(state)) return
     this.#started.resolve()
-    const before = this.#lastReported
-    this.#lastReported = { pid: container.pid, health }
-    if (before.pid !== container.pid) this.emit('start')
-    else if (health !== before.health) this.emit(`health_status: ${health}`)
-  }
-
-  emit(action: string, extra: ContainerEvent['attributes'] = {}): void {
-    const { id, name, wish: request } = this.#definition
-    const { Image: image, Labels: labels } = request.spec.ContainerSpec
-    this.#components.onEvent({ id, action, attributes: { ...labels, ...extra, image, name } })
   }
 
   async #save(record: TaskRecord): Promise<void> {
@@ -477,7 +478,8 @@ export class StandaloneContainer {
     if (delayMs === undefined) await directories.writeState(this.id, this.#state)
     // A rejected task means that the request itself was invalid.
     const code = state === 'rejected' ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
-    if (hasRun) this.emit('die', { exitCode: String(this.#state.exitCode) })
+    const { exitCode, isOutOfMemory: outOfMemory } = this.#state
+    if (hasRun) this.events.emitExit({ exitCode, outOfMemory }, runner.ranMs())
     else this.#started.reject(new SwarmError(code, failure.message))
     return delayMs
   }

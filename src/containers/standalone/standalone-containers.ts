@@ -16,10 +16,10 @@ import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
+import type { EventSink, NodeEvent } from '../../base/event-log.ts'
 import type { Images, ReadyImage } from '../../image/ports.ts'
 import type {
   ContainerChanges,
-  ContainerEvent,
   ContainerLifecycle,
   ContainerCreateRequest,
   CreateOptions,
@@ -35,19 +35,24 @@ import type { OpenPortReader } from '../../agent/health/listening.ts'
 import type { Executor, TaskPlan } from '../../runtime/executor.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskVolumes } from '../../agent/task-runner.ts'
-import { namedVolumes } from '../../volumes/volume-users.ts'
 import { applyChanges, changesLimits } from './container-changes.ts'
 import { prepareImage } from './container-image.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
-import { createVolumes, removeUnusedVolumes, withInheritedMounts } from './container-volumes.ts'
+import {
+  createVolumes,
+  removeUnusedVolumes,
+  volumeNames,
+  withInheritedMounts,
+} from './container-volumes.ts'
 import { generateName } from './generated-name.ts'
 import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
 import { buildFileAccessPlan } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { RunNetworks } from './run-networks.ts'
+import { describeNetworks } from './event-networks.ts'
 
 const ID_BYTES = 32
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/
@@ -62,6 +67,8 @@ interface StandaloneContainersComponents {
   readonly overlays?: AttachableNetworks | undefined
   readonly clock: Clock
   readonly random: Random
+  /** If omitted, no events are emitted. */
+  readonly events?: EventSink | undefined
   readonly log: Logger
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
@@ -89,7 +96,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   /** Names that are reserved by a create or rename in progress. */
   readonly #reservedNames = new Set<string>()
   readonly #listeners = new Set<(id: string) => void>()
-  readonly #eventListeners = new Set<(event: ContainerEvent) => void>()
+  readonly #eventListeners = new Set<(event: NodeEvent) => void>()
   readonly #stopping = new AbortController()
   readonly #containerComponents: ContainerComponents
 
@@ -127,8 +134,12 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       },
       plan: (definition, record, stopped) => this.#plan(definition, record, stopped),
       onChange: (id) => this.#notifyChange(id),
-      onEvent: (event) => {
-        for (const listener of this.#eventListeners) listener(event)
+      random: components.random,
+      events: {
+        emit: (event) => {
+          components.events?.emit(event)
+          for (const listener of this.#eventListeners) listener(event)
+        },
       },
       onAutoRemove: (id) => this.#autoRemove(id),
     }
@@ -219,14 +230,14 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     await this.#claimVolumes(definition)
     const created = new StandaloneContainer(definition, undefined, this.#containerComponents)
     this.#containers.set(id, created)
-    created.emit('create')
+    created.events.emit('create')
     this.#notifyChange(id)
     return id
   }
 
-  async #claimVolumes({ id, wish: request }: ContainerDefinition): Promise<void> {
-    const names = namedVolumes(request.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
-    if (names.length > 0) await this.#components.volumes.claim(id, names)
+  async #claimVolumes(definition: ContainerDefinition): Promise<void> {
+    const names = volumeNames(definition)
+    if (names.length > 0) await this.#components.volumes.claim(definition.id, names)
   }
 
   async start(id: string): Promise<boolean> {
@@ -273,7 +284,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       }),
     )
     await this.#networks.rename(container.definition)
-    container.emit('rename', { oldName })
+    container.events.emit('rename', { oldName })
   }
 
   async update(id: string, changes: ContainerChanges): Promise<void> {
@@ -286,7 +297,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       }
       return { wish: request }
     })
-    container.emit('update')
+    container.events.emit('update')
   }
 
   async connect(id: string, endpoint: EndpointRequest): Promise<void> {
@@ -302,7 +313,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return () => this.#listeners.delete(listener)
   }
 
-  onEvent(listener: (event: ContainerEvent) => void): () => void {
+  onEvent(listener: (event: NodeEvent) => void): () => void {
     this.#eventListeners.add(listener)
     return () => this.#eventListeners.delete(listener)
   }
@@ -367,6 +378,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#assertCanRunContainers()
     const image: ReadyImage = await this.#components.images.ensure(definition.image, { signal })
     const networking = await this.#networks.attach(definition)
+    const { events, task } = this.#get(definition.id)
+    events.emitAttached(describeNetworks(this.#containerComponents, definition), task)
     return containerPlan(definition, {
       ...networking,
       image,
@@ -432,7 +445,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     // Two requests may remove the container concurrently.
     if (!this.#containers.delete(id)) return
     if (withVolumes) await removeUnusedVolumes(this.#components.volumes, definition.ownVolumes)
-    container.emit('destroy')
+    container.events.emit('destroy')
     this.#notifyChange(id)
   }
 

@@ -205,10 +205,7 @@ export class OciExecutor implements Executor {
     return waitForExit(new TaskFiles(directory), this.#components.clock, options.signal)
   }
 
-  async stop(
-    directory: string,
-    options: { readonly signalName: string; readonly graceMs: number },
-  ): Promise<void> {
+  async stop(directory: string, options: Parameters<Executor['stop']>[1]): Promise<void> {
     const files = new TaskFiles(directory)
     const identity = await files.readProcess()
     if (identity === undefined) return

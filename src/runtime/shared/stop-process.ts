@@ -5,6 +5,7 @@ import { signalNumber } from '../../formats/signals.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 import { waitForExit } from './exit-watch.ts'
 import type { TaskFiles } from './task-files.ts'
+import type { StopRequest } from '../executor.ts'
 
 const SIGKILL = 9
 /** Default time between the stop signal and SIGKILL, as in Docker. */
@@ -17,9 +18,7 @@ export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number
 }
 
 /** `send` delivers a signal and returns whether the process still existed. */
-interface StopRequest {
-  readonly signalName: string
-  readonly graceMs: number
+interface ProcessStopRequest extends StopRequest {
   readonly send: (signal: number) => boolean
 }
 
@@ -27,13 +26,19 @@ interface StopRequest {
 export async function stopTask(
   files: TaskFiles,
   clock: Clock,
-  request: StopRequest,
+  request: ProcessStopRequest,
 ): Promise<void> {
   if ((await files.readExit()) !== undefined) return
-  if (request.send(signalNumber(request.signalName)) && request.graceMs > 0) {
+  const send = (signal: number): boolean => {
+    const wasDelivered = request.send(signal)
+    if (wasDelivered) request.onSignal?.(signal)
+    return wasDelivered
+  }
+  const stopSignal = signalNumber(request.signalName)
+  if (stopSignal !== SIGKILL && send(stopSignal) && request.graceMs > 0) {
     if (await exitsWithin(files, clock, request.graceMs)) return
   }
-  request.send(SIGKILL)
+  send(SIGKILL)
   await waitForExit(files, clock, new AbortController().signal)
 }
 

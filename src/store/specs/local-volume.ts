@@ -39,14 +39,6 @@ export interface Volume {
   readonly mountpoint: string
 }
 
-/** A volume event, with Docker's action names. */
-export interface VolumeEvent {
-  readonly action: 'create' | 'mount' | 'unmount' | 'destroy' | 'prune'
-  /** Empty for `prune`. */
-  readonly name: string
-  readonly attributes: StringMap
-}
-
 /** This node's volumes, whether or not it is in a swarm. Implemented by `volumes/`. */
 export interface NodeVolumes {
   /** Returns the volumes sorted by name. */
@@ -66,10 +58,6 @@ export interface NodeVolumes {
   users(): Promise<(name: string) => readonly string[]>
   /** Returns the total size of the volume's files in bytes. */
   sizeOf(volume: Volume): Promise<number>
-  /** Publishes an event whose details only the caller knows. */
-  emit(event: VolumeEvent): void
-  /** Calls `listener` for each event. Returns a function that unsubscribes it. */
-  onEvent(listener: (event: VolumeEvent) => void): () => void
 }
 
 /**
