@@ -33,16 +33,18 @@ import type {
 } from '../runtime/operations/process-session.ts'
 import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
+import type { EventAttributes, EventSink } from '../base/event-log.ts'
 import type { Images } from '../image/ports.ts'
 import { toLogRecord } from '../logs/log-reader.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
-import type { ContainerPauses } from './pauses.ts'
+import type { ContainerPauses, PauseListener } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
 import type { ProcessTable } from './process-table.ts'
 import { syncRoot } from './root-sync.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
+import { containerEvent } from '../api/system/local-events.ts'
 
 export interface ContainerOperationsComponents {
   readonly executor: Executor
@@ -51,6 +53,8 @@ export interface ContainerOperationsComponents {
   readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onEvent' | 'onSignal'>
   readonly images: Pick<Images, 'ensure'>
   readonly pauses: ContainerPauses
+  /** If omitted, no events are emitted. */
+  readonly events?: EventSink | undefined
 }
 
 export class NodeContainerOperations implements ContainerOperations {
@@ -76,8 +80,9 @@ export class NodeContainerOperations implements ContainerOperations {
       : this.#operations.attachAtStart(directory, signal)
   }
 
-  resize(container: NodeContainer, size: TerminalSize): Promise<void> {
-    return this.#operations.resize(this.#directory(container), size)
+  async resize(container: NodeContainer, size: TerminalSize): Promise<void> {
+    await this.#operations.resize(this.#directory(container), size)
+    this.#emit(container, 'resize', { height: String(size.rows), width: String(size.columns) })
   }
 
   async waitForExit(
@@ -98,6 +103,7 @@ export class NodeContainerOperations implements ContainerOperations {
     const directory = this.#directory(container)
     if (container.local !== undefined) lifecycle.onSignal(container.id, signalName)
     await this.#operations.signal(directory, signal)
+    this.#emit(container, 'kill', { signal: String(signal) })
     // A frozen process only handles signals once it is thawed, so thaw it to make KILL take effect
     // immediately.
     if (signal === signalNumber('KILL') && (await this.#operations.isFrozen(directory))) {
@@ -108,12 +114,16 @@ export class NodeContainerOperations implements ContainerOperations {
   setPaused(container: NodeContainer, isFrozen: boolean): Promise<boolean> {
     const { pauses } = this.#components
     const directory = this.#directory(container)
-    return isFrozen ? pauses.pause(directory) : pauses.unpause(directory)
+    const onChange = this.#pauseListener(container)
+    return isFrozen ? pauses.pause(directory, onChange) : pauses.unpause(directory, onChange)
   }
 
   /** Keeps a container paused for a backup until the result is disposed of. */
   pauseTemporarily(container: NodeContainer): Promise<AsyncDisposable> {
-    return this.#components.pauses.pauseTemporarily(this.#directory(container))
+    return this.#components.pauses.pauseTemporarily(
+      this.#directory(container),
+      this.#pauseListener(container),
+    )
   }
 
   isPausedByUser(container: NodeContainer): Promise<boolean> {
@@ -127,10 +137,10 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   async processes(container: NodeContainer, psArguments: string): Promise<ProcessTable> {
-    return readProcessTable(
-      await this.#operations.processes(this.#directory(container)),
-      psArguments,
-    )
+    const pids = await this.#operations.processes(this.#directory(container))
+    const table = await readProcessTable(pids, psArguments)
+    this.#emit(container, 'top')
+    return table
   }
 
   usage(container: NodeContainer): Promise<ContainerUsage> {
@@ -229,6 +239,14 @@ export class NodeContainerOperations implements ContainerOperations {
 
   get #operations(): Executor['operations'] {
     return this.#components.executor.operations
+  }
+
+  #emit(container: NodeContainer, action: string, extra?: EventAttributes): void {
+    this.#components.events?.emit(containerEvent(container, action, extra))
+  }
+
+  #pauseListener(container: NodeContainer): PauseListener {
+    return (isFrozen) => this.#emit(container, isFrozen ? 'pause' : 'unpause')
   }
 
   async #openRoot(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {

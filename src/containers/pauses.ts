@@ -22,6 +22,9 @@ interface Components {
   readonly log: Logger
 }
 
+/** Called when a container is actually frozen or thawed. */
+export type PauseListener = (isFrozen: boolean) => void
+
 /** Pauses and resumes containers, which are identified by their directories. */
 export class ContainerPauses {
   readonly #components: Components
@@ -54,10 +57,11 @@ export class ContainerPauses {
   }
 
   /** Pauses a container for a user. Returns false if a user has already paused it. */
-  pause(directory: string): Promise<boolean> {
+  pause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
       await this.#operations.setFrozen(directory, true)
+      if (!this.#backupCounts.has(directory)) onChange?.(true)
       await rm(markerPath(directory), { force: true })
       return true
     })
@@ -68,10 +72,10 @@ export class ContainerPauses {
    * only the user's pause, and the container resumes when the backup is done.
    * @throws FAILED_PRECONDITION if only a backup has paused it
    */
-  unpause(directory: string): Promise<boolean> {
+  unpause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (!(await this.#operations.isFrozen(directory))) return false
-      if (!this.#backupCounts.has(directory)) await this.#thaw(directory)
+      if (!this.#backupCounts.has(directory)) await this.#thaw(directory, onChange)
       else if (existsSync(markerPath(directory))) throw pausedForBackupError(directory)
       else await writeFile(markerPath(directory), '')
       return true
@@ -83,14 +87,16 @@ export class ContainerPauses {
   }
 
   /** Keeps a container paused for a backup until the result is disposed of. */
-  async pauseTemporarily(directory: string): Promise<AsyncDisposable> {
-    const release = (): Promise<void> => this.#queues.run(directory, () => this.#release(directory))
+  async pauseTemporarily(directory: string, onChange?: PauseListener): Promise<AsyncDisposable> {
+    const release = (): Promise<void> =>
+      this.#queues.run(directory, () => this.#release(directory, onChange))
     try {
       await this.#queues.run(directory, async () => {
         this.#backupCounts.set(directory, (this.#backupCounts.get(directory) ?? 0) + 1)
         if (await this.#operations.isFrozen(directory)) return
         await writeFile(markerPath(directory), '')
         await this.#operations.setFrozen(directory, true)
+        onChange?.(true)
       })
     } catch (error) {
       await release()
@@ -103,27 +109,28 @@ export class ContainerPauses {
     return this.#components.executor.operations
   }
 
-  async #release(directory: string): Promise<void> {
+  async #release(directory: string, onChange?: PauseListener): Promise<void> {
     const remaining = (this.#backupCounts.get(directory) ?? 1) - 1
     if (remaining > 0) {
       this.#backupCounts.set(directory, remaining)
       return
     }
     this.#backupCounts.delete(directory)
-    await this.#thawIfMarked(directory)
+    await this.#thawIfMarked(directory, onChange)
   }
 
   async #isPausedByUser(directory: string): Promise<boolean> {
     return (await this.#operations.isFrozen(directory)) && !existsSync(markerPath(directory))
   }
 
-  async #thawIfMarked(directory: string): Promise<void> {
-    if (existsSync(markerPath(directory))) await this.#thaw(directory)
+  async #thawIfMarked(directory: string, onChange?: PauseListener): Promise<void> {
+    if (existsSync(markerPath(directory))) await this.#thaw(directory, onChange)
   }
 
-  async #thaw(directory: string): Promise<void> {
+  async #thaw(directory: string, onChange?: PauseListener): Promise<void> {
     try {
       await this.#operations.setFrozen(directory, false)
+      onChange?.(false)
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.
       const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const

@@ -20,6 +20,7 @@ import type { RemoteContainers } from './remote-containers.ts'
 import { containerBody } from './schemas/container-body.ts'
 import type { ContainerBody } from './schemas/container-body.ts'
 import { isEmpty } from './schemas/container-validation.ts'
+import { containerEvent } from '../system/local-events.ts'
 
 const remoteReply = z.object({ Id: z.string().optional(), message: z.string().optional() })
 
@@ -37,17 +38,20 @@ export async function commit(
   if ('remote' in target)
     return await commitRemotely(components, target, { ...request, config: body })
   const pause = !query.has('pause') || flag(request, 'pause')
+  const name = targetName(request)
+  const comment = query.get('comment') ?? ''
   await using layer = await operations.openLayer(target, { pause })
   const { id, notes } = await requireImageCommands(components).commit(layer.tar, {
     base: layer.image,
     settings: [containerSettings(target), toImageSettings(body)],
     changes: query.getAll('changes'),
-    name: targetName(request) || undefined,
-    message: query.get('comment') ?? '',
+    name: name || undefined,
+    message: comment,
     author: query.get('author') ?? '',
     signal,
     requester,
   })
+  components.events.emit(containerEvent(target, 'commit', { comment, imageID: id, imageRef: name }))
   return committed(id, notes)
 }
 

@@ -1,6 +1,7 @@
 /** Implements `docker cp` in both directions and `docker export`, and routes `docker commit`. */
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import type { EventSink } from '../../base/event-log.ts'
 import type { ContainerFile, ContainerOperations, NodeContainer } from './container-ports.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty } from '../http/reply.ts'
@@ -9,6 +10,7 @@ import { flag, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
+import { containerEvent } from '../system/local-events.ts'
 
 const TAR = 'application/x-tar'
 
@@ -17,23 +19,27 @@ const TAR = 'application/x-tar'
  * contain secrets.
  */
 export function containerFileRoutes(components: ApiComponents): readonly Route[] {
-  const { operations, containers } = components
+  const { operations, containers, events } = components
   if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
     route('GET', '/containers/{name}/archive', 'change', (request) =>
-      copyOut(operations, find(request), request),
+      copyOut({ operations, events }, find(request), request),
     ),
     route('PUT', '/containers/{name}/archive', 'change', async (request) => {
-      await operations.write(find(request), pathParameter(request), {
+      const container = find(request)
+      await operations.write(container, pathParameter(request), {
         tar: request.body,
         noOverwriteDirNonDir: flag(request, 'noOverwriteDirNonDir'),
         ownedByUser: flag(request, 'copyUIDGID'),
       })
+      events.emit(containerEvent(container, 'extract-to-dir'))
       return empty()
     }),
     route('GET', '/containers/{name}/export', 'change', (request) => {
-      const chunks = operations.read(find(request))
+      const container = find(request)
+      const chunks = operations.read(container)
+      events.emit(containerEvent(container, 'export'))
       return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
     }),
     route('POST', '/commit', 'change', async (request) => {
@@ -44,7 +50,7 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
 }
 
 async function copyOut(
-  operations: ContainerOperations,
+  { operations, events }: { readonly operations: ContainerOperations; readonly events: EventSink },
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -54,6 +60,7 @@ async function copyOut(
     'X-Docker-Container-Path-Stat': encodeStatHeader(await operations.stat(container, path)),
   }
   const chunks = request.method === 'HEAD' ? undefined : operations.read(container, path)
+  if (chunks !== undefined) events.emit(containerEvent(container, 'archive-path'))
   return { type: 'bytes', status: 200, headers, chunks }
 }
 

@@ -121,7 +121,7 @@ function buildContainerComponents(
     () => standaloneContainers.list(),
   ])
   const operations = new NodeContainerOperations(
-    { clock: base.clock, executor, images, pauses, containers, lifecycle: standaloneContainers },
+    { ...base, executor, images, pauses, containers, lifecycle: standaloneContainers },
     options.dataDirectory,
   )
   return {
