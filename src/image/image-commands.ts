@@ -123,7 +123,9 @@ export class LocalImageCommands implements ImageCommands {
       comment: message ?? '',
       platform: platform === undefined ? host : parsePlatform(platform),
     }
-    const created = await this.#create(tar, { name, signal, requester }, () => Promise.resolve(metadata))
+    const created = await this.#create(tar, { name, signal, requester }, () =>
+      Promise.resolve(metadata),
+    )
     await this.#components.events.emit('import', created.id)
     return created
   }
@@ -162,12 +164,12 @@ export class LocalImageCommands implements ImageCommands {
     }
     try {
       const { id, named } = await lock.shared(async () => {
-const metadata = await describe()
-const image = await importFiles(parts, local, tar, { ...namingOptions, ...metadata })
-// Docker reports `create` for a commit, but not for an import.
-if (metadata.base !== undefined) await events.emit('create', image.id)
-return image
-})
+        const metadata = await describe()
+        const image = await importFiles(parts, local, tar, { ...namingOptions, ...metadata })
+        // Docker reports `create` for a commit, but not for an import.
+        if (metadata.base !== undefined) await events.emit('create', image.id)
+        return image
+      })
       log.info({ id, name: namingOptions.name }, 'image created')
       return { id, notes: await publish(named, requester) }
     } catch (error) {

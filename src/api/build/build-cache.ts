@@ -7,6 +7,7 @@ import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
+import { pruneEvent } from '../system/local-events.ts'
 
 /** `docker system prune` passes on its label filters, which no record matches. */
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']
@@ -40,6 +41,7 @@ export async function pruneBuildCache(
     filters.some('description', (value) => description.includes(value))
   const keepBytes = await bytesToKeep(query)
   const removed = (await components.builder?.pruneCache({ matches, keepBytes, signal })) ?? []
+  components.events.emit(pruneEvent('builder', totalBytes(removed)))
   return json({
     CachesDeleted: removed.length === 0 ? null : removed.map(({ id }) => id),
     SpaceReclaimed: totalBytes(removed),

@@ -22,6 +22,7 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeContainerChanges, decodeContainerCreate } from './schemas/container-create.ts'
+import { pruneEvent } from '../system/local-events.ts'
 
 /** The routes that do not name an existing container. */
 export function containerCollectionRoutes(components: ApiComponents): readonly Route[] {
@@ -182,7 +183,7 @@ async function remove(
 }
 
 async function prune(
-  { containers, clock }: ApiComponents,
+  { containers, clock, events }: ApiComponents,
   lifecycle: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -206,5 +207,6 @@ async function prune(
       if (!isExpected) throw error
     }
   }
+  events.emit(pruneEvent('container', 0))
   return json({ ContainersDeleted: removed, SpaceReclaimed: 0 })
 }

@@ -20,6 +20,7 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { errorLine, jsonLine, progressStream } from '../http/progress-stream.ts'
 import type { ImageCommands, ImageDetails, ImageSummary } from '../../image/ports.ts'
+import { pruneEvent } from '../system/local-events.ts'
 
 type RemovalResult = Awaited<ReturnType<ApiComponents['images']['remove']>>
 
@@ -237,6 +238,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
     isInSwarm: components.swarm.status().state !== 'inactive',
     requester: request.requester,
   })
+  components.events.emit(pruneEvent('image', freedBytes))
   const lines = removalJson({ untagged, deleted })
   return json({ ImagesDeleted: lines.length === 0 ? null : lines, SpaceReclaimed: freedBytes })
 }

@@ -42,6 +42,7 @@ import {
   pruneLocal,
   isUsableByServices,
 } from './local-network-routes.ts'
+import { pruneEvent } from '../system/local-events.ts'
 
 const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dangling'] as const
 
@@ -229,6 +230,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
       ? await pruneSwarm(components, request, isSelected)
       : []
   const names = [...new Set([...local, ...inSwarm])]
+  components.events.emit(pruneEvent('network', 0))
   return json({ NetworksDeleted: names.length === 0 ? null : names })
 }
 
