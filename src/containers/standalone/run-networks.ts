@@ -17,6 +17,7 @@ import type { SharedNamespaces, TaskNetworking } from '../../runtime/executor.ts
 import { primaryNetworkConfig } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 import type { ContainerComponents, StandaloneContainer } from './container.ts'
+import { describeNetwork } from './event-networks.ts'
 
 type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directories'>
 
@@ -101,8 +102,9 @@ export class RunNetworks {
     return { networking: primaryNetworkConfig(attached, network), namespaces }
   }
 
-  connect(container: StandaloneContainer, request: EndpointRequest): Promise<void> {
-    return container.redefine(async (definition) => {
+  async connect(container: StandaloneContainer, request: EndpointRequest): Promise<void> {
+    let connectedId: string | undefined
+    await container.redefine(async (definition) => {
       const { id, wish: requested } = definition
       if (requested.network.type !== 'networks') {
         const kind = requested.network.type
@@ -113,15 +115,21 @@ export class RunNetworks {
       const others = requested.network.endpoints.filter(
         ({ network }) => network !== endpoint.network,
       )
-      if (this.#isAttached(container)) await this.#attachEndpoint(definition, endpoint)
+      if (this.#isAttached(container)) {
+        await this.#attachEndpoint(definition, endpoint)
+        connectedId = endpoint.network
+      }
       return {
         wish: { ...requested, network: { ...requested.network, endpoints: [...others, endpoint] } },
       }
     })
+    // A stopped container is connected when it starts.
+    if (connectedId === undefined) return
+    container.events.emitNetwork('connect', describeNetwork(this.#components, connectedId))
   }
 
-  disconnect(container: StandaloneContainer, networkId: string): Promise<void> {
-    return container.redefine(async (definition) => {
+  async disconnect(container: StandaloneContainer, networkId: string): Promise<void> {
+    await container.redefine(async (definition) => {
       const { id, wish: requested } = definition
       const endpoints = requested.network.type === 'networks' ? requested.network.endpoints : []
       const others = endpoints.filter(({ network }) => network !== networkId)
@@ -132,6 +140,7 @@ export class RunNetworks {
       if (this.#isAttached(container)) await this.#detachEndpoint(definition, networkId)
       return { wish: { ...requested, network: { ...requested.network, endpoints: others } } }
     })
+    container.events.emitNetwork('disconnect', describeNetwork(this.#components, networkId))
   }
 
   /**

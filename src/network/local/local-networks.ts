@@ -24,6 +24,7 @@ import type {
   NetworkedContainer,
 } from './local-network.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
+import type { EventSink } from '../../base/event-log.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import { chooseAddress } from './addresses.ts'
 import { openDrivers } from './drivers.ts'
@@ -45,6 +46,8 @@ export interface LocalNetworksComponents
   extends DriverComponents, Pick<ResolversComponents, 'keeper'> {
   /** If omitted, containers cannot connect to swarm networks. */
   readonly overlays?: OverlayDataPlane
+  /** If omitted, no events are emitted. */
+  readonly events?: EventSink | undefined
   /** Returns the swarm's address pools. */
   readonly swarmRanges: () => readonly string[]
 }
@@ -75,6 +78,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       clock,
       random,
       files: this.#files,
+      events: components.events,
       takenRanges: async () => [
         ...swarmRanges().map((range) => ({ range, holder: 'swarm address pool' })),
         ...(typeof drivers === 'string' ? [] : await drivers.kernel.takenRanges(this.list())),

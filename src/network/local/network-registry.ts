@@ -15,6 +15,7 @@ import {
 } from '../../store/specs/network-options.ts'
 import type { Random } from '../../base/random.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { EventSink } from '../../base/event-log.ts'
 import { chooseRange } from './addresses.ts'
 import type { TakenRange } from './addresses.ts'
 import type { NetworkFiles } from './network-files.ts'
@@ -31,6 +32,7 @@ interface RegistryComponents {
   readonly clock: Clock
   readonly random: Random
   readonly files: NetworkFiles
+  readonly events?: EventSink | undefined
   /** Returns the ranges that the host and the swarm use. */
   readonly takenRanges: () => Promise<readonly TakenRange[]>
 }
@@ -76,7 +78,7 @@ export class NetworkRegistry {
   }
 
   /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED, or any error from `chooseRange` */
-  create(request: LocalNetworkRequest): Promise<LocalNetwork> {
+  async create(request: LocalNetworkRequest): Promise<LocalNetwork> {
     const { name, options = {} } = request
     assertNetworkName(name)
     parseMtu(name, options)
@@ -91,12 +93,21 @@ export class NetworkRegistry {
       throw new SwarmError('ALREADY_EXISTS', `network with name ${name} already exists`)
     }
     const id = request.id ?? Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
-    return this.#save({ id }, request)
+    const network = await this.#save({ id }, request)
+    this.#emit('create', network)
+    return network
   }
 
   async remove(id: string): Promise<void> {
+    const network = this.get(id)
     await this.#components.files.dropNetwork(id)
     this.#networks.delete(id)
+    this.#emit('destroy', network)
+  }
+
+  #emit(action: 'create' | 'destroy', { id, name }: LocalNetwork): void {
+    const attributes = { name, type: 'bridge' }
+    this.#components.events?.emit({ type: 'network', action, id, attributes })
   }
 
   /**
