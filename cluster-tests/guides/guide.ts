@@ -13,12 +13,15 @@ export type Step =
   | { readonly type: 'file'; readonly name: string; readonly content: string }
 
 /**
- * Returns the steps of a guide in order. A code block is a file (`title="NAME"`), sample output
- * (`text`), or commands (`sh`), one per line, below a comment that names the machines. Any other
- * block is an error, so that no command goes untested.
+ * Returns the steps of a guide, or of one of its sections, in order. A code block is a file
+ * (`title="NAME"`), sample output (`text`), or commands (`sh`), one per line, below a comment that
+ * names the machines. Any other block is an error, so that no command goes untested.
  */
-export function readGuide(name: string): Step[] {
-  const markdown = readFileSync(join(ROOT, 'docs/guides', name), 'utf8')
+export function readGuide(name: string, heading?: string): Step[] {
+  const guide = readFileSync(join(ROOT, 'docs/guides', name), 'utf8')
+  const sections = guide.split(/^## /m)
+  const markdown = heading === undefined ? guide : sections.find((text) => text.startsWith(heading))
+  if (markdown === undefined) throw new Error(`${name}: no section "${heading}"`)
   const blocks = [...markdown.matchAll(/^ *```(.*)\n([^]*?)^ *```$/gm)]
   return blocks.flatMap(([, info = '', content = '']): Step[] => {
     const title = / title="(.+)"$/.exec(info)?.[1]

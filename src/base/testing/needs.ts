@@ -35,6 +35,7 @@ const PROBES = {
   'docker-py': () => commandError('/usr/bin/python3', '-c', 'import docker'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),
+  pebble: () => commandError('sh', '-c', 'command -v pebble && command -v pebble-challtestsrv'),
   ps: () => commandError('ps', '--version'),
   procfs: () => (existsSync('/proc/self/fdinfo') ? undefined : '/proc is not mounted'),
   ipv6: () => {
