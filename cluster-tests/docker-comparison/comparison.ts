@@ -45,8 +45,9 @@ export function comparison(name: string, options: EngineOptions = {}): DeclareCo
   if (MODE !== undefined && MODE !== 'live' && MODE !== 'record')
     throw new Error(`SKEIN_TEST_DOCKERD must be "live" or "record", not "${MODE}"`)
   const path = join(import.meta.dirname, 'testdata', `${name}.json`)
-  const peer = MODE === undefined ? [] : (['dockerd'] as const)
-  const declare = testRequiring('docker', 'root', 'busybox', 'namespaces', 'nftables', ...peer)
+  // The saved results include the messages of one major version of the CLI.
+  const peer = MODE === undefined ? 'docker-28' : 'dockerd'
+  const declare = testRequiring('docker', 'root', 'busybox', 'namespaces', 'nftables', peer)
   const resources = new AsyncDisposableStack()
   const engines: Partial<Record<EngineName, Promise<Engine>>> = {}
   const titles: string[] = []

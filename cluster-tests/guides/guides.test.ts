@@ -1,5 +1,8 @@
 /** Follows the introductory guides as a reader would, on the machines of `guide-cluster.ts`. */
+import { join } from 'node:path'
+import test from 'ava'
 import { testRequiring } from '../../src/base/testing/needs.ts'
+import { ROOT, SKEIN, run } from '../../scripts/daemon-process.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { GuideCluster, MACHINES } from './guide-cluster.ts'
 import { NODES } from './guide.ts'
@@ -41,4 +44,16 @@ buildGuideTest('the commands of the build guide work as typed (long)', async (t)
   )
   t.regex(cluster.outputs('system df')[0] ?? '', /^Build Cache +[1-9]/m)
   t.regex(cluster.outputs('builder prune')[0] ?? '', /^Total reclaimed space: [1-9]/m)
+})
+
+test('the stack files of the HTTPS guide merge into one proxy without warnings', async (t) => {
+  const files = ['stack', 'acme'].flatMap((name) => [
+    '-c',
+    join(ROOT, `examples/https/${name}.yml`),
+  ])
+  const env = { ACME_EMAIL: 'admin@example.org', DOMAIN: 'example.org' }
+  const { code, stdout, stderr } = await run(SKEIN, ['stack', 'config', ...files], { env })
+  t.deepEqual({ code, stderr }, { code: 0, stderr: '' })
+  t.regex(stdout, /Host\(`blog\.example\.org`\)/)
+  t.regex(stdout, /ACME_EMAIL: admin@example\.org[^]*TRAEFIK_PROVIDERS_SWARM_NETWORK: proxy/)
 })

@@ -38,7 +38,14 @@ export class Pebble implements Disposable {
     mkdirSync(directory, { recursive: true })
     this.#spawn(
       ...['pebble-challtestsrv', '-dns01', DNS_ADDRESS, '-management', '127.0.0.1:8055'],
-      ...['-defaultIPv4', challengeAddress, '-defaultIPv6=', '-http01=', '-https01=', '-tlsalpn01='],
+      ...[
+        '-defaultIPv4',
+        challengeAddress,
+        '-defaultIPv6=',
+        '-http01=',
+        '-https01=',
+        '-tlsalpn01=',
+      ],
     )
     this.#spawn('pebble', '-config', this.#configure(), '-dnsserver', DNS_ADDRESS)
     const url = `https://${address}:${MANAGEMENT_PORT}/roots/0`

@@ -77,7 +77,9 @@ async function proxyNode(cluster: GuideCluster): Promise<number> {
     NodeID: string
   }[]
   const format = ['--format', '{{.Description.Hostname}}']
-  return NODES.indexOf(await skeinOk(cluster.node(0), 'node', 'inspect', ...format, task?.NodeID ?? ''))
+  return NODES.indexOf(
+    await skeinOk(cluster.node(0), 'node', 'inspect', ...format, task?.NodeID ?? ''),
+  )
 }
 
 testUnless(missing)('the HTTPS guide works with certificates from secrets and ACME', async (t) => {

@@ -58,6 +58,12 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: withDaemons('on-demand.config.js'),
   },
   {
+    name: 'dockerd',
+    minutes: 12,
+    summary: 'the same commands give the same results on Skein and on a live dockerd',
+    command: 'node cluster-tests/docker-comparison/run.ts',
+  },
+  {
     name: 'software',
     minutes: 4,
     summary: 'PostgreSQL, Redis, nginx and Java keep their data and connections',

@@ -28,6 +28,8 @@ const PROBES = {
   busybox: probeBusybox,
   ptrace: probePtrace,
   docker: () => commandError('docker', '--version'),
+  'docker-28': () =>
+    commandError('sh', '-c', 'docker --version | grep -q " 28\\." || ! docker --version >&2'),
   dockerd: () => commandError('dockerd', '--version'),
   'docker-compose': () => commandError('docker-compose', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
