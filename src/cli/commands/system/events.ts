@@ -60,13 +60,15 @@ function eventText({ Type, Action, Actor, timeNano }: DockerEvent): string {
     .toSorted(([a], [b]) => (a < b ? -1 : 1))
     .map(([name, value]) => `${name}=${value}`)
   const suffix = attributes.length === 0 ? '' : ` (${attributes.join(', ')})`
-  return `${localTimeText(Math.round(timeNano / 1e6))} ${Type} ${Action} ${Actor.ID}${suffix}`
+  return `${localTimeText(Math.round(timeNano / 1e3))} ${Type} ${Action} ${Actor.ID}${suffix}`
 }
 
 /** Formats a time in the local zone, with nine decimals: `2025-01-05T00:35:58.859000000+08:00`. */
-function localTimeText(wallMs: number): string {
+function localTimeText(wallUs: number): string {
+  const wallMs = Math.floor(wallUs / 1000)
+  const microseconds = String(wallUs % 1000).padStart(3, '0')
   const offsetMs = -new Date(wallMs).getTimezoneOffset() * 60_000
   const offset = new Date(Math.abs(offsetMs)).toISOString().slice(11, 16)
   const zone = offsetMs === 0 ? 'Z' : `${offsetMs < 0 ? '-' : '+'}${offset}`
-  return new Date(wallMs + offsetMs).toISOString().replace('Z', `000000${zone}`)
+  return new Date(wallMs + offsetMs).toISOString().replace('Z', `${microseconds}000${zone}`)
 }
