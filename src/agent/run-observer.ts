@@ -8,8 +8,8 @@ export interface RunObserver {
   /** A health check is starting. The returned function takes its exit code. */
   readonly onCheck: (argv: readonly string[]) => (exitCode: number | undefined) => void
   onHealthChange(health: string): void
-  /** A signal was sent in order to stop the process. */
-  readonly onStopSignal: (signal: number) => void
+  /** A signal was sent in order to stop the process, which may have ended a pause. */
+  readonly onStopSignal: (signal: number, wasResumed: boolean) => void
   /** The process has exited, and the task has its final status. */
   onExit?(exit: TaskExit, ranMs: number | undefined): void
   /** The networks and the named volumes have been released. */

@@ -70,9 +70,10 @@ export class ContainerEvents {
       onStart: () => this.emit('start'),
       onCheck: (argv) => this.#onCheck(argv),
       onHealthChange: (health) => this.emit(`health_status: ${health}`),
-      onStopSignal: (signal) => {
+      onStopSignal: (signal, wasResumed) => {
         this.isStopping = true
         this.emit('kill', { signal: String(signal) })
+        if (wasResumed) this.emit('unpause')
       },
     }
   }

@@ -152,8 +152,11 @@ export interface TaskSecurity {
 export interface StopRequest {
   readonly signalName: string
   readonly graceMs: number
-  /** Called with each signal that reached the process. */
-  readonly onSignal?: ((signal: number) => void) | undefined
+  /**
+   * Called with each signal that reached the process. `wasResumed` is true if the task was paused
+   * and had to be resumed to handle the signal.
+   */
+  readonly onSignal?: ((signal: number, wasResumed: boolean) => void) | undefined
 }
 
 /** Runs tasks. Implemented by `oci/` (crun or runc) and `process/`. */

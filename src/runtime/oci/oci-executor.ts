@@ -210,12 +210,13 @@ export class OciExecutor implements Executor {
     const identity = await files.readProcess()
     if (identity === undefined) return
     // A frozen process cannot receive signals.
-    if (await this.operations.isFrozen(directory)) await this.operations.setFrozen(directory, false)
+    const wasResumed = await this.operations.isFrozen(directory)
+    if (wasResumed) await this.operations.setFrozen(directory, false)
     const send = (signal: number): boolean => signalProcess(identity, signal)
     // A container that was created but never started is not running the user's program, so nothing
     // would handle the signal. Skip the grace period.
     const graceMs = files.wasStarted() ? options.graceMs : 0
-    await stopTask(files, this.#components.clock, { ...options, graceMs, send })
+    await stopTask(files, this.#components.clock, { ...options, graceMs, send, wasResumed })
   }
 
   async release(directory: string): Promise<void> {

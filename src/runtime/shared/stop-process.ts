@@ -20,6 +20,7 @@ export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number
 /** `send` delivers a signal and returns whether the process still existed. */
 interface ProcessStopRequest extends StopRequest {
   readonly send: (signal: number) => boolean
+  readonly wasResumed?: boolean
 }
 
 /** Stops a task and resolves once it has exited. */
@@ -31,7 +32,7 @@ export async function stopTask(
   if ((await files.readExit()) !== undefined) return
   const send = (signal: number): boolean => {
     const wasDelivered = request.send(signal)
-    if (wasDelivered) request.onSignal?.(signal)
+    if (wasDelivered) request.onSignal?.(signal, signal !== SIGKILL && request.wasResumed === true)
     return wasDelivered
   }
   const stopSignal = signalNumber(request.signalName)
