@@ -52,11 +52,16 @@ testRequiring('docker', 'docker-registry').serial(
       await ok(second, 'pull', IMAGE),
       /^1: Pulling from shop\/hello\n[^]*: Pull complete\n[^]*Status: Downloaded newer image for /,
     )
+    const imageEvents = (daemon: Daemon, action: string): Promise<string> =>
+      ok(daemon, 'events', '--until=0s', `--filter=event=${action}`)
+    t.true((await imageEvents(first, 'push')).includes(`${IMAGE} (name=${HOST}/shop/hello)`))
+    t.true((await imageEvents(second, 'pull')).includes(`${IMAGE} (name=${HOST}/shop/hello)`))
     t.regex((await docker(first, 'pull', `${HOST}/shop/none`)).stderr, /does not have this image/)
     // The first manager and the worker have no credentials, so they fetch the image from the second
     // manager.
     await ok(first, 'service', 'create', '--detach', '--mode', 'global', '--name', 'web', IMAGE)
     await swarm.untilRunning(first, 3)
+    t.regex(await imageEvents(worker, 'pull'), /image pull 127\.97\.0\.9:5000\/shop\/hello/)
     t.regex(await skeinOk(worker, 'image', 'ls'), /127\.97\.0\.9:5000\/shop\/hello +1 /)
     const pull = ['--host', `unix://${worker.socket}`, 'image', 'pull', IMAGE]
     const pulled = await run(SKEIN, pull, { env: { DOCKER_CONFIG: join(directory, 'nobody') } })
