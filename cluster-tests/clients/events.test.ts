@@ -11,7 +11,9 @@ testRequiring('root', 'busybox')(
     const [manager, worker] = [swarm.node(0), swarm.node(1)]
     const readEvents = async (): Promise<readonly DockerEvent[]> => {
       const text = await skeinOk(worker, 'events', '--until=0s', '-f=scope=local', '--format=json')
-      const events = text.split('\n').flatMap((line) => (line ? [JSON.parse(line) as DockerEvent] : []))
+      const events = text
+        .split('\n')
+        .flatMap((line) => (line ? [JSON.parse(line) as DockerEvent] : []))
       return events.filter(({ Type }) => Type !== 'image')
     }
     await swarm.start()
