@@ -12,6 +12,7 @@ import { containerFileRoutes } from './containers/container-files.ts'
 import { containerOperationRoutes } from './containers/operation-routes.ts'
 import { containerRoutes } from './containers/container-routes.ts'
 import { diskUsageRoutes } from './system/disk-usage.ts'
+import { dryRunRoutes } from './stacks/dry-run-routes.ts'
 import { eventRoutes } from './system/event-routes.ts'
 import { execRoutes } from './containers/exec.ts'
 import { secretAndConfigRoutes } from './secrets/secret-routes.ts'
@@ -53,6 +54,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...registryPasswordRoutes(components),
     ...networkRoutes(components),
     ...withDataKey(components, secretAndConfigRoutes(components)),
+    ...withDataKey(components, dryRunRoutes(components)),
     ...volumeRoutes(components),
     ...volumeFileRoutes(components),
     ...containerRoutes(components),

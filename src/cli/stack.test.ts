@@ -8,6 +8,8 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../api/testing/fixture.ts'
+import { at } from '../base/assert.ts'
+import { newIdentifier } from '../base/identifiers.ts'
 import type { Command } from './parser/command.ts'
 import { deploy, list, remove, services, tasks } from './commands/stack.ts'
 import { ApiClient } from './client/connection.ts'
@@ -182,4 +184,170 @@ test('`--resolve-image never` does not pin the images of new or changed services
   t.is(await deployImage('app:1', 'never'), 'app:1')
   t.is(await deployImage('app:2', 'never'), 'app:2')
   t.regex(await deployImage('app:3', 'changed'), /^app:3@sha256:/)
+})
+
+/** Deploys a stack that must be rejected, and returns the error's lines without the file's path. */
+async function problemsOf({ run, write, fixture }: StackFixture, text: string): Promise<string[]> {
+  const path = await write(text)
+  const { index } = fixture.swarm.store
+  const message = await run(deploy, '-d', '--prune', '-c', path, 'shop').then(
+    () => 'the stack was deployed',
+    (error: Error) => error.message,
+  )
+  const lines = message.replaceAll(`${path}:`, '').split('\n')
+  return fixture.swarm.store.index === index ? lines : [...lines, 'the store has changed']
+}
+
+function assertLines(t: ExecutionContext, lines: readonly string[], patterns: RegExp[]): void {
+  t.is(lines.length, patterns.length, lines.join('\n'))
+  for (const [index, pattern] of patterns.entries()) t.regex(lines[index] ?? '', pattern)
+}
+
+test('every problem of a stack is reported at once, and nothing is changed', async (t) => {
+  const stack = await setUp(t)
+  const { run, write } = stack
+  await run(deploy, '-d', '-c', await write('services: {a: {image: a, ports: ["81:80"]}}'), 'other')
+  const first = 'services: {old: {image: a}, mode: {image: a}}\nsecrets: {key: {content: one}}'
+  await run(deploy, '-d', '-c', await write(first), 'shop')
+  const text = `services:
+  fine: {image: a, ports: ["80:80"], networks: [one], secrets: [fresh], configs: [big]}
+  twice: {image: a, ports: ["80:80"], networks: [two, gone], secrets: [gone]}
+  taken: {image: a, ports: ["81:80"], volumes: ["data:/data"], deploy: {placement: {constraints: [x]}}}
+  mode: {image: a, deploy: {mode: global}}
+  typo: {image: a, networks: [tree]}
+volumes:
+  data: {driver: glusterfs}
+networks:
+  one: {ipam: {config: [{subnet: 172.30.0.0/16}]}}
+  two: {ipam: {config: [{subnet: 172.30.1.0/24}]}}
+  gone: {external: true}
+secrets:
+  key: {content: two}
+  fresh: {content: one}
+  gone: {external: true}
+  unused: {external: true}
+  lost: {file: lost.txt}
+configs:
+  big: {content: ${'x'.repeat(1_024_000)}}
+`
+  assertLines(t, await problemsOf(stack, text), [
+    /^12: networks\.gone: network "gone" not found/,
+    /^16: secrets\.gone: secret "gone" not found.*skein secret create gone/,
+    /^18: secrets\.lost\.file: .*lost\.txt: no such file/,
+    /^6: services\.typo\.networks\.tree: the network "tree" is not defined/,
+    /^11: networks\.two: .*172\.30\.1\.0\/24 overlaps with 172\.30\.0\.0\/16/,
+    /^14: secrets\.key: .*content cannot be changed/,
+    /^20: configs\.big: .*less than 1024000 bytes/,
+    /^5: services\.mode: .*mode change is not allowed; .*skein service rm shop_mode$/,
+    /^4: services\.taken: .*constraint/,
+    /^4: services\.taken: .*volume driver "glusterfs" is not supported/,
+    /^4: services\.taken: .*port '81' is already in use by service 'other_a' \(\w+\)/,
+    /^3: services\.twice: .*port '80' is already in use by service 'shop_fine' as an ingress/,
+    /^Nothing was deployed\.$/,
+  ])
+})
+
+test('ports can move between the services of a stack in any direction', async (t) => {
+  const { run, write, fixture } = await setUp(t)
+  const deployPorts = async (ports: Readonly<Record<string, number[]>>): Promise<string> => {
+    const entries = Object.entries(ports).map(([name, numbers]) => {
+      return [name, { image: 'web:1', ports: numbers.map((port) => `${port}:80`) }] as const
+    })
+    const path = await write(JSON.stringify({ services: Object.fromEntries(entries) }))
+    const output = await run(deploy, '-d', '--prune', '-c', path, 'shop')
+    const published = fixture.swarm.store.list('services').map(({ spec }) => {
+      return [spec.Name.slice(5), spec.EndpointSpec?.Ports?.map((port) => port.PublishedPort) ?? []]
+    })
+    t.deepEqual(Object.fromEntries(published), ports)
+    return output
+  }
+  await deployPorts({ a: [81], b: [82], c: [83, 84] })
+  const swapped = await deployPorts({ a: [82, 83], b: [81, 84], c: [] })
+  t.deepEqual(swapped.match(/^Releasing.*/gm), [
+    'Releasing port 82/tcp from service shop_b',
+    'Releasing port 83/tcp from service shop_c',
+    'Releasing port 84/tcp from service shop_c',
+  ])
+  t.notRegex(await deployPorts({ b: [], renamed: [81, 82, 83, 84] }), /Releasing/)
+})
+
+test('a change that an existing network, volume or config cannot take is reported', async (t) => {
+  const stack = await setUp(t)
+  const text = (network: string, volume = '', config = 'template_driver: golang'): string =>
+    `services: {web: {image: "web:1", volumes: ["data:/data"]}}\nnetworks: {default: {${network}}}\n` +
+    `volumes: {data: {${volume}}}\nconfigs: {site: {content: a, ${config}}}`
+  const ipam = (subnet: string): string => `ipam: {config: [{subnet: ${subnet}}]}`
+  const deployText = async (content: string): Promise<string> =>
+    stack.run(deploy, '-d', '-c', await stack.write(content), 'shop')
+  await deployText(text(`attachable: true, ${ipam('172.30.0.0/24')}`))
+  const changed = `internal: true, driver_opts: {encrypted: ""}, ${ipam('172.31.0.0/24')}`
+  const problems = await problemsOf(stack, text(changed, '', ''))
+  assertLines(t, problems, [
+    /^2: networks\.default: network shop_default already exists.*"name: shop_default-2"/,
+    /^4: configs\.site: .*template_driver cannot be changed/,
+    /^Nothing/,
+  ])
+  t.deepEqual(problems[0]?.match(/\S+ \(.*?\)/g), [
+    'internal (false → true)',
+    'attachable (true → false)',
+    'encrypted (false → true)',
+    'ipam.config[0].subnet (172.30.0.0/24 → 172.31.0.0/24)',
+  ])
+  const labelled = await deployText(text('attachable: true, labels: {a: b}', 'labels: {c: d}'))
+  t.regex(labelled, /^Network shop_default already exists, .*not changed: a \(unset → b\)$/m)
+  t.regex(labelled, /volume shop_data already exists, .*not changed: c \(unset → d\)$/m)
+  t.regex(await deployText(text(`name: shop_default-2, ${changed}`)), /Creating network/)
+})
+
+test('a redeploy keeps the current scale unless the file specifies one', async (t) => {
+  const { run, write, fixture } = await setUp(t)
+  const replicasAfter = async (settings: string): Promise<number | undefined> => {
+    await run(deploy, '-d', '-c', await write(`services: {web: {image: a, ${settings}}}`), 'shop')
+    return fixture.swarm.store.list('services')[0]?.spec.Mode?.Replicated?.Replicas
+  }
+  t.is(await replicasAfter(''), 1)
+  t.is(await replicasAfter('deploy: {replicas: 3}'), 3)
+  t.is(await replicasAfter('hostname: changed'), 3)
+  t.is(await replicasAfter('scale: 0'), 0)
+  t.is(await replicasAfter(''), 0)
+})
+
+test('a redeploy runs a job again only if it has changed or failed', async (t) => {
+  const { run, write, fixture } = await setUp(t)
+  const { store, proposer } = fixture.swarm
+  const deployJob = async (value: string): Promise<string> => {
+    const job = `{image: "web:1", environment: {A: ${value}}, deploy: {mode: replicated-job}}`
+    return run(deploy, '-d', '-c', await write(`services: {job: ${job}}`), 'shop')
+  }
+  const iteration = (): number => store.list('services')[0]?.jobStatus?.iteration ?? 0
+  const endTask = async (state: 'complete' | 'failed'): Promise<void> => {
+    const { id: serviceId, spec, specVersion } = at(store.list('services'), 0)
+    const object = {
+      id: newIdentifier(fixture.swarm.random),
+      serviceId,
+      serviceName: spec.Name,
+      spec: spec.TaskTemplate,
+      specVersion,
+      jobIteration: iteration(),
+      slot: 1,
+      nodeId: fixture.swarm.status().nodeId,
+      desiredState: 'complete',
+      status: { state, timestamp: '2026-01-01T00:00:00Z', message: '' },
+      ports: [],
+      attempt: 0,
+    } as const
+    await proposer.propose([{ type: 'create', table: 'tasks', object }])
+  }
+  await deployJob('a')
+  const skipped =
+    'Job shop_job is unchanged. To run it again: skein service update --force shop_job\n'
+  t.is(await deployJob('a'), skipped, 'a job that has not finished is left alone')
+  await endTask('failed')
+  await endTask('complete')
+  t.deepEqual([await deployJob('a'), iteration()], [skipped, 0])
+  await deployJob('b')
+  t.is(iteration(), 1)
+  await endTask('failed')
+  await deployJob('b')
+  t.is(iteration(), 2)
 })

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { loadStack } from './load.ts'
 import type { LoadedStack } from './load.ts'
-import { secretOrConfigBodies, networkSpecs } from './specs/object-specs.ts'
+import { secretOrConfigBody, networkSpecs } from './specs/object-specs.ts'
 import { buildServiceSpec } from './specs/service-spec.ts'
 import { formatStack } from './stack-text.ts'
 import { ENVIRONMENT } from './testdata/environment.ts'
@@ -44,8 +44,11 @@ function loadCase(name: string): LoadedStack {
 function buildRequests(name: string): object[] {
   const { stack, withLocation } = loadCase(name)
   const scope = { name: 'st', variables: ENVIRONMENT }
-  const secrets = secretOrConfigBodies(stack, 'secrets', scope)
-  const configs = secretOrConfigBodies(stack, 'configs', scope)
+  const bodies = (kind: 'secrets' | 'configs'): { readonly Name: string }[] =>
+    Object.keys(stack[kind])
+      .filter((key) => stack[kind][key]?.external !== true)
+      .map((key) => secretOrConfigBody(stack, kind, key, scope))
+  const [secrets, configs] = [bodies('secrets'), bodies('configs')]
   const ids = { get: (item: string) => `id-of-${item}` } as unknown as ReadonlyMap<string, string>
   const context = { stack, name: 'st', secrets: ids, configs: ids }
   const services = Object.keys(stack.services).toSorted()

@@ -1,5 +1,6 @@
 /** The `/services*` routes, except for logs. */
 import { features, requiredFormat } from '../../store/features.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -35,6 +36,7 @@ import {
   withRequestCredentials,
 } from './registry-credentials.ts'
 import { generateServiceName } from './service-name.ts'
+import { isUnchangedJob } from './unchanged-job.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -120,6 +122,11 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ? { spec: requested, warnings: [] }
     : await pinChangedImage(components, request, { service, requested })
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
+  // A Skein extension for `stack deploy`.
+  const maySkip = flag(request, 'skipUnchangedJob') && !rollback
+  if (maySkip && version === versionOfSpec(service) && isUnchangedJob(store, service, spec)) {
+    return json({ Warnings: null, SkeinSkipped: true })
+  }
   const warnings = [
     ...pinned.warnings,
     ...specWarnings(store, spec),

@@ -47,7 +47,8 @@ function taskActions(swarm: Swarm, serviceId: string, service?: Service): Action
 /** Stands in for the allocator by publishing the ports as requested. */
 function allocationActions(service?: Service): Action[] {
   const ports = service?.spec.EndpointSpec?.Ports ?? []
-  if (service === undefined || service.endpoint !== undefined || ports.length === 0) return []
+  if (service === undefined || service.endpoint?.allocatedFor === service.specVersion) return []
+  if (service.endpoint === undefined && ports.length === 0) return []
   const { meta, ...draft } = service
   const allocated = ports.map((port) => ({
     protocol: port.Protocol ?? 'tcp',

@@ -1,26 +1,28 @@
 /**
  * Deploys a stack: first the networks, secrets and configs, then the services in dependency order.
- * Nothing is changed until the whole stack has been converted to requests and its images have been
- * built, so an error in a file or a failed build leaves the running stack untouched.
+ * Nothing is changed until the whole plan has been validated and the images have been built, so a
+ * rejected setting or a failed build leaves the running stack untouched.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { indentedMessage } from '../../base/printable.ts'
-import type { StackContext } from '../../compose/file-references.ts'
 import type { LoadedStack } from '../../compose/load.ts'
-import { secretOrConfigBodies, networkSpecs } from '../../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
-import { IMAGE_LABEL, nameInSwarm } from '../../compose/stack-names.ts'
-import { dependenciesOf, startOrder } from '../../compose/start-order.ts'
+import { IMAGE_LABEL } from '../../compose/stack-names.ts'
+import { dependenciesOf } from '../../compose/start-order.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
+import type { CallOptions } from '../client/connection.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { ServiceJson } from '../client/swarm-api.ts'
 import type { StackBuilds } from './builds.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
-import { StackSecretsAndConfigs } from './secrets-and-configs.ts'
-import { fetchStackObjects } from './objects.ts'
-import type { StackObjects } from './objects.ts'
+import { StackPlan } from './plan.ts'
+import type { ServiceStep, Step } from './plan.ts'
+import { conflictsWith, portName, portsOf, withoutPorts } from './port-moves.ts'
+import { rejectionError, validatePlan } from './validation.ts'
 
 export interface DeployOptions {
   readonly name: string
@@ -41,8 +43,9 @@ export interface DeployOptions {
 /** Maximum number of attempts at an update that conflicts with a concurrent change. */
 const UPDATE_ATTEMPTS_MAX = 3
 
-/** Networks that every node has. */
-const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none'])
+/** How long to wait for the leader to free a port that moves, and how often to check. */
+const PORT_TIMEOUT_MS = 30_000
+const PORT_POLL_INTERVAL_MS = 50
 
 /** A single deployment of a stack. */
 export class Deployment {
@@ -50,14 +53,16 @@ export class Deployment {
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
   readonly #options: DeployOptions
-  readonly #secretsAndConfigs: StackSecretsAndConfigs
+  /** The IDs of the services that have been deployed, by their name in the stack file. */
+  readonly #serviceIds = new Map<string, string>()
+  /** Registry credentials by image. */
+  readonly #authHeaders = new Map<string, Readonly<Record<string, string>>>()
 
   constructor(context: CommandContext, loaded: LoadedStack, options: DeployOptions) {
     this.#context = context
     this.#api = new SwarmApi(context.client)
     this.#loaded = loaded
     this.#options = options
-    this.#secretsAndConfigs = new StackSecretsAndConfigs(context, loaded, options.name)
   }
 
   /**
@@ -65,164 +70,147 @@ export class Deployment {
    * @throws ApiError, INVALID_ARGUMENT
    */
   async run(): Promise<string[]> {
-    const { stack, withLocation, variables } = this.#loaded
-    const { name } = this.#options
-    const scope = { name, variables }
-    const groups = withLocation(() => startOrder(stack.services))
-    const bodies = withLocation(() => ({
-      secrets: secretOrConfigBodies(stack, 'secrets', scope),
-      configs: secretOrConfigBodies(stack, 'configs', scope),
-    }))
-    const existing = await fetchStackObjects(this.#api, name)
-    await this.#checkNetworks()
-    const planned = await this.#secretsAndConfigs.find(bodies)
-    // Build every spec first to surface errors early. The IDs of objects that do not exist yet are
-    // not needed for that.
-    for (const service of Object.keys(stack.services)) this.#buildSpec(service, planned)
-    await this.#options.builds?.run()
-    if (this.#options.prune) await this.#prune(existing)
-    await this.#createNetworks(existing)
-    const secretAndConfigIds = await this.#secretsAndConfigs.createOrUpdate(bodies)
-    return this.#deployServices(groups, existing, secretAndConfigIds)
+    let plan = await this.#validatedPlan()
+    if (this.#options.builds !== undefined) {
+      await this.#options.builds.run()
+      // The swarm may have changed during a long build.
+      plan = await this.#validatedPlan()
+    }
+    for (const warning of plan.warnings) this.#warn(warning)
+    const waiter = new DependencyWaiter(this.#context, this.#api)
+    const services = plan.steps.filter((step) => step.type === 'service')
+    for (const [index, step] of plan.steps.entries()) {
+      // Wait for a service's dependencies before its ports are taken from other services.
+      const next = plan.steps.slice(index).find(({ type }) => type !== 'release')
+      if (next?.type === 'service') await this.#waitForDependencies(next, waiter)
+      if (step.type === 'service') await this.#waitForPorts(step, services)
+      try {
+        await this.#perform(step, plan)
+      } catch (error) {
+        if (!(error instanceof ApiError)) throw error
+        throw rejectionError(this.#loaded, { step, status: error.status, message: error.message })
+      }
+    }
+    return [...this.#serviceIds.values()]
+  }
+
+  async #validatedPlan(): Promise<StackPlan> {
+    const plan = await StackPlan.create(this.#api, this.#loaded, this.#options)
+    await validatePlan(this.#context.client, this.#loaded, plan)
+    // A credential helper may fail, so it runs before the first change too.
+    for (const step of plan.steps) if (step.type === 'service') this.#authHeader(step.spec)
+    return plan
   }
 
   #print(line: string): void {
     this.#context.console.write(`${line}\n`)
   }
 
-  #buildSpec(
-    service: string,
-    secretAndConfigIds: Pick<StackContext, 'secrets' | 'configs'>,
-  ): ServiceSpec {
-    const context = { ...secretAndConfigIds, stack: this.#loaded.stack, name: this.#options.name }
-    return this.#loaded.withLocation(() => buildServiceSpec(service, context))
+  #warn(message: string): void {
+    this.#context.console.writeError(`${indentedMessage(message)}\n`)
   }
 
-  async #checkNetworks(): Promise<void> {
-    for (const fullName of networkSpecs(this.#loaded.stack, this.#options.name).external) {
-      if (NODE_NETWORKS.has(fullName)) continue
-      try {
-        await this.#api.network(fullName)
-      } catch (error) {
-        if (!(error instanceof ApiError) || error.status !== 404) throw error
-        const advice = `create it first: skein network create ${fullName}`
-        throw this.#networkError(
-          fullName,
-          `network "${fullName}" not found in the swarm; ${advice}`,
-        )
+  async #perform(step: Step, plan: StackPlan): Promise<unknown> {
+    switch (step.type) {
+      case 'prune':
+        this.#print(`Removing service ${step.current.Spec.Name}`)
+        return await this.#context.client.call('DELETE', `/services/${step.current.ID}`)
+      case 'network':
+        this.#print(`Creating network ${step.spec.Name}`)
+        return await this.#api.createNetwork(step.spec)
+      case 'secrets':
+      case 'configs':
+        return plan.ids[step.type].set(step.spec.Name, await this.#deployFile(step))
+      case 'release': {
+        const ports = step.ports.map(portName).join(', ')
+        this.#print(`Releasing port ${ports} from service ${step.spec.Name}`)
+        return await this.#update(step.current, (current) => withoutPorts(current, step.ports))
+      }
+      case 'service':
+        return this.#serviceIds.set(step.name, await this.#deployService(step, plan))
+      default:
+        return step satisfies never
+    }
+  }
+
+  /** Creates a secret or config, or updates its labels. Resolves to its ID. */
+  async #deployFile(step: Extract<Step, { type: 'secrets' | 'configs' }>): Promise<string> {
+    const { type: kind, spec, current } = step
+    if (current === undefined) {
+      this.#print(`Creating ${kind.slice(0, -1)} ${spec.Name}`)
+      return (await this.#api.createSecretOrConfig(kind, spec)).ID
+    }
+    // A secret cannot be read back, so it is always sent and the daemon compares its content.
+    const { Labels, Data } = current.Spec
+    if (!isDeepStrictEqual(spec, { ...spec, Labels, Data })) {
+      await this.#api.updateSecretOrConfig(kind, current, spec)
+    }
+    return current.ID
+  }
+
+  async #waitForDependencies({ name, spec }: ServiceStep, waiter: DependencyWaiter): Promise<void> {
+    if (this.#options.detach) return
+    for (const dependency of dependenciesOf(this.#loaded.stack.services, name)) {
+      const id = this.#serviceIds.get(dependency.name) ?? ''
+      await waiter.waitFor(id, dependency.condition, spec.Name)
+    }
+  }
+
+  /**
+   * A service holds a port until the leader has processed the update that removes it. If that takes
+   * too long, the deployment continues and the daemon reports the conflict.
+   */
+  async #waitForPorts(step: ServiceStep, services: readonly ServiceStep[]): Promise<void> {
+    const isHolding = ({ Endpoint }: ServiceJson): boolean =>
+      (Endpoint.Ports ?? []).some((port) => conflictsWith(port, portsOf(step.spec)))
+    const deadlineMs = this.#context.now() + PORT_TIMEOUT_MS
+    for (const { current } of services) {
+      if (current === undefined || current === step.current || !isHolding(current)) continue
+      while (isHolding(await this.#api.service(current.ID)) && this.#context.now() < deadlineMs) {
+        await sleep(PORT_POLL_INTERVAL_MS)
       }
     }
   }
 
-  #networkError(fullName: string, message: string): Error {
-    const { stack, errorAt } = this.#loaded
-    const name = Object.keys(stack.networks).find(
-      (item) => nameInSwarm(this.#options.name, item, stack.networks[item]) === fullName,
-    )
-    return errorAt(['networks', name ?? fullName], message)
-  }
-
-  async #prune({ services }: StackObjects): Promise<void> {
+  /** Resolves to the service's ID. */
+  async #deployService({ name, current }: ServiceStep, { ids }: StackPlan): Promise<string> {
+    // The spec is built again, because all secrets and configs have an ID by now.
     const { stack } = this.#loaded
-    const declared = Object.keys(stack.services).map((item) =>
-      nameInSwarm(this.#options.name, item),
-    )
-    for (const { ID, Spec } of services) {
-      if (declared.includes(Spec.Name)) continue
-      this.#print(`Removing service ${Spec.Name}`)
-      await this.#context.client.call('DELETE', `/services/${ID}`)
-    }
-  }
-
-  async #createNetworks({ networks }: StackObjects): Promise<void> {
-    const existing = new Set(networks.map((item) => item.Name))
-    for (const spec of networkSpecs(this.#loaded.stack, this.#options.name).own) {
-      if (existing.has(spec.Name)) continue
-      this.#print(`Creating network ${spec.Name}`)
-      try {
-        await this.#api.createNetwork(spec)
-      } catch (error) {
-        if (!(error instanceof ApiError)) throw error
-        throw this.#networkError(spec.Name, `rejected by the daemon: ${error.message}`)
-      }
-    }
-  }
-
-  async #deployServices(
-    groups: readonly (readonly string[])[],
-    { services }: StackObjects,
-    secretAndConfigIds: Pick<StackContext, 'secrets' | 'configs'>,
-  ): Promise<string[]> {
-    const existing = new Map(services.map((service) => [service.Spec.Name, service]))
-    const ids = new Map<string, string>()
-    const waiter = new DependencyWaiter(this.#context, this.#api)
-    for (const name of groups.flat()) {
-      const fullName = nameInSwarm(this.#options.name, name)
-      if (!this.#options.detach) {
-        for (const dependency of dependenciesOf(this.#loaded.stack.services, name)) {
-          await waiter.waitFor(ids.get(dependency.name) ?? '', dependency.condition, fullName)
-        }
-      }
-      ids.set(
-        name,
-        await this.#deployService(
-          name,
-          this.#buildSpec(name, secretAndConfigIds),
-          existing.get(fullName),
-        ),
-      )
-    }
-    return [...ids.values()]
-  }
-
-  async #deployService(
-    name: string,
-    spec: ServiceSpec,
-    current: ServiceJson | undefined,
-  ): Promise<string> {
+    const spec = buildServiceSpec(name, { ...ids, stack, name: this.#options.name })
     await this.#options.builds?.checkUnchanged(spec.TaskTemplate.ContainerSpec.Image)
-    try {
-      const { id, warnings } =
-        current === undefined ? await this.#create(spec) : await this.#update(spec, current)
-      for (const warning of warnings)
-        this.#context.console.writeError(`${indentedMessage(warning)}\n`)
-      return id
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error
-      throw this.#loaded.errorAt(['services', name], `rejected by the daemon: ${error.message}`)
+    const [headers, query] = [this.#authHeader(spec), this.#pinQuery(spec)]
+    if (current === undefined) {
+      this.#print(`Creating service ${spec.Name}`)
+      const created = await this.#api.createService(spec, headers, query)
+      for (const warning of created.Warnings ?? []) this.#warn(warning)
+      return created.ID
     }
-  }
-
-  async #create(spec: ServiceSpec): Promise<DeployResult> {
-    this.#print(`Creating service ${spec.Name}`)
-    const created = await this.#api.createService(
-      spec,
-      this.#authHeader(spec),
-      this.#pinQuery(spec),
+    const response = await this.#update(
+      current,
+      (before) => withCurrentScale(this.#withPreservedFields(spec, before), before),
+      { headers, query: { ...query, skipUnchangedJob: '1' } },
     )
-    return { id: created.ID, warnings: created.Warnings ?? [] }
+    const rerun = `skein service update --force ${spec.Name}`
+    this.#print(
+      response.SkeinSkipped === true
+        ? `Job ${spec.Name} is unchanged. To run it again: ${rerun}`
+        : `Updating service ${spec.Name} (id: ${current.ID})`,
+    )
+    for (const warning of response.Warnings ?? []) this.#warn(warning)
+    return current.ID
   }
 
-  async #update(spec: ServiceSpec, found: ServiceJson): Promise<DeployResult> {
-    this.#print(`Updating service ${spec.Name} (id: ${found.ID})`)
+  async #update(
+    found: ServiceJson,
+    change: (current: ServiceSpec) => ServiceSpec,
+    { headers, query }: Pick<CallOptions, 'headers' | 'query'> = {},
+  ): Promise<UpdateResponse> {
     for (let attempt = 1, current = found; ; attempt++) {
-      const next = this.#withPreservedFields(spec, current.Spec)
       try {
-        const response = await this.#api.updateService(
-          current,
-          next,
-          this.#authHeader(spec),
-          this.#pinQuery(spec),
-        )
-        return { id: found.ID, warnings: response.Warnings ?? [] }
+        return await this.#api.updateService(current, change(current.Spec), headers, query)
       } catch (error) {
-        if (
-          !(error instanceof ApiError) ||
-          error.status !== 409 ||
-          attempt === UPDATE_ATTEMPTS_MAX
-        ) {
-          throw error
-        }
+        const isConflict = error instanceof ApiError && error.status === 409
+        if (!isConflict || attempt === UPDATE_ATTEMPTS_MAX) throw error
         current = await this.#api.service(found.ID)
       }
     }
@@ -262,12 +250,24 @@ export class Deployment {
 
   #authHeader(spec: ServiceSpec): Readonly<Record<string, string>> {
     if (!this.#options.withRegistryAuth) return {}
-    return registryAuthHeader(spec.TaskTemplate.ContainerSpec.Image, this.#context.environment)
+    const { Image: image } = spec.TaskTemplate.ContainerSpec
+    const header =
+      this.#authHeaders.get(image) ?? registryAuthHeader(image, this.#context.environment)
+    this.#authHeaders.set(image, header)
+    return header
   }
 }
 
-/** The result of creating or updating a service. */
-interface DeployResult {
-  readonly id: string
-  readonly warnings: readonly string[]
+interface UpdateResponse {
+  readonly Warnings: readonly string[] | null
+  /** Set if the service is a job that the update would not have changed. */
+  readonly SkeinSkipped?: boolean
+}
+
+/** Keeps the current number of replicas if the stack file does not specify one. */
+function withCurrentScale(spec: ServiceSpec, { Mode: current = {} }: ServiceSpec): ServiceSpec {
+  const isKept = (['Replicated', 'ReplicatedJob'] as const).some(
+    (mode) => current[mode] !== undefined && isDeepStrictEqual(spec.Mode?.[mode], {}),
+  )
+  return isKept ? { ...spec, Mode: current } : spec
 }

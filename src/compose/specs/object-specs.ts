@@ -1,4 +1,5 @@
 /** Converts the networks, secrets and configs of a stack to API specs. */
+import { isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Labels, NetworkSpec, SecretSpec } from '../../store/specs/spec.ts'
 import type { Variables } from '../interpolate.ts'
@@ -80,29 +81,26 @@ function networkSpec(network: Network, fullName: string, stack: string): Network
 }
 
 /**
- * Builds the request bodies for the stack's non-external secrets or configs.
- * @throws PathError, INVALID_ARGUMENT
+ * Builds the request body for one of the stack's own secrets or configs.
+ * @throws PathError
  */
-export function secretOrConfigBodies(
+export function secretOrConfigBody(
   stack: Stack,
   kind: 'secrets' | 'configs',
+  key: string,
   scope: { readonly name: string; readonly variables: Variables },
-): SecretOrConfigBody[] {
-  return Object.entries(stack[kind])
-    .filter(([, object]) => object.external !== true)
-    .map(([name, object]) => {
-      const { driver, driver_opts: Options, template_driver: template } = object
-      return {
-        Name: nameInSwarm(scope.name, name, object),
-        Labels: stackLabels(scope.name, object.labels),
-        Data: driver === undefined ? readContent(object, [kind, name], scope.variables) : '',
-        ...withoutUndefined({
-          Driver:
-            driver === undefined ? undefined : { Name: driver, ...withoutUndefined({ Options }) },
-          Templating: template === undefined ? undefined : { Name: template },
-        }),
-      }
-    })
+): SecretOrConfigBody {
+  const object = stack[kind][key] ?? {}
+  const { driver, driver_opts: Options, template_driver: template } = object
+  return {
+    Name: nameInSwarm(scope.name, key, object),
+    Labels: stackLabels(scope.name, object.labels),
+    Data: driver === undefined ? readContent(object, [kind, key], scope.variables) : '',
+    ...withoutUndefined({
+      Driver: driver === undefined ? undefined : { Name: driver, ...withoutUndefined({ Options }) },
+      Templating: template === undefined ? undefined : { Name: template },
+    }),
+  }
 }
 
 /** Returns the object's content, base64-encoded. */
@@ -116,7 +114,11 @@ function readContent(
   if (sources.length !== 1) {
     throw new PathError(path, 'must have exactly one of file, content, environment or external')
   }
-  if (file !== undefined) return readBytes(file).toString('base64')
+  try {
+    if (file !== undefined) return readBytes(file).toString('base64')
+  } catch (error) {
+    throw isSwarmError(error) ? new PathError([...path, 'file'], error.message) : error
+  }
   const text = content ?? variables[environment ?? '']
   if (text !== undefined) return Buffer.from(text).toString('base64')
   throw new PathError([...path, 'environment'], `the variable ${environment ?? ''} is not set`)

@@ -1,0 +1,258 @@
+/**
+ * Turns a stack into the steps that deploy it, and collects the problems that the CLI can find by
+ * itself. It changes nothing. `validation.ts` adds the problems that only the daemon can find.
+ */
+import { isSwarmError } from '../../base/errors.ts'
+import { PathError } from '../../compose/errors.ts'
+import type { Path } from '../../compose/errors.ts'
+import type { LoadedStack } from '../../compose/load.ts'
+import { networkSpecs, secretOrConfigBody } from '../../compose/specs/object-specs.ts'
+import type { SecretOrConfigBody } from '../../compose/specs/object-specs.ts'
+import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
+import { nameInSwarm } from '../../compose/stack-names.ts'
+import { startOrder } from '../../compose/start-order.ts'
+import type { NetworkSpec, PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
+import { ApiError } from '../client/connection.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { NetworkJson, SecretOrConfigJson, ServiceJson, SwarmApi } from '../client/swarm-api.ts'
+import { differences, networkChanges } from './network-changes.ts'
+import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
+import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
+
+type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
+
+/** One change. `path` is the place in the stack file at which its errors are reported. */
+export type Step = { readonly path: Path } & (
+  | { readonly type: 'prune'; readonly current: ServiceJson }
+  | { readonly type: 'network'; readonly spec: NetworkSpec }
+  | {
+      readonly type: FileKind
+      readonly spec: SecretOrConfigBody
+      readonly current: SecretOrConfigJson | undefined
+    }
+  | {
+      /** Takes ports from a service, because the next service in the plan publishes them. */
+      readonly type: 'release'
+      readonly ports: readonly PortConfig[]
+      readonly spec: ServiceSpec
+      readonly current: ServiceJson
+    }
+  | {
+      readonly type: 'service'
+      /** The name in the stack file. */
+      readonly name: string
+      /** Secrets and configs that do not exist yet have an empty ID. */
+      readonly spec: ServiceSpec
+      readonly current: ServiceJson | undefined
+    }
+)
+
+export type ServiceStep = Extract<Step, { readonly type: 'service' }>
+
+/** Networks that every node has. */
+const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none'])
+
+export class StackPlan {
+  readonly steps: Step[] = []
+  /** Errors with file and line. The stack must not be deployed if there are any. */
+  readonly problems: Error[] = []
+  readonly warnings = new Set<string>()
+  /** The IDs of secrets and configs by name; empty for those that do not exist yet. */
+  readonly ids = { secrets: new Map<string, string>(), configs: new Map<string, string>() }
+  /** The names of the objects that services cannot use because of one of the problems. */
+  readonly unusable = {
+    networks: new Set<string>(),
+    secrets: new Set<string>(),
+    configs: new Set<string>(),
+  }
+  readonly #api: SwarmApi
+  readonly #loaded: LoadedStack
+  /** The stack's name. */
+  readonly #name: string
+
+  private constructor(api: SwarmApi, loaded: LoadedStack, name: string) {
+    this.#api = api
+    this.#loaded = loaded
+    this.#name = name
+  }
+
+  /** @throws ApiError */
+  static async create(
+    api: SwarmApi,
+    loaded: LoadedStack,
+    { name, prune }: { readonly name: string; readonly prune: boolean },
+  ): Promise<StackPlan> {
+    const plan = new StackPlan(api, loaded, name)
+    const { services, networks } = await fetchStackObjects(api, name)
+    if (prune) plan.#planRemovals(services)
+    await plan.#planNetworks(networks)
+    for (const kind of SECRET_AND_CONFIG_KINDS) await plan.#planFiles(kind)
+    plan.#planServices(services)
+    return plan
+  }
+
+  #report(path: Path, message: string): void {
+    this.problems.push(this.#loaded.errorAt(path, message))
+  }
+
+  /** Returns the result of `action`, or records its error and returns undefined. */
+  #attempt<T>(action: () => T): T | undefined {
+    try {
+      return action()
+    } catch (error) {
+      if (error instanceof PathError) this.#report(error.path, error.message)
+      else if (isSwarmError(error)) this.problems.push(error)
+      else throw error
+      return undefined
+    }
+  }
+
+  #planRemovals(existing: readonly ServiceJson[]): void {
+    const keys = Object.keys(this.#loaded.stack.services)
+    const declared = new Set(keys.map((key) => nameInSwarm(this.#name, key)))
+    for (const current of existing) {
+      if (!declared.has(current.Spec.Name)) this.steps.push({ type: 'prune', path: [], current })
+    }
+  }
+
+  async #planNetworks(existing: readonly NetworkJson[]): Promise<void> {
+    const { stack } = this.#loaded
+    const pathOf = (name: string): Path => {
+      const isNamed = (key: string): boolean =>
+        nameInSwarm(this.#name, key, stack.networks[key]) === name
+      return ['networks', Object.keys(stack.networks).find(isNamed) ?? 'default']
+    }
+    const { own, external } = networkSpecs(stack, this.#name)
+    for (const name of external) {
+      if (NODE_NETWORKS.has(name) || (await this.#hasNetwork(name))) continue
+      this.unusable.networks.add(name)
+      const advice = `create it first: skein network create ${name}`
+      this.#report(pathOf(name), `network "${name}" not found in the swarm; ${advice}`)
+    }
+    for (const spec of own) {
+      const current = existing.find(({ Name }) => Name === spec.Name)
+      if (current === undefined) this.steps.push({ type: 'network', path: pathOf(spec.Name), spec })
+      else this.#compareNetwork(spec, current, pathOf(spec.Name))
+    }
+  }
+
+  async #hasNetwork(name: string): Promise<boolean> {
+    try {
+      await this.#api.network(name)
+      return true
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 404) return false
+      throw error
+    }
+  }
+
+  #compareNetwork(spec: NetworkSpec, current: NetworkJson, path: Path): void {
+    const changes = networkChanges(spec, current)
+    if (changes.length > 0) {
+      this.#report(
+        path,
+        `network ${spec.Name} already exists, and these settings cannot be changed: ` +
+          `${changes.join(', ')}. Restore them, move the services to a new network with ` +
+          `"name: ${spec.Name}-2", or remove the stack first`,
+      )
+    }
+    const labels = differences(spec.Labels ?? {}, current.Labels ?? {})
+    if (labels.length === 0) return
+    this.warnings.add(
+      `Network ${spec.Name} already exists, so these labels are not changed: ${labels.join(', ')}`,
+    )
+  }
+
+  async #planFiles(kind: FileKind): Promise<void> {
+    const { stack, variables } = this.#loaded
+    const objects = Object.entries(stack[kind]).map(([key, object]) => {
+      return { key, object, name: nameInSwarm(this.#name, key, object) }
+    })
+    if (objects.length === 0) return
+    const names = objects.map(({ name }) => name)
+    const existing = await this.#api.secretsOrConfigs(kind, filterQuery({ names }))
+    for (const { key, object, name } of objects) {
+      const path = [kind, key]
+      const current = existing.find(({ Spec }) => Spec.Name === name)
+      this.ids[kind].set(name, current?.ID ?? '')
+      const spec =
+        object.external === true
+          ? undefined
+          : this.#attempt(() =>
+              secretOrConfigBody(stack, kind, key, { name: this.#name, variables }),
+            )
+      if (spec === undefined && current === undefined) this.unusable[kind].add(name)
+      if (spec === undefined) {
+        if (object.external === true && current === undefined) this.#reportMissing(kind, key, name)
+      } else if (current !== undefined && templateOf(current.Spec) !== templateOf(spec)) {
+        const advice = `use another name, such as "name: ${name}-2"`
+        this.#report(
+          path,
+          `${name} already exists, and template_driver cannot be changed; ${advice}`,
+        )
+      } else this.steps.push({ type: kind, path, spec, current })
+    }
+  }
+
+  /** Reports a missing external secret or config, unless no service uses it. */
+  #reportMissing(kind: FileKind, key: string, name: string): void {
+    const isUsed = Object.values(this.#loaded.stack.services).some(
+      (service) =>
+        service[kind]?.some(({ source }) => source === key) === true ||
+        (kind === 'configs' && service.credential_spec?.config === key),
+    )
+    if (!isUsed) return
+    const noun = kind.slice(0, -1)
+    const advice = `create it first: skein ${noun} create ${name} FILE`
+    this.#report([kind, key], `${noun} "${name}" not found in the swarm; ${advice}`)
+  }
+
+  #planServices(existing: readonly ServiceJson[]): void {
+    const { stack } = this.#loaded
+    const context = { ...this.ids, stack, name: this.#name }
+    const order = this.#attempt(() => startOrder(stack.services).flat())
+    const steps = (order ?? Object.keys(stack.services)).flatMap((name): ServiceStep[] => {
+      const spec = this.#attempt(() => buildServiceSpec(name, context))
+      if (spec === undefined) return []
+      const current = existing.find(({ Spec }) => Spec.Name === spec.Name)
+      return [{ type: 'service', path: ['services', name], name, spec, current }]
+    })
+    for (const [index, step] of steps.entries()) {
+      for (const holder of steps.slice(index + 1)) this.#planRelease(holder, step)
+      this.steps.push(step)
+      this.#compareVolumeLabels(step)
+    }
+  }
+
+  /** Adds a step if `holder`, which is deployed later, is giving up ports that `taker` needs. */
+  #planRelease({ current, spec: next, path }: ServiceStep, taker: ServiceStep): void {
+    if (current === undefined) return
+    const ports = portsOf(taker.spec).filter(
+      (port) => conflictsWith(port, portsOf(current.Spec)) && !conflictsWith(port, portsOf(next)),
+    )
+    if (ports.length === 0) return
+    const earlier = this.steps.findLast(
+      (step) => step.type === 'release' && step.current === current,
+    )
+    const spec = withoutPorts(earlier?.type === 'release' ? earlier.spec : current.Spec, ports)
+    this.steps.push({ type: 'release', path, ports, spec, current })
+  }
+
+  #compareVolumeLabels({ spec, current }: ServiceStep): void {
+    const before = current?.Spec.TaskTemplate.ContainerSpec.Mounts ?? []
+    for (const { Source, VolumeOptions } of spec.TaskTemplate.ContainerSpec.Mounts ?? []) {
+      const old = before.find((mount) => mount.Source === Source)?.VolumeOptions?.Labels
+      if (Source === undefined || old === undefined || VolumeOptions?.Labels === undefined) continue
+      const labels = differences(VolumeOptions.Labels, old)
+      if (labels.length === 0) continue
+      this.warnings.add(
+        `On nodes where volume ${Source} already exists, these labels are not changed: ` +
+          labels.join(', '),
+      )
+    }
+  }
+}
+
+function templateOf({ Templating }: Pick<SecretOrConfigBody, 'Templating'>): string {
+  return Templating?.Name ?? ''
+}

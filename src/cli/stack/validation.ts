@@ -1,0 +1,109 @@
+/** Finds the problems that would stop a deployment, by asking the daemon for a dry run. */
+import type { DryRunProblem } from '../../api/stacks/dry-run.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { LoadedStack } from '../../compose/load.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { ApiError } from '../client/connection.ts'
+import type { ApiClient } from '../client/connection.ts'
+import type { StackPlan, Step } from './plan.ts'
+
+const NO_DRY_RUN =
+  'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
+  'changes before that one stay in place.'
+
+/** A step that the daemon rejects. */
+export interface Rejection {
+  readonly step: Step
+  readonly status: number
+  readonly message: string
+}
+
+/** @throws INVALID_ARGUMENT with one line for each problem */
+export async function validatePlan(
+  client: ApiClient,
+  loaded: LoadedStack,
+  plan: StackPlan,
+): Promise<void> {
+  const rejections = await findRejections(client, plan)
+  const errors = [...plan.problems, ...rejections.map((item) => rejectionError(loaded, item))]
+  if (errors.length === 0) return
+  const lines = new Set(errors.map(({ message }) => message))
+  throw new SwarmError('INVALID_ARGUMENT', [...lines, 'Nothing was deployed.'].join('\n'))
+}
+
+/** Builds an error that names the step's file and line, with advice where the daemon has none. */
+export function rejectionError({ errorAt }: LoadedStack, rejection: Rejection): Error {
+  const message = `rejected by the daemon: ${rejection.message}${adviceFor(rejection)}`
+  return errorAt(rejection.step.path, message)
+}
+
+function adviceFor({ step, status }: Rejection): string {
+  if (step.type === 'secrets' || step.type === 'configs') {
+    if (step.current === undefined || status !== 400) return ''
+    return `. Its content cannot be changed; use another name, such as "name: ${step.spec.Name}-2"`
+  }
+  if (step.type !== 'service' || step.current === undefined || status !== 501) return ''
+  const [before, after] = [step.current.Spec, step.spec].map(({ Mode }) => Object.keys(Mode ?? {}))
+  if (before?.[0] === after?.[0]) return ''
+  return `; remove the service first: skein service rm ${step.spec.Name}`
+}
+
+async function findRejections(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
+  const rejections = await dryRun(client, plan)
+  let hasFailedCreation = false
+  for (const { step } of rejections) {
+    if (step.type === 'network') plan.unusable.networks.add(step.spec.Name)
+    else if ((step.type === 'secrets' || step.type === 'configs') && step.current === undefined) {
+      plan.unusable[step.type].add(step.spec.Name)
+    } else continue
+    hasFailedCreation = true
+  }
+  // A service fails if an object that it uses is missing, which hides the service's own problems.
+  return hasFailedCreation ? await dryRun(client, plan) : rejections
+}
+
+async function dryRun(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
+  const body = { Steps: plan.steps.map((step) => stepJson(step, plan)) }
+  try {
+    const response = await client.call('POST', '/skein/dry-run', { body })
+    const { Problems } = response as { readonly Problems: readonly DryRunProblem[] }
+    return Problems.flatMap(({ Step: index, Status: status, Message: message }) => {
+      const step = plan.steps[index]
+      return step === undefined ? [] : [{ step, status, message }]
+    })
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.status !== 404) throw error
+    plan.warnings.add(NO_DRY_RUN)
+    return []
+  }
+}
+
+function stepJson(step: Step, plan: StackPlan): object {
+  if (step.type === 'prune') return { Action: 'remove', Kind: 'services', ID: step.current.ID }
+  if (step.type === 'network') return { Action: 'create', Kind: 'networks', Spec: step.spec }
+  const change =
+    step.type === 'service' || step.type === 'release'
+      ? { Kind: 'services', Spec: withoutUnusable(step.spec, plan) }
+      : { Kind: step.type, Spec: step.spec }
+  return {
+    Action: step.current === undefined ? 'create' : 'update',
+    ID: step.current?.ID,
+    ...change,
+  }
+}
+
+/** Removes the references to objects whose problems have already been reported. */
+function withoutUnusable(spec: ServiceSpec, { unusable }: StackPlan): ServiceSpec {
+  const { Networks = [], ContainerSpec: container } = spec.TaskTemplate
+  const { Secrets = [], Configs = [] } = container
+  const TaskTemplate = {
+    ...spec.TaskTemplate,
+    Networks: Networks.filter(({ Target }) => !unusable.networks.has(Target)),
+    ContainerSpec: {
+      ...container,
+      Secrets: Secrets.filter(({ SecretName }) => !unusable.secrets.has(SecretName)),
+      Configs: Configs.filter(({ ConfigName }) => !unusable.configs.has(ConfigName)),
+    },
+  }
+  return { ...spec, TaskTemplate }
+}
