@@ -203,8 +203,11 @@ class Reader {
   }
 
   #readMergeSources(node: Node | null, path: Path, location: SourceLocation): readonly Mapping[] {
-    const tree = this.read(node, path)
-    const found = tree?.kind === 'list' ? tree.items : [tree]
+    // The items of a list are read at the path of the mapping, where their `!reset` tags apply.
+    const trees = (isSeq(node) ? node.items : [node]).map((item) => this.read(item as Node, path))
+    const found = trees.flatMap<Tree | undefined>((tree) =>
+      tree?.kind === 'list' ? tree.items : [tree],
+    )
     return found.map((item) => {
       if (item?.kind === 'mapping') return item
       throw sourceError(location, '"<<" requires a mapping, such as *common, or a list of mappings')

@@ -151,11 +151,11 @@ function editDistance(a: string, b: string): number {
 
 /**
  * A list whose entries use either the short syntax (a string, which may expand to several entries)
- * or the long syntax (a mapping).
+ * or the long syntax (a mapping, which may do the same).
  */
 export function listOf<T>(
   short: (text: string) => readonly T[],
-  long: z.ZodType<T>,
+  long: z.ZodType<T | readonly T[]>,
 ): z.ZodPipe<z.ZodArray<z.ZodUnknown>, z.ZodTransform<T[], unknown[]>> {
   return z.array(z.unknown()).transform((items, context): T[] =>
     items.flatMap((item, index) => {

@@ -3,6 +3,7 @@
  * because there is another way to express them. The messages are Docker's. Source: docker/cli
  * `cli/compose/types/types.go`.
  */
+import type { StackFile } from './schema.ts'
 import type { Service } from './service-schema.ts'
 
 /** Options that are ignored and need no action from the user. */
@@ -43,6 +44,7 @@ const UNSUPPORTED: readonly string[] = [
   'shm_size',
   'storage_opt',
   'tmpfs',
+  'use_api_socket',
   'userns_mode',
   'uts',
 ]
@@ -51,9 +53,6 @@ const LIMITS_ADVICE = 'Set resource limits using deploy.resources'
 
 /** Options that are rejected. */
 export const FORBIDDEN: Readonly<Record<string, string>> = {
-  extends:
-    'Support for `extends` is not implemented. Share options within a file with an anchor (&name) ' +
-    'and "<<: *name", or between files with a second file (-c) or `include`.',
   volume_driver:
     'Instead of setting the volume driver on the service, define a volume using the top-level ' +
     '`volumes` option and specify the driver there.',
@@ -85,6 +84,15 @@ const UNSUPPORTED_NESTED: readonly (readonly [string, (service: Service) => bool
   ['deploy.resources.reservations.devices', hasDevices],
   ['networks: addresses and priorities', (service) => hasAddresses(service)],
   [
+    'networks: interface_name',
+    ({ networks = {} }) =>
+      Object.values(networks).some((item) => item?.interface_name !== undefined),
+  ],
+  [
+    'empty entrypoint without a command',
+    ({ entrypoint, command = [] }) => entrypoint?.join('') === '' && command.length === 0,
+  ],
+  [
     'depends_on.restart',
     ({ depends_on: dependencies = {} }) =>
       Object.values(dependencies).some((item) => item.restart === true),
@@ -104,9 +112,9 @@ function disablesRestart({ restart, deploy }: Service): boolean {
 }
 
 function hasAddresses({ networks = {} }: Service): boolean {
-  const supported = new Set(['aliases', 'driver_opts'])
+  const others = new Set(['aliases', 'driver_opts', 'interface_name'])
   return Object.values(networks).some((item) =>
-    Object.keys(item ?? {}).some((key) => !supported.has(key)),
+    Object.keys(item ?? {}).some((key) => !others.has(key)),
   )
 }
 
@@ -138,4 +146,17 @@ export function ignoredOptionNotices(services: Readonly<Record<string, Service>>
             'write deploy: {restart_policy: {condition: none}}.',
         ]),
   ]
+}
+
+/** Returns notices about the settings of external objects, which the stack does not create. */
+export function externalNotices(stack: StackFile): string[] {
+  return (['networks', 'secrets', 'configs'] as const).flatMap((kind) =>
+    Object.entries<{ readonly external?: boolean }>(stack[kind] ?? {}).flatMap(([name, object]) => {
+      const options = Object.keys(object).filter((key) => key !== 'external' && key !== 'name')
+      if (object.external !== true || options.length === 0) return []
+      return [
+        `Ignoring options of the external ${kind.slice(0, -1)} ${name}: ${options.join(', ')}`,
+      ]
+    }),
+  )
 }

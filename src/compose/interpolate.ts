@@ -15,16 +15,14 @@ interface SubstitutionOptions {
   readonly variables: Variables
   /** Called for a variable that is unset and has no default. */
   readonly onMissing: (name: string) => void
-  /**
-   * Whether to reject forms such as `$NAME-x`, which `docker stack` and Compose interpret
-   * differently.
-   */
-  readonly rejectsAmbiguity: boolean
+  /** Called for a form such as `$NAME-x`, in which `docker stack` sees an operator. */
+  readonly onAmbiguous?: (name: string, operator: string) => void
 }
 
 /** Options for interpolating a whole tree. */
-interface InterpolationOptions extends Omit<SubstitutionOptions, 'rejectsAmbiguity'> {
+interface InterpolationOptions extends Omit<SubstitutionOptions, 'onAmbiguous'> {
   readonly file: string
+  readonly onNotice: (message: string) => void
 }
 
 /**
@@ -44,7 +42,12 @@ export function interpolate(tree: Tree, options: InterpolationOptions, path: Pat
   }
   if (typeof tree.value !== 'string' || !tree.value.includes('$')) return tree
   const at = { file: options.file, line: tree.line, subject: formatPath(path) }
-  const text = interpolateText(tree.value, at, { ...options, rejectsAmbiguity: true })
+  const onAmbiguous = (name: string, operator: string): void =>
+    options.onNotice(
+      `${at.file}:${at.line}: ${at.subject}: docker stack reads "$${name}${operator}" differently; ` +
+        `write "\${${name}}${operator}" to get the same result from both.`,
+    )
+  const text = interpolateText(tree.value, at, { ...options, onAmbiguous })
   return { ...tree, value: text, text }
 }
 
@@ -106,12 +109,7 @@ function expandBare(rest: string, options: SubstitutionOptions): Replacement {
   if (name === undefined) return { value: '$', length: 0 }
   // `docker stack` treats the rest of the string as a default value here, but Compose does not.
   const symbol = OPERATOR.exec(rest.slice(name.length))?.[0]
-  if (options.rejectsAmbiguity && symbol !== undefined && !symbol.endsWith('+')) {
-    throw new VariableError(
-      `"$${name}${symbol}" is ambiguous: write "\${${name}}${symbol}", or "\${${name}${symbol}…}" ` +
-        'for a default',
-    )
-  }
+  if (symbol !== undefined && !symbol.endsWith('+')) options.onAmbiguous?.(name, symbol)
   return { value: lookUp(name, options), length: name.length }
 }
 

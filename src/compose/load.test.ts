@@ -56,6 +56,7 @@ test('variables support the shell’s operators and can be nested', (t) => {
     '${NONE:-${EMPTY:-${SET}y}}': 'xy',
     '${NONE:-{{.Node.Hostname}}}': '{{.Node.Hostname}}',
     '[ $? -eq 0 ] $1 $(date) $ $$$ 5$': '[ $? -eq 0 ] $1 $(date) $ $$ 5$',
+    '$SET-web $NONE:-x': 'x-web :-x',
     '[$constructor]${toString:-a}': '[]a',
   }
   for (const [text, value] of Object.entries(forms))
@@ -63,7 +64,6 @@ test('variables support the shell’s operators and can be nested', (t) => {
   const rejected: Readonly<Record<string, RegExp>> = {
     '${NONE:?say which}': /:5: services\.web\.environment\.V: .*NONE is missing a value: say which/,
     '${EMPTY:?}': /EMPTY is missing a value$/,
-    '$SET-web': /is ambiguous: write "\$\{SET\}-"/,
     '${SET': /"\$\{SET" is not a valid variable/,
     '${SET!x}': /"!x" cannot follow/,
   }
@@ -138,19 +138,48 @@ test('a .env value that would be partly dropped causes an error or a warning', (
   t.throws(() => load({ stack, 'db.yml': WEB }), { message: /db\.env: no such file or directory/ })
 })
 
-test('env_file values reach the container verbatim, as with docker stack', (t) => {
-  const { stack } = load({ stack: `${WEB}    env_file: web.env\n`, 'web.env': 'V="pa$$word$X"' })
-  t.is(stack.services['web']?.environment?.['V'], '"pa$$word$X"')
+test('env_file values reach the container verbatim, with a warning for Compose’s syntax', (t) => {
+  const lines = [
+    'PLAIN=pa$$word#1',
+    'A="one"',
+    "B='#two' # note",
+    'C=3 # note',
+    'D=${A}',
+    'E="a # b"',
+  ]
+  const files = { 'web.env': lines.join('\n') }
+  const { stack, notices } = load({ ...files, stack: `${WEB}    env_file: web.env\n` })
+  const environment = Object.entries(stack.services['web']?.environment ?? {})
+  t.deepEqual(
+    environment.map((pair) => pair.join('=')),
+    lines,
+  )
+  t.deepEqual(
+    notices.map((notice) => /web\.env:(.*) stay in the value/.exec(notice)?.[1]),
+    ['2: A, B, E: quotes', '3: B, C: trailing comments', '5: D: ${…} references'],
+  )
+  const raw = load({ ...files, stack: `${WEB}    env_file: [{path: web.env, format: raw}]\n` })
+  t.deepEqual([raw.stack.services['web']?.environment?.['A'], raw.notices], ['"one"', []])
 })
 
-test('notices report the settings that Docker would silently override', (t) => {
-  const stack = `${WEB}    restart: "no"\n    environment: {PROXY: "", OWN: "", constructor: null}\n`
-  const loaded = load({ stack }, { PROXY: 'http://proxy' })
-  const environment = { PROXY: 'http://proxy', OWN: '', constructor: null }
-  t.deepEqual(loaded.stack.services['web']?.environment, environment)
-  t.is(loaded.notices.length, 2)
-  t.regex(loaded.notices[0] ?? '', /web: the empty variable PROXY takes its value from the shell/)
-  t.regex(loaded.notices[1] ?? '', /restart: "no" \(web\).*condition: none/)
+test('notices report the settings that docker stack reads differently or ignores', (t) => {
+  const stack = `${WEB}    restart: "no"
+    environment: {PROXY: "", OWN: "", constructor: null}
+    hostname: $PROXY-1
+    entrypoint: []
+    networks: {outer: {interface_name: eth1}}
+networks: {outer: {external: true, internal: true}}`
+  const loaded = load({ stack }, { PROXY: 'proxy' })
+  t.deepEqual(loaded.stack.services['web']?.environment, { PROXY: '', OWN: '', constructor: null })
+  const patterns = [
+    /stack:6: services\.web\.hostname: .* write "\$\{PROXY\}-"/,
+    /web: PROXY stays empty, although it is set in the shell/,
+    /interface_name \(web\), empty entrypoint without a command \(web\)$/,
+    /restart: "no" \(web\).*condition: none/,
+    /external network outer: internal$/,
+  ]
+  t.is(loaded.notices.length, patterns.length)
+  for (const [index, pattern] of patterns.entries()) t.regex(loaded.notices[index] ?? '', pattern)
 })
 
 test('a port bound to one host address is rejected instead of being published on all addresses', (t) => {
@@ -213,7 +242,7 @@ test('an error names the file and line and says what to do', (t) => {
     ],
     [`${WEB}    deploy: {mode: globl}\n`, /stack:4: .*mode: must be one of replicated, global/],
     [`${WEB}    environment: text\n`, /stack:4: services\.web\.environment: must be a mapping/],
-    [`${WEB}    extends: {service: x}\n`, /stack:4: services\.web\.extends: Support for `extends`/],
+    [`${WEB}    extends: {service: x}\n`, /stack:4: services\.web\.extends: .* no service "x"/],
     [`${WEB}    <<: *none\n`, /stack:4: .*none/],
     [`${WEB}---\n${WEB}`, /stack:4: a second YAML document starts here/],
     ['', /stack:1: the file is empty/],

@@ -6,10 +6,17 @@
 import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { toTypedData } from './document.ts'
-import { ignoredOptionNotices } from './ignored.ts'
+import { withEnvironment } from './environment.ts'
+import { extendedServices } from './extends.ts'
+import { externalNotices, ignoredOptionNotices } from './ignored.ts'
 import type { Variables } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
-import { absolutePath, resolveBuildContexts, resolveContent } from './specs/resolve-content.ts'
+import {
+  absolutePath,
+  mapValues,
+  resolvePaths,
+  withAbsolutePaths,
+} from './specs/resolve-content.ts'
 import { PathError } from './errors.ts'
 import type { Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
@@ -67,14 +74,19 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
       variables,
     })
     const stack = { ...EMPTY_STACK, ...merged, extensions: loader.extensions }
-    return { ...stack, services: loader.enabledServices(stack.services, variables) }
+    const services = loader.enabledServices(stack.services, variables)
+    return { ...stack, services: loader.withEnvironments(services, { directory, variables }) }
   }
   const stack = loader.withLocation(load)
   return {
     stack,
     directory,
     variables,
-    notices: [...loader.notices, ...ignoredOptionNotices(stack.services)],
+    notices: [
+      ...loader.notices,
+      ...ignoredOptionNotices(stack.services),
+      ...externalNotices(stack),
+    ],
     withLocation: (action) => loader.withLocation(action),
     errorAt: (path, message) => loader.errorAt(path, message),
   }
@@ -101,6 +113,8 @@ interface FileScope {
 class Loader {
   readonly #skipsInterpolation: boolean
   readonly #sources: StackSource[] = []
+  /** The variables of the first file that defines each service. An included file has its own. */
+  readonly #serviceVariables = new Map<string, Variables>()
   readonly notices = new Set<string>()
   readonly extensions: Record<string, unknown> = {}
   readonly #notice = (message: string): void => void this.notices.add(message)
@@ -129,11 +143,14 @@ class Loader {
         if (name.startsWith('x-')) this.extensions[name] = toTypedData(value)
       }
       merged = mergeFiles(merged, this.#loadIncludes(source, scope), [])
-      merged = mergeFiles(
-        merged,
-        resolveContent(source.content, { ...scope, notice: this.#notice }),
-        source.cleared,
+      const services = extendedServices(source, scope, (file, service) =>
+        readStackSource(file, variables, this.#notice, service),
       )
+      for (const name of Object.keys(services)) {
+        if (!this.#serviceVariables.has(name)) this.#serviceVariables.set(name, scope.variables)
+      }
+      const content = { ...resolvePaths(source.content, scope), services }
+      merged = mergeFiles(merged, content, source.cleared)
     }
     return merged
   }
@@ -153,7 +170,7 @@ class Loader {
           scope.variables,
         ) ?? this.loadVariables(directory, scope.variables)
       const inner = { directory, variables, depth: depth + 1 }
-      return mergeFiles(merged, resolveBuildContexts(this.load(files, inner), inner), [])
+      return mergeFiles(merged, withAbsolutePaths(this.load(files, inner), inner), [])
     }, {})
   }
 
@@ -171,6 +188,13 @@ class Loader {
       return false
     }
     return Object.fromEntries(Object.entries(services).filter(isEnabled))
+  }
+
+  withEnvironments(services: Stack['services'], scope: FileScope): Stack['services'] {
+    return mapValues(services, (service, name) => {
+      const variables = this.#serviceVariables.get(name) ?? scope.variables
+      return withEnvironment(service, name, { ...scope, variables, notice: this.#notice })
+    })
   }
 
   withLocation<T>(action: () => T): T {

@@ -1,37 +1,63 @@
 /**
- * Merges stack files. Mappings are merged, lists are appended and scalars are replaced. Values that
- * would conflict if combined are replaced as a whole: a command, a mount at the same target or a
- * published port. Source: compose-spec `13-merge.md`; docker/cli `cli/compose/loader/merge.go` for
- * ports and secrets.
+ * Merges stack files, and a service with the one that it extends. Mappings are merged, lists are
+ * appended without repeating an entry, and scalars are replaced. The tables below have the
+ * exceptions. Source: compose-spec `13-merge.md`.
  */
+import { isDeepStrictEqual } from 'node:util'
+import { filePath } from '../store/specs/file-references.ts'
 import type { Path } from './errors.ts'
 import type { Mount, Port } from './short-forms.ts'
-import type { FileReference } from './service-schema.ts'
+import type { EnvironmentFile, FileReference } from './service-schema.ts'
 
 type Mapping = Readonly<Record<string, unknown>>
 
-/** Service lists that a later file replaces. */
-const REPLACED_LISTS: ReadonlySet<string> = new Set(['command', 'entrypoint', 'healthcheck.test'])
-/** Service mappings that a later file replaces. */
-const REPLACED_MAPPINGS = /^ulimits\./
+/** Service options that a later file replaces as a whole. A variable without a value counts too. */
+const REPLACED =
+  /^(?:command|entrypoint|healthcheck\.test|(?:ulimits|environment|build\.args)\..+)$/
 
-/** Service lists in which an entry replaces earlier entries with the same key. */
-const ENTRY_KEYS: Readonly<Record<string, (entry: unknown) => string | undefined>> = {
-  ports: (entry) => {
-    const { published, protocol = 'tcp' } = entry as Port
-    return published === undefined ? undefined : `${published}/${protocol}`
-  },
-  volumes: (entry) => (entry as Mount).target,
-  secrets: (entry) => (entry as FileReference).source,
-  configs: (entry) => (entry as FileReference).source,
+/** A list in which an entry replaces the earlier entries that have the same key. */
+interface KeyedList {
+  readonly key: (entry: unknown) => string | undefined
+  /**
+   * The merged list is sorted as `docker stack` sorts it. Otherwise a switch between the two tools
+   * would replace the service's tasks.
+   */
+  readonly order?: (entry: unknown) => string | number
 }
 
-/** Sort keys for the lists in `ENTRY_KEYS`, which are sorted after they are merged. */
-const SORT_KEYS: Readonly<Record<string, (entry: unknown) => string | number>> = {
-  ports: (entry) => (entry as Port).published ?? 0,
-  volumes: (entry) => (entry as Mount).target ?? '',
-  secrets: (entry) => (entry as FileReference).source ?? '',
-  configs: (entry) => (entry as FileReference).source ?? '',
+const KEYED_LISTS: ReadonlyMap<string, KeyedList> = new Map<string, KeyedList>([
+  ['ports', { key: portKey, order: (entry) => (entry as Port).published ?? 0 }],
+  ['volumes', { key: mountTarget, order: mountTarget }],
+  ['secrets', fileList('secret')],
+  ['configs', fileList('config')],
+  ['env_file', { key: (entry) => environmentFilePath(entry as EnvironmentFile) }],
+])
+
+/**
+ * Compose also keeps entries that differ only in their target, but a swarm cannot publish one port
+ * twice.
+ */
+function portKey(entry: unknown): string {
+  const { published, target, protocol = 'tcp' } = entry as Port
+  return published === undefined ? `:${target}/${protocol}` : `${published}/${protocol}`
+}
+
+function mountTarget(entry: unknown): string {
+  return (entry as Mount).target?.replace(/(?<=.)\/$/, '') ?? ''
+}
+
+function fileList(kind: 'secret' | 'config'): KeyedList {
+  return {
+    key: (entry) => {
+      const { source = '', target } = entry as FileReference
+      return filePath(kind, target || source)
+    },
+    order: (entry) => (entry as FileReference).source ?? '',
+  }
+}
+
+function environmentFilePath(entry: EnvironmentFile): string | undefined {
+  return typeof entry === 'string' ? entry : entry.path
 }
 
 /** Merges `later` into `earlier`, after removing the `cleared` paths from `earlier`. */
@@ -47,40 +73,48 @@ function withoutPath(mapping: Mapping, [name = '', ...rest]: Path): Mapping {
 }
 
 function mergeMappings(earlier: Mapping, later: Mapping, path: readonly string[]): Mapping {
-  const merged: Record<string, unknown> = { ...earlier }
-  for (const [name, value] of Object.entries(later)) {
-    merged[name] = name in earlier ? mergeValues(earlier[name], value, [...path, name]) : value
-  }
-  return merged
+  const entries = Object.entries(later).map(([name, value]) => {
+    const isNew = !Object.hasOwn(earlier, name)
+    return [name, isNew ? value : mergeValues(earlier[name], value, [...path, name])] as const
+  })
+  return { ...earlier, ...Object.fromEntries(entries) }
 }
 
 function mergeValues(earlier: unknown, later: unknown, path: readonly string[]): unknown {
-  const servicePath = path[0] === 'services' ? path.slice(2).join('.') : ''
+  const option = path[0] === 'services' ? path.slice(2).join('.') : ''
+  if (REPLACED.test(option)) return later
   if (Array.isArray(earlier) && Array.isArray(later)) {
-    if (REPLACED_LISTS.has(servicePath)) return later.length === 0 ? earlier : later
-    return mergeLists(earlier, later, servicePath)
+    return path[0] === 'networks' ? mergePools(earlier, later) : mergeLists(earlier, later, option)
   }
-  if (!isMapping(earlier) || !isMapping(later) || REPLACED_MAPPINGS.test(servicePath))
-    return later ?? earlier
+  if (!isMapping(earlier) || !isMapping(later)) return later ?? earlier
+  // The short syntax of `depends_on` stands for the default condition.
+  if (option.startsWith('depends_on.') && Object.keys(later).length === 0) return later
   // Logging options do not carry over to a different driver.
-  const driver = servicePath === 'logging' ? later['driver'] : undefined
+  const driver = option === 'logging' ? later['driver'] : undefined
   if (driver !== undefined && driver !== (earlier['driver'] ?? driver)) return later
   return mergeMappings(earlier, later, path)
 }
 
 function mergeLists(earlier: readonly unknown[], later: readonly unknown[], name: string): unknown {
-  const keyOf = ENTRY_KEYS[name]
-  const orderOf = SORT_KEYS[name]
-  if (keyOf === undefined || orderOf === undefined) {
-    const isNew = (entry: unknown): boolean => typeof entry !== 'string' || !earlier.includes(entry)
+  const list = KEYED_LISTS.get(name)
+  if (list === undefined) {
+    const isNew = (entry: unknown): boolean => !earlier.some((old) => isDeepStrictEqual(old, entry))
     return [...earlier, ...later.filter(isNew)]
   }
-  const replaced = new Set(later.map(keyOf))
-  replaced.delete(undefined)
-  const remaining = earlier.filter((entry) => !replaced.has(keyOf(entry)))
-  return [...remaining, ...later].toSorted((a, b) => {
-    const [first, second] = [orderOf(a), orderOf(b)]
+  const { key, order = () => 0 } = list
+  const merged = new Map([...earlier, ...later].map((entry) => [key(entry), entry]))
+  return [...merged.values()].toSorted((a, b) => {
+    const [first, second] = [order(a), order(b)]
     return first < second ? -1 : Number(first > second)
+  })
+}
+
+/** The later `ipam.config` decides which subnets there are, and inherits their other settings. */
+function mergePools(earlier: readonly Mapping[], later: readonly Mapping[]): readonly Mapping[] {
+  if (later.length === 0) return earlier
+  return later.map((pool) => {
+    const same = earlier.find(({ subnet }) => subnet === pool['subnet'])
+    return mergeMappings(same ?? {}, pool, [])
   })
 }
 

@@ -5,7 +5,14 @@
  */
 import { z } from 'zod'
 import * as field from './fields.ts'
-import { PROTOCOLS, parseMount, parsePorts } from './short-forms.ts'
+import { fileMode } from './file-modes.ts'
+import {
+  PROTOCOLS,
+  RECURSION_MODES,
+  parseMount,
+  parsePorts,
+  parsePublished,
+} from './short-forms.ts'
 import type { Mount, Port } from './short-forms.ts'
 
 const { count, duration, flag, integer, labels, mapping, text, stringList, stringOrList } = field
@@ -21,7 +28,7 @@ export interface FileReference {
 
 const fileReferences = field.listOf<FileReference>(
   (source) => [{ source }],
-  mapping({ source: text, target: text, uid: text, gid: text, mode: count }),
+  mapping({ source: text, target: text, uid: text, gid: text, mode: fileMode }),
 )
 
 const updateConfig = mapping({
@@ -42,7 +49,7 @@ const deploy = mapping({
   update_config: updateConfig,
   rollback_config: updateConfig,
   resources: mapping({
-    limits: mapping({ cpus: text, memory: field.size, pids: count }),
+    limits: mapping({ cpus: text, memory: field.size, pids: integer }),
     reservations: mapping({
       cpus: text,
       memory: field.size,
@@ -99,6 +106,7 @@ const networks = z.preprocess(
     mapping({
       aliases: stringList,
       driver_opts: labels,
+      interface_name: text,
       ipv4_address: text,
       ipv6_address: text,
       link_local_ips: stringList,
@@ -109,14 +117,18 @@ const networks = z.preprocess(
   ),
 )
 
-const port: z.ZodType<Port> = mapping({
+/** A port in the long syntax. A range in `published` becomes one port for each number. */
+const port = mapping({
   name: text,
   mode: z.enum(['ingress', 'host']),
   host_ip: text,
   target: count,
-  published: count,
+  published: field.parsedString(parsePublished),
   protocol: z.string().toLowerCase().pipe(z.enum(PROTOCOLS)),
   app_protocol: text,
+}).transform((entry): Port[] => {
+  const { published: numbers = [], ...rest } = entry
+  return numbers.length === 0 ? [rest] : numbers.map((published) => ({ ...entry, published }))
 })
 
 const mount: z.ZodType<Mount> = mapping({
@@ -125,9 +137,14 @@ const mount: z.ZodType<Mount> = mapping({
   target: text,
   read_only: flag,
   consistency: text,
-  bind: mapping({ propagation: text, create_host_path: flag, selinux: text }),
-  volume: mapping({ nocopy: flag, subpath: text }),
-  tmpfs: mapping({ size: field.size, mode: count }),
+  bind: mapping({
+    propagation: text,
+    create_host_path: flag,
+    recursive: z.enum(RECURSION_MODES),
+    selinux: text,
+  }),
+  volume: mapping({ nocopy: flag, subpath: text, labels }),
+  tmpfs: mapping({ size: field.size, mode: fileMode }),
 })
 
 /** `extra_hosts`, as either a mapping or a list of `name:address` or `name=address` entries. */
@@ -148,12 +165,17 @@ const ulimit = z.preprocess(
 )
 export const ulimits = z.record(z.string(), ulimit)
 
-/** An `env_file` entry: either a path, or a path with a `required` flag. */
-type EnvironmentFile = string | { readonly path?: string; readonly required?: boolean }
+/** An `env_file` entry: either a path, or a path with options. */
+export type EnvironmentFile =
+  | string
+  | { readonly path?: string; readonly required?: boolean; readonly format?: 'raw' }
 
 const environmentFiles = z.preprocess(
   (value) => (typeof value === 'string' ? [value] : value),
-  field.listOf<EnvironmentFile>((path) => [path], mapping({ path: text, required: flag })),
+  field.listOf<EnvironmentFile>(
+    (path) => [path],
+    mapping({ path: text, required: flag, format: z.enum(['raw']) }),
+  ),
 )
 
 /**
@@ -200,6 +222,10 @@ export const service = mapping({
   environment: field.variables,
   env_file: environmentFiles,
   expose: ignored,
+  extends: z.preprocess(
+    (value) => (typeof value === 'string' ? { service: value } : value),
+    mapping({ service: text, file: text }),
+  ),
   external_links: ignored,
   extra_hosts: extraHosts,
   group_add: stringList,
@@ -252,6 +278,7 @@ export const service = mapping({
   pull_policy: ignored,
   runtime: ignored,
   storage_opt: ignored,
+  use_api_socket: ignored,
   uts: ignored,
 })
 

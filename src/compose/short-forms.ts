@@ -16,6 +16,7 @@ export interface Port {
 const PORT_MAX = 65_535
 export const PROTOCOLS = ['tcp', 'udp', 'sctp'] as const
 type Protocol = (typeof PROTOCOLS)[number]
+export const RECURSION_MODES = ['enabled', 'disabled', 'writable', 'readonly'] as const
 const PROPAGATIONS = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave']
 
 /**
@@ -30,7 +31,7 @@ export function parsePorts(text: string): Port[] {
     throw new ParseError(`invalid port "${text}": use 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)
   }
   const targets = parsePortRange(targetText, text)
-  const published = (publishedText ?? '') === '' ? [] : parsePortRange(publishedText ?? '', text)
+  const published = parsePublished(publishedText ?? '', text)
   const isManyToOne = targets.length === 1 && published.length > 1
   if (published.length !== 0 && published.length !== targets.length && !isManyToOne) {
     throw new ParseError(`"${text}": both ranges must have the same length`)
@@ -48,11 +49,20 @@ export function parsePorts(text: string): Port[] {
   })
 }
 
+/**
+ * Parses a published port or range. The result is empty for 0 or an empty string, with which the
+ * swarm chooses the port.
+ * @throws ParseError
+ */
+export function parsePublished(text: string, entry = text): number[] {
+  return /^0*$/.test(text.trim()) ? [] : parsePortRange(text, entry)
+}
+
 function parsePortRange(text: string, entry: string): number[] {
-  const [first = '', last = first, extra] = text.split('-')
+  const [first = '', last = first] = text.split('-')
   const from = Number(first)
   const to = Number(last)
-  const isRange = first !== '' && last !== '' && extra === undefined && from <= to
+  const isRange = /^\d+(?:-\d+)?$/.test(text.trim()) && from <= to
   if (!isRange || from < 1 || to > PORT_MAX) {
     throw new ParseError(`"${entry}": ports must be numbers from 1 to ${PORT_MAX}`)
   }
@@ -65,8 +75,16 @@ export interface Mount {
   readonly target?: string
   readonly read_only?: boolean
   readonly consistency?: string
-  readonly bind?: { readonly propagation?: string; readonly create_host_path?: boolean }
-  readonly volume?: { readonly nocopy?: boolean; readonly subpath?: string }
+  readonly bind?: {
+    readonly propagation?: string
+    readonly create_host_path?: boolean
+    readonly recursive?: (typeof RECURSION_MODES)[number]
+  }
+  readonly volume?: {
+    readonly nocopy?: boolean
+    readonly subpath?: string
+    readonly labels?: Readonly<Record<string, string>>
+  }
   readonly tmpfs?: { readonly size?: number; readonly mode?: number }
 }
 

@@ -2,6 +2,7 @@
 import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, toStringData } from './document.ts'
 import type { Leaf, Source, Tree } from './document.ts'
 import { describeIssue } from './fields.ts'
+import { withOctalModes } from './file-modes.ts'
 import { FORBIDDEN } from './ignored.ts'
 import { interpolate } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
@@ -25,6 +26,8 @@ export function readStackSource(
   /** If undefined, variables are left unexpanded. */
   variables: Variables | undefined,
   onNotice: (message: string) => void,
+  /** If given, the rest of the file is left out. */
+  onlyService?: string,
 ): StackSource {
   const file = path === '-' ? 'standard input' : path
   const text = readSource(path)
@@ -37,11 +40,14 @@ export function readStackSource(
   }
   const onMissing = (name: string): void =>
     onNotice(`The variable ${name} is not set. Defaulting to an empty string.`)
-  const tree =
+  const selected = onlyService === undefined ? parsed.tree : selectService(parsed.tree, onlyService)
+  const expanded =
     variables === undefined
-      ? parsed.tree
-      : (interpolate(parsed.tree, { file, variables, onMissing }) as Source['tree'])
-  const source = { ...parsed, tree }
+      ? selected
+      : interpolate(selected, { file, variables, onMissing, onNotice })
+  const onMode = (line: number, message: string): void => onNotice(`${file}:${line}: ${message}`)
+  const tree = withOctalModes(expanded, onMode) as Source['tree']
+  const source = { ...parsed, tree, cleared: [...parsed.cleared, ...findNullCommands(tree)] }
   const forbidden = findForbiddenOptions(tree)
   if (forbidden.length > 0) throw combinedError(source, forbidden)
   for (const { path: numberPath, leaf } of findChangedNumbers(tree)) {
@@ -87,6 +93,21 @@ export function errorAtPath(sources: readonly Source[], path: Path, message: str
 function servicesOf(tree: Source['tree']): readonly (readonly [string, Tree])[] {
   const services = tree.entries.get('services')
   return services?.kind === 'mapping' ? [...services.entries] : []
+}
+
+function selectService(tree: Source['tree'], name: string): Source['tree'] {
+  const entries = new Map(servicesOf(tree).filter(([other]) => other === name))
+  return { ...tree, entries: new Map([['services', { ...tree, entries }]]) }
+}
+
+/** A null `command` or `entrypoint` selects the image's, even if an earlier file sets one. */
+function findNullCommands(tree: Source['tree']): Path[] {
+  return servicesOf(tree).flatMap(([name, service]) =>
+    ['command', 'entrypoint'].flatMap((option) => {
+      const found = service.kind === 'mapping' ? service.entries.get(option) : undefined
+      return found?.kind === 'leaf' && found.text === null ? [['services', name, option]] : []
+    }),
+  )
 }
 
 function findForbiddenOptions(tree: Source['tree']): Issue[] {

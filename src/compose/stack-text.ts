@@ -130,7 +130,7 @@ function toShortForm(name: string, mapping: Mapping): unknown {
 function isOmitted(parent: string, name: string, value: unknown): boolean {
   if (value === undefined || value === '') return true
   if (value === false) return name !== 'init'
-  if (Array.isArray(value)) return value.length === 0
+  if (Array.isArray(value)) return value.length === 0 && name !== 'entrypoint'
   if (!OMITTED_IF_EMPTY.has(name) && !OMITTED_IF_EMPTY.has(`${parent}.${name}`)) return false
   return value === 0 || (isMapping(value) && Object.keys(value).length === 0)
 }

@@ -53,7 +53,7 @@ export function withDotEnv(
         `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
           'empty string. For a literal "$", write "$$" or put the value in single quotes.',
       )
-    const options = { variables, onMissing, rejectsAmbiguity: false }
+    const options = { variables, onMissing }
     variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
   return variables
@@ -119,12 +119,22 @@ function parseQuotedValue(
   return { template, length: literal.length }
 }
 
-/**
- * Reads the `NAME=value` lines of an `env_file`. A name without a value maps to null, and the
- * caller must take its value from the CLI's environment.
- */
+/** One variable of an `env_file`. */
+export interface EnvFileEntry {
+  readonly name: string
+  readonly line: number
+  /** Null for a name without a value, which takes its value from the CLI's environment. */
+  readonly value: string | null
+}
+
+/** Reads an `env_file`. If a name is repeated, the last value wins. @throws INVALID_ARGUMENT */
 export function readEnvFile(path: string): Readonly<Record<string, string | null>> {
-  const variables: Record<string, string | null> = {}
+  return Object.fromEntries(readEnvFileEntries(path).map(({ name, value }) => [name, value]))
+}
+
+/** Reads the `NAME=value` lines of an `env_file`. @throws INVALID_ARGUMENT */
+export function readEnvFileEntries(path: string): EnvFileEntry[] {
+  const entries: EnvFileEntry[] = []
   for (const [index, raw] of readSource(path).split('\n').entries()) {
     const line = raw.trimStart()
     if (line === '' || line.startsWith('#')) continue
@@ -141,7 +151,7 @@ export function readEnvFile(path: string): Readonly<Record<string, string | null
     // `NAME = value` is accepted and trimmed, although Docker rejects it. In `NAME= value` the
     // space is part of the value.
     const value = line[name.length] === '=' ? line.slice(equals + 1) : line.slice(equals + 1).trim()
-    variables[name] = equals === -1 ? null : value
+    entries.push({ name, line: index + 1, value: equals === -1 ? null : value })
   }
-  return variables
+  return entries
 }

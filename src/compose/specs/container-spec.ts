@@ -21,8 +21,7 @@ export function buildContainerSpec(
     Image: taggedImage(service.image ?? ''),
     Labels: stackLabels(context.name, service.labels),
     ...withoutEmpty({
-      Command: service.entrypoint,
-      Args: service.command,
+      ...commandLine(service),
       Env: environment
         .map(([name, value]) => (value === null ? name : `${name}=${value}`))
         .toSorted(),
@@ -39,11 +38,23 @@ export function buildContainerSpec(
     }),
     ...simpleSettings(service),
     ...withoutUndefined({
-      Healthcheck: buildHealthcheck(service, path),
+      Healthcheck: buildHealthcheck(service),
       DNSConfig: dnsConfig(service),
     }),
     Privileges: { NoNewPrivileges: false, ...credentialSpec(service, context, path) },
   }
+}
+
+/**
+ * An empty entrypoint removes the image's. The API treats an empty `Command` as unset, so the
+ * command takes its place.
+ */
+function commandLine({
+  entrypoint,
+  command = [],
+}: Service): Pick<ContainerSpec, 'Command' | 'Args'> {
+  if (entrypoint?.join('') === '') return { Command: command }
+  return { Command: entrypoint ?? [], Args: command }
 }
 
 /** Copies the settings that need no conversion. */
@@ -104,15 +115,9 @@ function droppedCapabilities({ cap_add: add, cap_drop: drop }: Service): readonl
   return normaliseCapabilities(drop).filter((name) => !added.includes(name))
 }
 
-function buildHealthcheck(
-  { healthcheck: check }: Service,
-  path: Path,
-): HealthcheckSpec | undefined {
+function buildHealthcheck({ healthcheck: check }: Service): HealthcheckSpec | undefined {
   if (check === undefined) return undefined
-  if (check.disable === true) {
-    if ((check.test ?? []).length === 0) return { Test: ['NONE'] }
-    throw new PathError([...path, 'healthcheck'], '"test" and "disable" cannot be used together')
-  }
+  if (check.disable === true) return { Test: ['NONE'] }
   return withoutEmpty({
     Test: check.test,
     Interval: check.interval,

@@ -6,12 +6,21 @@ import { PathError } from '../errors.ts'
 import type { Path } from '../errors.ts'
 import type { Mount } from '../short-forms.ts'
 import { nameInSwarm, stackLabels } from '../stack-names.ts'
+import { withoutEmpty } from './without-empty.ts'
 
 const TYPES = ['volume', 'bind', 'tmpfs', 'npipe', 'cluster'] as const
 type MountType = (typeof TYPES)[number]
 
 /** The mount types that have an options section named after the type. */
 const TYPES_WITH_OPTIONS = ['volume', 'bind', 'tmpfs'] as const
+
+/** The API options for each value of `bind.recursive`. */
+const RECURSION_OPTIONS = {
+  enabled: {},
+  disabled: { NonRecursive: true },
+  writable: { ReadOnlyNonRecursive: true },
+  readonly: { ReadOnlyForceRecursive: true },
+} as const
 
 /** @throws PathError */
 export function buildMountSpec(
@@ -41,7 +50,7 @@ function checkOptions(mount: Mount, type: MountType, path: Path): void {
     throw new PathError([...path, mismatched], `these options cannot be used with type ${type}`)
   }
   if ((mount.target ?? '') === '') throw new PathError(path, 'a target is required')
-  if (type === 'tmpfs' && mount.source !== undefined) {
+  if (type === 'tmpfs' && (mount.source ?? '') !== '') {
     throw new PathError([...path, 'source'], 'a tmpfs mount cannot have a source')
   }
   if (type !== 'tmpfs' && type !== 'volume' && (mount.source ?? '') === '') {
@@ -54,10 +63,13 @@ function resolveSource(
   type: MountType,
   { stack, name, path }: { readonly stack: Stack; readonly name: string; readonly path: Path },
 ): Pick<MountSpec, 'Source' | 'VolumeOptions'> {
-  const { source } = mount
-  const isStackVolume =
-    type === 'volume' || (type === 'cluster' && source?.startsWith('group:') !== true)
-  if (source === undefined || !isStackVolume) return withoutUndefined({ Source: source })
+  const { source = '' } = mount
+  if (source === '') {
+    const options = volumeOptions(mount)
+    return Object.keys(options).length === 0 ? {} : { VolumeOptions: options }
+  }
+  const isStackVolume = type === 'volume' || (type === 'cluster' && !source.startsWith('group:'))
+  if (!isStackVolume) return { Source: source }
   const volume = stack.volumes[source]
   if (volume === undefined) {
     const advice = `add "${source}:" to the top-level volumes`
@@ -67,13 +79,19 @@ function resolveSource(
   if (type === 'cluster') return { Source }
   const { driver: Name, driver_opts: Options } = volume
   const hasDriver = Name !== undefined || Options !== undefined
+  const own = volumeOptions(mount)
+  const Labels = stackLabels(name, { ...volume.labels, ...own.Labels })
   const options = {
-    ...(mount.volume?.nocopy === true ? { NoCopy: true } : {}),
-    ...withoutUndefined({ Subpath: mount.volume?.subpath }),
-    ...(volume.external === true ? {} : { Labels: stackLabels(name, volume.labels) }),
+    ...own,
+    ...(volume.external === true ? {} : { Labels }),
     ...(hasDriver ? { DriverConfig: withoutUndefined({ Name, Options }) } : {}),
   }
   return { Source, VolumeOptions: options }
+}
+
+/** Converts the options that are set on the mount instead of on the volume. */
+function volumeOptions({ volume = {} }: Mount): NonNullable<MountSpec['VolumeOptions']> {
+  return withoutEmpty({ NoCopy: volume.nocopy, Subpath: volume.subpath, Labels: volume.labels })
 }
 
 function typeOptions({
@@ -83,7 +101,13 @@ function typeOptions({
 }: Mount): Pick<MountSpec, 'BindOptions' | 'TmpfsOptions'> {
   if (type === 'bind' && bind !== undefined) {
     const creation = bind.create_host_path === true ? { CreateMountpoint: true } : {}
-    return { BindOptions: { ...withoutUndefined({ Propagation: bind.propagation }), ...creation } }
+    return {
+      BindOptions: {
+        ...withoutUndefined({ Propagation: bind.propagation }),
+        ...creation,
+        ...RECURSION_OPTIONS[bind.recursive ?? 'enabled'],
+      },
+    }
   }
   if (tmpfs === undefined) return {}
   return { TmpfsOptions: withoutUndefined({ SizeBytes: tmpfs.size, Mode: tmpfs.mode }) }

@@ -1,34 +1,32 @@
-/**
- * Resolves a stack file's paths and environment variables. Relative paths become absolute, and each
- * service's environment is assembled from its `env_file` entries, its `environment` and the CLI's
- * environment.
- */
-import { existsSync } from 'node:fs'
+/** Resolves the relative paths in a stack file. */
 import { isAbsolute, join, resolve } from 'node:path'
 import type { Variables } from '../interpolate.ts'
-import { PathError } from '../errors.ts'
 import type { Service, StackFile } from '../schema.ts'
+import type { EnvironmentFile } from '../service-schema.ts'
 import type { Mount } from '../short-forms.ts'
-import { readEnvFile } from '../variable-files.ts'
 
 /** The base directory for relative paths, and the CLI's environment. */
-interface PathScope {
+export interface PathScope {
   readonly directory: string
   readonly variables: Variables
 }
 
-interface ResolveScope extends PathScope {
-  readonly notice: (message: string) => void
-}
-
-/** @throws PathError, INVALID_ARGUMENT */
-export function resolveContent(content: StackFile, scope: ResolveScope): StackFile {
+/** Makes the paths of bind mounts, secrets and configs absolute. */
+export function resolvePaths(content: StackFile, scope: PathScope): StackFile {
   const { services = {}, secrets = {}, configs = {} } = content
   const resolveFile = <T extends { readonly file?: string }>(entry: T): T =>
     entry.file === undefined ? entry : { ...entry, file: absolutePath(entry.file, scope) }
+  const resolveMount = (mount: Mount): Mount =>
+    mount.type !== 'bind' || (mount.source ?? '') === ''
+      ? mount
+      : { ...mount, source: absolutePath(mount.source ?? '', scope) }
   return {
     ...content,
-    services: mapValues(services, (service, name) => resolveService(service, name, scope)),
+    services: mapValues(services, (service) =>
+      service.volumes === undefined
+        ? service
+        : { ...service, volumes: service.volumes.map(resolveMount) },
+    ),
     secrets: mapValues(secrets, resolveFile),
     configs: mapValues(configs, resolveFile),
   }
@@ -52,70 +50,28 @@ export function isRemoteContext(context: string): boolean {
 }
 
 /**
- * Resolves the build contexts of included files. Other contexts stay as they were written, which
- * is how `docker stack config` prints them.
+ * Resolves the build contexts and `env_file` paths of a file that is included or extended. Those of
+ * other files stay as they were written, which is how `docker stack config` prints them.
  */
-export function resolveBuildContexts(content: StackFile, scope: PathScope): StackFile {
-  const services = mapValues(content.services ?? {}, (service) => {
-    if (service.build === undefined) return service
-    const context = service.build['context'] ?? '.'
-    if (typeof context !== 'string') return service
-    return { ...service, build: { ...service.build, context: contextPath(context, scope) } }
+export function withAbsolutePaths(content: StackFile, scope: PathScope): StackFile {
+  const resolveEntry = (entry: EnvironmentFile): EnvironmentFile =>
+    typeof entry === 'string'
+      ? absolutePath(entry, scope)
+      : { ...entry, path: absolutePath(entry.path ?? '', scope) }
+  const services = mapValues(content.services ?? {}, (service): Service => {
+    const { build, env_file: files } = service
+    const context = build?.['context'] ?? '.'
+    const hasContext = build !== undefined && typeof context === 'string'
+    return {
+      ...service,
+      ...(hasContext && { build: { ...build, context: contextPath(context, scope) } }),
+      ...(files && { env_file: files.map(resolveEntry) }),
+    }
   })
   return { ...content, services }
 }
 
-function resolveService(service: Service, name: string, scope: ResolveScope): Service {
-  const environment = buildEnvironment(service, name, scope)
-  const resolveMount = (mount: Mount): Mount =>
-    mount.type !== 'bind' || mount.source === undefined
-      ? mount
-      : { ...mount, source: absolutePath(mount.source, scope) }
-  return {
-    ...service,
-    ...(Object.keys(environment).length === 0 ? {} : { environment }),
-    ...(service.volumes === undefined ? {} : { volumes: service.volumes.map(resolveMount) }),
-  }
-}
-
-/**
- * Builds a service's environment. A null value means that the variable is not set, so the image's
- * value applies.
- */
-function buildEnvironment(
-  { env_file: files = [], environment: declared = {} }: Service,
-  name: string,
-  scope: ResolveScope,
-): Record<string, string | null> {
-  // As with `docker stack`, the CLI's environment supplies any value that is missing or empty.
-  const resolveValue = (value: string | null, variable: string): string | null => {
-    const result = (value ?? '') === '' ? (scope.variables[variable] ?? value) : value
-    if (value === '' && result !== '') {
-      scope.notice(
-        `Service ${name}: the empty variable ${variable} takes its value from the shell or .env, ` +
-          'as with docker stack. Unset it there to keep it empty.',
-      )
-    }
-    return result
-  }
-  const found: Record<string, string | null> = {}
-  for (const [index, entry] of files.entries()) {
-    const { path = '', required = true } = typeof entry === 'string' ? { path: entry } : entry
-    const file = absolutePath(path, scope)
-    if (!required && !existsSync(file)) continue
-    if (!existsSync(file)) {
-      const entryPath = ['services', name, 'env_file', index]
-      throw new PathError(entryPath, `file not found: ${file}`)
-    }
-    for (const [variable, value] of Object.entries(readEnvFile(file))) {
-      const resolved = resolveValue(value, variable)
-      if (resolved !== null) found[variable] = resolved
-    }
-  }
-  return { ...found, ...mapValues(declared, resolveValue) }
-}
-
-function mapValues<T, R>(
+export function mapValues<T, R>(
   record: Readonly<Record<string, T>>,
   transform: (value: T, name: string) => R,
 ): Record<string, R> {

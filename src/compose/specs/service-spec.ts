@@ -85,7 +85,7 @@ function buildResources(
 }
 
 function toNanoCpus(text: string | undefined, path: Path): number | undefined {
-  const value = text === undefined ? undefined : parseCpus(text)
+  const value = text === undefined || text === '' ? undefined : parseCpus(text)
   if (!Number.isNaN(value)) return value
   throw new PathError(path, `must be a number of CPUs such as 0.5, not "${text ?? ''}"`)
 }

@@ -6,5 +6,4 @@ export const ENVIRONMENT: Readonly<Record<string, string>> = {
   EMPTY: '',
   FROM_SHELL: 'shell',
   READ_ONLY: 'yes',
-  BLANKED: 'from the shell',
 }

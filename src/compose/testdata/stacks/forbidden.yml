@@ -1,7 +1,6 @@
 services:
   web:
     image: web:1
-    extends: {service: db}
     mem_limit: 5m
     volumes_from: [db]
     volume_driver: x

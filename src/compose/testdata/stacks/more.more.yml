@@ -12,7 +12,7 @@ services:
       back:
     labels: {b: "3"}
     dns: [10.0.0.2]
-    secrets: [{source: key, target: other}]
+    secrets: [{source: key, target: key, uid: "7"}]
     cap_add: [B]
     extra_hosts: ["b:10.0.0.2"]
     logging:

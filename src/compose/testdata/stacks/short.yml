@@ -17,7 +17,6 @@ services:
       - UNKNOWN
       - EMPTY
       - EQUALS=a=b
-      - BLANKED=
     volumes:
       - data:/data
       - ./conf:/etc/conf:ro

@@ -11,4 +11,3 @@ services:
   j: {image: x, command: ""}
   k: {image: x, command: []}
   l: {image: x, command: "a --x=[1] {b} *"}
-  m: {image: x, entrypoint: ""}

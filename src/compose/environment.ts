@@ -1,0 +1,79 @@
+/**
+ * Assembles a service's environment after all files have been merged, so that `environment` takes
+ * precedence over `env_file` whichever stack file each comes from.
+ */
+import { existsSync } from 'node:fs'
+import { PathError } from './errors.ts'
+import type { Service } from './schema.ts'
+import { absolutePath, mapValues } from './specs/resolve-content.ts'
+import type { PathScope } from './specs/resolve-content.ts'
+import { readEnvFileEntries } from './variable-files.ts'
+import type { EnvFileEntry } from './variable-files.ts'
+
+interface Scope extends PathScope {
+  readonly notice: (message: string) => void
+}
+
+/** Syntax that Compose interprets in an `env_file`, but that `docker stack` passes on. */
+const COMPOSE_SYNTAX = [
+  { pattern: /^\s*["']/, kept: 'quotes' },
+  { pattern: /^(?!\s*["']).*\s#|["']\s+#/, kept: 'trailing comments' },
+  { pattern: /^(?!').*\$\{\w/, kept: '${…} references' },
+] as const
+
+/** Maximum number of variables named in a notice. The rest are only counted. */
+const NAMES_MAX = 5
+
+/**
+ * Returns the service with its complete environment. A name without a value takes it from the CLI's
+ * environment, and stays null if it is not set there. An empty value stays empty.
+ * @throws PathError, INVALID_ARGUMENT
+ */
+export function withEnvironment(service: Service, name: string, scope: Scope): Service {
+  const { environment: declared = {} } = service
+  const environment = {
+    ...Object.fromEntries(fileVariables(service, name, scope)),
+    ...mapValues(declared, (value, variable) => value ?? scope.variables[variable] ?? null),
+  }
+  for (const [variable, value] of Object.entries(environment)) {
+    if (value !== '' || (scope.variables[variable] ?? '') === '') continue
+    scope.notice(
+      `Service ${name}: ${variable} stays empty, although it is set in the shell or .env. ` +
+        `To use that value, as docker stack does, write ${variable} without a value.`,
+    )
+  }
+  return Object.keys(environment).length === 0 ? service : { ...service, environment }
+}
+
+/** @yields the variables of the service's files, except those that `environment` overrides. */
+function* fileVariables(service: Service, name: string, scope: Scope): Generator<[string, string]> {
+  const { env_file: files = [], environment: declared = {} } = service
+  for (const entry of files) {
+    const { path = '', required, format } = typeof entry === 'string' ? { path: entry } : entry
+    const file = absolutePath(path, scope)
+    if (!existsSync(file)) {
+      if (required === false) continue
+      throw new PathError(['services', name, 'env_file'], `file not found: ${file}`)
+    }
+    const entries = readEnvFileEntries(file).filter((item) => !Object.hasOwn(declared, item.name))
+    if (format !== 'raw') for (const text of syntaxNotices(file, entries)) scope.notice(text)
+    for (const item of entries) {
+      const value = item.value ?? scope.variables[item.name]
+      if (value !== undefined) yield [item.name, value]
+    }
+  }
+}
+
+/** The notices name the variables but not their values, which may be passwords. */
+function syntaxNotices(file: string, entries: readonly EnvFileEntry[]): string[] {
+  return COMPOSE_SYNTAX.flatMap(({ pattern, kept }) => {
+    const found = entries.filter(({ value }) => pattern.test(value ?? ''))
+    if (found[0] === undefined) return []
+    const names = found.slice(0, NAMES_MAX).map(({ name }) => name)
+    const more = found.length > NAMES_MAX ? ` and ${found.length - NAMES_MAX} more` : ''
+    return [
+      `${file}:${found[0].line}: ${names.join(', ')}${more}: ${kept} stay in the value, as with ` +
+        'docker stack. Remove them, or set "format: raw" on the env_file if that is intended.',
+    ]
+  })
+}
