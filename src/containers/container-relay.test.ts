@@ -122,7 +122,7 @@ async function exec({ client }: RelayFixture, script: string, extra: object = {}
   const streams = { AttachStdin: true, AttachStdout: true, AttachStderr: true }
   const body = { Cmd: ['sh', '-c', script], ...streams, ...extra }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
-  return client.openSession(`/exec/${Id}/start`)
+  return client.openSession(`/exec/${Id}/start`, { body: extra })
 }
 
 async function readOutput(session: AsyncIterable<Uint8Array>): Promise<string> {
@@ -223,7 +223,7 @@ for (const [name, inject] of Object.entries(FAULTS)) {
     const busy = await exec(fixture, 'exec yes')
     const terminal = await exec(fixture, 'exec sleep 300', { Tty: true })
     const attached = await client.openSession('/containers/web.1/attach', {
-      query: { stdout: '1' },
+      query: { stream: '1', stdout: '1' },
     })
     const download = await open(socketPath, { path: '/containers/web.1/archive?path=/f' })
     const wait = await open(socketPath, { method: 'POST', path: '/containers/web.1/wait' })
@@ -403,7 +403,7 @@ test.serial('an exec whose terminal output was interrupted does not report succe
   const { client } = fixture
   const body = { Cmd: ['sh', '-c', 'trap "" HUP; yes; exit 0'], Tty: true, AttachStdout: true }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
-  const session = await client.openSession(`/exec/${Id}/start`)
+  const session = await client.openSession(`/exec/${Id}/start`, { body: { Tty: true } })
   await once(session, 'data')
   session.destroy()
   const inspect = async () =>
@@ -423,7 +423,7 @@ test.serial('an exec whose final output was lost fails even after the link recov
   const { client, net } = fixture
   const body = { Cmd: ['head', '-n1'], Tty: true, AttachStdin: true, AttachStdout: true }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
-  const session = await client.openSession(`/exec/${Id}/start`)
+  const session = await client.openSession(`/exec/${Id}/start`, { body: { Tty: true } })
   const child = await started.promise
   net.set([0, 1], 'blackhole')
   child.input.write('last\n')

@@ -2,7 +2,10 @@
  * Implements `docker attach`, which connects to the streams of a container's main process, and
  * `docker wait`.
  */
+import { once } from 'node:events'
+import type { Duplex } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
+import type { ProcessSession } from '../../runtime/operations/process-session.ts'
 import { AttachedClients } from './attached-clients.ts'
 import { proxySession } from './stream-proxy.ts'
 import { isUp } from './container-filters.ts'
@@ -15,8 +18,10 @@ import { flag, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { streamType } from '../http/stream-frames.ts'
+import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
+import type { LogRecord } from '../services/log-ports.ts'
 import { sizeParameter } from './exec.ts'
+import { rejectUnlessRunning } from './running-container.ts'
 
 const CONDITIONS = ['not-running', 'next-exit', 'removed'] as const
 
@@ -35,7 +40,10 @@ export function attachRoutes(components: ApiComponents): readonly Route[] {
       attach(dependencies, find(request), request),
     ),
     route('POST', '/containers/{name}/resize', 'change', async (request) => {
-      await operations.resize(find(request), sizeParameter(request))
+      const size = sizeParameter(request)
+      const container = find(request)
+      if (!isUp(container)) return errorJson(409, `container ${container.id} is not running`)
+      await operations.resize(container, size)
       return empty()
     }),
     route('POST', '/containers/{name}/wait', 'change', (request) =>
@@ -50,32 +58,91 @@ async function attach(
   request: ApiRequest,
 ): Promise<Reply> {
   const { query, signal } = request
-  const { task, local } = container
-  if (local === undefined && !isUp(container)) {
+  const detachKeys = parseDetachKeys(query.get('detachKeys') ?? '')
+  const rejection = isUp(container)
+    ? await rejectUnlessRunning(operations, container, 'attach')
+    : undefined
+  if (rejection !== undefined) return rejection
+  // A stopped standalone container can be attached to, because it can start again.
+  const isStreaming = flag(request, 'stream') && (isUp(container) || container.local !== undefined)
+  if (flag(request, 'stream') && !isStreaming && !flag(request, 'logs')) {
     return errorJson(409, 'You cannot attach to a stopped container, start it first')
   }
-  if (await operations.isFrozen(container)) {
-    return errorJson(409, 'You cannot attach to a paused container, unpause it first')
-  }
-  const { TTY: hasTerminal = false } = task.spec.ContainerSpec
-  const detachKeys = hasTerminal ? parseDetachKeys(query.get('detachKeys') ?? '') : undefined
   // If the container is not running yet, this promise resolves when it starts. The client starts
   // the container only after our reply, so the promise must not be awaited here in that case.
-  const attached = operations.attach(container, { signal })
-  if (isUp(container)) await attached
-  return {
-    type: 'session',
-    contentType: streamType(request, hasTerminal),
-    proxy: async (connection) => {
-      const proxied = proxySession(connection, await attached, {
-        hasInput: flag(request, 'stdin'),
-        hasOutput: flag(request, 'stdout'),
-        hasErrors: flag(request, 'stderr'),
-        detachKeys,
-        signal,
+  const attached = isStreaming ? attachUnlessRemoved(operations, container, signal) : undefined
+  // The error is thrown below, unless the client has left by then.
+  attached?.catch(() => {})
+  const running = isUp(container) ? await attached : undefined
+  const { TTY: hasTerminal = false } = container.task.spec.ContainerSpec
+  const [stdout, stderr] = [flag(request, 'stdout'), flag(request, 'stderr')]
+  const isFramed = !hasTerminal
+  const proxy = async (connection: Duplex): Promise<void> => {
+    if (flag(request, 'logs')) {
+      const records = operations.logs(container, { stdout, stderr, follow: false, signal })
+      const options = { isFramed, untilMs: running?.attachedAtMs, signal }
+      await replayLogs(connection, records, options).catch((error: unknown) => {
+        attached?.then((session) => session?.hangUp()).catch(() => {})
+        throw error
       })
-      await clients.track(container.id, proxied, signal)
-    },
+    }
+    const session = await attached
+    if (session === undefined) {
+      // Unread input would keep the connection from closing.
+      connection.resume()
+      return
+    }
+    const proxied = proxySession(connection, session, {
+      hasInput: flag(request, 'stdin'),
+      hasOutput: stdout,
+      hasErrors: stderr,
+      isFramed,
+      detachKeys: hasTerminal ? detachKeys : undefined,
+      signal,
+    })
+    await clients.track(container.id, proxied, signal)
+    // The session is still open if the client has pressed the detach keys.
+    if (!signal.aborted) session.hangUp()
+  }
+  return { type: 'session', contentType: streamType(request, hasTerminal), proxy }
+}
+
+/** Attaches to a container. Returns undefined if it is removed before it starts. */
+async function attachUnlessRemoved(
+  operations: ContainerOperations,
+  container: NodeContainer,
+  requestSignal: AbortSignal,
+): Promise<ProcessSession | undefined> {
+  if (isUp(container)) return operations.attach(container, { signal: requestSignal })
+  const finished = new AbortController()
+  const signal = AbortSignal.any([requestSignal, finished.signal])
+  const removed = operations.waitForExit(container, { condition: 'removed', signal })
+  try {
+    return await Promise.race([
+      operations.attach(container, { signal }),
+      removed.then(() => undefined),
+    ])
+  } finally {
+    finished.abort()
+  }
+}
+
+interface ReplayOptions {
+  readonly isFramed: boolean
+  /** Later records are skipped, because the session delivers them. */
+  readonly untilMs: number | undefined
+  readonly signal: AbortSignal
+}
+
+async function replayLogs(
+  connection: Duplex,
+  records: AsyncIterable<LogRecord>,
+  { isFramed, untilMs = Infinity, signal }: ReplayOptions,
+): Promise<void> {
+  for await (const { stream, line, timestamp } of records) {
+    if (Date.parse(timestamp) > untilMs) continue
+    const hasRoom = connection.write(isFramed ? frame(FRAME_STREAMS[stream], line) : line)
+    if (!hasRoom) await once(connection, 'drain', { signal })
   }
 }
 

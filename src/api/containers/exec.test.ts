@@ -44,7 +44,7 @@ async function startDaemon(overrides: Partial<ContainerOperations> = {}) {
     create,
     shell: (script: string, extra: object = {}) =>
       create({ Cmd: ['sh', '-c', script], AttachStdout: true, AttachStderr: true, ...extra }),
-    start: (id: string) => client.openSession(`/exec/${id}/start`),
+    start: (id: string, body = {}) => client.openSession(`/exec/${id}/start`, { body }),
     inspect: async (id: string) => (await client.get(`/exec/${id}/json`)) as ExecJson,
     async [Symbol.asyncDispose]() {
       await fixture.close()
@@ -69,7 +69,19 @@ test('a command gets its input and options, and reports its output and exit code
   t.deepEqual(await readOutputs(session.end('typed')), { stdout: 'typed', stderr: 'oops\n' })
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 7 })
   t.like(daemon.host.requests, [{ env: ['A=b'], cwd: '/tmp', user: '5:6', streams: 'all' }])
-  await t.throwsAsync(daemon.start(id), { message: /has already been started/ })
+})
+
+test('a second start reports that the command has started, and does not run it again', async (t) => {
+  await using daemon = await startDaemon()
+  const id = await daemon.shell('cat; exit 7', { AttachStdin: true })
+  const first = await daemon.start(id)
+  t.regex((await readOutputs(await daemon.start(id))).stdout, /is already running/)
+  t.is((await readOutputs(first.end('typed'))).stdout, 'typed')
+  t.regex((await readOutputs(await daemon.start(id))).stdout, /has already run/)
+  const detached = daemon.client.call('POST', `/exec/${id}/start`, { body: { Detach: true } })
+  await t.throwsAsync(detached, { message: /has already run/ })
+  t.like(await daemon.inspect(id), { Running: false, ExitCode: 7 })
+  t.is(daemon.host.requests.length, 1)
 })
 
 test('a detached command runs without a session', async (t) => {
@@ -100,8 +112,8 @@ test('invalid requests are rejected before anything runs', async (t) => {
 
 test('a command that cannot be started has exit code 126', async (t) => {
   await using daemon = await startDaemon()
-  const id = await daemon.create({ Cmd: ['/no/such/program'] })
-  await t.throwsAsync(daemon.start(id), { message: /could not be started/ })
+  const id = await daemon.create({ Cmd: ['/no/such/program'], AttachStderr: true })
+  t.regex((await readOutputs(await daemon.start(id))).stderr, /could not be started/)
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 126 })
 })
 
@@ -126,7 +138,9 @@ test('a failure to obtain the exit code fails the command, not the daemon', asyn
 test('sessions end with an error when the daemon stops', async (t) => {
   await using daemon = await startDaemon()
   const piped = await daemon.start(await daemon.shell('exec sleep 300'))
-  const terminal = await daemon.start(await daemon.shell('exec sleep 300', { Tty: true }))
+  const terminal = await daemon.start(await daemon.shell('exec sleep 300', { Tty: true }), {
+    Tty: true,
+  })
   await Promise.all([
     t.throwsAsync(readOutputs(piped), { message: /the daemon is stopping/ }),
     text(terminal).then((output) => t.regex(output, /the daemon is stopping/)),

@@ -2,18 +2,22 @@
  * Implements `docker exec`. A client creates an exec session, starts it, and then queries its exit
  * code. The daemon keeps the most recent sessions in memory.
  */
+import type { Duplex } from 'node:stream'
 import { z } from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { EXIT_CODE_NOT_RUNNABLE } from '../../runtime/operations/process-session.ts'
 import type {
   ExecProcess,
   ExecProcessRequest,
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
-import { isUp } from './container-filters.ts'
+import {
+  EXIT_CODE_NOT_RUNNABLE,
+  startFailureExitCode,
+} from '../../formats/start-failure.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { proxySession } from './stream-proxy.ts'
 import { parseDetachKeys } from './detach-keys.ts'
+import { rejectUnlessRunning } from './running-container.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -23,7 +27,7 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decode } from '../http/decode.ts'
 import { integer, stringList } from '../http/schema-fields.ts'
-import { streamType } from '../http/stream-frames.ts'
+import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
 
 /** Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped. */
 const SESSIONS_MAX = 1_000
@@ -62,6 +66,8 @@ interface ExecSession {
   readonly id: string
   readonly container: NodeContainer
   readonly config: ExecConfig
+  /** The latest terminal size that the client has asked for. */
+  size: TerminalSize | undefined
   exec?: ExecProcess
   isStarted: boolean
   exitCode?: number
@@ -100,100 +106,83 @@ class ExecSessions {
       throw new SwarmError('INVALID_ARGUMENT', `workdir ${cwd}: must be an absolute path`)
     }
     parseDetachKeys(config.DetachKeys ?? '')
-    if (!isUp(container)) return errorJson(409, `container ${container.id} is not running`)
-    if (await this.#operations.isFrozen(container)) {
-      const message = `container ${container.id} is paused, unpause the container before exec`
-      return errorJson(409, message)
-    }
+    const rejection = await rejectUnlessRunning(this.#operations, container, 'exec')
+    if (rejection !== undefined) return rejection
     // The ID starts with the node ID, so that any manager can locate the session.
     const { nodeId } = this.#components.swarm.status()
     const random = Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
     const id = `${nodeId}${random}`.slice(0, random.length)
     this.#evictOldest()
-    this.#sessions.set(id, { id, container, config, isStarted: false })
+    const size = toTerminalSize(config.ConsoleSize)
+    this.#sessions.set(id, { id, container, config, size, isStarted: false })
     return json({ Id: id }, 201)
   }
 
   async start(request: ApiRequest): Promise<Reply> {
     const session = this.#find(request)
-    const { config, container } = session
-    const { Detach: isDetached = false, ConsoleSize: size = config.ConsoleSize } = decode(
-      startBody,
-      await jsonBody(request),
-    )
-    if (session.isStarted) return errorJson(409, `exec ${session.id} has already been started`)
+    const body = decode(startBody, await jsonBody(request))
+    const rejection = await this.#rejectUnlessRunning(session)
+    if (rejection !== undefined) return rejection
+    // As in Docker, the start request selects the stream format, even if there is a terminal.
+    const client = { request, isRaw: body.Tty === true, isDetached: body.Detach === true }
+    if (session.isStarted) return alreadyStartedReply(session, client)
     session.isStarted = true
-    const { AttachStdin: hasInput = false, Tty: hasTerminal = false } = config
-    const exec = await this.#run(session, buildExecRequest(config, { size, isDetached }))
+    session.size = toTerminalSize(body.ConsoleSize) ?? session.size
+    const { config, container } = session
+    const hasStreams = Boolean(config.AttachStdin || config.AttachStdout || config.AttachStderr)
+    let exec: ExecProcess
+    try {
+      exec = await this.#run(session, buildExecRequest(session, client.isDetached || !hasStreams))
+    } catch (error) {
+      return startFailureReply(session, client, error)
+    }
     const { user, command } = request.requester
     const { log } = this.#components
     log.info({ container: container.name, program: config.Cmd?.[0], user, command }, 'exec')
-    if (isDetached) return empty()
-    const keys = hasTerminal ? parseDetachKeys(config.DetachKeys ?? '') : undefined
-    return {
-      type: 'session',
-      contentType: streamType(request, hasTerminal),
-      proxy: async (connection) => {
-        const proxied = proxySession(connection, exec, {
-          hasInput,
-          hasOutput: config.AttachStdout ?? false,
-          hasErrors: config.AttachStderr ?? false,
-          detachKeys: keys,
-          signal: request.signal,
-        })
-        await proxied.catch((error: unknown) => {
-          session.isInterrupted = true
-          throw error
-        })
-        // If the client received no error frame, only the exit code can report the failure. That
-        // happens with a terminal, whose stream has no frames, and when the relaying manager was
-        // killed before it could send the frame.
-        const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
-        if (request.signal.aborted && (hasTerminal || isRelayLost)) session.isInterrupted = true
-        // Clients query the exit code as soon as the connection closes.
-        if (exec.output.readableEnded) await exec.exitCode
-      },
-    }
+    if (client.isDetached) return empty()
+    return sessionReply(client, async (connection) => {
+      if (hasStreams) await proxyExec({ session, exec }, client, connection)
+      else connection.resume()
+    })
   }
 
-  resize(request: ApiRequest): Reply {
-    const { exec } = this.#find(request)
+  async resize(request: ApiRequest): Promise<Reply> {
+    const session = this.#find(request)
     const size = sizeParameter(request)
-    exec?.resize(size)
+    const rejection = await this.#rejectUnlessRunning(session)
+    if (rejection !== undefined) return rejection
+    session.size = size
+    session.exec?.resize(size)
     return empty()
   }
 
   inspect(request: ApiRequest): object {
     const session = this.#find(request)
-    const { id, container, config, exitCode, exec } = session
-    const [entrypoint = '', ...args] = config.Cmd ?? []
+    const { id, container, config, isStarted, exitCode, exec } = session
+    const detachKeys = config.DetachKeys ? parseDetachKeys(config.DetachKeys) : []
     return {
       ID: id,
-      Running: exec !== undefined && exitCode === undefined,
+      Running: isStarted && exitCode === undefined,
       ExitCode: reportedExitCode(session),
-      ProcessConfig: {
-        tty: config.Tty ?? false,
-        entrypoint,
-        arguments: args,
-        privileged: config.Privileged ?? false,
-        ...(config.User && { user: config.User }),
-      },
+      ProcessConfig: processConfigJson(session),
       OpenStdin: config.AttachStdin ?? false,
       OpenStderr: config.AttachStderr ?? false,
       OpenStdout: config.AttachStdout ?? false,
       CanRemove: false,
       ContainerID: container.id,
-      DetachKeys: config.DetachKeys ?? '',
+      DetachKeys: Buffer.from(detachKeys).toString('base64'),
       Pid: exec?.pid() ?? 0,
     }
   }
 
   async #run(session: ExecSession, request: ExecProcessRequest): Promise<ExecProcess> {
     const exec = await this.#operations.run(session.container, request).catch((error: unknown) => {
-      session.exitCode = EXIT_CODE_NOT_RUNNABLE
+      session.exitCode = startFailureExitCode(errorText(error)) ?? EXIT_CODE_NOT_RUNNABLE
       throw error
     })
     session.exec = exec
+    // The client may have resized the terminal while the process was starting.
+    if (session.size !== undefined && session.size !== request.terminal) exec.resize(session.size)
     exec.exitCode.then(
       (code) => (session.exitCode = code),
       (error: unknown) => {
@@ -205,10 +194,18 @@ class ExecSessions {
     return exec
   }
 
+  #rejectUnlessRunning({ container }: ExecSession): Promise<Reply | undefined> {
+    const current = this.#components.containers.find(container.id)
+    return rejectUnlessRunning(this.#operations, current, 'exec')
+  }
+
   #find(request: ApiRequest): ExecSession {
     const id = parameter(request, 'id')
     const session = this.#sessions.get(id)
-    if (session !== undefined) return session
+    // An exec session is removed together with its container.
+    const containers = this.#components.containers.list()
+    if (session !== undefined && containers.some((other) => other.id === session.container.id))
+      return session
     throw new SwarmError('NOT_FOUND', `No such exec instance: ${id}`)
   }
 
@@ -223,12 +220,79 @@ class ExecSessions {
   }
 }
 
+/** The client that starts an exec session. */
+interface ExecClient {
+  readonly request: ApiRequest
+  /** Whether it expects the output without frames. */
+  readonly isRaw: boolean
+  readonly isDetached: boolean
+}
+
+function sessionReply(
+  { request, isRaw }: ExecClient,
+  proxy: (connection: Duplex) => Promise<void>,
+): Reply {
+  return { type: 'session', contentType: streamType(request, isRaw), proxy }
+}
+
+/** Compose starts an exec again after attaching to it, and treats an error status as a failure. */
+function alreadyStartedReply({ id, exitCode }: ExecSession, client: ExecClient): Reply {
+  const state = exitCode === undefined ? 'is already running' : 'has already run'
+  const message = `exec command ${id} ${state}`
+  return client.isDetached ? errorJson(409, message) : messageReply(client, 'stdout', message)
+}
+
+/** @throws `error` if its code determines the response */
+function startFailureReply({ config }: ExecSession, client: ExecClient, error: unknown): Reply {
+  if (!isSwarmError(error)) throw error
+  const message = errorText(error)
+  if (!client.isDetached) {
+    return messageReply(client, config.AttachStderr === true ? 'stderr' : 'stdout', message)
+  }
+  if (startFailureExitCode(message) === undefined) throw error
+  return errorJson(400, message)
+}
+
+/** Reports a problem as output, because clients do not show the body of a failed upgrade. */
+function messageReply(client: ExecClient, stream: 'stdout' | 'stderr', message: string): Reply {
+  const line = Buffer.from(`${message}\r\n`)
+  return sessionReply(client, (connection) => {
+    // Unread input would keep the connection from closing.
+    connection.resume().write(client.isRaw ? line : frame(FRAME_STREAMS[stream], line))
+    return Promise.resolve()
+  })
+}
+
+async function proxyExec(
+  { session, exec }: { readonly session: ExecSession; readonly exec: ExecProcess },
+  { request, isRaw }: ExecClient,
+  connection: Duplex,
+): Promise<void> {
+  const { config } = session
+  const proxied = proxySession(connection, exec, {
+    hasInput: config.AttachStdin ?? false,
+    hasOutput: config.AttachStdout ?? false,
+    hasErrors: config.AttachStderr ?? false,
+    isFramed: !isRaw,
+    detachKeys: config.Tty === true ? parseDetachKeys(config.DetachKeys ?? '') : undefined,
+    signal: request.signal,
+  })
+  await proxied.catch((error: unknown) => {
+    session.isInterrupted = true
+    throw error
+  })
+  // If the client received no error frame, only the exit code can report the failure. That happens
+  // with a stream that has no frames, and when the relaying manager was killed before it could send
+  // the frame.
+  const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
+  if (request.signal.aborted && (isRaw || isRelayLost)) session.isInterrupted = true
+  // Clients query the exit code as soon as the connection closes.
+  if (exec.output.readableEnded) await exec.exitCode
+}
+
 function buildExecRequest(
-  config: ExecConfig,
-  {
-    size,
-    isDetached,
-  }: { readonly size: readonly number[] | undefined; readonly isDetached: boolean },
+  { config, container, size }: ExecSession,
+  isDetached: boolean,
 ): ExecProcessRequest {
   const { Cmd: argv = [], Env: env = [], WorkingDir: cwd = '', User: user = '' } = config
   const streams = config.AttachStdin === true ? 'all' : 'output'
@@ -237,8 +301,9 @@ function buildExecRequest(
     env,
     cwd: cwd === '' ? undefined : cwd,
     user: user === '' ? undefined : user,
+    groups: container.task.spec.ContainerSpec.Groups,
     isPrivileged: config.Privileged ?? false,
-    terminal: config.Tty === true ? toTerminalSize(size) : undefined,
+    terminal: config.Tty === true ? (size ?? DEFAULT_TERMINAL_SIZE) : undefined,
     streams: isDetached ? 'none' : streams,
   }
 }
@@ -251,12 +316,24 @@ function reportedExitCode({ exitCode, isInterrupted = false }: ExecSession): num
   return isInterrupted ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
 }
 
+function processConfigJson({ config, container }: ExecSession): object {
+  const [entrypoint = '', ...args] = config.Cmd ?? []
+  const user = config.User || container.task.spec.ContainerSpec.User || container.local?.image.user
+  return {
+    tty: config.Tty ?? false,
+    entrypoint,
+    arguments: args,
+    privileged: config.Privileged ?? false,
+    ...(user && { user }),
+  }
+}
+
 function isEvictable({ isStarted, exitCode }: ExecSession): boolean {
   return !isStarted || exitCode !== undefined
 }
 
-function toTerminalSize([rows = 0, columns = 0]: readonly number[] = []): TerminalSize {
-  return rows > 0 && columns > 0 ? { rows, columns } : DEFAULT_TERMINAL_SIZE
+function toTerminalSize([rows = 0, columns = 0]: readonly number[] = []): TerminalSize | undefined {
+  return rows > 0 && columns > 0 ? { rows, columns } : undefined
 }
 
 /** Parses the `h` and `w` query parameters. @throws INVALID_ARGUMENT */

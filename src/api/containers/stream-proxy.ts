@@ -13,6 +13,8 @@ interface ProxyOptions {
   readonly hasInput: boolean
   readonly hasOutput: boolean
   readonly hasErrors: boolean
+  /** Whether the output is sent in frames, which let the client tell the streams apart. */
+  readonly isFramed: boolean
   /** If undefined, the client cannot detach with keys. */
   readonly detachKeys?: Uint8Array | undefined
   /** Aborts when the client disconnects or the server closes. */
@@ -44,9 +46,8 @@ export async function proxySession(
   } else connection.resume()
   const target = { connection, stopSignal: AbortSignal.any([signal, detached.signal]) }
   const { output, errors } = session
-  // A terminal has only one output stream, so it needs no framing.
   const createEncoder = (stream: number) => (chunk: Uint8Array) =>
-    errors === undefined ? chunk : frame(stream, chunk)
+    options.isFramed ? frame(stream, chunk) : chunk
   try {
     await Promise.all([
       options.hasOutput

@@ -5,14 +5,15 @@
 import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { EXIT_CODE_NOT_RUNNABLE } from '../operations/process-session.ts'
+import { toDockerWording } from '../../formats/start-failure.ts'
 import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
-import { hasErrno, readJsonFile } from '../../base/json-file.ts'
+import { hasErrno, readJsonFile, readTextFile } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { startExecProcess } from '../operations/exec-process.ts'
 import { containerCapabilities } from './security/capabilities.ts'
@@ -22,6 +23,9 @@ import { runtimeCommand } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
 import { resolveUser } from '../shared/user.ts'
+
+/** How often to look for the PID file of a process that is starting. */
+const START_POLL_MS = 5
 
 /** Dependencies for starting an exec process. */
 export interface ExecComponents {
@@ -37,8 +41,8 @@ interface RunningContainer {
 }
 
 /**
- * Starts an exec process.
- * @throws INVALID_ARGUMENT if the user is unknown, UNAVAILABLE
+ * Starts an exec process, and resolves once it is running.
+ * @throws INVALID_ARGUMENT if the user is unknown, RUNTIME_FAILED, UNAVAILABLE
  */
 export async function runInContainer(
   { clock, runtime, host }: ExecComponents,
@@ -56,30 +60,53 @@ export async function runInContainer(
   const processFile = join(stateDirectory, 'process.json')
   await writeFile(processFile, runtimeJson({ ...section, capabilities }), { mode: 0o600 })
   const cleanUp = (): Promise<void> => rm(stateDirectory, { recursive: true, force: true })
+  const logFile = join(stateDirectory, 'log.json')
+  const logOptions = [`--log=${logFile}`, '--log-format=json']
   const args = ['--process', processFile, '--pid-file', pidFile, container.files.id]
   try {
     const execProcess = await startExecProcess(clock, {
-      argv: runtimeCommand(runtime, 'exec', ...args),
+      argv: runtimeCommand(runtime, ...logOptions, 'exec', ...args),
       env: toolEnvironment(),
       streams: request.streams,
       terminal: request.terminal,
       pid: pidReader(pidFile),
     })
-    const exitCode = execProcess.exitCode.then(async (code) => {
-      // Each runtime has its own exit codes for a command that it could not run, so normalise them.
-      const hasRun = execProcess.pid() !== undefined
-      await cleanUp()
-      return hasRun || code === NOT_FOUND ? code : EXIT_CODE_NOT_RUNNABLE
-    })
-    return { ...execProcess, exitCode }
+    if (await hasStarted(clock, execProcess)) {
+      const exitCode = execProcess.exitCode.then(async (code) => {
+ await cleanUp()
+ return code
+ })
+      return { ...execProcess, exitCode }
+    }
+    execProcess.hangUp()
+    const reason = (await readLastError(logFile)) ?? `${runtime.name} gave no reason`
+    throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${toDockerWording(reason)}`)
   } catch (error) {
     await cleanUp()
     throw error
   }
 }
 
-/** The exit code that shells use for "command not found". */
-const NOT_FOUND = 127
+/** Waits until the runtime has started the command, or has exited without starting it. */
+async function hasStarted(clock: Clock, exec: ExecProcess): Promise<boolean> {
+  const exited = exec.exitCode.then(() => true)
+  for (let hasExited = false; !hasExited && exec.pid() === undefined;) {
+    hasExited = await Promise.race([exited, delay(clock, START_POLL_MS).then(() => false)])
+  }
+  return exec.pid() !== undefined
+}
+
+/** Returns the message of the last entry in a runtime's log, which has one JSON object per line. */
+async function readLastError(logFile: string): Promise<string | undefined> {
+  const line = (await readTextFile(logFile))?.trim().split('\n').at(-1)
+  if (!line) return undefined
+  try {
+    return (JSON.parse(line) as { readonly msg?: string }).msg
+  } catch {
+    // Old versions of crun do not escape every character of the message.
+    return line
+  }
+}
 
 /**
  * Returns a function that reads the PID from `file`. It caches the PID, because the file is deleted
@@ -112,7 +139,7 @@ export async function readProcessSection(files: TaskFiles): Promise<OciSpec['pro
 async function buildExecSection(
   initSection: OciSpec['process'],
   pid: number,
-  { argv, env, cwd, user: name, terminal }: ExecProcessRequest,
+  { argv, env, cwd, user: name, groups = [], terminal }: ExecProcessRequest,
 ): Promise<OciSpec['process']> {
   const hasTerminal = terminal !== undefined
   const base = mergeEnvironment(hasTerminal ? ['TERM=xterm'] : [], initSection.env)
@@ -133,9 +160,12 @@ async function buildExecSection(
     readTextInRoot(root, '/etc/passwd'),
     readTextInRoot(root, '/etc/group'),
   ])
-  const { uid, gid, additionalGids, home } = resolveUser({ user: name, groups: [], passwd, group })
-  const user = { uid, gid, additionalGids }
-  return { ...common, user, env: mergeEnvironment(base, [`HOME=${home}`], env) }
+  const { home, ...user } = resolveUser({ user: name, groups, passwd, group })
+  // HOME follows the user, unless the container or its image sets another directory.
+  const initUid = String((initSection['user'] as { readonly uid: number }).uid)
+  const initHome = resolveUser({ user: initUid, groups: [], passwd, group }).home
+  const homeEntry = base.includes(`HOME=${initHome}`) ? [`HOME=${home}`] : []
+  return { ...common, user, env: mergeEnvironment(base, homeEntry, env) }
 }
 
 function allCapabilities({ capabilities: available }: HostLimits): object {

@@ -52,7 +52,7 @@ export async function openAttachSocket(
       setPaused: (isPaused) => sockets.setPaused(socket, isPaused),
       close: () => sockets.close(socket),
     })
-    return createSession(sockets, socket, streams)
+    return { ...createSession(sockets, socket, streams), attachedAtMs: clock.wallMs() }
   } catch (cause) {
     const [reason] = errorText(cause).split('\n')
     throw new SwarmError('UNAVAILABLE', `cannot attach to the container: ${reason}`)

@@ -6,7 +6,6 @@ import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { Readable, Writable } from 'node:stream'
 import { finished } from 'node:stream/promises'
-import { delay } from '../../base/clock.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest, TerminalSize } from './process-session.ts'
@@ -22,10 +21,6 @@ import { Terminal, resizeProcessTerminal } from './terminal.ts'
 const SIGNAL_EXIT_BASE = 128
 /** Signal numbers by name. Node reports only the name. */
 const { signals } = process.getBuiltinModule('node:os').constants
-
-/** How long a terminal resize waits for the exec process to appear. */
-const START_WAIT_MS = 5_000
-const POLL_MS = 25
 
 /** How long the output stays open after the process has exited, the same as in Docker. */
 const LINGER_MS = 2_000
@@ -150,22 +145,15 @@ async function startWithTerminal(
   } finally {
     terminal.closeChildSide()
   }
-  let desiredSize = size
-  const resizeInnerTerminal = async (): Promise<void> => {
-    const deadline = clock.monotonicMs() + START_WAIT_MS
-    while (pid() === undefined && clock.monotonicMs() < deadline) await delay(clock, POLL_MS)
-    const execPid = pid()
-    if (execPid !== undefined) resizeProcessTerminal(execPid, desiredSize)
-  }
   const streams = terminalOutput(clock, terminal, pid)
   return {
     input,
     output: streams.output,
     errors: undefined,
     resize: (next) => {
-      desiredSize = next
       terminal.resize(next)
-      void resizeInnerTerminal()
+      const execPid = pid()
+      if (execPid !== undefined && child.exitCode === null) resizeProcessTerminal(execPid, next)
     },
     hangUp: () => streams.end(),
     pid,

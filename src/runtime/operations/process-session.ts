@@ -15,6 +15,8 @@ export interface ProcessSession {
   readonly output: Readable
   /** The process's stderr. Undefined if it has a terminal. */
   readonly errors: Readable | undefined
+  /** The wall time from which the output is delivered, if the log has exact times to compare. */
+  readonly attachedAtMs?: number
   /**
    * Disconnects the client. A process with its own terminal receives SIGHUP. Other processes keep
    * running, and their output is discarded.
@@ -26,7 +28,7 @@ export interface ProcessSession {
 export interface ExecProcess extends ProcessSession {
   /** Resizes the process's terminal. Does nothing if it has none. */
   resize(size: TerminalSize): void
-  /** The host PID, or undefined if it is not known or the process never ran. */
+  /** The host PID, or undefined if it is not known. */
   pid(): number | undefined
   /** As in shells, 126 and 127 mean that the command could not be run. */
   readonly exitCode: Promise<number>
@@ -41,6 +43,8 @@ export interface ExecProcessRequest {
   readonly cwd?: string | undefined
   /** `USER:GROUP`. Defaults to the container's user. */
   readonly user?: string | undefined
+  /** The container's additional groups, which also apply to `user`. */
+  readonly groups?: readonly string[] | undefined
   /** Run with all the capabilities that the daemon can grant. */
   readonly isPrivileged: boolean
   /** The size of the terminal to allocate. If undefined, the process gets pipes instead. */
@@ -79,6 +83,3 @@ export interface TrafficCount {
   readonly errors: number
   readonly dropped: number
 }
-
-/** The exit code that shells use for a command that cannot be executed. */
-export const EXIT_CODE_NOT_RUNNABLE = 126

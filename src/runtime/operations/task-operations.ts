@@ -17,7 +17,7 @@ export interface TaskOperations {
   readonly logReaders: OpenReaders
   /**
    * Starts an exec process in the task's namespaces.
-   * @throws INVALID_ARGUMENT
+   * @throws INVALID_ARGUMENT, or RUNTIME_FAILED with a message from `start-failure.ts`
    */
   exec(directory: string, request: ExecProcessRequest): Promise<ExecProcess>
   /** Attaches to the main process. Earlier output is not replayed. */

@@ -1,6 +1,7 @@
 /** Conformance tests for the operations that every executor must support on a running task. */
 import { text } from 'node:stream/consumers'
 import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
+import { startFailureExitCode } from '../../formats/start-failure.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type { DeclareTest } from '../../base/testing/needs.ts'
 import { startTask, untilOutput } from './executor-conformance.ts'
@@ -50,11 +51,12 @@ export function operationsConformance(
     t.deepEqual(printed, ['typed spec more /tmp here\n', 'bad\n'])
     t.is(await exec.exitCode, 7)
 
-    const missing = await operations.exec(directory, {
-      ...DEFAULT_REQUEST,
-      argv: ['no-such-program'],
-    })
-    t.true([126, 127].includes(await missing.exitCode))
+    const missing = operations.exec(directory, { ...DEFAULT_REQUEST, argv: ['no-such-program'] })
+    const missingCode = missing.then(
+      ({ exitCode }) => exitCode,
+      (error: Error) => startFailureExitCode(error.message),
+    )
+    t.is(await missingCode, 127)
     t.is(
       (
         await readTextInRoot(await operations.root(directory, { withMounts: true }), '/tmp/note')

@@ -2,6 +2,7 @@
 import { open, rm } from 'node:fs/promises'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
 import { hasErrno } from '../../../base/json-file.ts'
+import { startFailureExitCode } from '../../../formats/start-failure.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { ContainerApi } from '../../client/container-api.ts'
 import { buildRunBody } from '../../flags/run-body.ts'
@@ -12,10 +13,8 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import { createContainer } from './create.ts'
 import { checkForeground, runInForeground } from './foreground.ts'
 
-/** Docker's exit codes for failures that are not the container's own. */
+/** Docker's exit code for a failure that has nothing to do with the command. */
 const EXIT_NOT_RUN = 125
-const EXIT_NOT_EXECUTABLE = 126
-const EXIT_NOT_FOUND = 127
 
 export const run: Command = {
   usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
@@ -48,7 +47,8 @@ async function runContainer(context: CommandContext, args: Arguments): Promise<n
   const container = new ContainerApi(context.client, id)
   const start = async (): Promise<void> => {
     await container.start().catch((error: unknown) => {
-      throw error instanceof ApiError ? daemonError(error, startExitCode(error.message)) : error
+      if (!(error instanceof ApiError)) throw error
+      throw daemonError(error, startFailureExitCode(error.message) ?? EXIT_NOT_RUN)
     })
     if (!options.hasOutput && !options.hasErrors) context.console.write(`${id}\n`)
   }
@@ -77,12 +77,6 @@ async function withIdFile(
     await rm(path, { force: true })
     throw error
   }
-}
-
-/** The API has no error codes for these failures, so Docker's clients also match the message. */
-function startExitCode(message: string): number {
-  if (/executable file not found|no such file or directory/.test(message)) return EXIT_NOT_FOUND
-  return /permission denied|is a directory/.test(message) ? EXIT_NOT_EXECUTABLE : EXIT_NOT_RUN
 }
 
 function daemonError({ message }: ApiError, exitCode: number): CommandError {

@@ -1,0 +1,36 @@
+/**
+ * Explains why a runtime could not start a command. The API has no error codes for these failures,
+ * so Docker's clients derive their exit code from phrases in the message, which come from runc.
+ * Source: docker CLI `cli/command/container/run.go`, `toStatusError`.
+ */
+
+/** The exit code that shells use for a command that cannot be executed. */
+export const EXIT_CODE_NOT_RUNNABLE = 126
+/** The exit code that shells use for a command that does not exist. */
+export const EXIT_CODE_NOT_FOUND = 127
+
+/** Rewrites crun's messages so that they contain the phrases that clients look for. */
+export function toDockerWording(reason: string): string {
+  const program = /^executable file `(.*)` not found/.exec(reason)?.[1]
+  if (program !== undefined) {
+    const problem = program.includes('/')
+      ? `stat ${program}: no such file or directory`
+      : 'executable file not found in $PATH'
+    return `exec: "${program}": ${problem}`
+  }
+  // This is how crun reports a command that is a directory or another non-regular file.
+  if (/open executable: operation not permitted/i.test(reason)) {
+    return 'permission denied: the command is not a regular file'
+  }
+  return reason.replaceAll(
+    /No such file or directory|Permission denied|Is a directory|Not a directory/g,
+    (phrase) => phrase.toLowerCase(),
+  )
+}
+
+/** Returns the exit code for a message in Docker's wording, if it has a specific one. */
+export function startFailureExitCode(message: string): number | undefined {
+  if (/executable file not found|no such file or directory/.test(message))
+    return EXIT_CODE_NOT_FOUND
+  return /permission denied|is a directory/.test(message) ? EXIT_CODE_NOT_RUNNABLE : undefined
+}
