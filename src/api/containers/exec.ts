@@ -10,10 +10,7 @@ import type {
   ExecProcessRequest,
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
-import {
-  EXIT_CODE_NOT_RUNNABLE,
-  startFailureExitCode,
-} from '../../formats/start-failure.ts'
+import { EXIT_CODE_NOT_RUNNABLE, startFailureExitCode } from '../../formats/start-failure.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { proxySession } from './stream-proxy.ts'
 import { parseDetachKeys } from './detach-keys.ts'

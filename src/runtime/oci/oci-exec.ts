@@ -73,9 +73,9 @@ export async function runInContainer(
     })
     if (await hasStarted(clock, execProcess)) {
       const exitCode = execProcess.exitCode.then(async (code) => {
- await cleanUp()
- return code
- })
+        await cleanUp()
+        return code
+      })
       return { ...execProcess, exitCode }
     }
     execProcess.hangUp()

@@ -269,7 +269,9 @@ export class OciExecutor implements Executor {
 
   #monitorOptions(plan: TaskPlan): MonitorOptions {
     const { ContainerSpec: container, LogDriver: driver } = plan.task.spec
-    const closeStdinWhen = plan.local?.endsInput === true ? 'first client' : 'never'
+    // A terminal stays open after a client has detached, so that the next one can type.
+    const endsInput = plan.local?.endsInput === true && container.TTY !== true
+    const closeStdinWhen = endsInput ? 'first client' : 'never'
     return {
       hasTerminal: container.TTY === true && this.#components.monitor.name === 'conmon',
       keepsLog: driver?.Name !== 'none',
