@@ -99,7 +99,8 @@ async function waitForExitOrAbort(
   if (signal.aborted) cancel()
   signal.addEventListener('abort', cancel, { once: true })
   const timer = clock.after(timeoutMs, () => {
-    interrupted.resolve(`health check exceeded timeout (${timeoutMs} ms)`)
+    const limit = timeoutMs < 1000 ? `${timeoutMs}ms` : `${timeoutMs / 1000}s`
+    interrupted.resolve(`Health check exceeded timeout (${limit})`)
   })
   try {
     return await Promise.race([exited.then(() => undefined), interrupted.promise])
@@ -131,6 +132,7 @@ class Output {
   /** Resolves when no process can write any more output. */
   readonly closed: Promise<unknown>
   #size = 0
+  #isTruncated = false
 
   constructor({ stdout, stderr }: PipedProcess) {
     this.#streams = [stdout, stderr]
@@ -142,15 +144,16 @@ class Output {
     for (const stream of this.#streams) stream.destroy()
   }
 
-  /** Returns the output, preceded by `reason` if there is one. */
+  /** Returns the output, preceded by `reason`. As in Docker, `...` marks truncated output. */
   text(reason = ''): string {
-    const printed = Buffer.concat(this.#chunks).toString('utf8').trim()
+    const printed = Buffer.concat(this.#chunks).toString('utf8') + (this.#isTruncated ? '...' : '')
     if (reason === '') return printed
     return printed === '' ? reason : `${reason}: ${printed}`
   }
 
   #add(chunk: Buffer): void {
     const remaining = CHECK_OUTPUT_BYTES_MAX - this.#size
+    this.#isTruncated ||= chunk.length > remaining
     if (remaining <= 0) return
     this.#chunks.push(chunk.subarray(0, remaining))
     this.#size += Math.min(remaining, chunk.length)

@@ -159,7 +159,7 @@ for (const [mode, prerequisite] of missingByMode) {
       await writeFile(join(dataDirectory, 'secret'), 'host')
       const signal = timeoutSignal()
       const { output } = await fixture.executor.check(plan.directory, { timeoutMs: 10_000, signal })
-      t.is(output, '/etc/made')
+      t.is(output, '/etc/made\n')
       t.false(existsSync('/etc/made'))
     },
   )

@@ -235,7 +235,8 @@ function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixt
     const { plan, result } = await checkOnce(t, fixture(), options)
     t.is(result.exitCode, 7)
     const [taskLine = ''] = await readOutput(plan.directory)
-    t.deepEqual(result.output.split('\n').toSorted(), [taskLine.replace('stdout:', ''), 'yes'])
+    const lines = result.output.trim().split('\n')
+    t.deepEqual(lines.toSorted(), [taskLine.replace('stdout:', ''), 'yes'])
     t.true(result.hasExited())
   })
 
@@ -244,13 +245,13 @@ function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixt
     const check = `echo begun; sleep ${seconds} & sleep ${seconds}`
     let [timeoutMs, last] = [1_500, await checkOnce(t, fixture(), { check, timeoutMs: 1_500 })]
     // A busy machine may need longer to start the check.
-    while (!last.result.output.endsWith('begun') && timeoutMs < WAIT_TIMEOUT_MS) {
+    while (!last.result.output.endsWith('begun\n') && timeoutMs < WAIT_TIMEOUT_MS) {
       timeoutMs *= 4
       last = await checkOnce(t, fixture(), { check, timeoutMs })
     }
     const { plan, result } = last
     t.is(result.exitCode, undefined)
-    t.true(result.output.endsWith(`exceeded timeout (${timeoutMs} ms): begun`), result.output)
+    t.is(result.output, `Health check exceeded timeout (${timeoutMs / 1000}s): begun\n`)
     t.true(result.hasExited())
     await untilProcessesExit(seconds)
     t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
@@ -263,14 +264,14 @@ function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixt
     const check = `sleep ${seconds} ${redirection} & echo well`
     const { result } = await checkOnce(t, fixture(), { check })
     t.is(result.exitCode, 0)
-    t.is(result.output, 'well')
+    t.is(result.output, 'well\n')
     await untilProcessesExit(seconds)
   })
 
   test(`${name}: a check’s output is read to the end but truncated to the limit`, async (t) => {
     const { result } = await checkOnce(t, fixture(), { check: 'yes | head -n 500000; exit 3' })
     t.is(result.exitCode, 3)
-    t.is(result.output.length, 4095, '4096 bytes without the last newline')
+    t.is(result.output, `${'y\n'.repeat(2048)}...`)
   })
 
   test(`${name}: a cancelled check ends promptly, and checking an exited task fails`, async (t) => {
