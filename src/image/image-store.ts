@@ -193,7 +193,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const parts: ImageStorage = {
       content: await ContentStore.open({ ...components, layers }, { directory }),
       layers,
-      tags: await TagTable.open(directory),
+      tags: await TagTable.open(components.clock, directory),
       host: options.platform ?? hostPlatform(),
     }
     const opened = {

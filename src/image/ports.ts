@@ -156,6 +156,10 @@ export type ImageSettings = NonNullable<ConfigDocument['config']>
 export interface ImageDetails extends ImageSummary {
   readonly author: string
   readonly comment: string
+  /** The version of Docker that built the image, if it recorded one. */
+  readonly dockerVersion?: string | undefined
+  /** When the image last got one of its names on this node, if that is known. */
+  readonly taggedAt?: string | undefined
   readonly config: ImageSettings
   /** The image's layers, lowest first. */
   readonly layers: readonly ImageLayer[]

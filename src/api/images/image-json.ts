@@ -56,14 +56,14 @@ export function imageInspectJson(
   apiVersion: string,
   locations?: readonly ImageLocation[],
 ): object {
-  const manifests = [image, ...(image.aliases ?? [])]
   return {
     Id: image.id,
-    RepoTags: manifests.flatMap(({ tags }) => tags),
-    RepoDigests: manifests.flatMap(repositoryDigests),
+    ...namesJson(image),
     Parent: '',
     Comment: image.comment,
     Created: image.createdAt,
+    ...fieldsUntil('1.45', apiVersion, { Container: '', ContainerConfig: EMPTY_CONFIG }),
+    DockerVersion: image.dockerVersion ?? '',
     Author: image.author,
     Architecture: goArchitecture(image.platform.architecture),
     Variant: image.platform.variant,
@@ -73,8 +73,17 @@ export function imageInspectJson(
     Config: configJson(image.config),
     GraphDriver: graphDriverJson(image),
     RootFS: { Type: 'layers', Layers: image.layers.map(({ diffId }) => diffId) },
-    Metadata: { LastTagTime: '0001-01-01T00:00:00Z' },
+    Metadata: { LastTagTime: image.taggedAt ?? '0001-01-01T00:00:00Z' },
     ...(locations && { Copies: locations.map(locationJson) }),
+  }
+}
+
+/** Returns the names of all of an image's manifests. */
+export function namesJson(image: ImageDetails): object {
+  const manifests = [image, ...(image.aliases ?? [])]
+  return {
+    RepoTags: manifests.flatMap(({ tags }) => tags),
+    RepoDigests: manifests.flatMap(repositoryDigests),
   }
 }
 

@@ -5,6 +5,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { unfinishedUpdates } from '../../control/orchestrator/unfinished-updates.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
+import { measureImages } from './image-usage.ts'
 import { Filters } from '../http/filters.ts'
 import { lookupForNewImage } from '../services/image-lookup.ts'
 import { resolveReference, isUnresolvedError } from '../services/image-pin.ts'
@@ -60,15 +61,41 @@ export function imageRoutes(components: ApiComponents): readonly Route[] {
 
 async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const filters = Filters.parse(request.query, IMAGE_FILTERS)
-  for (const key of ['before', 'since', 'until']) {
-    if (filters.has(key))
-      throw new SwarmError('UNIMPLEMENTED', `images: filter "${key}" is not supported`)
-  }
+  filters.requireOneOf('dangling', ['true', '1', 'false', '0'])
+  const isInPeriod = await periodPredicate(components, filters)
   const images = await components.images.list()
   const newestFirst = images.toSorted((a, b) => b.createdAt.localeCompare(a.createdAt))
   const locate = localImageLocator(components)
-  const selected = newestFirst.filter((image) => matches(image, filters))
-  return json(selected.map((image) => imageJson(image, request.apiVersion, locate?.(image))))
+  const selected = newestFirst.filter((image) => matches(image, filters) && isInPeriod(image))
+  const usage = flag(request, 'shared-size') ? await measureImages(components) : undefined
+  return json(
+    selected.map((image) => ({
+      ...imageJson(image, request.apiVersion, locate?.(image)),
+      SharedSize: usage?.images.find(({ id }) => id === image.id)?.sharedBytes ?? -1,
+    })),
+  )
+}
+
+/** Builds the predicate for `before`, `since` and `until`. @throws NOT_FOUND, INVALID_ARGUMENT */
+async function periodPredicate(
+  { images, clock }: ApiComponents,
+  filters: Filters,
+): Promise<(image: ImageSummary) => boolean> {
+  const createdMs = async (name: string): Promise<number> => {
+    const image = await images.find(name)
+    if (image === undefined) throw new SwarmError('NOT_FOUND', `No such image: ${name}`)
+    return Date.parse(image.createdAt)
+  }
+  const before = await Promise.all(filters.values('before').map(createdMs))
+  const since = await Promise.all(filters.values('since').map(createdMs))
+  const isOld = prunePredicate(
+    new Filters(new Map([['until', filters.values('until')]])),
+    clock.wallMs(),
+  )
+  return (image) =>
+    isOld(image) &&
+    before.every((timeMs) => Date.parse(image.createdAt) < timeMs) &&
+    since.every((timeMs) => Date.parse(image.createdAt) > timeMs)
 }
 
 function matches(image: ImageSummary, filters: Filters): boolean {

@@ -271,7 +271,7 @@ test.serial('a node with 10,000 images rejects further pushes', async (t) => {
   await using registry = await TestRegistry.create()
   await registry.stop()
   const addImages = Array.from({ length: 10_000 }, (_, index) => sha256(json(index)))
-  const table = await TagTable.open(`${registry.path}/images`)
+  const table = await TagTable.open(new ManualClock(), `${registry.path}/images`)
   await table.write(() => ({ addImages, addNameless: addImages }))
   await registry.start()
   const { layout, manifest } = image('amd64')

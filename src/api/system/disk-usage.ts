@@ -1,8 +1,8 @@
 /** `GET /system/df`: the disk usage of this node's images, containers, volumes and build cache. */
 import { SwarmError } from '../../base/errors.ts'
-import type { ImageDetails } from '../../image/ports.ts'
 import { buildCacheUsage } from '../build/build-cache.ts'
-import { imageJson } from '../images/image-json.ts'
+import { imageJson, namesJson } from '../images/image-json.ts'
+import { measureImages } from '../images/image-usage.ts'
 import { volumesUsage } from '../volumes/volume-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
@@ -43,51 +43,19 @@ async function diskUsage(
   })
 }
 
-/**
- * Reports the disk usage of images. Each layer is stored and counted once, however many images
- * share it.
- */
 async function imagesUsage(
   components: ApiComponents,
   containers: readonly ListedContainer[],
   apiVersion: string,
 ): Promise<object> {
-  const images = await inspectAllImages(components)
-  const sizes = new Map<string, number>()
-  const imageCounts = new Map<string, number>()
-  for (const { layers } of images) {
-    for (const { diffId, sizeBytes } of layers) {
-      sizes.set(diffId, sizeBytes)
-      imageCounts.set(diffId, (imageCounts.get(diffId) ?? 0) + 1)
-    }
-  }
+  const { totalBytes, images } = await measureImages(components)
   return {
-    LayersSize: sum([...sizes.values()]),
-    Images: images.map((image) => {
-      const sizeBytes = sum(image.layers.map(sizeOf))
-      const shared = image.layers.filter(({ diffId }) => (imageCounts.get(diffId) ?? 0) > 1)
-      return {
-        ...imageJson({ ...image, sizeBytes }, apiVersion),
-        SharedSize: sum(shared.map(sizeOf)),
-        Containers: containers.filter((container) => container.image?.id === image.id).length,
-      }
-    }),
+    LayersSize: totalBytes,
+    Images: images.map((image) => ({
+      ...imageJson(image, apiVersion),
+      ...namesJson(image),
+      SharedSize: image.sharedBytes,
+      Containers: containers.filter((container) => container.image?.id === image.id).length,
+    })),
   }
-}
-
-async function inspectAllImages({ images, imageCommands }: ApiComponents): Promise<ImageDetails[]> {
-  const details: ImageDetails[] = []
-  for (const { id } of await images.list()) {
-    const found = await imageCommands?.inspect(id)
-    if (found !== undefined) details.push(found)
-  }
-  return details
-}
-
-function sizeOf({ sizeBytes }: { readonly sizeBytes: number }): number {
-  return sizeBytes
-}
-
-function sum(sizes: readonly number[]): number {
-  return sizes.reduce((total, size) => total + size, 0)
 }

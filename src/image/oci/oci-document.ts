@@ -97,6 +97,7 @@ const config = z.object({
   created: z.string().nullish(),
   author: text.catch(undefined),
   comment: text.catch(undefined),
+  docker_version: text.catch(undefined),
   history: z.array(historyStep).nullish().catch(undefined),
   os: z.string(),
   architecture: z.string(),

@@ -127,12 +127,15 @@ export class LocalImages {
     const image = summary && this.primaryImage(await this.tree(digest))
     if (summary === undefined || image === undefined) return undefined
     const { author, comment, config, history, rootfs } = image.config
-    const { layers } = this.#storage
+    const { layers, tags } = this.#storage
+    const tagTimes = tags.namesOf(digest).flatMap((name) => tags.tags().get(name)?.taggedAt ?? [])
     const sizes = this.#layerSizes(image)
     return {
       ...summary,
       author: author ?? '',
       comment: comment || history?.at(-1)?.comment || '',
+      dockerVersion: image.config.docker_version ?? undefined,
+      taggedAt: tagTimes.toSorted().at(-1),
       config: config ?? {},
       layers: rootfs.diff_ids.map((diffId, index) => ({
         diffId,

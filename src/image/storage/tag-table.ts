@@ -21,6 +21,8 @@
  */
 import { readFile } from 'node:fs/promises'
 import { z } from 'zod'
+import { wallTimeText } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -37,6 +39,8 @@ export interface TagTarget {
 /** The entry for one name. */
 export interface Tag extends TagTarget {
   readonly isLearned: boolean
+  /** When the name was set, for display. The table fills it in; older releases did not. */
+  readonly taggedAt?: string | undefined
 }
 
 /** The changes applied by one write. */
@@ -69,12 +73,18 @@ const fileSchema = z.object({
   local: z.array(z.string()).optional(),
   tags: z.record(
     z.string(),
-    z.object({ digest: digestSchema, generation: z.int().nonnegative(), isLearned: z.boolean() }),
+    z.object({
+      digest: digestSchema,
+      generation: z.int().nonnegative(),
+      isLearned: z.boolean(),
+      taggedAt: z.string().optional(),
+    }),
   ),
 })
 
 /** The durable table. Reads are from memory; writes are serialised. */
 export class TagTable {
+  readonly #clock: Clock
   readonly #directory: string
   #images: ReadonlySet<Digest>
   #nameless: ReadonlySet<Digest>
@@ -84,7 +94,8 @@ export class TagTable {
   /** The previous write, which the next one waits for. */
   #lastWrite: Promise<void> = Promise.resolve()
 
-  private constructor(directory: string, file: z.infer<typeof fileSchema>) {
+  private constructor(clock: Clock, directory: string, file: z.infer<typeof fileSchema>) {
+    this.#clock = clock
     this.#directory = directory
     this.#images = new Set(file.images)
     this.#served = new Set(file.served)
@@ -96,16 +107,16 @@ export class TagTable {
   }
 
   /** @throws STORAGE_CORRUPT if the file is malformed */
-  static async open(directory: string): Promise<TagTable> {
+  static async open(clock: Clock, directory: string): Promise<TagTable> {
     let text: string
     try {
       text = await readFile(`${directory}/${FILE_NAME}`, 'utf8')
     } catch (error) {
       if (systemErrorCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
-      return new TagTable(directory, { version: VERSION, images: [], tags: {} })
+      return new TagTable(clock, directory, { version: VERSION, images: [], tags: {} })
     }
     try {
-      return new TagTable(directory, fileSchema.parse(JSON.parse(text)))
+      return new TagTable(clock, directory, fileSchema.parse(JSON.parse(text)))
     } catch (error) {
       throw new SwarmError('STORAGE_CORRUPT', `${FILE_NAME}: the file is damaged`, { cause: error })
     }
@@ -165,7 +176,8 @@ export class TagTable {
     const allLocal = new Set([...this.#local, ...hubRepositories(change.addLocal ?? [])])
     const local = [...allLocal].slice(0, LOCAL_MAX)
     const tags = new Map(this.#tags)
-    for (const [name, tag] of change.setTags ?? []) tags.set(name, tag)
+    const taggedAt = wallTimeText(this.#clock.wallMs())
+    for (const [name, tag] of change.setTags ?? []) tags.set(name, { taggedAt, ...tag })
     for (const name of change.removeTags ?? []) tags.delete(name)
     const file: z.infer<typeof fileSchema> = {
       version: VERSION,
