@@ -20,14 +20,19 @@ import {
   findSwarmNetwork,
   localCopyId,
 } from './unscoped-networks.ts'
-import { localNetworkJson, localNetworkRequest, membersJson } from './local-network-json.ts'
+import {
+  deriveEndpointId,
+  localNetworkJson,
+  localNetworkRequest,
+  membersJson,
+} from './local-network-json.ts'
 import { isCustom, networkList, swarmPredefinedNetworks } from './network-json.ts'
 import type { NetworkJson } from './network-json.ts'
 import { Filters } from '../http/filters.ts'
-import { taskName } from '../lookup.ts'
+import { taskEndpoints } from '../containers/network-settings-json.ts'
 import { requireWriter } from '../access/manager.ts'
 import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
-import type { ApiComponents, SwarmContext } from '../ports.ts'
+import type { ApiComponents } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, jsonBody, parameter } from '../http/request.ts'
@@ -63,6 +68,7 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
       return json({
         ...found,
         Containers: containersJson(components, found.Id),
+        Peers: store && found.Driver === 'overlay' ? peersJson(store, found.Id) : undefined,
         ...(verbose ? { Services: servicesJson(store, found.Id) } : {}),
       })
     }),
@@ -284,26 +290,31 @@ function findNetworkJson(
 /** This node's containers on the network, as Docker shows them. */
 function containersJson(components: ApiComponents, networkId: string): object {
   const local = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
-  const swarm = components.context()
-  return swarm === undefined ? local : { ...local, ...taskEndpointsJson(swarm, networkId) }
+  const tasks = components.containers.list().flatMap((container) => {
+    if (container.local !== undefined) return []
+    const endpoints = Object.values(taskEndpoints(components, container))
+    const endpoint = endpoints.find(({ NetworkID }) => NetworkID === networkId)
+    if (endpoint === undefined) return []
+    const { EndpointID, MacAddress, IPAddress: ipv4, GlobalIPv6Address: ipv6 } = endpoint
+    const addresses = {
+      IPv4Address: ipv4 && `${ipv4}/${endpoint.IPPrefixLen}`,
+      IPv6Address: ipv6 && `${ipv6}/${endpoint.GlobalIPv6PrefixLen}`,
+    }
+    return [[container.id, { Name: container.name, EndpointID, MacAddress, ...addresses }] as const]
+  })
+  return { ...local, ...Object.fromEntries(tasks) }
 }
 
-function taskEndpointsJson({ store, nodeId }: SwarmContext, networkId: string): object {
-  const running = store.find('tasks', 'nodeId', nodeId).filter(({ status, networks = [] }) => {
-    return (
-      status.state === 'running' &&
-      networks.some((attachment) => attachment.networkId === networkId)
-    )
-  })
-  const entries = running.map((task) => {
-    const local =
-      task.networks?.find((attachment) => attachment.networkId === networkId)?.address ??
-      task.address
-    const IPv4Address = local === undefined ? '' : `${local}/32`
-    const endpoint = { EndpointID: task.id, MacAddress: '', IPv4Address, IPv6Address: '' }
-    return [task.status.container?.id ?? '', { Name: taskName(task), ...endpoint }] as const
-  })
-  return Object.fromEntries(entries)
+/** Lists the nodes that have containers on a swarm network. Returns undefined if there are none. */
+function peersJson(store: StoreView, networkId: string): object[] | undefined {
+  const running = store.list('tasks').filter(({ status }) => status.state === 'running')
+  const members = [...running, ...store.list('attachments')].filter(({ networks = [] }) =>
+    networks.some((attachment) => attachment.networkId === networkId),
+  )
+  const peers = [...new Set(members.map(({ nodeId }) => nodeId))]
+    .flatMap((id) => store.get('nodes', id) ?? [])
+    .map(({ description, advertiseHost }) => ({ Name: description.hostname, IP: advertiseHost }))
+  return peers.length === 0 ? undefined : peers
 }
 
 /** Builds the `--verbose` section: the network's services with their addresses, ports and tasks. */
@@ -327,7 +338,7 @@ function servicesJson(store: StoreView, networkId: string): object {
       LocalLBIndex: 0,
       Tasks: running.map((task) => ({
         Name: `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`,
-        EndpointID: task.id,
+        EndpointID: deriveEndpointId(task.id, networkId),
         EndpointIP: task.address ?? '',
         Info: { 'Host IP': store.get('nodes', task.nodeId)?.advertiseHost ?? '' },
       })),
