@@ -3,6 +3,7 @@ import type { Readable } from 'node:stream'
 import type { ContainerSpec, Labels } from '../../store/specs/spec.ts'
 import { ConnectionError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
+import type { ContainerJson } from './swarm-api.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
 export interface BuildOptions {
@@ -36,14 +37,41 @@ export interface BuildMessage {
 /** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
 export interface DiskUsageJson {
   readonly LayersSize: number
-  readonly Images:
-    | readonly { readonly Size: number; readonly SharedSize: number; readonly Containers: number }[]
-    | null
-  readonly Containers: readonly { readonly State: string; readonly SizeRw?: number }[] | null
-  readonly Volumes:
-    | readonly { readonly UsageData?: { readonly Size: number; readonly RefCount: number } }[]
-    | null
-  readonly BuildCache: readonly { readonly Size: number; readonly InUse: boolean }[] | null
+  readonly Images: readonly ImageUsageJson[] | null
+  readonly Containers: readonly ContainerUsageJson[] | null
+  readonly Volumes: readonly VolumeUsageJson[] | null
+  readonly BuildCache: readonly CacheUsageJson[] | null
+}
+
+interface ImageUsageJson {
+  readonly Id: string
+  readonly RepoTags: readonly string[] | null
+  /** Unix time in seconds. */
+  readonly Created: number
+  readonly Size: number
+  readonly SharedSize: number
+  readonly Containers: number
+}
+
+interface ContainerUsageJson extends ContainerJson {
+  readonly Mounts: readonly { readonly Type: string }[]
+  readonly SizeRw?: number
+}
+
+interface VolumeUsageJson {
+  readonly Name: string
+  readonly UsageData?: { readonly Size: number; readonly RefCount: number }
+}
+
+interface CacheUsageJson {
+  readonly ID: string
+  readonly Type: string
+  readonly Size: number
+  readonly InUse: boolean
+  readonly Shared: boolean
+  readonly CreatedAt: string
+  readonly LastUsedAt: string
+  readonly UsageCount: number
 }
 
 interface PruneJson {

@@ -6,6 +6,7 @@ import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 import { FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
+import { printDetails } from './disk-usage-details.ts'
 
 const COLUMNS = [
   ['TYPE', 'Type'],
@@ -26,10 +27,19 @@ export const diskUsage: Command = {
   short: 'Show the disk usage of this node',
   minimum: 0,
   maximum: 0,
-  flags: [FORMAT_FLAG],
+  flags: [
+    FORMAT_FLAG,
+    {
+      name: 'verbose',
+      short: 'v',
+      kind: 'boolean',
+      help: 'Show the size of each image, container, volume and cache entry',
+    },
+  ],
   async run(context, args) {
-    const rows = usageRows(await new BuildApi(context.client).diskUsage())
-    await printRows(context, rows, { args, identifier: 'Type', columns: COLUMNS })
+    const usage = await new BuildApi(context.client).diskUsage()
+    if (args.flag('verbose')) await printDetails(context, args, usage)
+    else await printRows(context, usageRows(usage), { args, identifier: 'Type', columns: COLUMNS })
     return 0
   },
 }

@@ -1,6 +1,7 @@
 /** `skein inspect` finds objects of any type by name or ID. */
 import { ApiError } from '../../client/connection.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
+import { measureContainer } from '../container/sizes.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
@@ -30,13 +31,23 @@ export const inspect: Command = {
   minimum: 1,
   flags: [
     ...INSPECT_FLAGS,
+    {
+      name: 'size',
+      short: 's',
+      kind: 'boolean',
+      help: 'Include the size of a container’s files (SizeRw and SizeRootFs)',
+    },
     { name: 'type', kind: 'string', help: `Only look for objects of this type: ${TYPES_TEXT}` },
   ],
   run(context, args) {
     if (args.positionals.includes('')) throw new CommandError('the object name cannot be empty')
     const api = new SwarmApi(context.client)
     const type = args.text('type') ?? ''
-    const load = type === '' ? loadAny : LOADERS.get(type)
+    const loaders = new Map(LOADERS)
+    if (args.flag('size'))
+      loaders.set('container', (_, name) => measureContainer(context.client, name))
+    const load: Loader | undefined =
+      type === '' ? (_, name) => loadAny(api, name, loaders) : loaders.get(type)
     if (load === undefined) throw new CommandError(`unknown type "${type}": use ${TYPES_TEXT}`)
     return inspectAll(context, args, {
       load: (reference) => load(api, reference),
@@ -45,8 +56,8 @@ export const inspect: Command = {
   },
 }
 
-async function loadAny(api: SwarmApi, reference: string): Promise<object> {
-  for (const [type, load] of LOADERS) {
+async function loadAny(api: SwarmApi, reference: string, loaders: typeof LOADERS): Promise<object> {
+  for (const [type, load] of loaders) {
     try {
       return await load(api, reference)
     } catch (error) {
