@@ -30,6 +30,7 @@ interface InspectorComponents {
 export class NodeContainerInspector implements ContainerInspector {
   readonly #components: InspectorComponents
   readonly #dataDirectory: string
+  readonly #execSources: Parameters<ContainerInspector['addExecSource']>[0][] = []
 
   constructor(components: InspectorComponents, dataDirectory: string) {
     this.#components = components
@@ -61,8 +62,13 @@ export class NodeContainerInspector implements ContainerInspector {
         task,
         ...(local && { local: local.local }),
       }),
+      execIds: this.#execSources.flatMap((source) => source(container.id)),
       networkNamespace,
     }
+  }
+
+  addExecSource(source: (containerId: string) => readonly string[]): void {
+    this.#execSources.push(source)
   }
 
   mounts(container: NodeContainer): readonly MountSpec[] {

@@ -1,6 +1,7 @@
 /** Builds the response of `GET /containers/{id}/json` (`docker inspect`). */
 import type { ImageDetails } from '../../image/ports.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
+import { fieldsUntil } from '../http/version.ts'
 import { layerDirectories } from '../images/image-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { commandOf, configJson } from './config-json.ts'
@@ -23,6 +24,7 @@ interface InspectContext {
   readonly image: ImageDetails | undefined
   readonly details: ContainerDetails
   readonly isPaused: boolean
+  readonly apiVersion: string
 }
 
 export function containerInspectJson(
@@ -31,8 +33,9 @@ export function containerInspectJson(
   context: InspectContext,
 ): object {
   const { id, name, task, local } = container
-  const { image, details } = context
+  const { image, details, apiVersion } = context
   const [path = '', ...args] = commandOf(container, image)
+  const { execIds = [] } = details
   const graphDriver = graphDriverJson(context)
   return {
     Id: id,
@@ -48,8 +51,11 @@ export function containerInspectJson(
     Driver: graphDriver.Name,
     Platform: 'linux',
     ...securityJson(details),
-    ExecIDs: null,
-    HostConfig: hostConfigJson(container, details),
+    ExecIDs: execIds.length > 0 && isUp(container) ? execIds : null,
+    HostConfig: {
+      ...hostConfigJson(container, details),
+      ...fieldsUntil('1.42', apiVersion, { KernelMemory: 0, KernelMemoryTCP: 0 }),
+    },
     GraphDriver: graphDriver,
     Mounts: mountsJson(components, container),
     Config: configJson(container, image, details),

@@ -42,6 +42,7 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
 }
 
 async function inspect(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { apiVersion } = request
   const container = components.containers.find(parameter(request, 'name'))
   const [image, details = {}, isPaused = false] = await Promise.all([
     inspectImage(components, imageReference(container)),
@@ -49,7 +50,7 @@ async function inspect(components: ApiComponents, request: ApiRequest): Promise<
     components.operations?.isFrozen(container),
   ])
   return json({
-    ...containerInspectJson(components, container, { image, details, isPaused }),
+    ...containerInspectJson(components, container, { image, details, isPaused, apiVersion }),
     ...(flag(request, 'size') &&
       (await sizesJson(components, { ...container, image }, request.signal))),
   })

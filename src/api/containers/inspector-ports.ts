@@ -55,12 +55,16 @@ export interface ContainerDetails {
         readonly readonlyPaths: readonly string[]
       }
     | undefined
+  /** IDs of the exec sessions that have not finished. */
+  readonly execIds?: readonly string[]
   /** Path of the network namespace of a running container. */
   readonly networkNamespace?: string | undefined
 }
 
 export interface ContainerInspector {
   details(container: NodeContainer): Promise<ContainerDetails>
+  /** Registers the exec sessions of an API server, as a function that lists the unfinished ones. */
+  addExecSource(source: (containerId: string) => readonly string[]): void
   /** Returns the container's mounts with their templates expanded. */
   mounts(container: NodeContainer): readonly MountSpec[]
   /** Returns the MAC address of a task's interface on the swarm's networks, if it has one. */
