@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process'
+import { mkdtempSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import type { AddressInfo, Server } from 'node:net'
@@ -20,6 +21,7 @@ import { AgentSuite, NEVER } from '../testing/agent-fixture.ts'
 import { TestCluster } from '../testing/test-cluster.ts'
 import { REMAINING_PORTS_TIMEOUT_MS, LISTEN_TIMEOUT_MS, monitorTask } from './health-monitor.ts'
 import { HEALTH_DEFAULTS } from '../../runtime/health/health-check.ts'
+import { readHealthLog } from '../../runtime/health/health-log.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
 
 const MS = 1_000_000
@@ -45,6 +47,7 @@ function startMonitor(
   t: ExecutionContext,
   readiness: Readiness,
   check: () => Promise<CheckResult> = () => Promise.reject(new Error('no check')),
+  directory = mkdtempSync(join(suite.base, 'monitor-')),
 ): Monitor {
   const stop = new AbortController()
   t.teardown(() => stop.abort())
@@ -57,7 +60,7 @@ function startMonitor(
   }
   const required = readiness.type === 'listen' ? readiness.wish.ports : []
   const ports = required.map(({ port }) => ({ targetPort: port, hostPort: port }))
-  const task = { id: 'x', directory: suite.base, pid: process.pid, ports, wasReady: false }
+  const task = { id: 'x', directory, pid: process.pid, ports, wasReady: false }
   const startedMs = fastClock.monotonicMs()
   const components = { executor: { check }, clock: fastClock, log: silentLogger }
   const ended = monitorTask(
@@ -160,6 +163,23 @@ test('the last check’s output becomes the reason, as one line of bounded lengt
   const reason = (await monitor.ended) ?? ''
   t.regex(reason, /^unhealthy container: no connection x+$/)
   t.true(reason.length < 250)
+})
+
+test('the last five results are kept, and a new daemon continues the failing streak', async (t) => {
+  const directory = mkdtempSync(join(suite.base, 'monitor-'))
+  let runs = 0
+  const check = (): Promise<CheckResult> => {
+    runs += 1
+    return Promise.resolve({ exitCode: runs <= 3 ? 0 : 1, output: `${runs}`, hasExited: () => true })
+  }
+  const readLog = async (): Promise<unknown> => {
+    const log = await readHealthLog(directory)
+    return [log?.failingStreak, log?.results.map(({ output }) => output).join(' ')]
+  }
+  await startMonitor(t, CHECK, check, directory).ended
+  t.deepEqual(await readLog(), [3, '2 3 4 5 6'])
+  await startMonitor(t, CHECK, check, directory).ended
+  t.deepEqual(await readLog(), [4, '3 4 5 6 7'])
 })
 
 interface RunOptions {
