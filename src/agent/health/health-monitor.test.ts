@@ -170,7 +170,11 @@ test('the last five results are kept, and a new daemon continues the failing str
   let runs = 0
   const check = (): Promise<CheckResult> => {
     runs += 1
-    return Promise.resolve({ exitCode: runs <= 3 ? 0 : 1, output: `${runs}`, hasExited: () => true })
+    return Promise.resolve({
+      exitCode: runs <= 3 ? 0 : 1,
+      output: `${runs}`,
+      hasExited: () => true,
+    })
   }
   const readLog = async (): Promise<unknown> => {
     const log = await readHealthLog(directory)
