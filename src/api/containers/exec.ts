@@ -92,6 +92,11 @@ class ExecSessions {
   constructor(components: ApiComponents, operations: ContainerOperations) {
     this.#components = components
     this.#operations = operations
+    components.inspector?.addExecSource((containerId) =>
+      [...this.#sessions.values()]
+        .filter(({ container, exitCode }) => container.id === containerId && exitCode === undefined)
+        .map(({ id }) => id),
+    )
   }
 
   async create(request: ApiRequest): Promise<Reply> {
