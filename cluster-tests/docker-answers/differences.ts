@@ -41,13 +41,8 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where:
-      /^GET \/containers\/.* (?:\.(?:\w+Path|\w+Label|AppArmorProfile|ExecIDs|GraphDriver|HostConfig\.\w+Paths)|\S+\.(?:Endpoint|Sandbox)ID): /,
-    why: 'Container `inspect` omits engine internals: paths, security labels, endpoint IDs and exec IDs.',
-  },
-  {
-    where:
-      /^GET \/containers\/.* \.(?:HostConfig\.KernelMemory\w*|NetworkSettings\.(?:HairpinMode|Secondary\w+|\w*IPv6\w+)): .* → absent/,
-    why: 'Container `inspect` omits empty fields that Docker has deprecated.',
+      /^GET \/containers\/.* \.(?:\w+Path|GraphDriver\.Data\.\w+|HostConfig\.(?:MaskedPaths\[\]|Runtime)): /,
+    why: 'Container `inspect` shows the paths, runtime and kernel restrictions that this node uses.',
   },
   {
     where: /^POST \/exec\/<id>\/start \[\]\.(?:stream|data): /,
@@ -121,7 +116,7 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where:
-      /^GET \/networks\S* (?:\[\])?\.(?:EnableIPv4: absent|Services: absent|IPAM\.Config\[\]\.Gateway: absent)|\.NoNewPrivileges: absent → false|^POST \/volumes\/prune status: "400 .*Invalid filter 'all'/,
+      /^GET \/networks\S* (?:\[\])?\.(?:EnableIPv4: absent|Services: absent|IPAM\.Config\[\]\.Gateway: absent)|\.NoNewPrivileges: absent → false|\.(?:GwPriority|DNSNames): absent|^POST \/volumes\/prune status: "400 .*Invalid filter 'all'/,
     why: 'Fields from newer API versions are also returned to older clients.',
   },
   {
@@ -131,7 +126,7 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where: /^GET \/networks\/\S* \.(?:Containers\.|Peers)/,
-    why: 'A swarm network does not list its containers or peers; use `service ps`.',
+    why: 'A swarm network has no load balancer endpoint, and its peers are named by hostname.',
   },
   {
     where: /^POST \/networks.*→ "503 .*This node is not a swarm manager/,

@@ -19,8 +19,11 @@ import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
+/** Containers get a cgroup namespace only on cgroup v2, whose root has this file. */
+const CGROUP_V2_MARKER = '/sys/fs/cgroup/cgroup.controllers'
+
 interface InspectorComponents {
-  readonly executor: Pick<Executor, 'isolation' | 'hasNetwork' | 'securityOf'>
+  readonly executor: Pick<Executor, 'name' | 'isolation' | 'hasNetwork' | 'securityOf'>
   /** Returns undefined if this node has left the swarm. */
   taskContext(task: Task): TaskContext | undefined
   /** Returns the subnet of this node's tasks, if it has one. */
@@ -62,6 +65,8 @@ export class NodeContainerInspector implements ContainerInspector {
         task,
         ...(local && { local: local.local }),
       }),
+      runtime: this.#components.executor.name.split('+')[0],
+      hasCgroupNamespaces: existsSync(CGROUP_V2_MARKER),
       execIds: this.#execSources.flatMap((source) => source(container.id)),
       networkNamespace,
     }

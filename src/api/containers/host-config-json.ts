@@ -79,14 +79,20 @@ export function hostConfigJson(container: NodeContainer, details: ContainerDetai
     PidsLimit: host['PidsLimit'] || null,
     MemorySwappiness: host['MemorySwappiness'] === -1 ? null : (host['MemorySwappiness'] ?? null),
     IpcMode: host['IpcMode'] || 'private',
-    CgroupnsMode: host['CgroupnsMode'] || 'private',
-    Runtime: host['Runtime'] || 'runc',
+    ...runtimeJson(host, details),
     ShmSize: host['ShmSize'] || SHM_BYTES_DEFAULT,
     NetworkMode: networkMode(container),
     LogConfig: logConfig(task),
     MaskedPaths: nullIfEmpty(maskedPaths),
     ReadonlyPaths: nullIfEmpty(readonlyPaths),
   }
+}
+
+/** Reports what the node really uses, which a request cannot always choose. */
+function runtimeJson(host: HostConfig, details: ContainerDetails): object {
+  const { runtime = host['Runtime'] || 'runc', hasCgroupNamespaces = true } = details
+  const CgroupnsMode = hasCgroupNamespaces ? host['CgroupnsMode'] || 'private' : 'host'
+  return { CgroupnsMode, Runtime: runtime }
 }
 
 export function networkMode({ task, local }: NodeContainer): unknown {

@@ -55,6 +55,10 @@ export interface ContainerDetails {
         readonly readonlyPaths: readonly string[]
       }
     | undefined
+  /** `crun`, `runc`, or the name of the executor that runs plain processes. */
+  readonly runtime?: string | undefined
+  /** Whether this node can give containers their own cgroup namespace. */
+  readonly hasCgroupNamespaces?: boolean
   /** IDs of the exec sessions that have not finished. */
   readonly execIds?: readonly string[]
   /** Path of the network namespace of a running container. */
