@@ -309,8 +309,8 @@ export class StandaloneContainer {
    */
   onSignal(signalName: string): void {
     const record = this.#runner?.record
-    if (record === undefined || !isStopRequest(signalName, stopOptions(record).signalName)) return
-    this.#state = { ...this.#state, isStopped: true }
+    const stopSignal = record?.task.spec.ContainerSpec.StopSignal ?? record?.imageStopSignal
+    if (isStopRequest(signalName, stopSignal)) this.#state = { ...this.#state, isStopped: true }
   }
 
   /** Resolves when this process has no more work in progress for the container. */
@@ -468,16 +468,17 @@ export class StandaloneContainer {
     const exit = await files.readExit()
     const { state, err = 'it did not start' } = status
     const failure = describeStartFailure(err)
+    // A container that is stopped while it waits to restart keeps the exit code of its last run.
+    const exitCodeWithoutRun = state === 'shutdown' ? this.#state.exitCode : failure.exitCode
     this.#state = {
       ...this.#state,
       finishedAt: wallTimeText(clock.wallMs()),
       isOutOfMemory: exit?.outOfMemory ?? false,
-      exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : failure.exitCode,
+      exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : exitCodeWithoutRun,
     }
     const delayMs = this.#restartDelayMs(runner, hasRun)
     if (delayMs === undefined) await directories.writeState(this.id, this.#state)
-    // A rejected task means that the request itself was invalid.
-    const code = state === 'rejected' ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
+    const code = state === 'rejected' || failure.isInvalid ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
     const { exitCode, isOutOfMemory: outOfMemory } = this.#state
     if (hasRun) this.events.emitExit({ exitCode, outOfMemory }, runner.ranMs())
     else this.#started.reject(new SwarmError(code, failure.message))

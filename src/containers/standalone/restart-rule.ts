@@ -39,9 +39,8 @@ export function restartDelayMs(policy: ContainerRestartPolicy, run: EndedRun): n
  * way unless the container has a stop signal, so that a SIGHUP to reload the configuration silently
  * disables the restart policy.
  */
-export function isStopRequest(signalName: string, stopSignal: string): boolean {
+export function isStopRequest(signalName: string, stopSignal: string | undefined): boolean {
   const signal = signalNumber(signalName)
-  const isDefault = signalNumber(stopSignal) === signalNumber('TERM')
-  const stopSignals = ['KILL', stopSignal, ...(isDefault ? ['INT', 'QUIT'] : [])]
-  return stopSignals.some((name) => signalNumber(name) === signal)
+  const stopSignals = stopSignal === undefined ? ['TERM', 'INT', 'QUIT'] : [stopSignal]
+  return ['KILL', ...stopSignals].some((name) => signalNumber(name) === signal)
 }

@@ -232,3 +232,19 @@ test('the volumes of a container stay in use when their usage record is lost', a
   await node.restart(() => rm(join(node.directory, 'volumes/.users'), { recursive: true }))
   await t.throwsAsync(node.volumes.remove('data'), { message: /volume is in use/ })
 })
+
+test('only a signal that asks a container to stop cancels its restart policy', async (t) => {
+  const node = await startNode(t)
+  const id = await node.create('web', 'sleep 600', { RestartPolicy: { Name: 'always' } })
+  const crashAfter = (signalName: string): void => {
+    const pid = at(node.containers.list(), 0).task.status.container?.pid
+    node.containers.onSignal(id, signalName)
+    if (t.truthy(pid)) process.kill(pid, 'SIGKILL')
+  }
+  await node.containers.start(id)
+  crashAfter('HUP')
+  await until(() => node.state().restartCount === 1 && node.state().status === 'running')
+  crashAfter('TERM')
+  await node.untilStatus('exited')
+  t.like(node.state(), { restartCount: 1, exitCode: 137 })
+})

@@ -9,6 +9,8 @@ import {
 interface StartFailure {
   readonly message: string
   readonly exitCode: number
+  /** Whether the container's command or mounts are at fault, rather than the node. */
+  readonly isInvalid: boolean
 }
 
 /** Docker's exit code for a failure that has nothing to do with the command. */
@@ -21,6 +23,8 @@ export function describeStartFailure(error: string): StartFailure {
   )
   const isWrongType = reason.includes('not a directory')
   const exitCode = startFailureExitCode(reason) ?? (isWrongType ? EXIT_CODE_NOT_FOUND : undefined)
-  if (exitCode === undefined) return { message: reason, exitCode: EXIT_CODE_OTHER }
-  return { message: `failed to create task for container: ${reason}`, exitCode }
+  if (exitCode === undefined || !error.startsWith('starting container failed')) {
+    return { message: reason, exitCode: EXIT_CODE_OTHER, isInvalid: false }
+  }
+  return { message: `failed to create task for container: ${reason}`, exitCode, isInvalid: true }
 }
