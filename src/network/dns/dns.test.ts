@@ -3,11 +3,13 @@
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { connect } from 'node:net'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { decode, encode } from 'dns-packet'
-import type { Answer, DecodedPacket, Packet } from 'dns-packet'
+import type { Answer, Packet } from 'dns-packet'
 import * as fc from 'fast-check'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -17,13 +19,12 @@ import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { compressNames } from './name-compression.ts'
 import { DnsService, LISTEN_RETRY_MS } from './dns-service.ts'
 import { Names } from './names.ts'
-import { parseServers } from './resolv-conf.ts'
+import { ResolvConf } from './resolv-conf.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { Resolver } from './resolver.ts'
 import type { ResolverComponents } from './resolver.ts'
-import { encodeFrame, createFrameReader } from './stream-frames.ts'
 import {
   NO_NETWORK,
   BACK,
@@ -31,6 +32,7 @@ import {
   FRONT,
   CUSTOM_DNS,
   sendQuery,
+  sendStreamQuery,
   data,
   startUpstream,
   rcode,
@@ -237,17 +239,7 @@ test('a long response is truncated over UDP and complete over TCP', async (t) =>
   const truncated = await sendQuery(fixture, FRONT, { name: 'many.org' })
   t.true(truncated.flag_tc)
   t.true(data(truncated).length < 30)
-  const socket = connect({ port: fixture.port, host: '127.0.0.1', localAddress: FRONT })
-  const answers: DecodedPacket[] = []
-  socket.on(
-    'data',
-    createFrameReader((bytes) => answers.push(decode(bytes))),
-  )
-  const questions = [{ name: 'many.org', type: 'A' as const }]
-  socket.write(encodeFrame(encode({ type: 'query', id: 3, questions })))
-  while (answers.length === 0) await once(socket, 'data')
-  socket.destroy()
-  t.deepEqual(answers.flatMap(data), many)
+  t.deepEqual(data(await sendStreamQuery(fixture, FRONT, { name: 'many.org' })), many)
 })
 
 test('a server that gives no valid response is skipped', async (t) => {
@@ -287,13 +279,13 @@ test('failing servers are skipped, and a stale response is preferred to a failur
   t.is(failing.queries, 3, 'the failing server is tried once per query')
 })
 
-test('a name ending in a network name is forwarded if no service matches', async (t) => {
+test('names that only look like service names are forwarded', async (t) => {
   const fixture = await start(t)
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 9, data: '192.0.2.5' }])
   fixture.servers.push(server.address)
-  t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'metadata.google.front' })), [
-    '192.0.2.5',
-  ])
+  for (const name of ['printer', 'tasks.org', 'peers.example.com', 'tasks.a.back', 'a.b.front'])
+    t.deepEqual(data(await sendQuery(fixture, FRONT, { name })), ['192.0.2.5'], name)
+  t.is(rcode(await sendQuery(fixture, FRONT, { name: 'tasks.nothing.front' })), 'NXDOMAIN')
   t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'web.front' })), ['10.96.0.3'])
 })
 
@@ -394,7 +386,15 @@ test('the service retries until it can listen, and then answers queries', async 
   t.is(rcode(await sendQuery({ port }, FRONT, { name: 'web' })), 'NXDOMAIN')
 })
 
-test('resolv.conf parsing includes name servers on loopback', (t) => {
-  const text = 'search a.b\nnameserver 127.0.0.53\n nameserver  ::1\n#nameserver 1.1.1.1\n'
-  t.deepEqual(parseServers(text), ['127.0.0.53', '::1'])
+test("the host's servers include those on loopback, even for the very first queries", async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-dns-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const path = join(directory, 'resolv.conf')
+  await writeFile(
+    path,
+    'search a.b\nnameserver 127.0.0.53\n nameserver  ::1\n#nameserver 1.1.1.1\n',
+  )
+  const file = new ResolvConf(systemClock, path)
+  for (const servers of await Promise.all([file.servers(), file.servers()]))
+    t.deepEqual(servers, ['127.0.0.53', '::1'])
 })

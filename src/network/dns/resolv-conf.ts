@@ -18,7 +18,8 @@ export class ResolvConf {
   readonly #path: string
   #servers: readonly string[] = []
   #modifiedAtMs: number | undefined
-  #checkedAtMs: number | undefined
+  /** The latest check of the file. Concurrent queries all wait for it. */
+  #check: { readonly startedAtMs: number; readonly done: Promise<void> } | undefined
 
   constructor(clock: Clock, path = '/etc/resolv.conf') {
     this.#clock = clock
@@ -28,9 +29,13 @@ export class ResolvConf {
   /** Returns the addresses in order of preference, or none if the file is missing. */
   async servers(): Promise<readonly string[]> {
     const nowMs = this.#clock.monotonicMs()
-    if (this.#checkedAtMs !== undefined && nowMs - this.#checkedAtMs < CHECK_INTERVAL_MS)
-      return this.#servers
-    this.#checkedAtMs = nowMs
+    if (this.#check === undefined || nowMs - this.#check.startedAtMs >= CHECK_INTERVAL_MS)
+      this.#check = { startedAtMs: nowMs, done: this.#reload() }
+    await this.#check.done
+    return this.#servers
+  }
+
+  async #reload(): Promise<void> {
     try {
       const { mtimeMs } = await stat(this.#path)
       if (mtimeMs !== this.#modifiedAtMs) {
@@ -42,12 +47,11 @@ export class ResolvConf {
       this.#servers = []
       this.#modifiedAtMs = undefined
     }
-    return this.#servers
   }
 }
 
 /** Parses the name servers from the contents of a resolv.conf file. */
-export function parseServers(text: string): readonly string[] {
+function parseServers(text: string): readonly string[] {
   const found = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1] ?? '')
   return found.slice(0, SERVERS_MAX)
 }

@@ -5,7 +5,7 @@
 import { createSocket } from 'node:dgram'
 import type { Socket as DatagramSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { createServer } from 'node:net'
+import { connect, createServer } from 'node:net'
 import type { ExecutionContext } from 'ava'
 import { decode, encode } from 'dns-packet'
 import type { Answer, DecodedPacket, Packet, RecordType } from 'dns-packet'
@@ -81,16 +81,16 @@ export function createStore(): Store {
   return store
 }
 
-/** Sends a UDP query from the given address. */
+/** Sends a UDP query from the given address, or from any address if it is undefined. */
 export async function sendQuery(
   { port, host = '127.0.0.1' }: { readonly port: number; readonly host?: string },
-  from: string,
+  from: string | undefined,
   question: { readonly name: string; readonly type?: RecordType },
   overrides: Partial<Packet> = {},
 ): Promise<DecodedPacket> {
   const { name, type = 'A' } = question
   const socket = createSocket('udp4')
-  socket.bind({ address: from })
+  socket.bind({ address: from ?? '0.0.0.0' })
   await once(socket, 'listening')
   socket.send(
     encode({ type: 'query', id: 9, flags: 0x100, ...overrides, questions: [{ name, type }] }),
@@ -100,6 +100,21 @@ export async function sendQuery(
   const [bytes] = (await once(socket, 'message')) as [Buffer]
   socket.close()
   return decode(bytes)
+}
+
+/** Sends a TCP query from the given address, or from any address if it is undefined. */
+export async function sendStreamQuery(
+  { port, host = '127.0.0.1' }: { readonly port: number; readonly host?: string },
+  from: string | undefined,
+  { name, type = 'A' }: { readonly name: string; readonly type?: RecordType },
+): Promise<DecodedPacket> {
+  const socket = connect({ port, host, localAddress: from })
+  const { promise, resolve, reject } = Promise.withResolvers<Buffer>()
+  socket.on('data', createFrameReader(resolve)).on('error', reject)
+  socket.write(
+    encodeFrame(encode({ type: 'query', id: 9, flags: 0x100, questions: [{ name, type }] })),
+  )
+  return decode(await promise.finally(() => socket.destroy()))
 }
 
 /** Returns the data of the answer records. */
