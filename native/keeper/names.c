@@ -172,9 +172,10 @@ static void add_name(struct reply *reply, const char *name, const char *network)
 }
 
 /*
- * Parses `4.3.2.1.in-addr.arpa`, or the ip6.arpa name of an address derived from an IPv4 address.
+ * Parses `4.3.2.1.in-addr.arpa` or an ip6.arpa name. For an IPv6 address of the swarm, the result is
+ * the IPv4 address from which it is derived.
  */
-static bool reverse_address(const char *name, char address[INET_ADDRSTRLEN]) {
+static bool reverse_address(const char *name, char address[INET6_ADDRSTRLEN]) {
   unsigned d, c, b, a;
   int end = 0;
   if (sscanf(name, "%3u.%3u.%3u.%3u.in-addr.arpa%n", &d, &c, &b, &a, &end) == 4 && end > 0 &&
@@ -182,13 +183,14 @@ static bool reverse_address(const char *name, char address[INET_ADDRSTRLEN]) {
     return snprintf(address, INET_ADDRSTRLEN, "%u.%u.%u.%u", a, b, c, d) > 0;
   struct in6_addr six = {0}, ours;
   const char *prefix = table_get(SCOPE_SWARM, "6", "");
-  if (prefix == NULL || strlen(name) != 72 || strcmp(name + 64, "ip6.arpa") != 0) return false;
+  if (strlen(name) != 72 || strcmp(name + 64, "ip6.arpa") != 0) return false;
   for (int i = 0; i < 32; i++) {
     const char *digits = "0123456789abcdef", *digit = strchr(digits, name[2 * i]);
     if (digit == NULL || name[2 * i + 1] != '.') return false;
     six.s6_addr[15 - i / 2] |= (uint8_t)((digit - digits) << (i % 2 * 4));
   }
-  if (inet_pton(AF_INET6, prefix, &ours) != 1 || memcmp(&six, &ours, 12) != 0) return false;
+  if (prefix == NULL || inet_pton(AF_INET6, prefix, &ours) != 1 || memcmp(&six, &ours, 12) != 0)
+    return inet_ntop(AF_INET6, &six, address, INET6_ADDRSTRLEN) != NULL;
   return inet_ntop(AF_INET, six.s6_addr + 12, address, INET_ADDRSTRLEN) != NULL;
 }
 
@@ -241,7 +243,7 @@ static bool is_qualified(const char *name, const struct network *network, char w
 static bool answer_known(struct reply *reply, const struct question *question, const struct caller *caller) {
   struct network network = {.scope = caller->scope};
   const char *networks = caller->networks;
-  char word[WORD_MAX], address[INET_ADDRSTRLEN];
+  char word[WORD_MAX], address[INET6_ADDRSTRLEN];
   const char *value;
   if (question->type == TYPE_PTR) {
     if (!reverse_address(question->name, address)) return false;

@@ -15,20 +15,22 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
+import type { RecordType } from 'dns-packet'
 import { identifyProcess } from '../process-identity.ts'
 import { openSocket } from '../../api/http/socket.ts'
+import { defined } from '../../base/assert.ts'
 import { delay, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { DnsService } from '../../network/dns/dns-service.ts'
 import {
-  NO_NETWORK,
   BACK,
   BOTH,
   FRONT,
   CUSTOM_DNS,
   sendQuery,
+  sendStreamQuery,
   data,
   startUpstream,
   rcode,
@@ -74,10 +76,16 @@ addonTest('the keeper resolves names exactly as the daemon did', async (t) => {
   const port = 20_000 + (process.pid % 10_000)
   const store = createStore()
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 60, data: '192.0.2.1' }])
-  const DNSConfig = { Nameservers: ['127.0.0.1#1', server.address] }
+  const failing = await startUpstream(t, () => [], { rcode: 2 })
+  const DNSConfig = { Nameservers: ['127.0.0.1#1', failing.address, server.address] }
   const spec = { ContainerSpec: { Image: 'web:1', DNSConfig } }
-  const object = taskDraft('picky', { nodeId: 'here', address: CUSTOM_DNS, spec })
-  writeTo(store, { type: 'create', table: 'tasks', object })
+  const networks = [{ networkId: 'front', aliases: [] }]
+  const offline = { ContainerSpec: { Image: 'web:1', DNSConfig: { Nameservers: ['127.0.0.1#1'] } } }
+  for (const object of [
+    taskDraft('picky', { nodeId: 'here', address: CUSTOM_DNS, networks, spec }),
+    taskDraft('offline', { nodeId: 'here', address: OFFLINE, spec: offline }),
+  ])
+    writeTo(store, { type: 'create', table: 'tasks', object })
   const keeper = await open(path)
   const tasks = (): ReturnType<typeof store.list<'tasks'>> => store.find('tasks', 'nodeId', 'here')
   const service = new DnsService(
@@ -92,8 +100,10 @@ addonTest('the keeper resolves names exactly as the daemon did', async (t) => {
   const answers = async (): Promise<unknown[]> => {
     const found: unknown[] = []
     for (const [from, name, type = 'A'] of QUERIES) {
-      const answer = await sendQuery({ host, port }, from, { name, type })
-      found.push([from, name, type, rcode(answer), data(answer), answer.answers?.[0]?.name])
+      for (const send of [sendQuery, sendStreamQuery]) {
+        const answer = await send({ host, port }, from, { name, type })
+        found.push([from, name, type, rcode(answer), data(answer), answer.answers?.[0]?.name])
+      }
     }
     return found
   }
@@ -111,6 +121,9 @@ const reverseName = (address: string): string =>
   `${address.split('.').toReversed().join('.')}.in-addr.arpa`
 const IPV6_REVERSE_NAME = `3.0.0.0.0.6.a.0.${'0.'.repeat(20)}0.0.d.f.ip6.arpa`
 
+/** A task whose only name server does not respond. */
+const OFFLINE = '127.0.0.16'
+
 const QUERIES = [
   [FRONT, 'web'],
   [FRONT, 'SHOP'],
@@ -122,16 +135,61 @@ const QUERIES = [
   [FRONT, 'web', 'TXT'],
   [FRONT, reverseName(FRONT), 'PTR'],
   [FRONT, IPV6_REVERSE_NAME, 'PTR'],
-  [FRONT, 'store'],
-  [FRONT, 'tasks.nothing'],
-  [FRONT, 'nothing.front'],
+  [FRONT, 'tasks.shop'],
+  [FRONT, 'peers.shop.front'],
+  [CUSTOM_DNS, 'store'],
+  [CUSTOM_DNS, 'tasks.example.org'],
+  [CUSTOM_DNS, 'tasks.nothing.front'],
+  [CUSTOM_DNS, 'nothing.front'],
+  [OFFLINE, 'web'],
+  [OFFLINE, 'peers.web'],
+  [OFFLINE, 'example.org'],
   [BOTH, 'store'],
   [BACK, 'store', 'AAAA'],
   [BACK, 'example.org'],
-  [NO_NETWORK, 'web'],
   [CUSTOM_DNS, 'example.org'],
   ['127.0.0.99', 'web'],
 ] as const
+
+addonTest('a long answer is marked as truncated over UDP and complete over TCP', async (t) => {
+  const keeper = await open(dataDirectory(t).path)
+  const resolver = await loadNames(t, keeper, '127.0.0.56')
+  closeSync(await keeper.listen(`tcp ${resolver.host} ${resolver.port}`))
+  const many = Array.from({ length: 1_000 }, (_, i) => `10.32.${i >> 8}.${i & 255}`)
+  keeper.set('nfront/tasks.web', `1 ${many.join(' ')}`)
+  await keeper.close()
+  const truncated = await sendQuery(resolver, CALLER, { name: 'tasks.web' })
+  t.deepEqual([truncated.flag_tc, data(truncated).length], [true, 30])
+  const complete = await sendStreamQuery(resolver, CALLER, { name: 'tasks.web' })
+  t.false(complete.flag_tc)
+  t.deepEqual(data(complete).map(String).toSorted(), many.toSorted())
+})
+
+addonTest('node-local names are independent of the swarm, and fall back to it', async (t) => {
+  const keeper = await open(dataDirectory(t).path)
+  const { port } = await loadNames(t, keeper, '127.0.0.57')
+  const local = defined(keeper.local(), 'support for node-local networks')
+  const [host, unlisted, caller] = ['127.0.0.58', '127.0.0.59', '127.0.0.20']
+  for (const address of [host, unlisted]) closeSync(await local.listen(`tcp ${address} ${port}`))
+  local.renew()
+  local.set(`l${host}`, '1')
+  local.set(`c${caller}`, '0 lan')
+  local.set(`s${caller}`, CALLER)
+  local.set('wlan', 'lan 0')
+  local.set('nlan/db', '1 172.18.0.2 fd00::a60:3')
+  local.set('rlan/fd00::a60:3', 'db')
+  local.ready()
+  await keeper.close()
+  const resolve = async (name: string, type: RecordType = 'A'): Promise<unknown> =>
+    data(await sendStreamQuery({ host, port }, caller, { name, type }))
+  t.deepEqual([await resolve('db'), await resolve('web')], [['172.18.0.2'], [WEB_ADDRESS]])
+  t.deepEqual(await resolve('db', 'AAAA'), ['fd00::a60:3'])
+  t.deepEqual(await resolve(IPV6_REVERSE_NAME, 'PTR'), ['db.lan'])
+  t.is(rcode(await sendStreamQuery({ host, port }, CALLER, { name: 'db' })), 'REFUSED')
+  await t.throwsAsync(sendStreamQuery({ host: unlisted, port }, caller, { name: 'db' }), {
+    code: 'ECONNREFUSED',
+  })
+})
 
 addonTest(
   'the API socket survives a daemon restart, and is removed after the last daemon and task',
