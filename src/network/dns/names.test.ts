@@ -1,6 +1,6 @@
-/** Tests the cost of deriving names and the memory that it retains. */
+/** Tests which names are derived, the cost of deriving them and the memory that it retains. */
 import test from 'ava'
-import { at } from '../../base/assert.ts'
+import { at, defined } from '../../base/assert.ts'
 import type { TableName, Tables } from '../../store/tables.ts'
 import { Store } from '../../store/store.ts'
 import {
@@ -12,6 +12,7 @@ import {
 } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { Indexes } from '../../store/tables.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { Names } from './names.ts'
 import type { NamesSources } from './names.ts'
@@ -118,4 +119,78 @@ test('short-lived services leave nothing behind, even without queries', async (t
     writeTo(store, { type: 'remove', table: 'services', id })
   }
   t.is(names.size, 0)
+})
+
+/** Creates a service with the alias `db`, whose tasks have the addresses 10.0.SUBNET.SLOT. */
+function createDatabase(
+  { stack, subnet, Hostname = '' }: { stack: string; subnet: number; Hostname?: string },
+  statuses: readonly Partial<Task['status']>[],
+): readonly Action[] {
+  const id = `${stack}_db`
+  const networks = ['proxy', stack].map((networkId) => ({ networkId, aliases: ['db'] }))
+  const Labels = { 'com.docker.stack.namespace': stack }
+  const endpoint = { ports: [], allocatedFor: 0, networks }
+  const service = { ...serviceDraft(id, { ...serviceSpec(id), Labels }), endpoint }
+  const spec = { ContainerSpec: { Image: 'db:1', Hostname } }
+  const tasks = statuses.map((status, index): Action => {
+    const slot = index + 1
+    const fields = { serviceId: id, serviceName: id, nodeId: 'n0', slot, networks, spec }
+    const task = taskDraft(`${id}${slot}`, { ...fields, address: `10.0.${subnet}.${slot}` })
+    const object = { ...task, status: { ...task.status, ...status } }
+    return { type: 'create', table: 'tasks', object }
+  })
+  return [
+    { type: 'create', table: 'networks', object: { id: stack, spec: { Name: stack, Labels } } },
+    { type: 'create', table: 'services', object: service },
+    ...tasks,
+  ]
+}
+
+/** Returns a function that resolves names for the task at 10.0.1.1. */
+async function resolverFor(...actions: readonly Action[]): Promise<(name: string) => unknown> {
+  const store = new Store()
+  writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft('n0') })
+  const proxy = { id: 'proxy', spec: { Name: 'proxy' } }
+  writeTo(store, { type: 'create', table: 'networks', object: proxy }, ...actions)
+  const names = new Names({ store, slices: new TimeSlices({ monotonicMs: () => 0 }) }, OPTIONS)
+  await names.refresh()
+  const caller = defined(names.callerAt('10.0.1.1'), 'a caller')
+  return (name) => names.lookup(caller, name)?.addresses.toSorted()
+}
+
+test('tasks.NAME lists the healthy replicas, and peers.NAME all that have started', async (t) => {
+  const resolve = await resolverFor(
+    ...createDatabase({ stack: 'shop', subnet: 1, Hostname: 'db{{.Task.Slot}}' }, [
+      { state: 'running' },
+      { state: 'running', health: 'unhealthy' },
+      { state: 'starting' },
+      { state: 'preparing' },
+      { state: 'failed' },
+    ]),
+  )
+  for (const name of ['db', 'shop_db', 'db.shop']) {
+    t.deepEqual(resolve(`tasks.${name}`), ['10.0.1.1'], name)
+    t.deepEqual(resolve(`peers.${name}`), ['10.0.1.1', '10.0.1.2', '10.0.1.3'], name)
+  }
+  t.deepEqual(resolve('db3'), ['10.0.1.3'], 'a hostname resolves before the task is healthy')
+  t.is(resolve('db4'), undefined)
+})
+
+test('a shared hostname prefers healthy replicas, and an invalid one is skipped', async (t) => {
+  const resolve = await resolverFor(
+    ...createDatabase({ stack: 'shop', subnet: 1, Hostname: 'sql' }, [{}, { state: 'starting' }]),
+    ...createDatabase({ stack: 'blog', subnet: 2, Hostname: '{{.Nothing}}' }, [{}]),
+  )
+  t.deepEqual(resolve('sql'), ['10.0.1.1'])
+  t.deepEqual(resolve('blog_db'), ['10.0.2.1'])
+})
+
+test("a short name resolves on the stack's own network first", async (t) => {
+  const resolve = await resolverFor(
+    ...createDatabase({ stack: 'shop', subnet: 1 }, [{}]),
+    ...createDatabase({ stack: 'blog', subnet: 2 }, [{}]),
+  )
+  t.deepEqual(resolve('db'), ['10.0.1.1'])
+  t.deepEqual(resolve('tasks.db'), ['10.0.1.1'])
+  t.deepEqual(resolve('db.proxy'), ['10.0.1.1', '10.0.2.1'])
 })

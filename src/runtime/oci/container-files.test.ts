@@ -27,3 +27,20 @@ test('each stored value stays on its own line of hosts, hostname and resolv.conf
   await replaceNameservers(plan.directory, nameservers.toReversed())
   t.is(await read('resolv.conf'), 'nameserver 10.0.0.1\nsearch example\n')
 })
+
+test('extra hosts get the address of the host for host-gateway, and lose their brackets', async (t) => {
+  const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-files-'))
+  t.teardown(() => rm(dataDirectory, { recursive: true }))
+  const container = { Hosts: ['host-gateway host.docker.internal', '[fd00::1] six host-gateway'] }
+  const plan = await testPlan({ dataDirectory, rootfs: '/' }, { container })
+  const routed = { cidr: '10.0.0.9/24', gateway: '10.0.0.1', bridge: 'sk0', nameservers: [] }
+  for (const [networking, address] of [
+    [routed, '10.0.0.1'],
+    [{ ...routed, gateway: '', nameservers: ['172.18.0.1'] }, '172.18.0.1'],
+    [undefined, '127.0.0.1'],
+  ] as const) {
+    await writeContainerFiles({ ...plan, networking })
+    const lines = (await readFile(join(plan.directory, 'hosts'), 'utf8')).trimEnd().split('\n')
+    t.deepEqual(lines.slice(-2), [`${address}\thost.docker.internal`, 'fd00::1\tsix host-gateway'])
+  }
+})
