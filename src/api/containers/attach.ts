@@ -5,6 +5,7 @@
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
+import type { EventSink } from '../../base/event-log.ts'
 import type { ProcessSession } from '../../runtime/operations/process-session.ts'
 import { AttachedClients } from './attached-clients.ts'
 import { proxySession } from './stream-proxy.ts'
@@ -22,19 +23,21 @@ import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
 import type { LogRecord } from '../services/log-ports.ts'
 import { sizeParameter } from './exec.ts'
 import { rejectUnlessRunning } from './running-container.ts'
+import { containerEvent } from '../system/local-events.ts'
 
 const CONDITIONS = ['not-running', 'next-exit', 'removed'] as const
 
 interface AttachComponents {
   readonly operations: ContainerOperations
   readonly clients: AttachedClients
+  readonly events: EventSink
 }
 
 export function attachRoutes(components: ApiComponents): readonly Route[] {
-  const { operations, containers } = components
+  const { operations, containers, events } = components
   if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
-  const dependencies = { operations, clients: new AttachedClients() }
+  const dependencies = { operations, events, clients: new AttachedClients() }
   return [
     route('POST', '/containers/{name}/attach', 'change', (request) =>
       attach(dependencies, find(request), request),
@@ -53,7 +56,7 @@ export function attachRoutes(components: ApiComponents): readonly Route[] {
 }
 
 async function attach(
-  { operations, clients }: AttachComponents,
+  { operations, clients, events }: AttachComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -98,12 +101,14 @@ async function attach(
       hasErrors: stderr,
       isFramed,
       detachKeys: hasTerminal ? detachKeys : undefined,
+      onDetach: () => events.emit(containerEvent(container, 'detach')),
       signal,
     })
     await clients.track(container.id, proxied, signal)
     // The session is still open if the client has pressed the detach keys.
     if (!signal.aborted) session.hangUp()
   }
+  events.emit(containerEvent(container, 'attach'))
   return { type: 'session', contentType: streamType(request, hasTerminal), proxy }
 }
 

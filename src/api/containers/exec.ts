@@ -5,6 +5,7 @@
 import type { Duplex } from 'node:stream'
 import { z } from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { EventAttributes } from '../../base/event-log.ts'
 import type {
   ExecProcess,
   ExecProcessRequest,
@@ -25,6 +26,7 @@ import type { Route } from '../http/router.ts'
 import { decode } from '../http/decode.ts'
 import { integer, stringList } from '../http/schema-fields.ts'
 import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
+import { containerEvent, execAction } from '../system/local-events.ts'
 
 /** Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped. */
 const SESSIONS_MAX = 1_000
@@ -117,6 +119,7 @@ class ExecSessions {
     this.#evictOldest()
     const size = toTerminalSize(config.ConsoleSize)
     this.#sessions.set(id, { id, container, config, size, isStarted: false })
+    this.#emit({ id, container }, execAction('exec_create', argv))
     return json({ Id: id }, 201)
   }
 
@@ -129,6 +132,7 @@ class ExecSessions {
     const client = { request, isRaw: body.Tty === true, isDetached: body.Detach === true }
     if (session.isStarted) return alreadyStartedReply(session, client)
     session.isStarted = true
+    this.#emit(session, execAction('exec_start', session.config.Cmd ?? []))
     session.size = toTerminalSize(body.ConsoleSize) ?? session.size
     const { config, container } = session
     const hasStreams = Boolean(config.AttachStdin || config.AttachStdout || config.AttachStderr)
@@ -142,8 +146,9 @@ class ExecSessions {
     const { log } = this.#components
     log.info({ container: container.name, program: config.Cmd?.[0], user, command }, 'exec')
     if (client.isDetached) return empty()
+    const onDetach = (): void => this.#emit(session, 'exec_detach')
     return sessionReply(client, async (connection) => {
-      if (hasStreams) await proxyExec({ session, exec }, client, connection)
+      if (hasStreams) await proxyExec({ session, exec, onDetach }, client, connection)
       else connection.resume()
     })
   }
@@ -185,10 +190,14 @@ class ExecSessions {
     session.exec = exec
     // The client may have resized the terminal while the process was starting.
     if (session.size !== undefined && session.size !== request.terminal) exec.resize(session.size)
+    const onExit = (code: number): void => {
+session.exitCode = code
+this.#emit(session, 'exec_die', { exitCode: String(code) })
+}
     exec.exitCode.then(
-      (code) => (session.exitCode = code),
+      onExit,
       (error: unknown) => {
-        session.exitCode = EXIT_CODE_UNKNOWN
+        onExit(EXIT_CODE_UNKNOWN)
         const fields = { container: session.container.name, err: errorText(error) }
         this.#components.log.warn(fields, 'cannot get the exit code of an exec')
       },
@@ -199,6 +208,10 @@ class ExecSessions {
   #rejectUnlessRunning({ container }: ExecSession): Promise<Reply | undefined> {
     const current = this.#components.containers.find(container.id)
     return rejectUnlessRunning(this.#operations, current, 'exec')
+  }
+
+  #emit({ id, container }: Pick<ExecSession, 'id' | 'container'>, action: string, extra?: EventAttributes): void {
+    this.#components.events.emit(containerEvent(container, action, { execID: id, ...extra }))
   }
 
   #find(request: ApiRequest): ExecSession {
@@ -265,8 +278,14 @@ function messageReply(client: ExecClient, stream: 'stdout' | 'stderr', message: 
   })
 }
 
+interface RunningExec {
+  readonly session: ExecSession
+  readonly exec: ExecProcess
+  readonly onDetach: () => void
+}
+
 async function proxyExec(
-  { session, exec }: { readonly session: ExecSession; readonly exec: ExecProcess },
+  { session, exec, onDetach }: RunningExec,
   { request, isRaw }: ExecClient,
   connection: Duplex,
 ): Promise<void> {
@@ -276,6 +295,7 @@ async function proxyExec(
     hasOutput: config.AttachStdout ?? false,
     hasErrors: config.AttachStderr ?? false,
     isFramed: !isRaw,
+    onDetach,
     detachKeys: config.Tty === true ? parseDetachKeys(config.DetachKeys ?? '') : undefined,
     signal: request.signal,
   })

@@ -17,6 +17,8 @@ interface ProxyOptions {
   readonly isFramed: boolean
   /** If undefined, the client cannot detach with keys. */
   readonly detachKeys?: Uint8Array | undefined
+  /** Called when the client detaches with the keys. */
+  readonly onDetach?: () => void
   /** Aborts when the client disconnects or the server closes. */
   readonly signal: AbortSignal
 }
@@ -32,6 +34,7 @@ export async function proxySession(
 ): Promise<void> {
   const { signal, detachKeys } = options
   const detached = new AbortController()
+  detached.signal.addEventListener('abort', () => options.onDetach?.())
   if (options.hasInput) {
     // Once the process's input is closed, discard whatever the client sends. Unread input would
     // block the client and hide its disconnect. The connection stays open, because output may still
