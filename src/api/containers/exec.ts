@@ -191,17 +191,14 @@ class ExecSessions {
     // The client may have resized the terminal while the process was starting.
     if (session.size !== undefined && session.size !== request.terminal) exec.resize(session.size)
     const onExit = (code: number): void => {
-session.exitCode = code
-this.#emit(session, 'exec_die', { exitCode: String(code) })
-}
-    exec.exitCode.then(
-      onExit,
-      (error: unknown) => {
-        onExit(EXIT_CODE_UNKNOWN)
-        const fields = { container: session.container.name, err: errorText(error) }
-        this.#components.log.warn(fields, 'cannot get the exit code of an exec')
-      },
-    )
+      session.exitCode = code
+      this.#emit(session, 'exec_die', { exitCode: String(code) })
+    }
+    exec.exitCode.then(onExit, (error: unknown) => {
+      onExit(EXIT_CODE_UNKNOWN)
+      const fields = { container: session.container.name, err: errorText(error) }
+      this.#components.log.warn(fields, 'cannot get the exit code of an exec')
+    })
     return exec
   }
 
@@ -210,7 +207,11 @@ this.#emit(session, 'exec_die', { exitCode: String(code) })
     return rejectUnlessRunning(this.#operations, current, 'exec')
   }
 
-  #emit({ id, container }: Pick<ExecSession, 'id' | 'container'>, action: string, extra?: EventAttributes): void {
+  #emit(
+    { id, container }: Pick<ExecSession, 'id' | 'container'>,
+    action: string,
+    extra?: EventAttributes,
+  ): void {
     this.#components.events.emit(containerEvent(container, action, { execID: id, ...extra }))
   }
 
