@@ -104,15 +104,14 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     ...hostConfigFields('Binds Tmpfs Mounts'),
   ],
   'api/containers/schemas/container-network.ts': [
-    ...containerFields('NetworkDisabled NetworkingConfig'),
-    ...hostConfigFields('NetworkMode PublishAllPorts PortBindings'),
+    ...containerFields('NetworkDisabled NetworkingConfig MacAddress'),
+    ...hostConfigFields('NetworkMode PublishAllPorts PortBindings Links'),
   ],
   // For these fields, the file accepts only the values that Skein implements.
   'api/containers/schemas/container-validation.ts': [
-    ...containerFields('MacAddress'),
     ...hostConfigFields(
       'VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Runtime Isolation ' +
-        'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP OomKillDisable Links SecurityOpt StorageOpt ' +
+        'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP OomKillDisable SecurityOpt StorageOpt ' +
         'BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps BlkioDeviceReadIOps ' +
         'BlkioDeviceWriteIOps DeviceRequests RestartPolicy',
     ),

@@ -139,8 +139,7 @@ test('node-local networks are created alongside swarm networks, as Docker’s cl
     await call('POST', '/networks/create', {
       Name: 'x',
       Driver: 'bridge',
-      EnableIPv6: true,
-      IPAM: { Config: [range] },
+      IPAM: { Driver: 'other', Config: [range] },
     }),
     501,
   )

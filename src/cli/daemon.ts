@@ -28,6 +28,7 @@ import {
 } from '../daemon/options.ts'
 import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
 import { defaultDataDirectory } from './default-paths.ts'
+import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253
@@ -111,6 +112,14 @@ export const daemon: Command = {
       help:
         'Load balancer: auto, ipvs, nftables or userspace. Falls back to the next one if unavailable ' +
         '(default auto, which picks the first available)',
+    },
+    {
+      name: 'default-address-pool',
+      kind: 'list',
+      value: 'pool',
+      help:
+        'Address pool for the subnets of node-local networks, such as base=10.10.0.0/16,size=24 ' +
+        'or base=fd00:10::/48,size=64',
     },
     {
       name: 'isolation',
@@ -253,6 +262,7 @@ export function daemonOptions(
     ),
     dockerSocket: isOn('docker-socket', option('docker-socket'), 'off'),
     balancer: oneOf('balancer', option('balancer') ?? 'auto', BALANCERS),
+    addressPools: parseAddressPoolFlags(options('default-address-pool')),
     isolation:
       isolation === undefined ? undefined : oneOf('isolation', isolation, ISOLATION_LEVELS),
     noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges')),
@@ -330,6 +340,14 @@ function parseGenericResourceFlags(values: readonly string[]): readonly GenericR
   if (found !== undefined) return found
   const rule = 'must be KIND=NUMBER, or KIND=NAME for each unit; a kind cannot use both forms'
   throw invalidFlag('node-generic-resource', values.join(','), rule)
+}
+
+function parseAddressPoolFlags(
+  values: readonly string[],
+): NonNullable<DaemonOptions['addressPools']> {
+  const pools = parseAddressPools(values)
+  if (pools !== undefined) return pools
+  throw invalidFlag('default-address-pool', values.join(','), ADDRESS_POOL_RULE)
 }
 
 /** Parses a limit such as `500k`, `10.0.0.0/8=800kbit` or `registry=unlimited`. */

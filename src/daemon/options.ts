@@ -1,5 +1,6 @@
 /** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
+import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const
@@ -72,6 +73,8 @@ export interface DaemonOptions {
   readonly unlockKeyFile?: string | undefined
   /** Registries that may be contacted without TLS, as `host` or `host:port`. */
   readonly insecureRegistries?: readonly string[]
+  /** The ranges from which node-local networks get their subnets. Empty selects the defaults. */
+  readonly addressPools?: readonly AddressPool[]
   /** URLs of mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
   /** Stops the node from asking registries and mirrors on its own. */

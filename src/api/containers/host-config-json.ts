@@ -7,6 +7,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
 import type { ContainerDetails } from './inspector-ports.ts'
 import { groupBindings } from './port-json.ts'
+import { parseLink } from './schemas/container-network.ts'
 
 /** Default size of a container's /dev/shm. */
 const SHM_BYTES_DEFAULT = 64 * 1024 * 1024
@@ -82,6 +83,7 @@ export function hostConfigJson(container: NodeContainer, details: ContainerDetai
     ...runtimeJson(host, details),
     ShmSize: host['ShmSize'] || SHM_BYTES_DEFAULT,
     NetworkMode: networkMode(container),
+    Links: defaultNetworkLinks(container),
     LogConfig: logConfig(task),
     MaskedPaths: nullIfEmpty(maskedPaths),
     ReadonlyPaths: nullIfEmpty(readonlyPaths),
@@ -98,6 +100,15 @@ function runtimeJson(host: HostConfig, details: ContainerDetails): object {
 export function networkMode({ task, local }: NodeContainer): unknown {
   if (local === undefined) return isOnHostNetwork(task) ? 'host' : 'default'
   return local.asked.hostConfig['NetworkMode'] || 'default'
+}
+
+/** Lists the links on the default network as `/NAME:/CONTAINER/ALIAS`. */
+function defaultNetworkLinks(container: NodeContainer): readonly string[] | null {
+  const links = container.local?.asked.hostConfig['Links']
+  const mode = networkMode(container)
+  if (!Array.isArray(links) || (mode !== 'default' && mode !== 'bridge')) return null
+  const parsed = links.map((link) => parseLink(String(link)))
+  return nullIfEmpty(parsed.map(({ name, alias }) => `/${name}:/${container.name}/${alias}`))
 }
 
 function logConfig(task: Task): object {

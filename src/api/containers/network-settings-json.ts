@@ -1,5 +1,6 @@
 /** Builds a container's `NetworkSettings`: its network namespace, ports and endpoints. */
 import { createHash } from 'node:crypto'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Endpoint, EndpointRequest } from '../../network/local/local-network.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { isOnHostNetwork, isTerminal } from '../../store/tables/tasks.ts'
@@ -9,6 +10,7 @@ import { taskNetworks } from '../services/task-json.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { portMap } from './port-json.ts'
 import type { PortJson } from './port-json.ts'
+import { DEVICE_OPTION } from './schemas/container-network.ts'
 
 /** An endpoint that is not connected. */
 const EMPTY_ENDPOINT = {
@@ -16,7 +18,7 @@ const EMPTY_ENDPOINT = {
   Links: null as readonly string[] | null,
   Aliases: null as readonly string[] | null,
   MacAddress: '',
-  DriverOpts: null,
+  DriverOpts: null as object | null,
   GwPriority: 0,
   NetworkID: '',
   EndpointID: '',
@@ -95,6 +97,8 @@ function standaloneEndpoints(container: NodeContainer, local: StandaloneContaine
         ...EMPTY_ENDPOINT,
         ...requestedFields(requested),
         ...(found && connectedFields(container, found)),
+        // The links of the default network are listed in `HostConfig`.
+        Links: name === 'bridge' ? null : linksJson(requested),
         // Containers on the default network cannot look each other up.
         DNSNames: name === 'bridge' ? null : dnsNames(container, requested.aliases),
       }
@@ -103,10 +107,23 @@ function standaloneEndpoints(container: NodeContainer, local: StandaloneContaine
   )
 }
 
-function requestedFields({ network, address, aliases }: EndpointRequest): Partial<EndpointJson> {
+function linksJson({ links }: EndpointRequest): readonly string[] | null {
+  return links?.map(({ name, alias }) => `${name}:${alias}`) ?? null
+}
+
+function requestedFields(request: EndpointRequest): Partial<EndpointJson> {
+  const { network, aliases, device } = request
+  const addresses = withoutUndefined({
+    IPv4Address: request.address,
+    IPv6Address: request.ipv6Address,
+    LinkLocalIPs: request.linkLocalAddresses,
+  })
   return {
     NetworkID: network,
-    IPAMConfig: address === undefined ? null : { IPv4Address: address },
+    IPAMConfig: Object.keys(addresses).length === 0 ? null : addresses,
+    MacAddress: request.mac ?? '',
+    DriverOpts: device === undefined ? null : { [DEVICE_OPTION]: device },
+    GwPriority: request.gatewayPriority ?? 0,
     Aliases: aliases === undefined || aliases.length === 0 ? null : aliases,
   }
 }
@@ -117,6 +134,9 @@ function connectedFields({ id }: NodeContainer, endpoint: Endpoint): Partial<End
     Gateway: endpoint.gateway,
     IPAddress: endpoint.address,
     IPPrefixLen: endpoint.prefixLength,
+    IPv6Gateway: endpoint.ipv6?.gateway ?? '',
+    GlobalIPv6Address: endpoint.ipv6?.address ?? '',
+    GlobalIPv6PrefixLen: endpoint.ipv6?.prefixLength ?? 0,
     MacAddress: endpoint.mac,
   }
 }

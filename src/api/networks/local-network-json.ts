@@ -4,10 +4,13 @@
  */
 import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
   LocalNetwork,
   LocalNetworkRequest,
   NetworkMember,
+  Subnet,
+  SubnetRequest,
 } from '../../network/local/local-network.ts'
 import { isPredefined } from '../../control/allocator/networks.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
@@ -16,7 +19,7 @@ import type { NetworkJson } from './network-json.ts'
 
 /** Formats a node-local network. {@link membersJson} formats its containers. */
 export function localNetworkJson(network: LocalNetwork): NetworkJson {
-  const { id, name, createdAt, subnet, gateway, labels = {}, options = {} } = network
+  const { id, name, createdAt, subnets, labels = {}, options = {} } = network
   return {
     ...commonNetworkJson(createdAt),
     Name: name,
@@ -27,22 +30,32 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
     IPAM: {
       Driver: 'default',
       Options: isPredefined(name) ? null : {},
-      Config: [{ Subnet: subnet, Gateway: gateway }],
+      Config: subnets.map(subnetJson),
     },
+    EnableIPv6: network.hasIpv6 ?? false,
     Internal: network.isInternal ?? false,
     Options: options,
     Labels: labels,
   }
 }
 
+function subnetJson({ subnet, ipRange, gateway, auxAddresses }: Subnet): object {
+  return withoutUndefined({
+    Subnet: subnet,
+    IPRange: ipRange,
+    Gateway: gateway,
+    AuxiliaryAddresses: auxAddresses,
+  })
+}
+
 /** Formats the containers on a network, keyed by container ID. */
 export function membersJson(members: ReadonlyMap<string, NetworkMember>): object {
   const entries = [...members].map(([id, member]) => {
-    const { containerName, mac, address, prefixLength, network } = member
+    const { containerName, mac, address, prefixLength, network, ipv6 } = member
     const addresses = {
       MacAddress: mac,
       IPv4Address: `${address}/${prefixLength}`,
-      IPv6Address: '',
+      IPv6Address: ipv6 === undefined ? '' : `${ipv6.address}/${ipv6.prefixLength}`,
     }
     return [
       id,
@@ -59,29 +72,29 @@ export function deriveEndpointId(containerId: string, networkId: string): string
 
 /**
  * Converts a network spec to a request for a node-local network.
- * @throws UNIMPLEMENTED for options that node-local networks do not support
+ * @throws INVALID_ARGUMENT, or UNIMPLEMENTED for options that node-local networks do not support
  */
 export function localNetworkRequest(spec: NetworkSpec): LocalNetworkRequest {
   const { Name: name, IPAM: ipam = {} } = spec
-  const [range = {}, ...otherRanges] = ipam.Config ?? []
-  const unsupported = {
-    'more than one subnet': otherRanges.length > 0,
-    '--ip-range': (range.IPRange ?? '') !== '',
-    '--aux-address': Object.keys(range.AuxiliaryAddresses ?? {}).length > 0,
-    '--ipv6': spec.EnableIPv6 === true,
-    [`the IPAM driver "${ipam.Driver}"`]: !['', 'default'].includes(ipam.Driver ?? ''),
-  }
-  for (const [feature, isRequested] of Object.entries(unsupported)) {
-    if (!isRequested) continue
+  if (!['', 'default'].includes(ipam.Driver ?? '')) {
+    const feature = `the IPAM driver "${ipam.Driver}"`
     const message = `network ${name}: ${feature} is not supported on node-local networks`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
+  const subnets = (ipam.Config ?? []).flatMap((config): SubnetRequest[] => {
+    const { Subnet: subnet, Gateway, IPRange, AuxiliaryAddresses: auxAddresses = {} } = config
+    const [gateway, ipRange] = [Gateway || undefined, IPRange || undefined]
+    if (subnet) return [{ subnet, gateway, ipRange, auxAddresses }]
+    if ((gateway ?? ipRange ?? Object.keys(auxAddresses)[0]) === undefined) return []
+    const message = `network ${name}: a gateway, IP range or auxiliary address needs a subnet`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  })
   return {
     name,
     labels: spec.Labels,
     options: spec.Options,
-    subnet: range.Subnet || undefined,
-    gateway: range.Gateway || undefined,
+    subnets,
+    hasIpv6: spec.EnableIPv6,
     isInternal: spec.Internal,
   }
 }

@@ -46,6 +46,7 @@ export function isUsableByServices(spec: NetworkSpec): boolean {
   const isFromCompose = COMPOSE_LABEL in labels || (!spec.Driver && spec.Attachable === true)
   return (
     !isFromCompose &&
+    spec.Scope !== 'local' &&
     !Object.keys(labels).some((label) => label.startsWith(TESTCONTAINERS_LABEL)) &&
     (spec.IPAM?.Config ?? []).length === 0 &&
     Object.keys(options).every((option) => option === MTU_OPTION)

@@ -159,7 +159,12 @@ async function maybeAdopt(
   }
   if (network === undefined) return reference
   const { name: Name, labels: Labels, options: Options, isInternal: Internal } = network
-  const spec = { Name, Driver: 'bridge', ...withoutUndefined({ Labels, Options, Internal }) }
+  const EnableIPv6 = network.hasIpv6 || undefined
+  const spec = {
+    Name,
+    Driver: 'bridge',
+    ...withoutUndefined({ Labels, Options, Internal, EnableIPv6 }),
+  }
   await change(() => createNetwork(store, { id, spec }))
   await components.localNetworks?.remove(network.id)
   return id

@@ -124,6 +124,7 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
     ...genericJson(components.describe().resources.generic),
     DockerRootDir: components.dataDirectory,
     ...proxyJson(components),
+    ...addressPoolsJson(components),
     ExperimentalBuild: false,
     LiveRestoreEnabled: true,
     Isolation: '',
@@ -144,6 +145,12 @@ function osReleaseField(name: string): string | undefined {
 
 function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiComponents): object {
   return { HttpProxy: proxies.http, HttpsProxy: proxies.https, NoProxy: proxies.exempt }
+}
+
+/** Like dockerd, lists the address pools only if the user configured them. */
+function addressPoolsJson({ localNetworks }: ApiComponents): object {
+  const pools = localNetworks?.addressPools.map(({ base, size }) => ({ Base: base, Size: size }))
+  return pools === undefined || pools.length === 0 ? {} : { DefaultAddressPools: pools }
 }
 
 /** Lists the registries that may be used without TLS, and the mirrors of Docker Hub. */

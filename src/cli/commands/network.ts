@@ -1,5 +1,5 @@
 /** `skein network create`, `ls`, `inspect`, `prune` and `rm` */
-import { withoutUndefined } from '../../base/without-undefined.ts'
+import { MTU_OPTION } from '../../store/specs/network-options.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import {
@@ -11,6 +11,7 @@ import {
 } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
+import { parseSubnetFlags } from '../flags/network-subnets.ts'
 import { byName, labelsText } from '../output/human.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
@@ -32,11 +33,17 @@ export const create: Command = {
         'Driver to manage the network ("overlay", "bridge", "macvlan", "ipvlan") ' +
         '(default "overlay")',
     },
-    { name: 'subnet', kind: 'string', help: 'Subnet in CIDR format' },
-    { name: 'gateway', kind: 'string', help: 'IPv4 gateway for the subnet' },
+    {
+      name: 'scope',
+      kind: 'string',
+      help: 'Where a bridge network exists ("swarm", "local") (default "local" if it has a subnet or bridge options, otherwise "swarm")',
+    },
+    { name: 'subnet', kind: 'list', value: 'cidr', help: 'Subnet in CIDR format' },
+    { name: 'gateway', kind: 'list', value: 'address', help: 'IPv4 or IPv6 gateway for a subnet' },
     {
       name: 'ip-range',
-      kind: 'string',
+      kind: 'list',
+      value: 'cidr',
       help: 'Allocate container IP addresses from a sub-range of the subnet',
     },
     { name: 'ingress', kind: 'boolean', help: 'Create the swarm routing-mesh network' },
@@ -148,31 +155,26 @@ export const remove: Command = {
 /** @throws CommandError */
 function buildNetworkSpec(args: Arguments): NetworkSpec {
   const [name = ''] = args.positionals
-  const driver = args.text('driver') ?? 'overlay'
-  const subnet = args.text('subnet')
-  const gateway = args.text('gateway')
-  const ipRange = args.text('ip-range')
-  const reserved = parseAuxAddresses(args.list('aux-address'))
-  const subnetOptions = [gateway, ipRange, Object.keys(reserved)[0]]
-  if (subnet === undefined && subnetOptions.some((value) => value !== undefined)) {
-    throw new CommandError('--gateway, --ip-range and --aux-address require --subnet')
-  }
-  const range = {
-    ...withoutUndefined({ Subnet: subnet, IPRange: ipRange, Gateway: gateway }),
-    ...(Object.keys(reserved).length === 0 ? {} : { AuxiliaryAddresses: reserved }),
+  const driver = args.text('driver') ?? (args.text('scope') === 'local' ? 'bridge' : 'overlay')
+  const subnets = parseSubnetFlags(args)
+  const options = parseKeyValues(args.list('opt'))
+  // Services cannot use node-local networks, so a bridge is one only if its settings require that.
+  const needsLocal = subnets.length > 0 || Object.keys(options).some((key) => key !== MTU_OPTION)
+  const scope = args.text('scope') ?? (driver === 'bridge' && needsLocal ? 'local' : 'swarm')
+  if (scope !== 'swarm' && (scope !== 'local' || driver !== 'bridge')) {
+    throw new CommandError(`--scope ${scope}: must be "swarm", or "local" for a bridge network`)
   }
   return {
     Name: name,
     Driver: driver,
-    // A bridge network would otherwise be node-local, and services cannot use node-local networks.
-    ...(driver === 'bridge' ? { Scope: 'swarm' } : {}),
+    ...(driver === 'bridge' ? { Scope: scope } : {}),
     Internal: args.flag('internal'),
     ...(args.flag('ingress') ? { Ingress: true } : {}),
     Attachable: args.flag('attachable'),
     EnableIPv6: args.flag('ipv6'),
     Labels: parseKeyValues(args.list('label')),
-    Options: parseKeyValues(args.list('opt')),
-    IPAM: { Driver: 'default', Config: subnet === undefined ? [] : [range] },
+    Options: options,
+    IPAM: { Driver: 'default', Config: subnets },
   }
 }
 
@@ -183,13 +185,4 @@ function parseKeyValues(values: readonly string[]): Record<string, string> {
       return [key, value.join('=')]
     }),
   )
-}
-
-/** @throws CommandError if a value is not of the form `name=address` */
-function parseAuxAddresses(values: readonly string[]): Record<string, string> {
-  const invalid = values.find((text) => text.indexOf('=') < 1)
-  if (invalid !== undefined) {
-    throw new CommandError(`--aux-address ${invalid}: must have the form name=address`)
-  }
-  return parseKeyValues(values)
 }

@@ -57,12 +57,18 @@ const NETWORK_FLAGS: readonly Flag[] = [
   { name: 'expose', kind: 'list', help: 'Expose a port or a range of ports' },
   { name: 'hostname', short: 'h', kind: 'string', help: 'Container hostname' },
   { name: 'ip', kind: 'string', help: 'IPv4 address on the first network' },
+  { name: 'ip6', kind: 'string', help: 'IPv6 address on the first network' },
+  { name: 'link', kind: 'list', value: 'name[:alias]', help: 'Add a link to another container' },
+  { name: 'link-local-ip', kind: 'list', help: 'Link-local address on the first network' },
+  { name: 'mac-address', kind: 'string', help: 'MAC address on the first network' },
   { name: 'net', kind: 'list', value: 'network', help: 'Same as --network' },
   {
     name: 'network',
     kind: 'list',
     value: 'network',
-    help: 'Connect to a network: NAME, or name=NAME[,alias=ALIAS][,ip=ADDRESS]',
+    help:
+      'Connect to a network: NAME, or name=NAME followed by any of alias, ip, ip6, ' +
+      'link-local-ip, mac-address, gw-priority and driver-opt as ,KEY=VALUE',
   },
   { name: 'network-alias', kind: 'list', help: 'Add an alias on the first network' },
   {

@@ -4,7 +4,6 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { invalidFlag } from './container-flags.ts'
-import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePortBindings } from './publish.ts'
 
 /** Network modes in which a container has no interface of its own. */
@@ -12,13 +11,37 @@ const SHARED_MODE = /^(?:host|none|container:.*)$/
 
 interface NetworkFields {
   readonly config: Pick<ContainerBody, 'ExposedPorts' | 'NetworkingConfig'>
-  readonly host: Pick<HostConfig, 'NetworkMode' | 'PortBindings' | 'PublishAllPorts'>
+  readonly host: Pick<HostConfig, 'NetworkMode' | 'PortBindings' | 'PublishAllPorts' | 'Links'>
 }
+
+/** The fields of the long syntax of `--network`, apart from `name`. */
+const ENDPOINT_KEYS = [
+  'alias',
+  'ip',
+  'ip6',
+  'link-local-ip',
+  'mac-address',
+  'gw-priority',
+  'driver-opt',
+]
+
+/** The flags that apply to the first network, by the field that they set. */
+const FIRST_NETWORK_FLAGS = {
+  alias: 'network-alias',
+  ip: 'ip',
+  ip6: 'ip6',
+  'link-local-ip': 'link-local-ip',
+  'mac-address': 'mac-address',
+} as const
+
+type Field = readonly [key: string, value: string]
+type EndpointSettings = NonNullable<
+  NonNullable<ContainerBody['NetworkingConfig']>['EndpointsConfig']
+>[string]
 
 interface Endpoint {
   readonly network: string
-  readonly aliases: readonly string[]
-  readonly address: string | undefined
+  readonly fields: readonly Field[]
 }
 
 /** @throws CommandError */
@@ -32,11 +55,9 @@ export function parseNetworkFlags(args: Arguments): NetworkFields {
     }),
   )
   const EndpointsConfig = Object.fromEntries(
-    endpoints.map(({ network, aliases, address }) => {
-      const IPAMConfig = address === undefined ? undefined : { IPv4Address: address }
-      return [network, { Aliases: [...aliases], ...withoutUndefined({ IPAMConfig }) }]
-    }),
+    endpoints.map(({ network, fields }) => [network, toEndpointSettings(fields)]),
   )
+  const links = args.list('link')
   return {
     config: {
       ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])),
@@ -46,6 +67,7 @@ export function parseNetworkFlags(args: Arguments): NetworkFields {
       NetworkMode: endpoints[0]?.network ?? 'default',
       PortBindings,
       PublishAllPorts: args.flag('publish-all'),
+      ...(links.length > 0 && { Links: [...links] }),
     },
   }
 }
@@ -65,35 +87,64 @@ function parseExpose(text: string): readonly string[] {
   throw invalidFlag('expose', text, 'must have the form PORT[-PORT][/PROTOCOL]')
 }
 
-/** `--network-alias` and `--ip` apply to the first network. */
 function parseEndpoints(args: Arguments): readonly Endpoint[] {
   const [first = parseEndpoint('default'), ...others] = [
     ...args.list('network'),
     ...args.list('net'),
   ].map(parseEndpoint)
-  const aliases = [...first.aliases, ...args.list('network-alias')]
-  const endpoints = [{ ...first, aliases, address: args.text('ip') ?? first.address }, ...others]
+  const flagFields = Object.entries(FIRST_NETWORK_FLAGS).flatMap(([key, flag]) =>
+    args.list(flag).map((value): Field => [key, value]),
+  )
+  const endpoints = [{ ...first, fields: [...first.fields, ...flagFields] }, ...others]
   for (const endpoint of endpoints) checkEndpoint(endpoint, endpoints)
   return endpoints
 }
 
 function parseEndpoint(text: string): Endpoint {
-  const fields = text.split(',')
-  const { Target, Aliases = [] } = parseNetworkAttachment(
-    fields.filter((field) => !field.startsWith('ip=')).join(','),
-  )
-  const address = fields.findLast((field) => field.startsWith('ip='))?.slice('ip='.length)
-  return { network: Target, aliases: Aliases, address }
+  const fields = (text.includes('=') ? text.split(',') : [`name=${text}`]).map(splitField)
+  const [unknown] = fields.find(([key]) => key !== 'name' && !ENDPOINT_KEYS.includes(key)) ?? []
+  if (unknown !== undefined) {
+    const known = ['name', ...ENDPOINT_KEYS].join(', ')
+    throw new CommandError(`invalid field "${unknown}" in --network: must be one of ${known}`)
+  }
+  const [, network = ''] = fields.findLast(([key]) => key === 'name') ?? []
+  if (network === '') throw new CommandError(`--network ${text}: a network name is required`)
+  return { network, fields: fields.filter(([key]) => key !== 'name') }
 }
 
-function checkEndpoint({ network, aliases, address }: Endpoint, all: readonly Endpoint[]): void {
+function splitField(text: string): Field {
+  const [key = '', ...value] = text.split('=')
+  return [key, value.join('=')]
+}
+
+function toEndpointSettings(fields: readonly Field[]): EndpointSettings {
+  const all = (name: string): string[] =>
+    fields.flatMap(([key, value]) => (key === name ? value : []))
+  const last = (name: string): string | undefined => all(name).at(-1)
+  const priority = last('gw-priority')
+  if (priority !== undefined && !/^-?\d+$/.test(priority)) {
+    throw invalidFlag('network', `gw-priority=${priority}`, 'must be an integer')
+  }
+  const addresses = withoutUndefined({
+    IPv4Address: last('ip'),
+    IPv6Address: last('ip6'),
+    LinkLocalIPs: last('link-local-ip') === undefined ? undefined : all('link-local-ip'),
+  })
+  const options = all('driver-opt').map(splitField)
+  return withoutUndefined({
+    Aliases: all('alias'),
+    IPAMConfig: Object.keys(addresses).length > 0 ? addresses : undefined,
+    MacAddress: last('mac-address'),
+    GwPriority: priority === undefined ? undefined : Number(priority),
+    DriverOpts: options.length > 0 ? Object.fromEntries(options) : undefined,
+  })
+}
+
+function checkEndpoint({ network, fields }: Endpoint, all: readonly Endpoint[]): void {
   if (all.filter((other) => other.network === network).length > 1) {
     throw new CommandError(`network "${network}" is specified multiple times`)
   }
-  if (
-    SHARED_MODE.test(network) &&
-    (all.length > 1 || aliases.length > 0 || address !== undefined)
-  ) {
+  if (SHARED_MODE.test(network) && (all.length > 1 || fields.length > 0)) {
     throw new CommandError(
       `--network ${network} cannot be combined with other networks, aliases or addresses`,
     )

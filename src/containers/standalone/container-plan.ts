@@ -42,27 +42,36 @@ interface RunContext {
   readonly directory: string
   readonly networking: TaskNetworking | undefined
   readonly namespaces: SharedNamespaces
+  /** Additional lines for the hosts file. */
+  readonly hosts?: readonly string[]
+  /** Additional environment variables. The container's own take precedence. */
+  readonly env?: readonly string[]
 }
 
 /** Builds the executor's plan. @throws INVALID_ARGUMENT if the container has no command */
 export function containerPlan(definition: ContainerDefinition, context: RunContext): TaskPlan {
-  const { id, wish: request } = definition
+  const { wish: request } = definition
   const { ContainerSpec: container } = request.spec
-  const { image, directory, networking, namespaces } = context
+  const { image, directory, networking, namespaces, hosts = [], env = [] } = context
   commandLine(image.config, container)
-  const defaultHostname =
-    request.network.type === 'host' ? hostname() : id.slice(0, HOSTNAME_DIGITS)
+  const Hosts = [...(container.Hosts ?? []), ...hosts]
+  const spec = { ...request.spec, ContainerSpec: { ...container, Hosts } }
   return {
-    task: containerTask(definition),
+    task: { ...containerTask(definition), spec },
     image,
     directory,
-    hostname: container.Hostname || defaultHostname,
-    env: container.Env ?? [],
+    hostname: containerHostname(definition),
+    env: [...env, ...(container.Env ?? [])],
     networking,
     namespaces,
     local: request.local,
     readiness: readinessCondition({ spec: request.spec, ports: [] }, image.config),
   }
+}
+
+export function containerHostname({ id, wish: request }: ContainerDefinition): string {
+  const fallback = request.network.type === 'host' ? hostname() : id.slice(0, HOSTNAME_DIGITS)
+  return request.spec.ContainerSpec.Hostname || fallback
 }
 
 /** Returns a container's address on its first network, for its hosts file and resolver. */

@@ -1,7 +1,9 @@
 /** Connects standalone containers to their networks each time they start. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { isSwarmEndpoint } from '../../network/local/local-network.ts'
+import { PREDEFINED_NETWORK, isSwarmEndpoint } from '../../network/local/local-network.ts'
 import type {
+  AttachedContainer,
+  ContainerLink,
   EndpointRequest,
   HostPortRequest,
   JoiningContainer,
@@ -11,13 +13,15 @@ import { COMPOSE_LABEL } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { ContainerNetworkMode, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { safeHostname } from '../../store/specs/name-settings.ts'
 import { replaceNameservers } from '../../runtime/oci/container-files.ts'
 import type { SharedNamespaces, TaskNetworking } from '../../runtime/executor.ts'
-import { primaryNetworkConfig } from './container-plan.ts'
+import { containerHostname, primaryNetworkConfig } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 import type { ContainerComponents, StandaloneContainer } from './container.ts'
 import { describeNetwork } from './event-networks.ts'
+import { linkEnvironment, linkHostsLine, updateLinkAddress } from './legacy-links.ts'
+import type { ResolvedLink } from './legacy-links.ts'
 
 type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directories'>
 
@@ -25,11 +29,11 @@ type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directori
 export class RunNetworks {
   readonly #components: Components
   /** @throws NOT_FOUND */
-  readonly #findTask: (reference: string) => Task
+  readonly #findContainer: (reference: string) => StandaloneContainer
 
-  constructor(components: Components, findTask: (reference: string) => Task) {
+  constructor(components: Components, findContainer: (reference: string) => StandaloneContainer) {
     this.#components = components
-    this.#findTask = findTask
+    this.#findContainer = findContainer
   }
 
   /**
@@ -37,7 +41,7 @@ export class RunNetworks {
    * @throws NOT_FOUND or INVALID_ARGUMENT, among others
    */
   resolve(requested: ContainerNetworkMode): ContainerNetworkMode {
-    if (requested.type === 'container') this.#findTask(requested.reference)
+    if (requested.type === 'container') this.#findContainer(requested.reference)
     if (requested.type !== 'networks') return requested
     try {
       return {
@@ -79,6 +83,8 @@ export class RunNetworks {
   async attach(definition: ContainerDefinition): Promise<{
     readonly networking: TaskNetworking | undefined
     readonly namespaces: SharedNamespaces
+    readonly hosts?: readonly string[]
+    readonly env?: readonly string[]
   }> {
     const { network, local } = definition.wish
     const shared = {
@@ -93,13 +99,72 @@ export class RunNetworks {
     }
     if (network.type !== 'networks') return { networking: undefined, namespaces: shared }
     const { endpoints, ports } = network
+    const links = endpoints.flatMap((endpoint) => this.#legacyLinks(definition, endpoint))
     const container = { ...toJoiningContainer(definition, endpoints), ports }
     const attached = await this.#joinNetworks(
       () => container,
       () => this.#localNetworks().attach(container),
     )
     const namespaces = { ...shared, network: attached.namespace }
-    return { networking: primaryNetworkConfig(attached, network), namespaces }
+    await this.#updateLinksTo(definition, attached)
+    const ipv6Addresses = attached.endpoints.flatMap(({ ipv6 }) => ipv6?.address ?? [])
+    const hostname = safeHostname(containerHostname(definition))
+    return {
+      networking: primaryNetworkConfig(attached, network),
+      namespaces,
+      hosts: [
+        ...ipv6Addresses.map((address) => `${address}\t${hostname}`),
+        ...links.map(linkHostsLine),
+      ],
+      env: links.flatMap((link) => linkEnvironment(definition.name, link)),
+    }
+  }
+
+  /**
+   * Resolves an endpoint's links if it is on the default network.
+   * @throws FAILED_PRECONDITION if a linked container is not running on that network
+   */
+  #legacyLinks({ name }: ContainerDefinition, request: EndpointRequest): readonly ResolvedLink[] {
+    const networks = this.#localNetworks()
+    const { network, links = [] } = request
+    if (networks.find(network)?.name !== PREDEFINED_NETWORK) return []
+    return links.flatMap((link) => {
+      const target = this.#findLinked(link)?.definition
+      // A link ends when the linked container is removed.
+      if (target === undefined) return []
+      const { endpoints } = networks.attached(target.id) ?? {}
+      const endpoint = endpoints?.find((candidate) => candidate.network === network)
+      if (endpoint !== undefined) return { alias: link.alias, target, endpoint }
+      const subject = `/${target.name} AS /${name}/${link.alias}`
+      const message =
+        endpoints === undefined
+          ? `Cannot link to a non running container: ${subject}`
+          : `Cannot link to /${target.name}, as it does not belong to the default network`
+      throw new SwarmError('FAILED_PRECONDITION', message)
+    })
+  }
+
+  #findLinked({ name }: ContainerLink): StandaloneContainer | undefined {
+    try {
+      return this.#findContainer(name)
+    } catch (error) {
+      if (isSwarmError(error, 'NOT_FOUND')) return undefined
+      throw error
+    }
+  }
+
+  /** Gives a container's new address to those that link to it on the default network. */
+  async #updateLinksTo(target: ContainerDefinition, attached: AttachedContainer): Promise<void> {
+    const networks = this.#localNetworks()
+    const networkId = networks.find(PREDEFINED_NETWORK)?.id
+    const endpoint = attached.endpoints.find(({ network }) => network === networkId)
+    if (endpoint === undefined) return
+    for (const [id, { links = [] }] of networks.endpointsOf(endpoint.network)) {
+      const directory = this.#components.directories.path(id)
+      for (const { alias } of links.filter(({ name }) => name === target.id)) {
+        await updateLinkAddress(directory, { alias, target, endpoint })
+      }
+    }
   }
 
   async connect(container: StandaloneContainer, request: EndpointRequest): Promise<void> {
@@ -112,6 +177,11 @@ export class RunNetworks {
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       const endpoint = this.#resolveEndpoint(request)
+      const isDefault = this.#localNetworks().find(endpoint.network)?.name === PREDEFINED_NETWORK
+      if (isDefault && endpoint.links !== undefined) {
+        const message = `container ${id}: links on the default network can be set only at creation`
+        throw new SwarmError('INVALID_ARGUMENT', message)
+      }
       const others = requested.network.endpoints.filter(
         ({ network }) => network !== endpoint.network,
       )
@@ -159,13 +229,25 @@ export class RunNetworks {
 
   /** A node-local network takes precedence over a swarm network with the same name. */
   #resolveEndpoint(endpoint: EndpointRequest): EndpointRequest {
-    const network = this.#localNetworks().find(endpoint.network)?.id
-    const found =
-      network === undefined
-        ? this.#components.overlays?.checked(endpoint)
-        : { ...endpoint, network }
-    if (found !== undefined) return found
-    throw new SwarmError('NOT_FOUND', `network ${endpoint.network} not found`)
+    const network = this.#localNetworks().find(endpoint.network)
+    if (network === undefined) {
+      const found = this.#components.overlays?.checked(endpoint)
+      if (found === undefined)
+        throw new SwarmError('NOT_FOUND', `network ${endpoint.network} not found`)
+      assertSwarmEndpoint(endpoint)
+      return found
+    }
+    const resolved = { ...endpoint, network: network.id }
+    this.#localNetworks().validate(resolved)
+    if (network.name !== PREDEFINED_NETWORK || endpoint.links === undefined) return resolved
+    // A link on the default network refers to one container, even if that is renamed.
+    const links = endpoint.links.map((link) => {
+      const target = this.#findLinked(link)
+      if (target !== undefined) return { ...link, name: target.id }
+      const message = `could not get container for ${link.name}: No such container: ${link.name}`
+      throw new SwarmError('INVALID_ARGUMENT', message)
+    })
+    return { ...resolved, links }
   }
 
   async #attachEndpoint(definition: ContainerDefinition, endpoint: EndpointRequest): Promise<void> {
@@ -234,12 +316,28 @@ export class RunNetworks {
   ): Readonly<Record<string, string>> {
     if (requested === undefined) return {}
     if (requested === 'host') return { [kind]: '' }
-    const { status } = this.#findTask(requested.container)
+    const { status } = this.#findContainer(requested.container).task
     const pid = status.container?.pid ?? 0
     if (pid > 0 && !isTerminal(status.state)) return { [kind]: `/proc/${pid}/ns/${kind}` }
     const message = `cannot join the namespaces of stopped container ${requested.container}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
+}
+
+/** Rejects the settings that only node-local networks have. @throws UNIMPLEMENTED */
+function assertSwarmEndpoint(request: EndpointRequest): void {
+  const { network, ipv6Address, linkLocalAddresses, mac, device, links = [] } = request
+  const settings = {
+    '--ip6': ipv6Address,
+    '--link-local-ip': linkLocalAddresses,
+    '--mac-address': mac,
+    'an interface name': device,
+    'a link with an alias': links.find(({ name, alias }) => name !== alias),
+  }
+  const [setting] = Object.entries(settings).find(([, value]) => value !== undefined) ?? []
+  if (setting === undefined) return
+  const message = `network ${network}: ${setting} is supported only on node-local networks`
+  throw new SwarmError('UNIMPLEMENTED', message)
 }
 
 function toJoiningContainer(

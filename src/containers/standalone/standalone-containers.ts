@@ -107,7 +107,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#directories = new ContainerDirectories(dataDirectory)
     this.#networks = new RunNetworks(
       { networks, overlays, directories: this.#directories },
-      (reference) => this.#find(reference).task,
+      (reference) => this.#find(reference),
     )
     this.#containerComponents = {
       executor,

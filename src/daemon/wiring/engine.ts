@@ -46,7 +46,7 @@ export interface Engine extends ImageComponents {
 /** Opens volumes, node-local networks, the executor, images and standalone containers. */
 export async function openEngine(startup: Startup, host: Host): Promise<Engine> {
   const { options, base, started, refs } = startup
-  const { dataDirectory } = options
+  const { dataDirectory, addressPools } = options
   const { membership, kernel, native, keeper } = host
 
   const seal = createOptionsCipher(base, dataDirectory)
@@ -56,7 +56,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   const localNetworks = started.use(
     await openLocalNetworks(
       { ...base, native, kernel, keeper, membership, overlays },
-      dataDirectory,
+      { dataDirectory, addressPools },
     ),
   )
   refs.localNetworks.set(localNetworks)

@@ -38,6 +38,8 @@ type NamesOptions = Pick<NameContext, 'nodeId' | 'hasVirtualAddresses' | 'routed
 export interface NamedAddresses extends NameEntry {
   /** Whether the network has IPv6, in which case each address has an IPv6 counterpart. */
   readonly hasIpv6: boolean
+  /** The IPv6 addresses on a node-local network, where they are independent of the IPv4 ones. */
+  readonly ipv6Addresses?: readonly string[]
 }
 
 /** The task that sent a query. */

@@ -120,19 +120,21 @@ export class Responder {
     const { ipv6Of } = this.#components
     const addresses = this.#shuffled(resolved.addresses)
     if (type === 'A') return addresses.map((data) => ({ type: 'A', name, ttl, data }))
-    if (type !== 'AAAA' || ipv6Of === undefined || !resolved.hasIpv6) return []
-    const ipv6Addresses = addresses.flatMap((address) => ipv6Of(address) ?? [])
+    if (type !== 'AAAA') return []
+    const ipv6Addresses = resolved.hasIpv6
+      ? addresses.flatMap((address) => ipv6Of?.(address) ?? [])
+      : this.#shuffled(resolved.ipv6Addresses ?? [])
     return ipv6Addresses.map((data) => ({ type: 'AAAA', name, ttl, data }))
   }
 
-  /** Maps an `….ip6.arpa` name to the corresponding IPv4 address in the swarm. */
+  /** Maps an `….ip6.arpa` name to its address, or in the swarm to the corresponding IPv4 one. */
   #parseIpv6ReverseName(name: string): string | undefined {
     const nibbles = /^((?:[0-9a-f]\.){32})ip6\.arpa$/i.exec(name)?.[1]
     if (nibbles === undefined) return undefined
     const bytes = Buffer.from(nibbles.split('.').toReversed().join(''), 'hex')
     const ipv4 = bytes.subarray(-IPV4_BYTES).join('.')
-    const isOurs = this.#components.ipv6Of?.(ipv4) === addressText(AF_INET6, bytes)
-    return isOurs ? ipv4 : undefined
+    const ipv6 = addressText(AF_INET6, bytes)
+    return this.#components.ipv6Of?.(ipv4) === ipv6 ? ipv4 : ipv6
   }
 
   /** Returns the addresses in random order. This spreads the load, since clients use the first. */

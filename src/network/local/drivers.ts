@@ -4,6 +4,7 @@ import type { NativeLoad } from '../../host/addon.ts'
 import { localKernelNames } from '../../host/kernel-names.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { LocalKernel, type LocalKernelComponents } from './local-kernel.ts'
+import type { AddressPool } from './local-network.ts'
 import { PublishedPorts, type PublishedPortsComponents } from './published-ports.ts'
 
 export interface DriverComponents
@@ -15,6 +16,8 @@ export interface DriverComponents
 
 export interface LocalNetworksOptions {
   readonly dataDirectory: string
+  /** Replaces the default pools of each IP version that it has a pool for. */
+  readonly addressPools?: readonly AddressPool[] | undefined
   /** Path of the host's network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
   /** Directory for namespace files. Defaults to `/run/netns`. */

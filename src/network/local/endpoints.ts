@@ -3,11 +3,13 @@
  * network, and a single interface for all swarm networks. The latter is a veth pair to the data
  * plane, just like a task's.
  */
+import { SwarmError } from '../../base/errors.ts'
 import { localVethName, vethName } from '../../host/kernel-names.ts'
 import { isSwarmEndpoint } from './local-network.ts'
-import type { Endpoint } from './local-network.ts'
+import type { Endpoint, EndpointRequest } from './local-network.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
+import type { PublishingContainer } from './published-ports.ts'
 
 /** The part of the swarm's data plane that standalone containers need. */
 export interface OverlayDataPlane {
@@ -27,15 +29,42 @@ export function hostVethName(
     : localVethName(containerId, endpoint.network)
 }
 
-/** Picks the interface name for an additional network: the first unused `ethN`. */
+/**
+ * Picks the interface name for an additional network: the requested one, or else the prefix with the
+ * first unused number. @throws FAILED_PRECONDITION if the requested name is taken
+ */
 export function chooseDeviceName(
-  endpoint: Pick<DeviceEndpoint, 'network'>,
+  endpoint: Pick<EndpointRequest, 'network' | 'device'>,
   endpoints: readonly DeviceEndpoint[],
+  prefix = 'eth',
 ): string {
   const shared = isSwarmEndpoint(endpoint) ? endpoints.find(isSwarmEndpoint) : undefined
-  const inUse = new Set(endpoints.map(({ device }) => device))
-  const names = Array.from({ length: endpoints.length + 1 }, (_, index) => `eth${index}`)
-  return shared?.device ?? names.find((name) => !inUse.has(name)) ?? `eth${endpoints.length}`
+  if (shared !== undefined) return shared.device
+  const inUse = new Set(['lo', ...endpoints.map(({ device }) => device)])
+  const numbered = Array.from({ length: endpoints.length + 1 }, (_, index) => `${prefix}${index}`)
+  const names = endpoint.device === undefined ? numbered : [endpoint.device]
+  const free = names.find((name) => !inUse.has(name))
+  if (free !== undefined) return free
+  const message = `interface ${endpoint.device}: the container already has one with this name`
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}
+
+/** Returns the endpoints that can provide a default route, with the preferred one first. */
+export function externalEndpoints(endpoints: readonly DeviceEndpoint[]): DeviceEndpoint[] {
+  return endpoints
+    .filter(({ gateway }) => gateway !== '')
+    .toSorted((a, b) => (b.gatewayPriority ?? 0) - (a.gatewayPriority ?? 0))
+}
+
+/** Returns the container with the addresses that its published ports forward to. */
+export function toPublishingContainer({
+  id,
+  name,
+  places,
+}: ConnectedContainer): PublishingContainer {
+  const external = externalEndpoints(places)
+  const ipv6Address = external.find(({ ipv6 }) => ipv6 !== undefined)?.ipv6?.address
+  return { id, name, address: external[0]?.address, ipv6Address }
 }
 
 /** Returns a copy of the container with a new name. */

@@ -5,8 +5,10 @@
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
+import { ipBlock, ipFamily } from '../../base/ip-block.ts'
+import type { IpFamily } from '../../base/ip-block.ts'
 import { ipv4Range, isDefaultRoute } from '../../base/ipv4.ts'
-import { NAMESPACE_DIRECTORY, bridgeMac, taskMac, namespaceName } from '../../host/kernel-names.ts'
+import { NAMESPACE_DIRECTORY, bridgeMac, namespaceName } from '../../host/kernel-names.ts'
 import { createNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
 import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
@@ -21,19 +23,25 @@ import {
   setRoute,
 } from '../netlink/rtnetlink/route.ts'
 import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
+import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
+import { writeSysctl } from '../netlink/sysctl.ts'
 import { deleteDevice, ensureDevice, findLink, disableLinkLocal } from '../plane/devices.ts'
 import { ensureSubnetRules } from '../plane/firewall/subnet-rules.ts'
 import type { TakenRange } from './addresses.ts'
 
-const DEFAULT_DESTINATION = '0.0.0.0/0'
+const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
+/** The kernel needs a link-local address to find the neighbours that it forwards packets to. */
+const BRIDGE_LINK_LOCAL = 'fe80::1/64'
+/** IPv6 routes with a shorter prefix are default routes, or routes to all unique local addresses. */
+const IPV6_NETWORK_PREFIX_MIN = 16
 /** The MTU to use if the host has no default route. */
 const MTU_DEFAULT = 1_500
 
 interface DesiredBridge {
   readonly name: string
-  /** The bridge's address, such as `172.18.0.1/16`. */
-  readonly cidr: string
+  /** The bridge's addresses, such as `172.18.0.1/16`. */
+  readonly cidrs: readonly string[]
   /** Defaults to the MTU of the host's default route. */
   readonly mtu?: number | undefined
 }
@@ -45,8 +53,13 @@ interface VethPair {
   readonly bridge: string
   /** Name of the container end, such as `eth0`. */
   readonly device: string
-  /** The container's address, such as `172.18.0.2/16`. */
-  readonly cidr: string
+  readonly macAddress: string
+  /** The container's addresses, such as `172.18.0.2/16`. */
+  readonly cidrs: readonly string[]
+  /** The network's subnets in which the container has no address. */
+  readonly otherSubnets: readonly string[]
+  /** Whether the container is cut off from the other containers on the bridge. */
+  readonly isIsolated: boolean
 }
 
 export interface LocalLinksOptions {
@@ -61,18 +74,20 @@ export class LocalLinks implements AsyncDisposable {
   readonly #native: Native
   readonly #socket: NetlinkSocket
   readonly #directory: string
+  readonly #netns: string | undefined
 
-  private constructor(native: Native, socket: NetlinkSocket, directory: string) {
+  private constructor(native: Native, socket: NetlinkSocket, options: LocalLinksOptions) {
     this.#native = native
     this.#socket = socket
-    this.#directory = directory
+    this.#directory = options.directory ?? NAMESPACE_DIRECTORY
+    this.#netns = options.netns
   }
 
   /** @throws NetlinkError */
   static async open(native: Native, options: LocalLinksOptions = {}): Promise<LocalLinks> {
-    const { netns, directory = NAMESPACE_DIRECTORY } = options
+    const { netns } = options
     const socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
-    return new LocalLinks(native, socket, directory)
+    return new LocalLinks(native, socket, options)
   }
 
   /** Returns the ranges that the host has an address in or a route to, ignoring these bridges. */
@@ -85,13 +100,12 @@ export class LocalLinks implements AsyncDisposable {
     ): TakenRange[] => {
       const device = names.get(link ?? 0) ?? 'another device'
       const isOurs = bridges.has(device)
-      const isNetwork = !range.includes(':') && !isDefaultRoute(ipv4Range(range))
-      return isOurs || !isNetwork ? [] : [{ range, holder: `${prefix} ${device}` }]
+      return isOurs || !isNetwork(range) ? [] : [{ range, holder: `${prefix} ${device}` }]
     }
     const addresses = (await this.#socket.dump(dumpAddresses())).map(decodeAddress)
     return [
       ...addresses.flatMap(({ link, prefix }) => toTakenRanges(prefix, link, 'address of')),
-      ...(await this.#routes()).flatMap((entry) =>
+      ...[...(await this.#routes('ipv4')), ...(await this.#routes('ipv6'))].flatMap((entry) =>
         toTakenRanges(entry.destination, entry.link, 'route via'),
       ),
     ]
@@ -101,7 +115,7 @@ export class LocalLinks implements AsyncDisposable {
    * Creates or updates a bridge.
    * @throws NetlinkError, or FAILED_PRECONDITION if a device of that name exists and is not ours
    */
-  async ensureBridge({ name, cidr, mtu }: DesiredBridge): Promise<void> {
+  async ensureBridge({ name, cidrs, mtu }: DesiredBridge): Promise<void> {
     if (await this.#isForeign(name)) {
       const message = `device "${name}" exists and was not created by Skein; choose another name`
       throw new SwarmError('FAILED_PRECONDITION', message)
@@ -111,14 +125,20 @@ export class LocalLinks implements AsyncDisposable {
       kind: { kind: 'bridge', multicastSnooping: false, callIptables: false },
       values: { mtu: mtu ?? (await this.#uplinkMtu()), macAddress: bridgeMac(name) },
     })
-    const address = { link: link.index, prefix: cidr }
+    // A container must not be able to reconfigure the host with router advertisements.
+    await this.#setIfPossible(this.#netns, `net/ipv6/conf/${name}/accept_ra`, '0')
+    const prefixes = hasIpv6(cidrs) ? [...cidrs, BRIDGE_LINK_LOCAL] : cidrs
+    if (hasIpv6(cidrs)) {
+      await this.#setIfPossible(this.#netns, `net/ipv6/conf/${name}/disable_ipv6`, '0')
+    }
     const existing = (await this.#socket.dump(dumpAddresses(link.index))).map(decodeAddress)
     for (const entry of existing) {
-      if (entry.link === link.index && entry.prefix !== cidr) {
+      if (entry.link === link.index && !prefixes.includes(entry.prefix)) {
         await this.#socket.request(deleteAddress(entry))
       }
     }
-    await this.#socket.request(setAddress(address))
+    for (const prefix of prefixes)
+      await this.#socket.request(setAddress({ link: link.index, prefix }))
   }
 
   /** Removes a device if it exists. @throws NetlinkError */
@@ -160,11 +180,10 @@ export class LocalLinks implements AsyncDisposable {
     return removeNamespace(this.#native, this.namespacePath(containerId))
   }
 
-  /** Connects a container to a bridge and returns its MAC address. @throws NetlinkError */
-  async connect(containerId: string, veth: VethPair): Promise<string> {
-    const { name, device, cidr } = veth
+  /** Connects a container to a bridge. @throws NetlinkError */
+  async connect(containerId: string, veth: VethPair): Promise<void> {
+    const { name, device, macAddress, isIsolated } = veth
     const bridge = await findLink(this.#socket, veth.bridge)
-    const macAddress = taskMac(cidr)
     const netnsFd = openSync(this.namespacePath(containerId), 'r')
     try {
       const mtu = bridge?.mtu
@@ -181,28 +200,52 @@ export class LocalLinks implements AsyncDisposable {
     // port.
     const port = await findLink(this.#socket, name)
     if (port !== undefined) {
-      await this.#socket.request(setBridgePort(port.index, { hairpin: true }))
+      await this.#socket.request(
+        setBridgePort(port.index, { hairpin: true, ...(isIsolated && { isolated: true }) }),
+      )
     }
     await this.#socket.request(setLink(name, { up: true }))
-    await this.#withNamespaceSocket(containerId, async (socket) => {
-      await disableLinkLocal(socket, device)
-      await socket.request(setLink(device, { up: true }))
-      const link = (await findLink(socket, device))?.index ?? 0
-      await socket.request(setAddress({ link, prefix: cidr }))
-    })
-    return macAddress
+    await this.#configureContainerEnd(containerId, veth)
   }
 
-  /** Sets the container's default route. @throws NetlinkError */
+  async #configureContainerEnd(containerId: string, veth: VethPair): Promise<void> {
+    const { device, macAddress, cidrs, otherSubnets } = veth
+    const netns = this.namespacePath(containerId)
+    await this.#setIfPossible(netns, `net/ipv4/conf/${device}/arp_notify`, '1')
+    await this.#withNamespaceSocket(containerId, async (socket) => {
+      if (hasIpv6(cidrs)) {
+        await this.#setIfPossible(netns, `net/ipv6/conf/${device}/disable_ipv6`, '0')
+        await this.#setIfPossible(netns, `net/ipv6/conf/${device}/ndisc_notify`, '1')
+      } else await disableLinkLocal(socket, device)
+      await socket.request(setLink(device, { up: true }))
+      const link = (await findLink(socket, device))?.index ?? 0
+      for (const prefix of cidrs) await socket.request(setAddress({ link, prefix }))
+      for (const destination of otherSubnets) await socket.request(setRoute({ destination, link }))
+      // Setting the MAC address again makes the kernel announce it. Neighbours may have cached
+      // another one for the previous owner of these addresses.
+      await socket.request(setLink(device, { macAddress }))
+    })
+  }
+
+  /** Writes a sysctl, unless the kernel lacks it or `/proc/sys` is read-only, as in a container. */
+  async #setIfPossible(netns: string | undefined, name: string, value: string): Promise<void> {
+    try {
+      await writeSysctl(this.#native, { name, netns }, value)
+    } catch (error) {
+      if (!isNetlinkError(error, 'ENOENT', 'EROFS')) throw error
+    }
+  }
+
+  /** Sets the container's default route for the gateway's family. @throws NetlinkError */
   async setGateway(
     containerId: string,
     { device, gateway }: { readonly device: string; readonly gateway: string },
   ): Promise<void> {
     await this.#withNamespaceSocket(containerId, async (socket) => {
       const link = (await findLink(socket, device))?.index ?? 0
-      await socket.request(
-        setRoute({ destination: DEFAULT_DESTINATION, gateway, link, onlink: true }),
-      )
+      const family = ipFamily(gateway)
+      const destination = DEFAULT_DESTINATION[family]
+      await socket.request(setRoute({ destination, gateway, link, onlink: family === 'ipv4' }))
     })
   }
 
@@ -234,8 +277,8 @@ export class LocalLinks implements AsyncDisposable {
   }
 
   /** Returns the routes in the main table, and the unicast routes in others, such as a VPN's. */
-  async #routes(): Promise<ReturnType<typeof decodeRoute>[]> {
-    const all = (await this.#socket.dump(dumpRoutes({ family: 'ipv4' }))).map(decodeRoute)
+  async #routes(family: IpFamily): Promise<ReturnType<typeof decodeRoute>[]> {
+    const all = (await this.#socket.dump(dumpRoutes({ family }))).map(decodeRoute)
     return all.filter(({ table, type }) => table === TABLE_MAIN || type === 'unicast')
   }
 
@@ -244,12 +287,23 @@ export class LocalLinks implements AsyncDisposable {
    * dropped.
    */
   async #uplinkMtu(): Promise<number> {
-    const route = (await this.#routes()).find(
-      ({ destination, table }) => destination === DEFAULT_DESTINATION && table === TABLE_MAIN,
+    const route = (await this.#routes('ipv4')).find(
+      ({ destination, table }) => destination === DEFAULT_DESTINATION.ipv4 && table === TABLE_MAIN,
     )
     if (route?.link === undefined) return MTU_DEFAULT
     const links = (await this.#socket.dump(dumpLinks())).map(decodeLink)
     const mtu = links.find(({ index }) => index === route.link)?.mtu ?? MTU_DEFAULT
     return Math.min(mtu, MTU_DEFAULT)
   }
+}
+
+function hasIpv6(cidrs: readonly string[]): boolean {
+  return cidrs.some((cidr) => ipFamily(cidr) === 'ipv6')
+}
+
+/** Whether a route or address shows that the range is in use. A default route does not. */
+function isNetwork(range: string): boolean {
+  return ipFamily(range) === 'ipv4'
+    ? !isDefaultRoute(ipv4Range(range))
+    : ipBlock(range).prefix >= IPV6_NETWORK_PREFIX_MIN
 }

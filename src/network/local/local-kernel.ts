@@ -1,11 +1,13 @@
 /**
- * The kernel state of node-local networks: bridges and veth pairs (`links.ts`), one nftables table
- * (`rules.ts`), and IP forwarding. This state is created when the first container needs it, and
- * stays in place when the daemon exits.
+ * The kernel state of node-local networks: bridges and veth pairs (`links.ts`), an nftables table
+ * per IP version (`rules.ts`), and IP forwarding. This state is created when the first container
+ * needs it, and stays in place when the daemon exits.
  */
 import { localBridgeName } from '../../host/kernel-names.ts'
 import type { LocalKernelNames } from '../../host/kernel-names.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { ipBlock } from '../../base/ip-block.ts'
+import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { BRIDGE_OPTION, parseMtu } from '../../store/specs/network-options.ts'
 import type { Logger } from '../../base/log.ts'
@@ -15,6 +17,7 @@ import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { findHostFirewallProblems } from '../plane/firewall/host-firewall.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
+import { subnetsOf } from './addresses.ts'
 import type { TakenRange } from './addresses.ts'
 import { LocalLinks } from './links.ts'
 import type { LocalLinksOptions } from './links.ts'
@@ -27,7 +30,7 @@ export interface LocalKernelComponents {
   readonly native: Native
   readonly log: Logger
   /** Enables IP forwarding on the host. */
-  readonly enableForwarding: () => Promise<void>
+  readonly enableForwarding: (family: IpFamily) => Promise<void>
 }
 
 interface LocalKernelOptions extends LocalLinksOptions {
@@ -99,28 +102,41 @@ export class LocalKernel {
     return this.#configured.has(networkId)
   }
 
-  /** Sets up a network. Later calls do nothing. @throws UNAVAILABLE, NetlinkError */
-  async ensure(network: LocalNetwork): Promise<void> {
-    if (this.#configured.has(network.id)) return
+  /** Sets up the networks that are not set up yet. @throws UNAVAILABLE, NetlinkError */
+  async ensure(networks: readonly LocalNetwork[]): Promise<void> {
+    const added = networks.filter(({ id }) => !this.#configured.has(id))
+    if (added.length === 0) return
+    try {
+      for (const network of added) await this.#ensureBridge(network)
+    } finally {
+      await this.#reconcile(added.filter(({ id }) => this.#configured.has(id)))
+    }
+    await this.#checkFirewall()
+  }
+
+  async #ensureBridge(network: LocalNetwork): Promise<void> {
     try {
       await this.links.ensureBridge({
         name: this.bridgeOf(network),
-        cidr: `${network.gateway}/${network.subnet.split('/')[1]}`,
+        cidrs: network.subnets.map(({ subnet, gateway }) => `${gateway}/${ipBlock(subnet).prefix}`),
         mtu: parseMtu(network.name, network.options),
       })
     } catch (error) {
-      throw toUnavailable(error) ?? error
+      if (network.hasIpv6 !== true || !isNetlinkError(error, 'EOPNOTSUPP', 'EINVAL')) {
+        throw toUnavailable(error) ?? error
+      }
+      const advice = 'enable IPv6 in the kernel, or create the network without --ipv6'
+      const message = `network ${network.name}: ${errorText(error)}; ${advice}`
+      throw new SwarmError('FAILED_PRECONDITION', message, { cause: error })
     }
     this.#configured.set(network.id, network)
-    await this.repair()
-    await this.#checkFirewall()
   }
 
   async #checkFirewall(): Promise<void> {
     const { netns } = this.#options
     try {
       this.#firewallProblems = await findHostFirewallProblems(this.#netfilter, {
-        hasIpv6: false,
+        hasIpv6: [...this.#configured.values()].some(({ hasIpv6 }) => hasIpv6 === true),
         netns,
       })
     } catch (error) {
@@ -132,22 +148,25 @@ export class LocalKernel {
   /** Removes a network's bridge if it exists. */
   async drop(network: LocalNetwork): Promise<void> {
     await this.links.removeBridge(this.bridgeOf(network))
-    if (this.#configured.delete(network.id)) await this.repair()
+    if (this.#configured.delete(network.id)) await this.#reconcile([])
   }
 
   /** Reconciles the rules and host settings. Does nothing until a network has been set up. */
-  async repair(): Promise<void> {
+  repair(): Promise<void> {
+    return this.#reconcile([...this.#configured.values()])
+  }
+
+  /** Reconciles the tables and host settings, and the routing rules of the networks in `routed`. */
+  async #reconcile(routed: readonly LocalNetwork[]): Promise<void> {
     if (this.#configured.size === 0) return
-    const { names, netns } = this.#options
-    const networks = [...this.#configured.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    const bridged = networks.map((network) => ({ ...network, bridge: this.bridgeOf(network) }))
-    const rules = localRules(names.table, bridged)
-    const kernel = new KernelRules({ socket: this.#netfilter, netns }, rules)
     try {
-      await this.#components.enableForwarding()
-      if (!(await kernel.areCurrent())) await kernel.load(rules.script)
+      await this.#reconcileFamily('ipv4')
       this.hasRules = true
-      for (const { bridge, subnet } of bridged) await this.links.setPriorityRoutes(bridge, [subnet])
+      await this.#reconcileFamily('ipv6')
+      for (const network of routed) {
+        const subnets = network.subnets.map(({ subnet }) => subnet)
+        await this.links.setPriorityRoutes(this.bridgeOf(network), subnets)
+      }
       this.#problem = undefined
     } catch (error) {
       if (!isSwarmError(error)) throw error
@@ -158,11 +177,30 @@ export class LocalKernel {
     }
   }
 
+  async #reconcileFamily(family: IpFamily): Promise<void> {
+    const { names, netns } = this.#options
+    const networks = [...this.#configured.values()]
+      .filter((network) => subnetsOf(network, family).length > 0)
+      .toSorted((a, b) => (a.id < b.id ? -1 : 1))
+      .map((network) => ({ ...network, bridge: this.bridgeOf(network) }))
+    const rules = localRules({ name: names.table, family }, networks)
+    const kernel = new KernelRules({ socket: this.#netfilter, netns }, rules)
+    if (networks.length === 0) {
+      if (await kernel.tableExists()) await kernel.remove()
+      return
+    }
+    await this.#components.enableForwarding(family)
+    if (!(await kernel.areCurrent())) await kernel.load(rules.script)
+  }
+
   /** Removes the bridges of these networks, and our nftables tables. */
   async removeAll(networks: readonly LocalNetwork[]): Promise<void> {
     const { names, netns } = this.#options
     for (const network of networks) await this.links.removeBridge(this.bridgeOf(network))
-    const tables = [`ip ${names.table}`, `ip ${names.balancerTable}`, `ip6 ${names.balancerTable}`]
+    const tables = [names.table, names.balancerTable].flatMap((name) => [
+      `ip ${name}`,
+      `ip6 ${name}`,
+    ])
     const lines = tables.flatMap((table) => [`add table ${table}`, `delete table ${table}`])
     try {
       await runNft(`${lines.join('\n')}\n`, netns)

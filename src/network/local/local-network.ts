@@ -4,7 +4,36 @@
  */
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
 
+/** Name of the network that always exists. */
+export const PREDEFINED_NETWORK = 'bridge'
+
 type StringMap = Readonly<Record<string, string>>
+
+/** A range that is divided into subnets for networks (`--default-address-pool`). */
+export interface AddressPool {
+  /** A CIDR such as `10.10.0.0/16`. */
+  readonly base: string
+  /** Prefix length of each subnet. */
+  readonly size: number
+}
+
+/** The settings of one IPv4 or IPv6 subnet. */
+export interface SubnetRequest {
+  /** A CIDR such as `172.18.0.0/16`. */
+  readonly subnet: string
+  readonly gateway?: string | undefined
+  /** The part of the subnet from which addresses are allocated. Defaults to all of it. */
+  readonly ipRange?: string | undefined
+  /** Addresses that no container gets, by name. */
+  readonly auxAddresses?: StringMap | undefined
+}
+
+export interface Subnet extends SubnetRequest {
+  /** The host's address in the subnet. */
+  readonly gateway: string
+  /** Set if the subnet comes from a pool. It may then change while the network is unused. */
+  readonly isAutomatic?: boolean | undefined
+}
 
 /** The parameters for creating a network. */
 export interface LocalNetworkRequest {
@@ -13,9 +42,9 @@ export interface LocalNetworkRequest {
   readonly name: string
   readonly labels?: StringMap | undefined
   readonly options?: StringMap | undefined
-  /** A CIDR such as `172.18.0.0/16`. Defaults to a free subnet. */
-  readonly subnet?: string | undefined
-  readonly gateway?: string | undefined
+  /** A family without a subnet gets one from the address pools. */
+  readonly subnets?: readonly SubnetRequest[] | undefined
+  readonly hasIpv6?: boolean | undefined
   /** If set, containers on the network have no external connectivity. */
   readonly isInternal?: boolean | undefined
 }
@@ -26,10 +55,11 @@ export interface LocalNetwork extends LocalNetworkRequest {
   readonly id: string
   /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /**
-   * Whether the user chose the subnet. If not, the subnet may change while the network is unused.
-   */
+  /** Whether the user chose any of the subnets. */
   readonly isRangeFixed: boolean
+  /** The IPv4 subnets, followed by the IPv6 ones. */
+  readonly subnets: readonly Subnet[]
+  /** The first IPv4 subnet and its gateway, which is where the network's resolver listens. */
   readonly subnet: string
   readonly gateway: string
 }
@@ -42,6 +72,23 @@ export interface EndpointRequest {
   readonly address?: string | undefined
   /** Extra DNS names for the container on this network, in addition to its name and ID. */
   readonly aliases?: readonly string[] | undefined
+  /** Defaults to a free address if the network has IPv6. */
+  readonly ipv6Address?: string | undefined
+  /** Additional addresses in 169.254.0.0/16 or fe80::/10. */
+  readonly linkLocalAddresses?: readonly string[] | undefined
+  /** Defaults to a MAC address that is derived from the IPv4 address. */
+  readonly mac?: string | undefined
+  /** The name of the container's interface. Defaults to the first unused `ethN`. */
+  readonly device?: string | undefined
+  /** The network with the highest priority provides the default route. Defaults to 0. */
+  readonly gatewayPriority?: number | undefined
+  readonly links?: readonly ContainerLink[] | undefined
+}
+
+/** Another name by which only the linking container knows a container (`--link name:alias`). */
+export interface ContainerLink {
+  readonly name: string
+  readonly alias: string
 }
 
 /** A request to publish a port on the host. */
@@ -63,6 +110,8 @@ export interface Endpoint extends EndpointRequest {
   readonly prefixLength: number
   readonly gateway: string
   readonly mac: string
+  /** Set if the network has IPv6. */
+  readonly ipv6?: Pick<Endpoint, 'address' | 'prefixLength' | 'gateway'> | undefined
 }
 
 /** An endpoint as listed by its network. */
@@ -100,6 +149,8 @@ export const COMPOSE_LABEL = 'com.docker.compose.project'
 
 /** This node's local networks. Implemented in `network/local/`. */
 export interface LocalNetworks {
+  /** The address pools that the user configured. */
+  readonly addressPools: readonly AddressPool[]
   /** Returns all networks sorted by name, including the predefined `bridge`. */
   list(): readonly LocalNetwork[]
   /** Finds a network by ID, name or ID prefix. */
@@ -108,6 +159,8 @@ export interface LocalNetworks {
   create(request: LocalNetworkRequest): Promise<LocalNetwork>
   /** @throws NOT_FOUND, FAILED_PRECONDITION if in use, or PERMISSION_DENIED if predefined */
   remove(id: string): Promise<void>
+  /** Checks that the requested addresses belong to the network. @throws INVALID_ARGUMENT */
+  validate(request: EndpointRequest): void
   /**
    * Creates the container's namespace, connects it to its networks and publishes its ports. Calling
    * it again after a daemon crash returns the existing state.

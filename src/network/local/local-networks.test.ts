@@ -1,5 +1,5 @@
 /**
- * Tests node-local networks: subnets, names and kernel behaviour. The host, an external client and
+ * Tests node-local networks: names and kernel behaviour. The host, an external client and
  * the containers are each a network namespace.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -9,6 +9,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
+import type { IpFamily } from '../../base/ip-block.ts'
+import { FORWARDING } from '../host-settings.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
@@ -16,7 +18,6 @@ import type { Native } from '../../host/addon.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { listenInNetns, netnsHost } from '../testing/netns-sockets.ts'
 import { EXIT_NODE } from '../testing/vpn.ts'
-import { chooseAddress, chooseRange } from './addresses.ts'
 import { NodeLocalNetworks } from './local-networks.ts'
 import { LocalNames } from './names.ts'
 
@@ -27,34 +28,8 @@ const FRONT: LocalNetwork = {
   isRangeFixed: true,
   subnet: '172.18.0.0/29',
   gateway: '172.18.0.1',
+  subnets: [{ subnet: '172.18.0.0/29', gateway: '172.18.0.1' }],
 }
-
-test('a network gets the first of Docker’s subnets that the host does not use', (t) => {
-  const taken = [
-    { range: '172.17.0.1/16', holder: 'address of docker0' },
-    { range: '172.18.0.0/15', holder: 'route via wg0' },
-  ]
-  t.deepEqual(chooseRange({ name: 'a' }, taken), { subnet: '172.20.0.0/16', gateway: '172.20.0.1' })
-  const request = { name: 'a', subnet: '172.19.4.0/24' }
-  t.throws(() => chooseRange(request, taken), {
-    message: /overlaps with 172.18.0.0\/15 \(route via wg0\)/,
-  })
-  t.deepEqual(chooseRange({ ...request, gateway: '172.19.4.9' }, []).gateway, '172.19.4.9')
-  t.throws(() => chooseRange({ ...request, gateway: '172.19.4.255' }, []), { message: /is not in/ })
-  t.throws(() => chooseRange({ name: 'a', subnet: '10.0.0.1' }, []), { code: 'INVALID_ARGUMENT' })
-  const all = [{ range: '0.0.0.0/0', holder: 'x' }]
-  t.throws(() => chooseRange({ name: 'a' }, all), { code: 'RESOURCE_EXHAUSTED' })
-})
-
-test('a container gets the requested address, or else the lowest free one', (t) => {
-  const inUse = new Set(['172.18.0.2', '172.18.0.4'])
-  t.is(chooseAddress(FRONT, undefined, inUse), '172.18.0.3')
-  t.is(chooseAddress(FRONT, '172.18.0.6', inUse), '172.18.0.6')
-  t.throws(() => chooseAddress(FRONT, '172.18.0.4', inUse), { message: /already in use/ })
-  t.throws(() => chooseAddress(FRONT, '172.18.0.8', inUse), { message: /is not in 172.18.0.0\/29/ })
-  const full = new Set(['2', '3', '4', '5', '6'].map((last) => `172.18.0.${last}`))
-  t.throws(() => chooseAddress(FRONT, undefined, full), { code: 'RESOURCE_EXHAUSTED' })
-})
 
 test('names resolve only on a container’s own networks, and only for known containers', (t) => {
   const bridge = { ...FRONT, id: 'b', name: 'bridge', hasNames: false }
@@ -173,13 +148,89 @@ kernelTest(
   },
 )
 
+kernelTest('IPv6, several subnets and driver options take effect', async (t, sandbox) => {
+  const { native, netns: host, run } = sandbox
+  const client = await sandbox.addNetns()
+  run(`ip link set lo up; ip link add eth0 type veth peer name eth0 netns ${client}`)
+  const configure = (last: number): string =>
+    `ip addr add 192.0.2.${last}/24 dev eth0; ip addr add 2001:db8::${last}/64 dev eth0 nodad
+     ip addr add fe80::${last}/64 dev eth0 nodad; ip link set eth0 up`
+  run(`${configure(1)}; ip addr add 192.0.2.7/24 dev eth0`)
+  run(`${configure(2)}; ip route add default via 192.0.2.1`, client)
+  run('ip -6 route add default via 2001:db8::1', client)
+  const directory = mkdtempSync(join(tmpdir(), 'skein-local-'))
+  const openArguments = buildOpenArguments(directory, host, native)
+  {
+    await using cleanup = new AsyncDisposableStack()
+    cleanup.defer(() => rmSync(directory, { recursive: true }))
+    cleanup.defer(() => NodeLocalNetworks.purge(...openArguments))
+    const networks = cleanup.use(await NodeLocalNetworks.open(...openArguments))
+    const serve = (netns: string): Promise<void> => {
+      const server = createServer((socket) => {
+        socket.on('error', () => {}).end(socket.remoteAddress?.replace('::ffff:', '') ?? '')
+      })
+      cleanup.defer(() => void server.close())
+      return listenInNetns(server, netns, 80, '::')
+    }
+    let count = 0
+    const attach = async (network: LocalNetwork, hostPorts: readonly number[] = []) => {
+      count += 1
+      const port = { containerPort: 80, protocol: 'tcp', hostAddress: '' } as const
+      const { namespace } = await networks.attach({
+        id: String(count).repeat(64),
+        name: `container${count}`,
+        endpoints: [{ network: network.id }],
+        ports: hostPorts.map((hostPort) => ({ ...port, hostPort })),
+      })
+      await serve(namespace)
+      return namespace
+    }
+    /** Returns the client address that the server sees. */
+    const request = async (from: string, address: string, port = 80): Promise<string> => {
+      try {
+        return await text(await netnsHost(from, address.includes(':') ? '::' : '0.0.0.0').connect(port, address))
+      } catch {
+        return 'refused'
+      }
+    }
+    const create = (name: string, subnets: readonly string[], rest: object): Promise<LocalNetwork> =>
+      networks.create({ name, subnets: subnets.map((subnet) => ({ subnet })), ...rest })
+    await serve(client)
+
+    const dual = await create('dual', ['10.1.0.0/24', 'fd00:1::/64'], {
+      hasIpv6: true,
+      options: { 'com.docker.network.host_ipv4': '192.0.2.7' },
+    })
+    const web = await attach(dual, [28_080])
+    t.is(await request(client, '2001:db8::1', 28_080), '2001:db8::2')
+    t.is(await request(client, 'fd00:1::2'), 'refused')
+    t.is(await request(web, '2001:db8::2'), '2001:db8::1')
+    t.is(await request(web, '192.0.2.2'), '192.0.2.7')
+
+    const split = await create('split', ['10.2.0.0/30', '10.3.0.0/30'], { isInternal: true })
+    const [first] = [await attach(split), await attach(split)]
+    t.is(await request(first, '10.3.0.2'), '10.2.0.2')
+
+    const options = {
+      'com.docker.network.bridge.enable_ip_masquerade': 'false',
+      'com.docker.network.bridge.gateway_mode_ipv4': 'nat-unprotected',
+    }
+    const routed = await attach(await create('routed', ['10.4.0.0/24'], { options }))
+    t.is(await request(routed, '192.0.2.2'), '10.4.0.2')
+    t.is(await request(client, '10.4.0.2'), '192.0.2.2')
+    t.is(await request(routed, '10.1.0.2'), 'refused')
+    t.deepEqual(networks.problems(), [])
+  }
+  t.notRegex(run('ip link; nft list ruleset; ip rule; ip -6 rule'), /skn|skc|skein|proto 83/)
+})
+
 function buildOpenArguments(
   directory: string,
   netns: string,
   native: Native,
 ): Parameters<typeof NodeLocalNetworks.open> {
-  const enableForwarding = async (): Promise<void> => {
-    await native.writeFile(netns, '/proc/sys/net/ipv4/ip_forward', Buffer.from('1'))
+  const enableForwarding = async (family: IpFamily): Promise<void> => {
+    await native.writeFile(netns, `/proc/sys/${FORWARDING[family]}`, Buffer.from('1'))
   }
   const components = {
     clock: systemClock,

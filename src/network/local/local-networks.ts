@@ -12,8 +12,9 @@ import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
-import { isSwarmEndpoint } from './local-network.ts'
+import { PREDEFINED_NETWORK, isSwarmEndpoint } from './local-network.ts'
 import type {
+  AddressPool,
   AttachedContainer,
   Endpoint,
   EndpointRequest,
@@ -26,17 +27,23 @@ import type {
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { EventSink } from '../../base/event-log.ts'
 import type { KnownNames } from '../dns/responder.ts'
-import { chooseAddress } from './addresses.ts'
+import { assertAddressesFit, connectToBridge } from './bridge-endpoint.ts'
+import { bridgeSettings } from './bridge-options.ts'
 import { openDrivers } from './drivers.ts'
 import type { DriverComponents, Drivers, LocalNetworksOptions } from './drivers.ts'
 import { toUnavailable } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
-import { NetworkRegistry, PREDEFINED_NETWORK } from './network-registry.ts'
-import { hostVethName, chooseDeviceName, withName } from './endpoints.ts'
+import { NetworkRegistry } from './network-registry.ts'
+import {
+  hostVethName,
+  chooseDeviceName,
+  externalEndpoints,
+  toPublishingContainer,
+  withName,
+} from './endpoints.ts'
 import type { OverlayDataPlane } from './endpoints.ts'
-import type { PublishingContainer } from './published-ports.ts'
 import { LocalResolvers, type ResolversComponents } from './resolvers.ts'
 
 /** Interval between checks of the kernel state while there are containers. */
@@ -48,11 +55,12 @@ export interface LocalNetworksComponents
   readonly overlays?: OverlayDataPlane
   /** If omitted, no events are emitted. */
   readonly events?: EventSink | undefined
-  /** Returns the swarm's address pools. */
+  /** Returns the swarm's address pools and the subnets of its networks. */
   readonly swarmRanges: () => readonly string[]
 }
 
 export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
+  readonly addressPools: readonly AddressPool[]
   readonly #components: LocalNetworksComponents
   readonly #files: NetworkFiles
   readonly #registry: NetworkRegistry
@@ -67,11 +75,12 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   private constructor(
     components: LocalNetworksComponents,
-    { dataDirectory }: LocalNetworksOptions,
+    { dataDirectory, addressPools: pools = [] }: LocalNetworksOptions,
     drivers: Drivers | string,
   ) {
     const { clock, random, log, swarmRanges } = components
     this.#components = components
+    this.addressPools = pools
     this.#drivers = drivers
     this.#files = new NetworkFiles(dataDirectory, log)
     this.#registry = new NetworkRegistry({
@@ -79,8 +88,9 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       random,
       files: this.#files,
       events: components.events,
+      pools,
       takenRanges: async () => [
-        ...swarmRanges().map((range) => ({ range, holder: 'swarm address pool' })),
+        ...swarmRanges().map((range) => ({ range, holder: 'used by the swarm' })),
         ...(typeof drivers === 'string' ? [] : await drivers.kernel.takenRanges(this.list())),
       ],
     })
@@ -98,6 +108,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     for (const container of await networks.#files.containers())
       networks.#containers.set(container.id, container)
     void networks.#enqueue(() => networks.#adopt())
+    void networks.#enqueue(() => networks.#movePredefined())
     return networks
   }
 
@@ -146,6 +157,10 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       if (typeof this.#drivers !== 'string') await this.#drivers.kernel.drop(network)
       await this.#registry.remove(id)
     })
+  }
+
+  validate(request: EndpointRequest): void {
+    assertAddressesFit(this.#registry.get(request.network), request)
   }
 
   attach(container: NetworkedContainer): Promise<AttachedContainer> {
@@ -299,16 +314,28 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         await this.#files.dropContainer(id)
       }
       const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
-      for (const network of used) await kernel.ensure(network)
+      await kernel.ensure(used)
       await ports.restore(
         [...this.#containers.values()].map((container) => ({
-          container: this.#toPublishingContainer(container),
+          container: toPublishingContainer(container),
           ports: container.ports,
         })),
       )
       await this.#syncResolvers()
     } catch (error) {
       this.#warn(error, 'could not fully restore local networks')
+    }
+  }
+
+  /** Moves the predefined network into the address pools, unless containers are using it. */
+  async #movePredefined(): Promise<void> {
+    const network = this.#registry.misplacedPredefined()
+    if (network === undefined || this.endpointsOf(network.id).size > 0) return
+    try {
+      if (typeof this.#drivers !== 'string') await this.#drivers.kernel.drop(network)
+      await this.#registry.reallocate(network)
+    } catch (error) {
+      this.#warn(error, 'could not move the default network into the address pools')
     }
   }
 
@@ -320,7 +347,10 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       const endpoint = await this.#addEndpoint(drivers, connected, request)
       connected = { ...connected, places: [...connected.places, endpoint] }
     }
-    return await this.#updateRouting(drivers, { ...connected, ports })
+    const [external] = externalEndpoints(connected.places)
+    const { bindAddress } = bridgeSettings((external && this.find(external.network)) ?? {})
+    const bound = ports.map((port) => ({ ...port, hostAddress: port.hostAddress || bindAddress }))
+    return await this.#updateRouting(drivers, { ...connected, ports: bound })
   }
 
   async #detach(id: string): Promise<void> {
@@ -352,35 +382,26 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   /** Connects a container to one more network. */
   async #addEndpoint(
     { kernel }: Drivers,
-    { id, name, places: endpoints }: ConnectedContainer,
+    container: ConnectedContainer,
     request: EndpointRequest,
   ): Promise<DeviceEndpoint> {
     const { overlays } = this.#components
-    const { aliases = [] } = request
-    const device = chooseDeviceName(request, endpoints)
     if (overlays !== undefined && isSwarmEndpoint(request)) {
+      const { id, name, places: endpoints } = container
+      const { aliases = [], gatewayPriority } = request
+      const device = chooseDeviceName(request, endpoints)
       // Remove any veth pair left by a failed attempt, because its other end is in a deleted
       // namespace.
       if (!endpoints.some(isSwarmEndpoint)) await kernel.links.remove(hostVethName(id, request))
       const endpoint = await overlays.plug(id, { network: request.network, device })
-      return { ...endpoint, containerName: name, aliases, device }
+      return { ...endpoint, containerName: name, aliases, device, gatewayPriority }
     }
     const network = kernel.has(request.network)
       ? this.#registry.get(request.network)
       : await this.#registry.ensureSubnetFree(request.network)
-    await kernel.ensure(network)
-    const inUse = [...this.endpointsOf(network.id).values()].map((member) => member.address)
-    const address = chooseAddress(network, request.address || undefined, new Set(inUse))
-    const prefixLength = Number(network.subnet.split('/')[1])
-    const mac = await kernel.links.connect(id, {
-      name: hostVethName(id, request),
-      bridge: kernel.bridgeOf(network),
-      device,
-      cidr: `${address}/${prefixLength}`,
-    })
-    const gateway = network.isInternal === true ? '' : network.gateway
-    const member = { network: network.id, containerName: name, address, aliases }
-    return { ...member, device, prefixLength, gateway, mac }
+    await kernel.ensure([network])
+    const members = [...this.endpointsOf(network.id).values()]
+    return await connectToBridge(kernel, { network, members }, container, request)
   }
 
   /** Updates the default route and published ports after a container's endpoints change. */
@@ -389,9 +410,12 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     container: ConnectedContainer,
   ): Promise<AttachedContainer> {
     const { kernel, ports } = drivers
-    const external = container.places.find(({ gateway }) => gateway !== '')
-    if (external !== undefined) await kernel.links.setGateway(container.id, external)
-    const opened = await ports.publish(this.#toPublishingContainer(container), container.ports)
+    const external = externalEndpoints(container.places)
+    const ipv6 = external.flatMap((entry) => (entry.ipv6 ? [{ ...entry, ...entry.ipv6 }] : []))
+    for (const route of [external[0], ipv6[0]]) {
+      if (route !== undefined) await kernel.links.setGateway(container.id, route)
+    }
+    const opened = await ports.publish(toPublishingContainer(container), container.ports)
     return await this.#save({ ...container, ports: opened })
   }
 
@@ -401,11 +425,6 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     this.#containers.set(container.id, container)
     await this.#syncResolvers()
     return this.#describe(container)
-  }
-
-  /** Returns the container with the address that its published ports forward to. */
-  #toPublishingContainer({ id, name, places: endpoints }: ConnectedContainer): PublishingContainer {
-    return { id, name, address: endpoints.find(({ gateway }) => gateway !== '')?.address }
   }
 
   #describe({ id, places: endpoints, ports }: ConnectedContainer): AttachedContainer {

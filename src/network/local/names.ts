@@ -2,10 +2,12 @@
  * DNS names on node-local networks. A container resolves by its name, its aliases, its hostname and
  * the twelve-digit short ID that Docker shows, each optionally followed by `.<network>`. As with
  * Docker, containers on the predefined network have no names, but can still resolve external ones.
+ *
+ * The aliases of a container's links form a scope that only this container searches, like a network
+ * of its own.
  */
-import { COMPOSE_LABEL, isSwarmEndpoint } from './local-network.ts'
+import { COMPOSE_LABEL, PREDEFINED_NETWORK, isSwarmEndpoint } from './local-network.ts'
 import type { LocalNetwork, NetworkMember } from './local-network.ts'
-import { PREDEFINED_NETWORK } from './network-registry.ts'
 import { callerLine, nameLine, networkLine } from '../dns/keeper-name-sync.ts'
 import type { Caller, NamedAddresses } from '../dns/names.ts'
 import type { KnownNames } from '../dns/responder.ts'
@@ -28,7 +30,8 @@ interface NamedContainer {
 export class LocalNames implements KnownNames {
   readonly #networks: ReadonlyMap<string, LocalNetwork>
   readonly #callers = new Map<string, Caller>()
-  readonly #addresses = new Map<string, string[]>()
+  /** The IPv4 and IPv6 addresses of each name. */
+  readonly #addresses = new Map<string, readonly string[]>()
   readonly #reverse = new Map<string, string>()
   /** Maps the addresses of a container that is also on swarm networks to its address there. */
   readonly #swarmAddresses = new Map<string, string>()
@@ -36,6 +39,7 @@ export class LocalNames implements KnownNames {
   constructor(networks: readonly LocalNetwork[], containers: readonly NamedContainer[]) {
     this.#networks = new Map(networks.map((network) => [network.id, network]))
     for (const container of containers) this.#add(container)
+    for (const container of containers) this.#addLinks(container)
   }
 
   callerAt(address: string): Caller | undefined {
@@ -50,7 +54,10 @@ export class LocalNames implements KnownNames {
     })
     for (const key of [...caller.networkIds.map((id) => nameKey(id, text)), ...unqualified]) {
       const found = this.#addresses.get(key)
-      if (found !== undefined) return { addresses: found, kind: 'task', hasIpv6: false }
+      if (found === undefined) continue
+      const addresses = found.filter((address) => !address.includes(':'))
+      const ipv6Addresses = found.filter((address) => address.includes(':'))
+      return { addresses, kind: 'task', hasIpv6: false, ipv6Addresses }
     }
     return undefined
   }
@@ -91,25 +98,41 @@ export class LocalNames implements KnownNames {
       ({ labels }) => project !== undefined && labels?.[COMPOSE_LABEL] === project,
     )
     const swarmAddress = places.find(isSwarmEndpoint)?.address
+    const networkIds = [...new Set([...own, ...named])].map((network) => network.id)
+    const hasLinks = places.some(({ network, links }) => links && networkIds.includes(network))
     const caller = {
       taskId: id,
-      networkIds: [...new Set([...own, ...named])].map((network) => network.id),
+      networkIds: hasLinks ? [linkScope(id), ...networkIds] : networkIds,
       outside:
         networks.some(({ isInternal }) => isInternal !== true) ||
         places.some((endpoint) => isSwarmEndpoint(endpoint) && endpoint.gateway !== ''),
       ...(nameservers === undefined || nameservers.length === 0 ? {} : { servers: nameservers }),
     }
-    for (const { network, address, aliases = [] } of places) {
+    for (const { network, address, ipv6, aliases = [] } of places) {
       this.#callers.set(address, caller)
       if (swarmAddress !== undefined) this.#swarmAddresses.set(address, swarmAddress)
       if (!caller.networkIds.includes(network)) continue
+      const addresses = ipv6 === undefined ? [address] : [address, ipv6.address]
       const labels = [name, hostname, id.slice(0, SHORT_ID_LENGTH), id, ...aliases]
       for (const key of new Set(labels.map((label) => nameKey(network, label)))) {
-        this.#addresses.set(key, [...(this.#addresses.get(key) ?? []), address])
+        this.#addresses.set(key, [...(this.#addresses.get(key) ?? []), ...addresses])
       }
-      this.#reverse.set(nameKey(network, address), name)
+      for (const entry of addresses) this.#reverse.set(nameKey(network, entry), name)
     }
   }
+
+  #addLinks({ id, places }: NamedContainer): void {
+    for (const { network, links = [] } of places) {
+      for (const { name, alias } of links) {
+        const found = this.#addresses.get(nameKey(network, name))
+        if (found !== undefined) this.#addresses.set(nameKey(linkScope(id), alias), found)
+      }
+    }
+  }
+}
+
+function linkScope(containerId: string): string {
+  return `links${containerId.slice(0, SHORT_ID_LENGTH)}`
 }
 
 /** Adds the swarm's names as a fallback for containers that are also on swarm networks. */

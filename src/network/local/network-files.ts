@@ -32,7 +32,15 @@ export interface ConnectedContainer {
 const text = z.string()
 const stringMap = z.record(text, text)
 
-const networkSchema = z.object({
+const subnetSchema = z.object({
+  subnet: text,
+  gateway: text,
+  ipRange: text.optional(),
+  auxAddresses: stringMap.optional(),
+  isAutomatic: z.boolean().optional(),
+})
+
+const storedNetworkSchema = z.object({
   id: text,
   name: text,
   createdAt: text,
@@ -42,6 +50,15 @@ const networkSchema = z.object({
   labels: stringMap.optional(),
   options: stringMap.optional(),
   isInternal: z.boolean().optional(),
+  subnets: z.array(subnetSchema).optional(),
+  hasIpv6: z.boolean().optional(),
+})
+
+/** The files of release 0.2.0 have a single subnet and no `subnets`. */
+const networkSchema = storedNetworkSchema.transform((network): LocalNetwork => {
+  const { subnet, gateway, isRangeFixed } = network
+  const only = { subnet, gateway, isAutomatic: !isRangeFixed }
+  return { ...network, subnets: network.subnets ?? [only] }
 })
 
 const containerSchema = z.object({
@@ -60,6 +77,9 @@ const containerSchema = z.object({
       gateway: text,
       mac: text,
       aliases: z.array(text).optional(),
+      ipv6: z.object({ address: text, prefixLength: z.number(), gateway: text }).optional(),
+      gatewayPriority: z.number().optional(),
+      links: z.array(z.object({ name: text, alias: text })).optional(),
     }),
   ),
   ports: z.array(

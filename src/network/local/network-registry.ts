@@ -3,36 +3,31 @@
  * and those that users create. They are stored in files and survive restarts and reboots.
  */
 import { createHash } from 'node:crypto'
+import { at } from '../../base/assert.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { LocalNetwork, LocalNetworkRequest } from './local-network.ts'
-import {
-  BRIDGE_OPTION,
-  MTU_OPTION,
-  assertNetworkName,
-  parseMtu,
-} from '../../store/specs/network-options.ts'
+import { PREDEFINED_NETWORK } from './local-network.ts'
+import type { AddressPool, LocalNetwork, LocalNetworkRequest } from './local-network.ts'
+import { BRIDGE_OPTION, assertNetworkName } from '../../store/specs/network-options.ts'
 import type { Random } from '../../base/random.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { EventSink } from '../../base/event-log.ts'
-import { chooseRange } from './addresses.ts'
+import { isInPools, poolsFor } from './address-pools.ts'
+import { assertFree, chooseSubnets } from './addresses.ts'
 import type { TakenRange } from './addresses.ts'
+import { assertBridgeOptions, wantsIpv6 } from './bridge-options.ts'
 import type { NetworkFiles } from './network-files.ts'
 
-/** Name of the network that always exists. */
-export const PREDEFINED_NETWORK = 'bridge'
-
 const ID_BYTES = 32
-const SUPPORTED_OPTIONS: readonly string[] = [MTU_OPTION, BRIDGE_OPTION]
-/** Valid Linux device names, excluding characters that would need quoting. */
-const DEVICE_NAME = /^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$/
 
 interface RegistryComponents {
   readonly clock: Clock
   readonly random: Random
   readonly files: NetworkFiles
   readonly events?: EventSink | undefined
+  /** The configured address pools. */
+  readonly pools: readonly AddressPool[]
   /** Returns the ranges that the host and the swarm use. */
   readonly takenRanges: () => Promise<readonly TakenRange[]>
 }
@@ -77,23 +72,17 @@ export class NetworkRegistry {
     throw new SwarmError('NOT_FOUND', `network ${id} not found`)
   }
 
-  /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED, or any error from `chooseRange` */
+  /** @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED, or any error from `chooseSubnets` */
   async create(request: LocalNetworkRequest): Promise<LocalNetwork> {
     const { name, options = {} } = request
     assertNetworkName(name)
-    parseMtu(name, options)
-    const unknown = Object.keys(options).find((option) => !SUPPORTED_OPTIONS.includes(option))
-    if (unknown !== undefined) {
-      const known = SUPPORTED_OPTIONS.join(', ')
-      const message = `network ${name}: unknown bridge option "${unknown}"; use one of ${known}`
-      throw new SwarmError('UNIMPLEMENTED', message)
-    }
-    this.#assertBridgeName(name, options[BRIDGE_OPTION])
+    assertBridgeOptions(request)
+    this.#assertBridgeNameFree(name, options[BRIDGE_OPTION])
     if (this.list().some((network) => network.name === name)) {
       throw new SwarmError('ALREADY_EXISTS', `network with name ${name} already exists`)
     }
     const id = request.id ?? Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
-    const network = await this.#save({ id }, request)
+    const network = await this.#save({ id }, { ...request, hasIpv6: wantsIpv6(request) })
     this.#emit('create', network)
     return network
   }
@@ -111,29 +100,39 @@ export class NetworkRegistry {
   }
 
   /**
-   * Returns the network after checking that its subnet is still free on the host. If the subnet is
-   * taken and the user did not choose it, the network moves to another subnet.
+   * Returns the network after checking that its subnets are still free on the host. If one is taken,
+   * those that the user did not choose are allocated again.
    * @throws FAILED_PRECONDITION if a subnet that the user chose is no longer free
    */
   async ensureSubnetFree(id: string): Promise<LocalNetwork> {
     const network = this.get(id)
+    const taken = await this.#takenRanges(id)
     try {
-      chooseRange(network, await this.#takenRanges(id))
+      for (const { subnet } of network.subnets) assertFree(network.name, subnet, taken)
       return network
     } catch (error) {
-      if (network.isRangeFixed || !isSwarmError(error, 'FAILED_PRECONDITION')) throw error
-      const { subnet: _subnet, gateway: _gateway, ...request } = network
-      return await this.#save(network, request)
+      if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
+      return await this.reallocate(network)
     }
   }
 
-  #assertBridgeName(network: string, device: string | undefined): void {
+  /** Returns the predefined network if it lies outside the configured pools. */
+  misplacedPredefined(): LocalNetwork | undefined {
+    const network = this.find(PREDEFINED_NETWORK)
+    if (network === undefined) return undefined
+    const pools = poolsFor('ipv4', this.#components.pools, network.id)
+    return isInPools(network.subnet, pools) ? undefined : network
+  }
+
+  /** Replaces the subnets that the user did not choose. The network must be unused. */
+  reallocate(network: LocalNetwork): Promise<LocalNetwork> {
+    const subnets = network.subnets.filter(({ isAutomatic }) => isAutomatic !== true)
+    return this.#save(network, { ...network, subnets })
+  }
+
+  #assertBridgeNameFree(network: string, device: string | undefined): void {
     if (device === undefined) return
     const subject = `network ${network}: device name "${device}"`
-    if (!DEVICE_NAME.test(device)) {
-      const rule = 'must start with a letter and have at most 15 letters, digits, "_", "." or "-"'
-      throw new SwarmError('INVALID_ARGUMENT', `${subject} ${rule}`)
-    }
     const other = this.list().find(({ options }) => options?.[BRIDGE_OPTION] === device)
     if (other === undefined) return
     throw new SwarmError('ALREADY_EXISTS', `${subject} is already used by network ${other.name}`)
@@ -153,19 +152,24 @@ export class NetworkRegistry {
     }
   }
 
-  /** Allocates a subnet for a network and stores it. */
+  /** Allocates the subnets of a network and stores it. */
   async #save(
     { id, createdAt }: { readonly id: string; readonly createdAt?: string },
     request: LocalNetworkRequest,
     taken?: readonly TakenRange[],
   ): Promise<LocalNetwork> {
+    const unavailable = taken ?? (await this.#takenRanges(id))
+    const subnets = chooseSubnets({ ...request, id }, unavailable, this.#components.pools)
+    const { subnet, gateway } = at(subnets, 0)
     const network = {
       ...withoutUndefined(request),
       name: request.name,
       id,
       createdAt: createdAt ?? wallTimeText(this.#components.clock.wallMs()),
-      isRangeFixed: request.subnet !== undefined,
-      ...chooseRange(request, taken ?? (await this.#takenRanges(id))),
+      isRangeFixed: subnets.some(({ isAutomatic }) => isAutomatic !== true),
+      subnets,
+      subnet,
+      gateway,
     }
     await this.#components.files.saveNetwork(network)
     this.#networks.set(id, network)
@@ -175,7 +179,9 @@ export class NetworkRegistry {
   /** Returns the ranges that are unavailable to a network. */
   async #takenRanges(id: string): Promise<readonly TakenRange[]> {
     const others = this.list().filter((network) => network.id !== id)
-    const ours = others.map(({ name, subnet }) => ({ range: subnet, holder: `network ${name}` }))
+    const ours = others.flatMap(({ name, subnets }) =>
+      subnets.map(({ subnet }) => ({ range: subnet, holder: `network ${name}` })),
+    )
     return [...ours, ...(await this.#components.takenRanges())]
   }
 }

@@ -35,6 +35,8 @@ export interface PublishingContainer {
   readonly name: string
   /** Undefined if the container is not on any network that external clients can reach. */
   readonly address: string | undefined
+  /** If undefined, IPv6 clients are forwarded to `address` in userspace. */
+  readonly ipv6Address?: string | undefined
 }
 
 export interface PublishedPortsComponents {
@@ -86,9 +88,10 @@ export class PublishedPorts {
   ): Promise<readonly HostPort[]> {
     const existing = this.#published.get(container.id)
     // If nothing changed, keep the existing connections.
-    if (existing?.container.address === container.address && existing?.ports === requests) {
-      return existing.ports
-    }
+    const isSameTarget =
+      existing?.container.address === container.address &&
+      existing?.container.ipv6Address === container.ipv6Address
+    if (isSameTarget && existing?.ports === requests) return existing.ports
     await this.unpublish(container.id)
     const ports: HostPort[] = []
     try {
@@ -181,20 +184,23 @@ export class PublishedPorts {
   }
 
   #buildServers({ container, ports }: Publication): VirtualServer[] {
-    const { id, address } = container
+    const { id, address, ipv6Address } = container
     if (address === undefined) return []
     return ports.flatMap(({ containerPort, protocol, hostAddress, hostPort }) => {
       const isWildcard = hostAddress === ''
       // Only the userspace balancer can forward from IPv6 to IPv4, and it does not support SCTP.
-      const families = protocol === 'sctp' ? (['ipv4'] as const) : this.#families
+      const families =
+        protocol === 'sctp' && ipv6Address === undefined ? (['ipv4'] as const) : this.#families
       const addresses = isWildcard ? families.map((item) => ANY_ADDRESS[item]) : [hostAddress]
-      const backend = { taskId: id, nodeId: '', local: true, address, port: containerPort }
+      const backend = { taskId: id, nodeId: '', local: true, port: containerPort, weight: 1 }
       return addresses.map((item) => ({
         id: `${id}/${protocol}/${item}/${hostPort}`,
         protocol,
         address: item,
         port: hostPort,
-        backends: [{ ...backend, weight: 1 }],
+        backends: [
+          { ...backend, address: item.includes(':') ? (ipv6Address ?? address) : address },
+        ],
       }))
     })
   }

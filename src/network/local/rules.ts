@@ -1,6 +1,6 @@
 /**
  * Pure function that builds the nftables rules for node-local networks. The rules depend only on
- * the networks, never on their containers.
+ * the networks, never on their containers. IPv4 and IPv6 each have a table with equivalent rules.
  *
  * - A container can reach its own networks and this host, and external hosts through masquerading.
  *   A container on an internal network can reach only that network and this host. From anywhere
@@ -9,61 +9,93 @@
  * - A client that connects to a published port from the target container's own network is
  *   masqueraded. Otherwise the reply would bypass the host, which has to reverse the translation.
  * - Traffic within a bridge also passes these rules if the host filters it (`br_netfilter`).
+ * - Containers that may not reach each other have isolated bridge ports. These rules keep them from
+ *   using the host as a router instead.
  */
+import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { redirectChain } from '../dns/port-redirect.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
+import { subnetsOf } from './addresses.ts'
+import { bridgeSettings } from './bridge-options.ts'
 
 /** A network and the name of its bridge. */
-interface BridgedNetwork extends Pick<LocalNetwork, 'subnet' | 'gateway' | 'isInternal'> {
+interface BridgedNetwork extends Pick<LocalNetwork, 'subnets' | 'gateway' | 'isInternal' | 'options'> {
   readonly bridge: string
 }
 
-/** Returns the rules for one or more networks, and the script that installs them. */
+const FAMILY_SYNTAX = {
+  ipv4: { ip: 'ip', icmp: 'icmp', redirect: 'redirect' },
+  ipv6: { ip: 'ip6', icmp: 'icmpv6', redirect: 'nd-redirect' },
+} as const
+
+/** The set of our bridges. Lookups in sets keep the cost per packet independent of their number. */
+const BRIDGES = '@bridges'
+
+/** Returns the rules for the networks of one family, and the script that installs them. */
 export function localRules(
-  table: string,
+  table: { readonly name: string; readonly family: IpFamily },
   networks: readonly BridgedNetwork[],
 ): TableRules & { readonly script: string } {
-  const ourBridges = `{ ${networks.map(({ bridge }) => `"${bridge}"`).join(', ')} }`
   const gateways = `{ ${networks.map(({ gateway }) => gateway).join(', ')} }`
-  const internal = networks.filter(({ isInternal }) => isInternal === true)
-  const nonInternal = networks.filter(({ isInternal }) => isInternal !== true)
-  const lines = [
+  const { family } = table
+  const { icmp, redirect } = FAMILY_SYNTAX[family]
+  const elements = networks.map(({ bridge }) => `"${bridge}"`).join(', ')
+  const chains = [
     '  chain refuse {',
     '    meta l4proto tcp reject with tcp reset',
-    '    reject with icmp type admin-prohibited',
+    `    reject with ${icmp} type admin-prohibited`,
     '  }',
     '  chain forward {',
     '    type filter hook forward priority filter; policy accept;',
-    `    iifname != ${ourBridges} oifname != ${ourBridges} accept`,
-    '    ct state established,related accept',
-    ...networks.map(({ bridge }) => `    iifname "${bridge}" oifname "${bridge}" accept`),
-    ...internal.flatMap(({ bridge }) => [
-      `    iifname "${bridge}" goto refuse`,
-      `    oifname "${bridge}" goto refuse`,
-    ]),
-    '    ct status dnat accept',
-    `    oifname ${ourBridges} goto refuse`,
+    ...forwardRules(family, networks).map((rule) => `    ${rule}`),
     '  }',
     '  chain redirects {',
     '    type filter hook output priority filter; policy accept;',
-    `    oifname ${ourBridges} icmp type redirect drop`,
+    `    oifname ${BRIDGES} ${icmp} type ${redirect} drop`,
     '  }',
-    redirectChain({ bridges: ourBridges, gateways }),
+    ...(family === 'ipv4' ? [redirectChain({ bridges: BRIDGES, gateways })] : []),
     '  chain leave {',
     '    type nat hook postrouting priority srcnat; policy accept;',
-    ...nonInternal.flatMap(({ subnet, bridge }) => [
-      `    ip saddr ${subnet} oifname "${bridge}" ct status dnat masquerade`,
-      `    ip saddr ${subnet} oifname != ${ourBridges} masquerade`,
-    ]),
+    ...networks.flatMap((network) => natRules(family, network)).map((rule) => `    ${rule}`),
     '  }',
-  ]
-  const text = `${lines.join('\n')}\n`
-  const rules = {
-    table: { family: 'ipv4', name: table },
-    versionSet: `version_${rulesDigest(text)}`,
-    ruleCount: countRules(text),
-  } as const
+  ].join('\n')
+  const text = `  set bridges { type ifname; elements = { ${elements} } }\n${chains}\n`
+  const rules = { table, versionSet: `version_${rulesDigest(text)}`, ruleCount: countRules(chains) }
   return { ...rules, script: tableScript(rules, text) }
+}
+
+function forwardRules(family: IpFamily, networks: readonly BridgedNetwork[]): string[] {
+  const internal = networks.filter(({ isInternal }) => isInternal === true)
+  const unprotected = networks.filter((network) => bridgeSettings(network).isUnprotected[family])
+  return [
+    `iifname != ${BRIDGES} oifname != ${BRIDGES} accept`,
+    'ct state established,related accept',
+    ...networks.map((network) => {
+      const verdict = bridgeSettings(network).allowsPeers ? 'accept' : 'goto refuse'
+      return `iifname "${network.bridge}" oifname "${network.bridge}" ${verdict}`
+    }),
+    ...internal.flatMap(({ bridge }) => [
+      `iifname "${bridge}" goto refuse`,
+      `oifname "${bridge}" goto refuse`,
+    ]),
+    'ct status dnat accept',
+    ...unprotected.map(({ bridge }) => `oifname "${bridge}" accept`),
+    `oifname ${BRIDGES} goto refuse`,
+  ]
+}
+
+function natRules(family: IpFamily, network: BridgedNetwork): string[] {
+  if (network.isInternal === true) return []
+  const { masquerades, sourceAddress } = bridgeSettings(network)
+  const source = sourceAddress[family]
+  const translation = source === undefined ? 'masquerade' : `snat to ${source}`
+  return subnetsOf(network, family).flatMap(({ subnet }) => {
+    const from = `${FAMILY_SYNTAX[family].ip} saddr ${subnet}`
+    return [
+      `${from} oifname "${network.bridge}" ct status dnat masquerade`,
+      ...(masquerades ? [`${from} oifname != ${BRIDGES} ${translation}`] : []),
+    ]
+  })
 }

@@ -47,10 +47,6 @@ export async function ensureSettings(
   return written.filter(Boolean).length
 }
 
-/**
- * Applies the IPv6 settings. Before enabling forwarding, it raises `accept_ra` to 2, because
- * otherwise a host that forwards ignores router advertisements.
- */
 async function ensureIpv6(settings: HostSettings, options: SettingsOptions): Promise<boolean[]> {
   const written: boolean[] = []
   for (const device of [options.bridge, ...options.tunnels]) {
@@ -58,6 +54,15 @@ async function ensureIpv6(settings: HostSettings, options: SettingsOptions): Pro
   }
   const solicitPath = `net/ipv6/neigh/${options.bridge}/mcast_solicit`
   written.push(await settings.setOwn(solicitPath, '0'))
+  return [...written, ...(await forwardIpv6(settings))]
+}
+
+/**
+ * Enables IPv6 forwarding. First it raises `accept_ra` to 2, because otherwise a host that forwards
+ * ignores router advertisements. @throws NetlinkError, STORAGE_FULL
+ */
+export async function forwardIpv6(settings: HostSettings): Promise<boolean[]> {
+  const written: boolean[] = []
   const forwards = (await settings.read(FORWARDING.ipv6)) === '1'
   if (forwards && !(await settings.hasChanged(FORWARDING.ipv6))) return written
   // `default` covers devices that are created later.

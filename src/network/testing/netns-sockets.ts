@@ -93,9 +93,9 @@ export function netnsHost(netns: string, address: string): TestHost {
   }
 }
 
-/** Starts a server on a port of all IPv4 addresses in the namespace at `netns`. */
-export async function listenInNetns(server: Server, netns: string, port: number): Promise<void> {
-  server.listen({ fd: boundSocket(netns, SOCK_STREAM, '0.0.0.0', port) })
+/** Starts a server in the namespace at `netns`, by default on all IPv4 addresses. */
+export async function listenInNetns(server: Server, netns: string, port: number, address = '0.0.0.0'): Promise<void> {
+  server.listen({ fd: boundSocket(netns, SOCK_STREAM, address, port) })
   await once(server, 'listening')
 }
 

@@ -7,6 +7,11 @@ export const MTU_OPTION = 'com.docker.network.driver.mtu'
 /** Option that names the bridge of a node-local network. */
 export const BRIDGE_OPTION = 'com.docker.network.bridge.name'
 
+/** Valid Linux device names, excluding characters that would need quoting. */
+export const DEVICE_NAME = /^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$/
+export const DEVICE_NAME_RULE =
+  'must start with a letter and have at most 15 letters, digits, "_", "." or "-"'
+
 /** Docker's rule for object names. */
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
 

@@ -20,7 +20,6 @@ const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = 
     'kernel memory limits are not supported, as current kernels lack them; use --memory',
   KernelMemoryTCP:
     'kernel memory limits are not supported, as current kernels lack them; use --memory',
-  Links: 'links are not supported; put both containers on one network, where names resolve',
   OomKillDisable: 'disabling the OOM killer is not supported',
   StorageOpt: 'storage quotas for containers are not supported',
 }
@@ -47,9 +46,6 @@ export function assertSupported(body: ContainerBody, host: HostConfig): void {
     if (typeof value === 'string' && !allowed.test(value)) {
       throw new SwarmError('INVALID_ARGUMENT', `${name}: "${value}" is not supported`)
     }
-  }
-  if ((body.MacAddress ?? '') !== '') {
-    throw new SwarmError('UNIMPLEMENTED', 'MacAddress: custom MAC addresses are not supported')
   }
   for (const entry of host.ExtraHosts ?? []) {
     if (/^[^:=]+[:=].+$/.test(entry)) continue

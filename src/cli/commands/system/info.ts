@@ -29,7 +29,11 @@ export const info: Command = {
  * Returns the output lines. The layout is Docker's, with extra lines that name the executor and the
  * load balancer and explain why each was chosen.
  */
-function infoLines(details: InfoJson): string[] {
+interface AddressPoolsJson {
+  readonly DefaultAddressPools?: readonly { readonly Base: string; readonly Size: number }[]
+}
+
+function infoLines(details: InfoJson & AddressPoolsJson): string[] {
   return [
     'Client:',
     ` Version:    ${packageVersion()}`,
@@ -51,6 +55,10 @@ function infoLines(details: InfoJson): string[] {
     ` Total Memory: ${memoryText(details.MemTotal)}`,
     ` Name: ${details.Name}`,
     ` Data Directory: ${details.DockerRootDir}`,
+    ...(details.DefaultAddressPools === undefined ? [] : [' Default Address Pools:']),
+    ...(details.DefaultAddressPools ?? []).map(
+      ({ Base, Size }) => `  Base: ${Base}, Size: ${Size}`,
+    ),
   ]
 }
 

@@ -25,7 +25,8 @@ import { chooseDriver, probeCapabilities } from '../../../network/plane/capabili
 import type { DriverChoice } from '../../../network/plane/capabilities.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
 import { DataPlane } from '../../../network/plane/plane.ts'
-import type { LoadBalancer, Scheduler } from '../../../network/ports.ts'
+import { forwardIpv6 } from '../../../network/plane/settings.ts'
+import type { AddressFamily, LoadBalancer, Scheduler } from '../../../network/ports.ts'
 import {
   IPVS_TIMEOUTS_NAME,
   nativeSettings,
@@ -109,8 +110,9 @@ export class HostKernel {
   }
 
   /** Enables IP forwarding until {@link leave}. @throws NetlinkError, STORAGE_FULL */
-  async enableForwarding(): Promise<void> {
-    await this.#host.settings.forward('ipv4')
+  async enableForwarding(family: AddressFamily): Promise<void> {
+    const { settings } = this.#host
+    await (family === 'ipv4' ? settings.forward('ipv4') : forwardIpv6(settings))
   }
 
   /** Probes the kernel's capabilities. A missing capability is not an error. */

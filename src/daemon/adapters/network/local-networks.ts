@@ -4,6 +4,7 @@ import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
 import { NodeLocalNetworks } from '../../../network/local/local-networks.ts'
 import type { LocalNetworksComponents } from '../../../network/local/local-networks.ts'
+import type { LocalNetworksOptions } from '../../../network/local/drivers.ts'
 import type { HostPort } from '../../../network/local/published-ports.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 import type { Keeper } from '../../../host/keeper/keeper.ts'
@@ -29,9 +30,9 @@ interface LocalNetworksDependencies extends Pick<LocalNetworksComponents, 'overl
 /** Opens the networks. They stay usable when the node leaves a swarm. @throws STORAGE_FULL */
 export async function openLocalNetworks(
   dependencies: LocalNetworksDependencies,
-  dataDirectory: string,
+  options: Pick<LocalNetworksOptions, 'dataDirectory' | 'addressPools'>,
 ): Promise<NodeLocalNetworks> {
-  const networks = await NodeLocalNetworks.open(buildComponents(dependencies), { dataDirectory })
+  const networks = await NodeLocalNetworks.open(buildComponents(dependencies), options)
   dependencies.keeper?.onReplaced(() => {
     networks.repair().catch((error: unknown) => {
       dependencies.log.warn({ err: error }, 'could not hand local networks to the new keeper')
@@ -59,8 +60,11 @@ function buildComponents({
     ...rest,
     native,
     keeper: () => keeper?.local(),
-    enableForwarding: () => kernel.enableForwarding(),
-    swarmRanges: membership.addressPools,
+    enableForwarding: (family) => kernel.enableForwarding(family),
+    swarmRanges: () => [
+      ...membership.addressPools(),
+      ...(membership.store?.list('networks') ?? []).flatMap(({ subnet }) => subnet ?? []),
+    ],
     holderOf: async (port) => {
       const service = describeService(membership.store, port)
       if (service !== undefined || native.type === 'absent') return service
