@@ -18,8 +18,8 @@ import { openMarks } from './marks.ts'
 import type { Peer } from './topology.ts'
 import { CLIENT_ADDRESSES, NODE_ADDRESS, Topology, backend, bothFamilies, v6 } from './topology.ts'
 
-const VIP = '10.96.0.2'
-const PUBLISHED_PORT = 9_000
+export const VIP = '10.96.0.2'
+export const PUBLISHED_PORT = 9_000
 const OWN_NAMESPACE = '/proc/self/ns/net'
 
 async function openNodeBalancer(native: Native, netns: string): Promise<IpvsBalancer> {
@@ -28,7 +28,7 @@ async function openNodeBalancer(native: Native, netns: string): Promise<IpvsBala
   return IpvsBalancer.open(components, { netns })
 }
 
-function virtualServer(
+export function virtualServer(
   backends: readonly Backend[],
   overrides: Partial<VirtualServer> = {},
 ): VirtualServer {
@@ -43,7 +43,7 @@ function virtualServer(
   }
 }
 
-function publishedServer(
+export function publishedServer(
   backends: readonly Backend[],
   protocol: 'tcp' | 'udp' = 'tcp',
   overrides: Partial<VirtualServer> = {},
@@ -95,7 +95,7 @@ function sharedNode(number: 0 | 1): Promise<Topology> {
 /**
  * Runs a case on a node that starts with no virtual servers, and removes any that the case added.
  */
-async function withBalancer(
+export async function withBalancer(
   { native }: CaseContext,
   run: (node: Topology, balancer: IpvsBalancer) => Promise<void>,
 ): Promise<void> {

@@ -14,6 +14,7 @@ import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
 import { buildTypedRules } from '../nft/table-rules.ts'
 import type { TypedRules } from '../nft/table-rules.ts'
+import { AFTER_IPVS, BEFORE_IPVS, HALF_CLOSE_CHAINS, ON_REPLY } from './half-close-rules.ts'
 import type { PacketMark } from './placement.ts'
 
 /**
@@ -37,37 +38,48 @@ interface MarkElement {
 }
 
 const MARK_BY_PORT = 'meta l4proto { tcp, udp, sctp } meta mark set meta l4proto . th dport map'
-const RULES = `    meta mark set ip daddr map @vips return
+const ASSIGN_CHAIN = `  chain assign {
+    meta mark set ip daddr map @vips return
     meta mark set ip6 daddr map @vips6 return
     ct state established,related return
     ip daddr 127.0.0.0/8 return
     ip6 daddr ::1 return
     meta nfproto ipv4 fib daddr type local ${MARK_BY_PORT} @ports
-    meta nfproto ipv6 fib daddr type local ${MARK_BY_PORT} @ports6`
+    meta nfproto ipv6 fib daddr type local ${MARK_BY_PORT} @ports6
+  }`
 
-const UNMARK = '    meta mark @given meta mark set 0'
+const UNMARK = 'meta mark @given meta mark set 0'
 
 /**
  * IPVS hooks in at priority 99 in `input` and -98 in `output` (`ip_vs_ops` in `ip_vs_core.c`). The
  * packets that it forwards traverse `output` again.
  */
-const CHAINS = [
-  ['arriving', 'input', 97, RULES],
-  ['balanced', 'output', -1000, UNMARK],
-  ['leaving', 'output', -99, RULES],
-  ['not_taken', 'output', -97, UNMARK],
-]
-  .map(([name, hook, priority, rules]) => {
-    return `  chain ${name} {
+function buildChains(delaysFin: boolean): string {
+  const optional = (...rules: readonly string[]): readonly string[] => (delaysFin ? rules : [])
+  const mark = ['jump assign', ...optional(...BEFORE_IPVS)]
+  const baseChains = [
+    ['replies', 'prerouting', -150, optional(ON_REPLY)],
+    ['arriving', 'input', 97, mark],
+    ['delivered', 'input', 101, optional(AFTER_IPVS)],
+    ['balanced', 'output', -1000, [UNMARK, ...optional(AFTER_IPVS)]],
+    ['leaving', 'output', -99, [...optional(ON_REPLY), ...mark]],
+    ['not_taken', 'output', -97, [UNMARK, ...optional(AFTER_IPVS)]],
+  ] as const
+  const texts = baseChains
+    .filter(([, , , rules]) => rules.length > 0)
+    .map(([name, hook, priority, rules]) => {
+      return `  chain ${name} {
     type filter hook ${hook} priority ${priority}; policy accept;
-${rules}
+    ${rules.join('\n    ')}
   }`
-  })
-  .join('\n')
+    })
+  return [ASSIGN_CHAIN, ...optional(HALF_CLOSE_CHAINS), ...texts].join('\n')
+}
 
-/** Returns the rules for a table with the given name. */
-export function markRules(name: string): TypedRules<MarkMap> {
-  return buildTypedRules({ family: 'inet', name }, { sets: MARK_MAPS, chains: CHAINS })
+/** Returns the rules for a table. `delaysFin` adds those of `half-close-rules.ts`. */
+export function markRules(name: string, delaysFin: boolean): TypedRules<MarkMap> {
+  const chains = buildChains(delaysFin)
+  return buildTypedRules({ family: 'inet', name }, { sets: MARK_MAPS, chains })
 }
 
 /** Returns the map and set elements that install a mark. */

@@ -12,10 +12,12 @@
  * - `sloppy_tcp`: with the `mh` scheduler, a connection that lost its IPVS entry continues on the
  *   same backend.
  * - Idle timeouts: 8,100 s for TCP exceeds the two hours after which the kernel sends keepalive
- *   probes. 60 s for UDP lets flows move to another backend quickly.
+ *   probes. 60 s for UDP lets flows move to another backend quickly. The FIN timeout applies
+ *   only to half-closed connections (`half-close-rules.ts`).
  *
  * Source: `Documentation/networking/ipvs-sysctl.rst`.
  */
+import { HALF_CLOSED_TIMEOUT_S } from '../half-close.ts'
 import type { HostSettings } from '../host-settings.ts'
 import { IPVS_TIMEOUTS_NAME } from '../setting-access.ts'
 
@@ -47,8 +49,7 @@ export async function setNamespaceSettings(
     else await settings.set(name, value)
   }
   const { tcpSeconds, udpSeconds } = IPVS_TIMEOUTS
-  const [, tcpFinSeconds = '0'] = (await settings.read(IPVS_TIMEOUTS_NAME))?.split(' ') ?? []
-  await settings.set(IPVS_TIMEOUTS_NAME, `${tcpSeconds} ${tcpFinSeconds} ${udpSeconds}`)
+  await settings.set(IPVS_TIMEOUTS_NAME, `${tcpSeconds} ${HALF_CLOSED_TIMEOUT_S} ${udpSeconds}`)
   return missing
 }
 

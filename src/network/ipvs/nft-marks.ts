@@ -1,8 +1,11 @@
 /** Marks packets using an nftables table that this driver owns. */
+import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Native } from '../../host/addon.ts'
+import { runNft } from '../../host/run-nft.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'
 import type { SetElement } from '../nft/set-element.ts'
+import { removalScript } from '../nft/table-rules.ts'
 import { markElements, markRules } from './mark-rules.ts'
 import type { MarkMap } from './mark-rules.ts'
 import type { MarkChange, PacketMarks } from './packet-marks.ts'
@@ -16,12 +19,15 @@ interface NftMarksOptions {
 }
 
 export class NftMarks implements PacketMarks {
+  /** Why half-closed connections expire after 60 s, or undefined if they do not. */
+  readonly halfCloseProblem: string | undefined
   readonly #socket: NetlinkSocket
   readonly #table: MirroredTable<MarkMap>
 
-  private constructor(socket: NetlinkSocket, { table, netns }: NftMarksOptions) {
+  private constructor(socket: NetlinkSocket, { table, netns }: NftMarksOptions, halfCloseProblem: string | undefined) {
+    this.halfCloseProblem = halfCloseProblem
     this.#socket = socket
-    this.#table = new MirroredTable({ socket, netns }, markRules(table))
+    this.#table = new MirroredTable({ socket, netns }, markRules(table, halfCloseProblem === undefined))
   }
 
   /**
@@ -31,8 +37,9 @@ export class NftMarks implements PacketMarks {
    */
   static async open(native: Native, options: NftMarksOptions): Promise<NftMarks> {
     const { netns } = options
+    const halfCloseProblem = await probeHalfCloseRules(options)
     const socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-    const marks = new NftMarks(socket, options)
+    const marks = new NftMarks(socket, options, halfCloseProblem)
     try {
       await marks.#table.ensure()
       return marks
@@ -72,5 +79,20 @@ export class NftMarks implements PacketMarks {
 
   close(): void {
     this.#socket.close()
+  }
+}
+
+/**
+ * Returns the reason if the kernel or `nft` rejects the rules, as a kernel without conntrack labels
+ * does. The trial table is created and removed in one transaction, so no packet sees it.
+ */
+async function probeHalfCloseRules({ table, netns }: NftMarksOptions): Promise<string | undefined> {
+  const rules = markRules(`${table}_trial`, true)
+  try {
+    await runNft(rules.script(() => '') + removalScript(rules.table), netns)
+    return undefined
+  } catch (error) {
+    if (!isSwarmError(error, 'RUNTIME_FAILED')) throw error
+    return errorText(error)
   }
 }

@@ -31,6 +31,8 @@ export interface LocalKernelComponents {
   readonly log: Logger
   /** Enables IP forwarding on the host. */
   readonly enableForwarding: (family: IpFamily) => Promise<void>
+  /** Applies the host settings that exist only once the rules have loaded connection tracking. */
+  readonly onRulesLoaded?: () => Promise<void>
 }
 
 interface LocalKernelOptions extends LocalLinksOptions {
@@ -167,6 +169,7 @@ export class LocalKernel {
         const subnets = network.subnets.map(({ subnet }) => subnet)
         await this.links.setPriorityRoutes(this.bridgeOf(network), subnets)
       }
+      await this.#components.onRulesLoaded?.()
       this.#problem = undefined
     } catch (error) {
       if (!isSwarmError(error)) throw error

@@ -2,7 +2,7 @@
  * The kernel settings under `/proc/sys` that the data plane needs. Each is written only if its
  * current value differs.
  *
- * - Forwarding is the only host-wide setting, and is restored when the node leaves
+ * - Forwarding and one conntrack timeout are host-wide, and are restored when the node leaves
  *   (`../host-settings.ts`). Per-device settings disappear with the data plane's devices.
  * - Reverse path filtering: replies from clients arrive on devices that have no route to those
  *   clients. The kernel combines a device's setting with that of `all`, so if the host filters, our
@@ -10,6 +10,7 @@
  * - `accept_local` is needed because a balancer's replies carry this host's addresses but arrive
  *   from outside. Redirects are disabled because they would point tasks at unreachable neighbours.
  */
+import { raiseHalfClosedTimeout } from '../half-close.ts'
 import { FORWARDING } from '../host-settings.ts'
 import type { HostSettings } from '../host-settings.ts'
 
@@ -25,7 +26,7 @@ export async function ensureSettings(
   settings: HostSettings,
   options: SettingsOptions,
 ): Promise<number> {
-  const written = [await settings.forward('ipv4')]
+  const written = [await settings.forward('ipv4'), await raiseHalfClosedTimeout(settings)]
   const filtersAll = (await settings.read('net/ipv4/conf/all/rp_filter')) !== '0'
   for (const device of [options.bridge, ...options.tunnels]) {
     const settingPath = (name: string): string => `net/ipv4/conf/${device}/${name}`

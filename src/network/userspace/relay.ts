@@ -2,7 +2,8 @@
  * Relays data in both directions between a client and a backend until both are closed.
  *
  * Invariants:
- * - End of stream is propagated in each direction separately (half-close).
+ * - End of stream is propagated in each direction separately (half-close). A half-closed
+ *   connection stays open for as long as both peers are alive.
  * - If one side breaks, the other is reset.
  * - Memory is bounded by the streams' high-water marks, because a side is read only while the other
  *   accepts writes.
@@ -18,6 +19,9 @@ import type { Duplex } from 'node:stream'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { abortReason } from './abort-reason.ts'
 import { DirectSocket } from './direct-socket.ts'
+import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
+
+const NO_BYTES = new Uint8Array(0)
 
 interface RelayOptions {
   readonly clock: Clock
@@ -75,6 +79,7 @@ export class Relay {
   /** The side that was closed after finishing in both directions. */
   #completed: Duplex | undefined
   #flushTimer: Timer | undefined
+  #probeTimer: Timer | undefined
 
   constructor(client: Duplex, backend: Duplex, options: RelayOptions, onDone: () => void) {
     this.#client = client
@@ -124,7 +129,10 @@ export class Relay {
         if (!forwardChunk(chunk)) from.pause()
       })
     }
-    from.once('end', () => this.#onEnd(to))
+    from.once('end', () => {
+      this.#onEnd(to)
+      if (from instanceof Socket && !to.readableEnded) this.#scheduleProbe(from)
+    })
     // Accepted sockets start out paused.
     from.resume()
   }
@@ -143,6 +151,18 @@ export class Relay {
     to.destroy()
   }
 
+  /**
+   * Checks periodically that the peer of a half-closed socket still exists. The socket is no longer
+   * read, so a reset or a failed keepalive surfaces only on a write. An empty write sends nothing.
+   */
+  #scheduleProbe(socket: Socket): void {
+    if (!socket.writable) return
+    this.#probeTimer = this.#options.clock.after(KEEP_ALIVE_DELAY_MS, () => {
+      if (socket.writable && socket.writableLength === 0) socket.write(NO_BYTES)
+      this.#scheduleProbe(socket)
+    })
+  }
+
   #onClosed(side: Duplex, other: Duplex): void {
     this.#openSides -= 1
     const isFlushed = side.writableFinished || side === this.#completed
@@ -150,6 +170,7 @@ export class Relay {
     if (!isComplete) resetStream(other, new Error('the other side closed unexpectedly'))
     if (this.#openSides > 0) return
     this.#flushTimer?.cancel()
+    this.#probeTimer?.cancel()
     this.#onDone()
   }
 }

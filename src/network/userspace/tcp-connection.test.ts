@@ -5,6 +5,8 @@ import type { Socket } from 'node:net'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { unlimitedClock, until } from '../../base/testing/until.ts'
+import type { Clock } from '../../base/clock.ts'
+import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import {
@@ -24,10 +26,11 @@ const BULK_BYTES = 16 * 1_024 * 1_024
 async function publishReplica(
   t: ExecutionContext,
   onClient: (socket: Socket) => void,
+  clock: Clock = unlimitedClock,
 ): Promise<{ readonly port: number; readonly balancer: UserspaceBalancer }> {
   const replica = await TestBackend.start('replica', onClient)
   const balancer = UserspaceBalancer.create({
-    clock: unlimitedClock,
+    clock,
     random: seededRandom(1),
     log: silentLogger,
     dialer: { dial: () => Promise.reject(new Error('no other nodes in this test')) },
@@ -95,6 +98,27 @@ test('a client that half-closes first gets the full response and a clean close',
   await pause(100)
   t.deepEqual(await readAll(socket, 'z'.charCodeAt(0)), [BULK_BYTES, 0])
   await until(() => balancer.connections === 0, 'the connection is closed')
+})
+
+test('a half-closed connection waits for a slow response, but not for a dead client', async (t) => {
+  const clock = new SimulatedClock()
+  const waiting: Socket[] = []
+  const onClient = (socket: Socket): void => {
+    socket.on('error', () => {}).resume().on('end', () => waiting.push(socket))
+  }
+  const { port, balancer } = await publishReplica(t, onClient, clock)
+  const [patient, dead] = [await connectClient(port), await connectClient(port)]
+  for (const [index, socket] of [patient, dead].entries()) {
+    await once(socket.end('request'), 'finish')
+    await until(() => waiting.length > index, 'the replica has seen the half-close')
+  }
+  await once(dead.resetAndDestroy(), 'close')
+  await clock.advance(2 * 3_600_000)
+  await until(() => balancer.connections === 1, 'the dead client is dropped')
+  waiting[0]?.end('zz')
+  t.deepEqual(await readAll(patient, 'z'.charCodeAt(0)), [2, 0])
+  await until(() => balancer.connections === 0, 'the connection is closed')
+  t.is(clock.pendingTimers, 0)
 })
 
 test('a replica that half-closes first gets the rest of the client’s data and a clean close', async (t) => {

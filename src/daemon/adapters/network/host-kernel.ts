@@ -15,6 +15,7 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { PacketCarrier } from '../../../network/carrier/packet-carrier.ts'
 import type { CarrierComponents } from '../../../network/carrier/packet-carrier.ts'
+import { raiseHalfClosedTimeout } from '../../../network/half-close.ts'
 import { HostSettings } from '../../../network/host-settings.ts'
 import { IpvsBalancer } from '../../../network/ipvs/ipvs-balancer.ts'
 import { NftMarks } from '../../../network/ipvs/nft-marks.ts'
@@ -113,6 +114,11 @@ export class HostKernel {
   async enableForwarding(family: AddressFamily): Promise<void> {
     const { settings } = this.#host
     await (family === 'ipv4' ? settings.forward('ipv4') : forwardIpv6(settings))
+  }
+
+  /** Raises the timeout of half-closed connections until {@link leave}.  */
+  async raiseHalfClosedTimeout(): Promise<void> {
+    await raiseHalfClosedTimeout(this.#host.settings)
   }
 
   /** Probes the kernel's capabilities. A missing capability is not an error. */
@@ -259,6 +265,9 @@ export class HostKernel {
     const { clock, log } = this.#components
     const { choice, settings, missingSchedulers } = this.#host
     const marks = await NftMarks.open(native, { table: kernelNames(nodeId).balancerTable })
+    if (marks.halfCloseProblem !== undefined) {
+      log.warn({ error: marks.halfCloseProblem }, 'half-closed connections will expire after 60 s')
+    }
     try {
       const dependencies = { native, clock, log, marks }
       const { reason } = choice

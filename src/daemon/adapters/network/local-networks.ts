@@ -61,6 +61,7 @@ function buildComponents({
     native,
     keeper: () => keeper?.local(),
     enableForwarding: (family) => kernel.enableForwarding(family),
+    onRulesLoaded: () => kernel.raiseHalfClosedTimeout(),
     swarmRanges: () => [
       ...membership.addressPools(),
       ...(membership.store?.list('networks') ?? []).flatMap(({ subnet }) => subnet ?? []),
