@@ -87,7 +87,10 @@ compare(
     // dockerd 20.10 does not release the subnet of a refused network, so each gets its own.
     await create('range-outside', ipam({ Subnet: '10.3.0.0/24', IPRange: '10.7.0.0/25' }))
     await create('gateway-outside', ipam({ Subnet: '10.2.0.0/24', Gateway: '10.7.0.1' }))
-    await create('aux-outside', ipam({ Subnet: '10.1.0.0/24', AuxiliaryAddresses: { a: '10.7.0.1' } }))
+    await create(
+      'aux-outside',
+      ipam({ Subnet: '10.1.0.0/24', AuxiliaryAddresses: { a: '10.7.0.1' } }),
+    )
     await create('not-a-subnet', ipam({ Subnet: '10.6.0.0' }))
     await create('not-a-boolean', { Options: { [`${BRIDGE}.enable_icc`]: 'maybe' } })
     await create('not-an-address', { Options: { [`${BRIDGE}.host_binding_ipv4`]: 'here' } })
@@ -100,7 +103,10 @@ compare(
     await checkSucceeds(engine, `create --link missing ${IMAGE}`)
   },
   {
-    'range-outside': { reason: 'An IP range must be in its subnet, as in Docker 25 and later.', skein: 'refused' },
+    'range-outside': {
+      reason: 'An IP range must be in its subnet, as in Docker 25 and later.',
+      skein: 'refused',
+    },
     'two-subnets': { reason: 'A network can have several subnets.', skein: 'created' },
     'ipv6-without-subnet': {
       reason: 'The network gets a unique local subnet, as in Docker 27 and later.',
@@ -132,26 +138,33 @@ compare('driver options take effect', async (engine) => {
   engine.record('address of the bridge', bridge.stdout)
 })
 
-compare('links on the default network', async (engine) => {
-  await serve(engine, 'db', '--hostname dbhost --expose 80 --expose 53/udp -e SECRET=x')
-  await serve(engine, 'web', '--link db:my-store')
-  const masked = "sed 's/172[.0-9]*/ADDRESS/' | sort"
-  await checkIn(engine, 'web', `(env | grep ^MY_STORE; grep store /etc/hosts) | ${masked}`)
-  await checkIn(engine, 'web', ['my-store', 'db', 'dbhost'].map((name) => ask(name)).join('; '))
-  await engine.check('inspect', '--format', '{{json .HostConfig.Links}}', 'web')
-  await engine.ok('stop', '-t', '0', 'db')
-  await checkSucceeds(engine, `run --rm --link db ${IMAGE} true`)
-  // Another container takes the address, so the linked one returns with a new one.
-  await serve(engine, 'other', '--network bridge')
-  await engine.ok('start', 'db')
-  await until('the link to follow the container', async () => {
-    return (await engine.ok('exec', 'web', 'sh', '-c', ask('my-store'))) === 'db'
-  })
-  await engine.ok('rm', '-f', 'db')
-  await checkSucceeds(engine, 'restart -t 0 web')
-}, {
-'succeeds: restart -t 0 web': { reason: 'A container still starts after the container that it links to is removed.', skein: true },
-})
+compare(
+  'links on the default network',
+  async (engine) => {
+    await serve(engine, 'db', '--hostname dbhost --expose 80 --expose 53/udp -e SECRET=x')
+    await serve(engine, 'web', '--link db:my-store')
+    const masked = "sed 's/172[.0-9]*/ADDRESS/' | sort"
+    await checkIn(engine, 'web', `(env | grep ^MY_STORE; grep store /etc/hosts) | ${masked}`)
+    await checkIn(engine, 'web', ['my-store', 'db', 'dbhost'].map((name) => ask(name)).join('; '))
+    await engine.check('inspect', '--format', '{{json .HostConfig.Links}}', 'web')
+    await engine.ok('stop', '-t', '0', 'db')
+    await checkSucceeds(engine, `run --rm --link db ${IMAGE} true`)
+    // Another container takes the address, so the linked one returns with a new one.
+    await serve(engine, 'other', '--network bridge')
+    await engine.ok('start', 'db')
+    await until('the link to follow the container', async () => {
+      return (await engine.ok('exec', 'web', 'sh', '-c', ask('my-store'))) === 'db'
+    })
+    await engine.ok('rm', '-f', 'db')
+    await checkSucceeds(engine, 'restart -t 0 web')
+  },
+  {
+    'succeeds: restart -t 0 web': {
+      reason: 'A container still starts after the container that it links to is removed.',
+      skein: true,
+    },
+  },
+)
 
 compare('links on a user-defined network', async (engine) => {
   await createNetwork(engine, 'front')

@@ -14,7 +14,13 @@ import { listenInNetns, netnsHost } from '../../src/network/testing/netns-socket
 import { shInNamespace } from './case.ts'
 import type { Case, CaseContext } from './case.ts'
 import { NODE_ADDRESS, backend, bothFamilies, v6 } from './topology.ts'
-import { PUBLISHED_PORT, VIP, publishedServer, virtualServer, withBalancer } from './traffic-cases.ts'
+import {
+  PUBLISHED_PORT,
+  VIP,
+  publishedServer,
+  virtualServer,
+  withBalancer,
+} from './traffic-cases.ts'
 
 const PORT = 8_082
 
@@ -46,7 +52,10 @@ async function checkHalfClose(context: CaseContext, silenceMs: number): Promise<
     const pairs: (readonly [Socket, Socket])[] = []
     for (const [netns, host, port] of [...routes, ...routes]) {
       const accepting = once(server, 'connection') as Promise<[Socket]>
-      const client = await netnsHost(netns, host.includes(':') ? '::' : '0.0.0.0').connect(port, host)
+      const client = await netnsHost(netns, host.includes(':') ? '::' : '0.0.0.0').connect(
+        port,
+        host,
+      )
       const [accepted] = await accepting
       pairs.push(pairs.length < routes.length ? [client, accepted] : [accepted, client])
     }

@@ -31,11 +31,15 @@ testRequiring('docker', 'root', 'busybox', 'namespaces', 'nftables').serial(
     const request = (seconds: number): Promise<string[]> =>
       Promise.all(
         clients.map(async (client) => {
-          const { stdout } = await engine.shell(`echo ${seconds} | timeout ${seconds + 20} ${client}`)
+          const { stdout } = await engine.shell(
+            `echo ${seconds} | timeout ${seconds + 20} ${client}`,
+          )
           return `${client}: ${stdout.trim()}`
         }),
       )
-    await until('the servers', async () => (await request(0)).every((line) => line.endsWith('response')))
+    await until('the servers', async () =>
+      (await request(0)).every((line) => line.endsWith('response')),
+    )
     t.deepEqual(
       await request(70),
       clients.map((client) => `${client}: response`),

@@ -24,10 +24,17 @@ export class NftMarks implements PacketMarks {
   readonly #socket: NetlinkSocket
   readonly #table: MirroredTable<MarkMap>
 
-  private constructor(socket: NetlinkSocket, { table, netns }: NftMarksOptions, halfCloseProblem: string | undefined) {
+  private constructor(
+    socket: NetlinkSocket,
+    { table, netns }: NftMarksOptions,
+    halfCloseProblem: string | undefined,
+  ) {
     this.halfCloseProblem = halfCloseProblem
     this.#socket = socket
-    this.#table = new MirroredTable({ socket, netns }, markRules(table, halfCloseProblem === undefined))
+    this.#table = new MirroredTable(
+      { socket, netns },
+      markRules(table, halfCloseProblem === undefined),
+    )
   }
 
   /**

@@ -2,7 +2,13 @@
 import { isIPv4, isIPv6 } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
 import type { IpFamily } from '../../base/ip-block.ts'
-import { BRIDGE_OPTION, DEVICE_NAME, DEVICE_NAME_RULE, MTU_OPTION, parseMtu } from '../../store/specs/network-options.ts'
+import {
+  BRIDGE_OPTION,
+  DEVICE_NAME,
+  DEVICE_NAME_RULE,
+  MTU_OPTION,
+  parseMtu,
+} from '../../store/specs/network-options.ts'
 import type { LocalNetworkRequest } from './local-network.ts'
 
 const NETWORK = 'com.docker.network'

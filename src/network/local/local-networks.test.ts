@@ -188,12 +188,18 @@ kernelTest('IPv6, several subnets and driver options take effect', async (t, san
     /** Returns the client address that the server sees. */
     const request = async (from: string, address: string, port = 80): Promise<string> => {
       try {
-        return await text(await netnsHost(from, address.includes(':') ? '::' : '0.0.0.0').connect(port, address))
+        return await text(
+          await netnsHost(from, address.includes(':') ? '::' : '0.0.0.0').connect(port, address),
+        )
       } catch {
         return 'refused'
       }
     }
-    const create = (name: string, subnets: readonly string[], rest: object): Promise<LocalNetwork> =>
+    const create = (
+      name: string,
+      subnets: readonly string[],
+      rest: object,
+    ): Promise<LocalNetwork> =>
       networks.create({ name, subnets: subnets.map((subnet) => ({ subnet })), ...rest })
     await serve(client)
 

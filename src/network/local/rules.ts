@@ -21,7 +21,10 @@ import { subnetsOf } from './addresses.ts'
 import { bridgeSettings } from './bridge-options.ts'
 
 /** A network and the name of its bridge. */
-interface BridgedNetwork extends Pick<LocalNetwork, 'subnets' | 'gateway' | 'isInternal' | 'options'> {
+interface BridgedNetwork extends Pick<
+  LocalNetwork,
+  'subnets' | 'gateway' | 'isInternal' | 'options'
+> {
   readonly bridge: string
 }
 

@@ -94,7 +94,12 @@ export function netnsHost(netns: string, address: string): TestHost {
 }
 
 /** Starts a server in the namespace at `netns`, by default on all IPv4 addresses. */
-export async function listenInNetns(server: Server, netns: string, port: number, address = '0.0.0.0'): Promise<void> {
+export async function listenInNetns(
+  server: Server,
+  netns: string,
+  port: number,
+  address = '0.0.0.0',
+): Promise<void> {
   server.listen({ fd: boundSocket(netns, SOCK_STREAM, address, port) })
   await once(server, 'listening')
 }

@@ -104,7 +104,10 @@ test('a half-closed connection waits for a slow response, but not for a dead cli
   const clock = new SimulatedClock()
   const waiting: Socket[] = []
   const onClient = (socket: Socket): void => {
-    socket.on('error', () => {}).resume().on('end', () => waiting.push(socket))
+    socket
+      .on('error', () => {})
+      .resume()
+      .on('end', () => waiting.push(socket))
   }
   const { port, balancer } = await publishReplica(t, onClient, clock)
   const [patient, dead] = [await connectClient(port), await connectClient(port)]
