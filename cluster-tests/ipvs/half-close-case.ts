@@ -1,4 +1,4 @@
-/** Checks half-closed connections through IPVS. The case needs nftables, so it runs only in QEMU. */
+/** Checks half-closed connections through IPVS. This needs nftables, so it runs only in QEMU. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:net'

@@ -102,7 +102,7 @@ testRequiring(...NEEDS, 'docker-compose').serial(
   },
 )
 
-testRequiring(...NEEDS).serial('a node runs 250 networks at once (long)', async (t) => {
+testRequiring(...NEEDS).serial('a node runs containers on 250 networks (long)', async (t) => {
   t.timeout(900_000)
   await using resources = new AsyncDisposableStack()
   const { engine } = await startNode(resources)

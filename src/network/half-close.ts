@@ -14,8 +14,8 @@ export const HALF_CLOSED_TIMEOUT_S = 3_600
 const CLOSE_WAIT_SETTING = 'net/netfilter/nf_conntrack_tcp_timeout_close_wait'
 
 /**
- * Raises the conntrack timeout unless it is already high enough, and returns whether it changed. The
- * setting exists only once a rule has loaded the conntrack module.
+ * Raises the conntrack timeout unless it is already high enough, and returns whether it changed.
+ * The setting exists only once a rule has loaded the conntrack module.
  * @throws NetlinkError, STORAGE_FULL
  */
 export async function raiseHalfClosedTimeout(settings: HostSettings): Promise<boolean> {

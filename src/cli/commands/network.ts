@@ -36,7 +36,9 @@ export const create: Command = {
     {
       name: 'scope',
       kind: 'string',
-      help: 'Where a bridge network exists ("swarm", "local") (default "local" if it has a subnet or bridge options, otherwise "swarm")',
+      help:
+        'Where a bridge network exists ("swarm", "local") (default "local" if it has a subnet ' +
+        'or bridge options, otherwise "swarm")',
     },
     { name: 'subnet', kind: 'list', value: 'cidr', help: 'Subnet in CIDR format' },
     { name: 'gateway', kind: 'list', value: 'address', help: 'IPv4 or IPv6 gateway for a subnet' },

@@ -8,8 +8,8 @@ import { CommandError } from '../parser/command.ts'
 type SubnetConfigs = NonNullable<NonNullable<NetworkSpec['IPAM']>['Config']>
 
 /**
- * Assigns each gateway, IP range and auxiliary address to the subnet that contains it. With a single
- * subnet there is nothing to choose, and the daemon validates them. @throws CommandError
+ * Assigns each gateway, IP range and auxiliary address to the subnet that contains it. A single
+ * subnet gets them all, and the daemon validates them. @throws CommandError
  */
 export function parseSubnetFlags(args: Arguments): SubnetConfigs {
   const subnets = commaSeparated(args, 'subnet')

@@ -1,8 +1,8 @@
 /**
  * The nft rules that keep half-closed connections alive in IPVS. This module is pure.
  *
- * When the client sends the first FIN, IPVS moves the connection to CLOSE_WAIT, whose timeout of 60 s
- * cannot be changed (`tcp_states` and `tcp_timeouts` in `ip_vs_proto_tcp.c`). These rules therefore
+ * When the client sends the first FIN, IPVS moves the connection to CLOSE_WAIT, whose timeout of
+ * 60 s is fixed (`tcp_states` and `tcp_timeouts` in `ip_vs_proto_tcp.c`). These rules therefore
  * show IPVS the client's FIN only after the server has sent its own:
  *
  *     packet from the client          what IPVS sees    state in IPVS
@@ -10,8 +10,8 @@
  *     (the server's FIN)                                FIN_WAIT
  *     the final ACK                   FIN               TIME_WAIT
  *
- * The FIN flag is inverted just before IPVS and restored just after it, so neither peer notices, and
- * the checksum stays valid. A reserved bit of the TCP header is inverted along with it, to identify
+ * The FIN flag is inverted just before IPVS and restored just after it, so neither peer notices
+ * and the checksum stays valid. A reserved bit of the TCP header is inverted with it, to identify
  * the packets to restore. Conntrack labels record which side has sent its FIN.
  */
 

@@ -203,7 +203,7 @@ function parseIpRange(name: string, subnet: string, text: string): string {
   throw invalid(name, `IP range ${text} is not a CIDR block within ${subnet}`)
 }
 
-/** Returns the span of a subnet without its network address and, for IPv4, its broadcast address. */
+/** Returns a subnet without its network address and, for IPv4, its broadcast address. */
 function hostSpan(subnet: string): IpBlock {
   const block = ipBlock(subnet)
   const last = block.family === 'ipv4' ? block.last - 1n : block.last

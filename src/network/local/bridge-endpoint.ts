@@ -33,7 +33,11 @@ export async function connectToBridge(
   const { ipv4, ipv6 } = chooseAddresses({ network, members }, request)
   const addresses = ipv6 === undefined ? [ipv4] : [ipv4, ipv6]
   const device = chooseDeviceName(request, container.places, devicePrefix)
-  const mac = request.mac ?? taskMac(toCidr(ipv4))
+  // A container that was recreated from its `inspect` output keeps the MAC address that belongs to
+  // its previous IP address.
+  const derived = taskMac(toCidr(ipv4))
+  const isTaken = members.some((member) => member.mac === derived)
+  const mac = request.mac ?? (isTaken ? taskMac(`${container.id} ${network.id}`) : derived)
   const twin = members.find((member) => member.mac === mac)
   if (twin !== undefined) {
     const message = `network ${network.name}: MAC address ${mac} is already used by ${twin.address}`

@@ -30,8 +30,8 @@ export function hostVethName(
 }
 
 /**
- * Picks the interface name for an additional network: the requested one, or else the prefix with the
- * first unused number. @throws FAILED_PRECONDITION if the requested name is taken
+ * Picks the interface name for an additional network: the requested one, or else the prefix with
+ * the first unused number. @throws FAILED_PRECONDITION if the requested name is taken
  */
 export function chooseDeviceName(
   endpoint: Pick<EndpointRequest, 'network' | 'device'>,

@@ -33,7 +33,7 @@ import type { TakenRange } from './addresses.ts'
 const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
 /** The kernel needs a link-local address to find the neighbours that it forwards packets to. */
 const BRIDGE_LINK_LOCAL = 'fe80::1/64'
-/** IPv6 routes with a shorter prefix are default routes, or routes to all unique local addresses. */
+/** Wider IPv6 routes are default routes, or routes to all unique local addresses. */
 const IPV6_NETWORK_PREFIX_MIN = 16
 /** The MTU to use if the host has no default route. */
 const MTU_DEFAULT = 1_500
@@ -103,9 +103,12 @@ export class LocalLinks implements AsyncDisposable {
       return isOurs || !isNetwork(range) ? [] : [{ range, holder: `${prefix} ${device}` }]
     }
     const addresses = (await this.#socket.dump(dumpAddresses())).map(decodeAddress)
+    // The kernel may lack IPv6 altogether.
+    const hostHasIpv6 = hasIpv6(addresses.map(({ prefix }) => prefix))
+    const ipv6Routes = hostHasIpv6 ? await this.#routes('ipv6') : []
     return [
       ...addresses.flatMap(({ link, prefix }) => toTakenRanges(prefix, link, 'address of')),
-      ...[...(await this.#routes('ipv4')), ...(await this.#routes('ipv6'))].flatMap((entry) =>
+      ...[...(await this.#routes('ipv4')), ...ipv6Routes].flatMap((entry) =>
         toTakenRanges(entry.destination, entry.link, 'route via'),
       ),
     ]
@@ -232,7 +235,7 @@ export class LocalLinks implements AsyncDisposable {
     try {
       await writeSysctl(this.#native, { name, netns }, value)
     } catch (error) {
-      if (!isNetlinkError(error, 'ENOENT', 'EROFS')) throw error
+      if (!isNetlinkError(error, 'ENOENT', 'EROFS', 'EACCES')) throw error
     }
   }
 

@@ -100,8 +100,8 @@ export class NetworkRegistry {
   }
 
   /**
-   * Returns the network after checking that its subnets are still free on the host. If one is taken,
-   * those that the user did not choose are allocated again.
+   * Returns the network after checking that its subnets are still free on the host. If one is
+   * taken, those that the user did not choose are allocated again.
    * @throws FAILED_PRECONDITION if a subnet that the user chose is no longer free
    */
   async ensureSubnetFree(id: string): Promise<LocalNetwork> {

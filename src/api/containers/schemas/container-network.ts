@@ -56,7 +56,7 @@ function networkName(name: string): string {
   return name === '' || name === 'default' ? PREDEFINED_NETWORK : name
 }
 
-/** Rejects links and a MAC address in the modes in which a container has no interface of its own. */
+/** Rejects links and a MAC address if the container has no interface of its own. */
 function assertNoConflict(mode: string, body: ContainerBody, host: HostConfig): void {
   if (body.NetworkDisabled !== true && !/^(?:host|none|container:.*)$/.test(mode)) return
   const endpoints = Object.values(body.NetworkingConfig?.EndpointsConfig ?? {})
@@ -101,7 +101,8 @@ export function parseEndpointRequest(network: string, settings: EndpointSettings
 function assertLinkLocal(text: string): void {
   const address = parseIp(text)
   if (address && LINK_LOCAL_RANGES.some((range) => blockContains(ipBlock(range), address))) return
-  const message = `invalid link-local address "${text}": must be in ${LINK_LOCAL_RANGES.join(' or ')}`
+  const ranges = LINK_LOCAL_RANGES.join(' or ')
+  const message = `invalid link-local address "${text}": must be in ${ranges}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
