@@ -183,7 +183,7 @@ async function remove(
 }
 
 async function prune(
-  { containers, clock, events }: ApiComponents,
+  { containers, clock, events, inspector }: ApiComponents,
   lifecycle: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -196,10 +196,14 @@ async function prune(
     return isSelected({ labels, createdAt: task.meta.createdAt })
   }
   const removed: string[] = []
-  for (const { id } of containers.list().filter(isPrunable)) {
+  let freedBytes = 0
+  for (const container of containers.list().filter(isPrunable)) {
+    const { id } = container
+    const size = await inspector?.size(container, request.signal)
     try {
       await lifecycle.remove(id, { isForced: false, withVolumes: false })
       removed.push(id)
+      freedBytes += size?.sizeBytes ?? 0
     } catch (error) {
       // The container was started or removed in the meantime.
       const isExpected =
@@ -207,6 +211,6 @@ async function prune(
       if (!isExpected) throw error
     }
   }
-  events.emit(pruneEvent('container', 0))
-  return json({ ContainersDeleted: removed, SpaceReclaimed: 0 })
+  events.emit(pruneEvent('container', freedBytes))
+  return json({ ContainersDeleted: removed, SpaceReclaimed: freedBytes })
 }
