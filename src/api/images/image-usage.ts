@@ -27,7 +27,11 @@ export async function measureImages({ images, imageCommands }: ApiComponents): P
     sumSizes([...layers.values()].filter(({ users }) => users.size > 1 && users.has(id)))
   return {
     totalBytes: sumSizes([...layers.values()]),
-    images: all.map((image) => ({ ...image, sharedBytes: sharedBytes(image) })),
+    images: all.map((image) => ({
+      ...image,
+      sizeBytes: sumSizes(image.layers),
+      sharedBytes: sharedBytes(image),
+    })),
   }
 }
 
