@@ -15,12 +15,11 @@ import { taskMac } from '../host/kernel-names.ts'
 import type { Executor } from '../runtime/executor.ts'
 import { readHealthLog } from '../runtime/health/health-log.ts'
 import { readBundle } from '../runtime/oci/bundle.ts'
+import { readCgroupInfo } from '../runtime/oci/resources.ts'
+import type { CgroupInfo } from '../runtime/oci/resources.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
-
-/** Containers get a cgroup namespace only on cgroup v2, whose root has this file. */
-const CGROUP_V2_MARKER = '/sys/fs/cgroup/cgroup.controllers'
 
 interface InspectorComponents {
   readonly executor: Pick<Executor, 'name' | 'isolation' | 'hasNetwork' | 'securityOf'>
@@ -34,6 +33,7 @@ export class NodeContainerInspector implements ContainerInspector {
   readonly #components: InspectorComponents
   readonly #dataDirectory: string
   readonly #execSources: Parameters<ContainerInspector['addExecSource']>[0][] = []
+  #cgroups: CgroupInfo | undefined
 
   constructor(components: InspectorComponents, dataDirectory: string) {
     this.#components = components
@@ -66,7 +66,7 @@ export class NodeContainerInspector implements ContainerInspector {
         ...(local && { local: local.local }),
       }),
       runtime: this.#components.executor.name.split('+')[0],
-      hasCgroupNamespaces: existsSync(CGROUP_V2_MARKER),
+      hasCgroupNamespaces: (this.#cgroups ??= readCgroupInfo()).mode === 'v2',
       execIds: this.#execSources.flatMap((source) => source(container.id)),
       networkNamespace,
     }
