@@ -41,7 +41,7 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
   },
   {
     where:
-      /^GET \/containers\/.* \.(?:\w+Path|GraphDriver\.Data\.\w+|HostConfig\.(?:MaskedPaths\[\]|Runtime)): /,
+      /^GET \/containers\/.* \.(?:\w+Path|GraphDriver\.Data\.\w+|HostConfig\.(?:MaskedPaths|Runtime)|NetworkSettings\.SandboxID): /,
     why: 'Container `inspect` shows the paths, runtime and kernel restrictions that this node uses.',
   },
   {

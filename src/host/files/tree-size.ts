@@ -3,7 +3,7 @@ import type { Stats } from 'node:fs'
 import { hasErrno } from '../../base/json-file.ts'
 import { Directory } from './rooted-files.ts'
 
-/** Files that are looked up at once. A small number leaves room in the thread pool. */
+/** Files that are looked up concurrently. A small batch leaves room in the thread pool. */
 const BATCH_FILES = 16
 
 /** Each level holds a descriptor open, so deeper directories are not counted. */
