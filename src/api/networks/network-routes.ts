@@ -291,7 +291,8 @@ function findNetworkJson(
 function containersJson(components: ApiComponents, networkId: string): object {
   const local = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
   const tasks = components.containers.list().flatMap((container) => {
-    if (container.local !== undefined) return []
+    // A task that is stopping does not keep its network in use, so it is left out.
+    if (container.local !== undefined || container.task.desiredState === 'shutdown') return []
     const endpoints = Object.values(taskEndpoints(components, container))
     const endpoint = endpoints.find(({ NetworkID }) => NetworkID === networkId)
     if (endpoint === undefined) return []
