@@ -362,6 +362,8 @@ export class Agent {
     const { status, task } = runner.record
     if (compareTaskStates(status.state, task.status.state) <= 0) return
     if (this.#restarts.isWaiting(successorTaskId(runner.id))) return
+    // An exit that reached the store without its restart would leave the restart to the leader.
+    if (runner.isEnding && restartsLocally({ task, status, ranMs: undefined })) return
     this.#reporter.observe(runner.id, status)
   }
 

@@ -104,6 +104,7 @@ export class TaskRunner {
   #failedBeforeStart = false
   /** Whether the status is still the one that was read from disk. */
   #isStatusFromDisk = true
+  #isEnding = false
   #wake: (() => void) | undefined
 
   constructor(record: TaskRecord, components: RunnerComponents) {
@@ -139,6 +140,11 @@ export class TaskRunner {
 
   get record(): TaskRecord {
     return this.#record
+  }
+
+  /** Whether the task has exited, but the restart policy has not been applied yet. */
+  get isEnding(): boolean {
+    return this.#isEnding
   }
 
   /** Whether the task should keep running. Becomes false as soon as it is asked to stop. */
@@ -397,7 +403,9 @@ export class TaskRunner {
   async #finish(status: TaskStatus): Promise<RestartState | undefined> {
     this.#record = { ...this.#record, status }
     if (this.#exit !== undefined) this.observer?.onExit?.(this.#exit, this.ranMs())
+    this.#isEnding = true
     const next = await this.#releaseAndReport()
+    this.#isEnding = false
     await this.#save()
     return next
   }
