@@ -4,6 +4,7 @@
  * change. Source: `npm run compare`, 258; moby `daemon/cluster/convert/service.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { jobSize } from '../../control/orchestrator/jobs.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 
@@ -20,11 +21,18 @@ export function specJson(spec: ServiceSpec): object {
   return {
     ...rest,
     Labels: spec.Labels ?? {},
+    ...(spec.Mode?.ReplicatedJob && { Mode: { ReplicatedJob: jobJson(spec) } }),
     TaskTemplate: { ...templateJson(template), Runtime: template.Runtime ?? 'container' },
     ...(UpdateConfig && { UpdateConfig: { ...DOCKER_UPDATE_DEFAULTS, ...UpdateConfig } }),
     ...(RollbackConfig && { RollbackConfig: { ...DOCKER_UPDATE_DEFAULTS, ...RollbackConfig } }),
     ...(spec.EndpointSpec && { EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec } }),
   }
+}
+
+/** The docker CLI crashes on a job that lacks either number. */
+function jobJson(spec: ServiceSpec): object {
+  const { concurrent, completions } = jobSize(spec)
+  return { MaxConcurrent: concurrent, TotalCompletions: completions }
 }
 
 /** Formats the task template of a service or a task. */
@@ -56,7 +64,10 @@ function containerJson(spec: TaskSpec['ContainerSpec']): object {
  * Maps the parts of `requested` that the client read and left unchanged back to their stored form.
  */
 export function toStoredForm(requested: ServiceSpec, stored: ServiceSpec): ServiceSpec {
-  return restoreUnchanged(requested, specJson(stored), stored) as ServiceSpec
+  const restored = restoreUnchanged(requested, specJson(stored), stored) as ServiceSpec
+  // A job's default total follows its concurrency, so it cannot be dropped when that changes.
+  const isSameSize = isDeepStrictEqual(jobSize(restored), jobSize(requested))
+  return isSameSize ? restored : { ...restored, Mode: requested.Mode ?? {} }
 }
 
 function restoreUnchanged(requested: unknown, shown: unknown, stored: unknown): unknown {
