@@ -4,6 +4,7 @@
  * filter that rejects it. The order and messages come from SwarmKit's
  * `manager/scheduler/filter.go`.
  */
+import { memoryText } from '../../formats/size-text.ts'
 import { features } from '../../store/features.ts'
 import type { Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
@@ -56,11 +57,17 @@ export function buildRequirements(
   }
 }
 
+/** The nodes that a filter rejected for a task. */
+interface Rejection {
+  readonly requirements: TaskRequirements
+  readonly usages: readonly NodeUsage[]
+}
+
 /** One reason to reject a node. */
 interface Filter {
   accepts(requirements: TaskRequirements, usage: NodeUsage): boolean
   /** Returns the explanation to show when this filter has rejected `nodes` nodes. */
-  explain(nodes: number): string
+  explain(nodes: number, rejection: Rejection): string
 }
 
 const ready: Filter = {
@@ -111,7 +118,32 @@ const resources: Filter = {
       usage.free.grant(generic) !== undefined
     )
   },
-  explain: (nodes) => `insufficient resources on ${nodeCount(nodes)}`,
+  explain: (nodes, rejection) =>
+    `insufficient resources on ${nodeCount(nodes)}: ` +
+    `cannot reserve ${missingResources(rejection).join(' or ')}`,
+}
+
+/**
+ * Names the reservations that some of the nodes cannot meet. The free amounts are left out, because
+ * the task would have to be rewritten whenever they change.
+ */
+function missingResources({ requirements, usages }: Rejection): string[] {
+  const { NanoCPUs: cpus = 0, MemoryBytes: bytes = 0 } =
+    requirements.task.spec.Resources?.Reservations ?? {}
+  const lacksCpus = usages.some(
+    ({ nanoCpus, node }) => !fits(nanoCpus, cpus, node.description.resources.nanoCpus),
+  )
+  const lacksMemory = usages.some(
+    ({ memoryBytes, node }) => !fits(memoryBytes, bytes, node.description.resources.memoryBytes),
+  )
+  const generic = requirements.resources.filter((resource) =>
+    usages.some(({ free }) => free.grant([resource]) === undefined),
+  )
+  return [
+    ...(lacksCpus ? [cpus === 1e9 ? '1 CPU' : `${cpus / 1e9} CPUs`] : []),
+    ...(lacksMemory ? [`${memoryText(bytes)} of memory`] : []),
+    ...generic.map(({ kind, count }) => `${kind}=${count}`),
+  ]
 }
 
 /** A task without a reservation fits anywhere, even on an overcommitted node. */
@@ -189,7 +221,7 @@ export function rejectionReason(
 ): string | undefined {
   return ALL_FILTERS.find(
     (filter) => filter !== ready && !filter.accepts(requirements, usage),
-  )?.explain(1)
+  )?.explain(1, { requirements, usages: [usage] })
 }
 
 /** Whether all of `filters` accept the node. */
@@ -206,14 +238,14 @@ export function explainNoSuitableNode(
   requirements: TaskRequirements,
   usages: Iterable<NodeUsage>,
 ): string {
-  const counts = new Map<Filter, number>()
-  for (const usage of usages) {
-    const rejecting = ALL_FILTERS.find((filter) => !filter.accepts(requirements, usage))
-    if (rejecting !== undefined) counts.set(rejecting, (counts.get(rejecting) ?? 0) + 1)
-  }
-  const reasons = [...counts]
-    .toSorted(([, a], [, b]) => b - a)
-    .map(([filter, nodes]) => filter.explain(nodes))
+  const byFilter = Map.groupBy(usages, (usage) =>
+    ALL_FILTERS.find((filter) => !filter.accepts(requirements, usage)),
+  )
+  const reasons = [...byFilter]
+    .toSorted(([, a], [, b]) => b.length - a.length)
+    .flatMap(([filter, rejected]) => {
+      return filter?.explain(rejected.length, { requirements, usages: rejected }) ?? []
+    })
   return reasons.length === 0 ? 'no suitable node' : `no suitable node (${reasons.join('; ')})`
 }
 

@@ -31,7 +31,8 @@ test('constraints and resources select the node, and a pending task reports why 
   )
   t.is(
     reason(mixed),
-    'no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)',
+    'no suitable node (insufficient resources on 2 nodes: cannot reserve 5 CPUs; ' +
+      '1 node not available for new tasks)',
   )
   swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'tape' } } }))
   await swarm.settle()
@@ -66,7 +67,10 @@ test('tasks get declared generic resources, and no unit is granted twice', async
   const all = ['n0 DOCKER_RESOURCE_GPU=a', 'n0 DOCKER_RESOURCE_GPU=b', 'n1 DOCKER_RESOURCE_GPU=1']
   t.deepEqual(granted().toSorted(), all)
   const [waiting] = swarm.tasks(id).filter((task) => task.nodeId === '')
-  t.is(waiting?.status.err, 'no suitable node (insufficient resources on 3 nodes)')
+  t.is(
+    waiting?.status.err,
+    'no suitable node (insufficient resources on 3 nodes: cannot reserve gpu=1)',
+  )
   const [victim] = swarm.running(id)
   if (victim === undefined) throw new Error('no task is running')
   swarm.endTask(victim, 'failed')
@@ -135,7 +139,7 @@ test('reservations, host ports and the replica limit restrict the tasks on a nod
   t.deepEqual(perNode(swarm.running(limited)), { n0: 1, n1: 1 })
   const waiting = (serviceId: string): string | undefined =>
     swarm.tasks(serviceId).find((task) => task.nodeId === '')?.status.err
-  t.is(waiting(id), 'no suitable node (insufficient resources on 2 nodes)')
+  t.is(waiting(id), 'no suitable node (insufficient resources on 2 nodes: cannot reserve 3 CPUs)')
   t.is(waiting(host), 'no suitable node (host-mode port already in use on 2 nodes)')
   t.is(waiting(limited), 'no suitable node (max replicas per node limit exceed)')
   swarm.addNode('n2')
