@@ -106,18 +106,19 @@ function buildNetworks(args: Arguments): Pick<TaskSpec, 'Networks'> {
 function buildMode(args: Arguments): NonNullable<ServiceSpec['Mode']> {
   const replicas = args.number('replicas', 'uint')
   const mode = args.text('mode') ?? 'replicated'
+  const concurrency = maxConcurrent(args, { isReplicatedJob: mode === 'replicated-job' })
+  if (replicas !== undefined && mode.startsWith('global')) {
+    throw new CommandError('replicas can only be used with replicated or replicated-job mode')
+  }
   switch (mode) {
     case 'replicated':
       return { Replicated: { Replicas: replicas ?? 1 } }
     case 'global':
-      if (replicas !== undefined) {
-        throw new CommandError('replicas can only be used with replicated or replicated-job mode')
-      }
       return { Global: {} }
     case 'replicated-job':
       return {
         ReplicatedJob: {
-          MaxConcurrent: args.number('max-concurrent', 'uint') ?? replicas ?? 1,
+          MaxConcurrent: concurrency ?? replicas ?? 1,
           TotalCompletions: replicas ?? 1,
         },
       }
@@ -128,6 +129,20 @@ function buildMode(args: Arguments): NonNullable<ServiceSpec['Mode']> {
         `Unknown mode: ${mode}, only replicated, global, replicated-job and global-job supported`,
       )
   }
+}
+
+/**
+ * Returns the value of `--max-concurrent`.
+ * @throws CommandError
+ */
+export function maxConcurrent(
+  args: Arguments,
+  { isReplicatedJob }: { readonly isReplicatedJob: boolean },
+): number | undefined {
+  const value = args.number('max-concurrent', 'uint')
+  if (value === 0) throw new CommandError('max-concurrent must be at least 1')
+  if (value === undefined || isReplicatedJob) return value
+  throw new CommandError('max-concurrent can only be used with replicated-job mode')
 }
 
 function buildPlacement(args: Arguments): Placement {

@@ -23,6 +23,7 @@ import type { SecretAndConfigReferences } from './secret-flags.ts'
 import { updateHealthcheck } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
+import { maxConcurrent } from './service-spec.ts'
 import { parsePublish } from './publish.ts'
 import {
   parseContainerSettings,
@@ -329,9 +330,13 @@ function protocolOf({ Protocol: protocol = 'tcp' }: PortConfig): string {
 /** @throws CommandError if the service is not replicated */
 function updateMode(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'Mode'> {
   const replicas = args.number('replicas', 'uint')
-  if (replicas === undefined) return {}
   const { ReplicatedJob: job } = spec.Mode ?? {}
-  if (job !== undefined) return { Mode: { ReplicatedJob: { ...job, TotalCompletions: replicas } } }
+  const MaxConcurrent = maxConcurrent(args, { isReplicatedJob: job !== undefined })
+  if (job !== undefined) {
+    const changes = withoutUndefined({ MaxConcurrent, TotalCompletions: replicas })
+    return { Mode: { ReplicatedJob: { ...job, ...changes } } }
+  }
+  if (replicas === undefined) return {}
   if (spec.Mode?.Replicated === undefined) {
     throw new CommandError('replicas can only be used with replicated or replicated-job mode')
   }
