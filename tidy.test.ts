@@ -102,7 +102,16 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'containers',
     'builder',
   ],
-  cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
+  cli: [
+    'base',
+    'formats',
+    'host',
+    'store/specs',
+    'control/scheduler/constraints.ts',
+    'api',
+    'compose',
+    'daemon',
+  ],
 }
 
 /** The top-level folders from the bottom up. Each may import only from itself and earlier ones. */

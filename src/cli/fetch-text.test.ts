@@ -3,7 +3,7 @@ import test from 'ava'
 import type { NodeJson, TaskJson } from './client/swarm-api.ts'
 import { fetchLines } from './fetch-text.ts'
 import type { Console } from './parser/command.ts'
-import { Screen } from './progress.ts'
+import { Screen } from './progress-screen.ts'
 
 const nodes = [{ ID: 'id2', Description: { Hostname: 'n2' } }] as NodeJson[]
 

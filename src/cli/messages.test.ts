@@ -9,7 +9,7 @@ import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../api/testing/fixture.ts'
 import { run } from './run.ts'
 import { testRequiring } from '../base/testing/needs.ts'
-import { Screen } from './progress.ts'
+import { Screen } from './progress-screen.ts'
 import { SERVICE_FLAGS, SERVICE_UPDATE_FLAGS } from './flags/service-flags.ts'
 import { SKEIN, manager, runSkein } from './testing/skein.ts'
 

@@ -86,11 +86,3 @@ function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
     return isRunningJob || (Status.State === 'preparing' && !failedSlots.has(slotKey(task)))
   })
 }
-
-/** Returns the most recent task error, or an empty string if there is none. */
-export function latestTaskError(tasks: readonly TaskJson[]): string {
-  const [last] = tasks
-    .filter(({ Status }) => (Status.Err ?? '') !== '')
-    .toSorted((a, b) => (a.Status.Timestamp < b.Status.Timestamp ? 1 : -1))
-  return last?.Status.Err ?? ''
-}

@@ -1,307 +1,226 @@
 /**
- * Waits for a service to converge and shows its progress. On a terminal the output is redrawn in
- * place; otherwise each change is printed as a new line. As in the Docker CLI, the tasks must then
- * stay up for the update's monitor period (5 s by default). Ctrl-C stops waiting but leaves the
- * service running.
+ * Waits for services to converge and shows their progress. As in the Docker CLI, running tasks must
+ * then stay up for the update's monitor period (5 s by default). Waiting ends early if a service
+ * can no longer converge. Ctrl-C stops waiting but leaves the services running.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
-import type { Arguments } from './parser/arguments.ts'
+import { SwarmApi } from './client/swarm-api.ts'
+import type { TaskJson } from './client/swarm-api.ts'
 import { fetchLines } from './fetch-text.ts'
-import { Canvas, progressBar } from './output/canvas.ts'
-import type { CommandContext, Console } from './parser/command.ts'
-import { ProgressTimeout, progressTimeoutMs, latestTaskError } from './progress-timeout.ts'
-import { SwarmApi, filterQuery } from './client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from './client/swarm-api.ts'
+import { progressBar } from './output/canvas.ts'
+import type { Arguments } from './parser/arguments.ts'
+import type { CommandContext } from './parser/command.ts'
+import { Screen } from './progress-screen.ts'
+import { fetchProgress, isRollingBack, monitorMs, progressLine } from './progress-state.ts'
+import type { ProgressOptions, ServiceProgress } from './progress-state.ts'
+import { ProgressTimeout, progressTimeoutMs } from './progress-timeout.ts'
+import { taskNotice, taskReason } from './task-slots.ts'
 
 /** Interval between polls of the daemon. */
-export const POLL_INTERVAL_MS = 100
-
-/** How long tasks must stay up if the service does not set a monitor period. */
-const MONITOR_DEFAULT_MS = 5000
+const POLL_INTERVAL_MS = 100
 
 /** Maximum number of tasks that are shown on separate lines. */
 const TASK_LINES_MAX = 20
-
-/**
- * Maximum number of times the same line is printed without a terminal. A task in a restart loop
- * would otherwise repeat it forever.
- */
-const LINE_REPETITIONS_MAX = 3
-
-/** Without a terminal, image fetches are reported at this interval, and shorter ones not at all. */
-const FETCH_REPORT_INTERVAL_MS = 5000
 
 /** The states that a task passes through, in order. The progress bar is full at the last one. */
 const PROGRESS_STATES =
   'new allocated pending assigned accepted preparing ready starting running'.split(' ')
 
-/** A snapshot of a service's progress. */
-interface ServiceProgress {
-  readonly done: number
-  readonly desired: number
-  readonly tasks: readonly string[]
-  readonly rollingBack: boolean
+/** The services to wait for, and how to present them. */
+interface WaitOptions extends ProgressOptions {
+  readonly ids: readonly string[]
+  readonly quiet: boolean
+  readonly timeoutMs: number
+  /** The name of the stack, if the services are shown as one. */
+  readonly stack?: string
+  /** Returns the lines to display. The first is the summary. */
+  lines(services: readonly ServiceProgress[], nowMs: number): readonly string[]
 }
 
-/**
- * Resolves to 0 when the service is stable or the user presses Ctrl-C, and to 1 when the update
- * fails or there is no progress within `--timeout`.
- */
-export async function waitForService(
+/** Waits for one service, as configured by `--quiet` and `--timeout`. Resolves to the exit code. */
+export function waitForService(
   context: CommandContext,
   id: string,
   args: Arguments,
+  options: ProgressOptions = {},
 ): Promise<number> {
-  const signal = context.interruption()
-  const screen = new Screen(context.console, args.flag('quiet'))
-  const timeout = new ProgressTimeout(context.now(), progressTimeoutMs(args))
-  try {
-    return await pollUntilStable(context, { id, screen, signal, timeout })
-  } catch (error) {
-    if (!signal.aborted) throw error
-    screen.finish()
-    context.console.writeError(
-      `Operation continuing in background${screen.summary === '' ? '' : ` (${screen.summary})`}.\n` +
-        `Use \`skein service ps ${id}\` to check progress.\n`,
-    )
-    return 0
-  }
+  return new ConvergenceWait(context, {
+    ...options,
+    ids: [id],
+    quiet: args.flag('quiet'),
+    timeoutMs: progressTimeoutMs(args),
+    lines: (services, nowMs) => services.flatMap((progress) => serviceLines(progress, nowMs)),
+  }).run()
 }
 
-async function pollUntilStable(
-  context: CommandContext,
-  options: {
-    readonly id: string
-    readonly screen: Screen
-    readonly signal: AbortSignal
-    readonly timeout: ProgressTimeout
-  },
-): Promise<number> {
-  const api = new SwarmApi(context.client)
-  const { screen, signal, id, timeout } = options
-  let stableSince: number | undefined
-  for (;;) {
-    signal.throwIfAborted()
-    const [service, tasks, nodes] = await Promise.all([
-      api.service(id, { insertDefaults: 'true' }),
-      api.tasks(filterQuery({ service: [id], '_up-to-date': ['true'] })),
-      api.nodes(),
-    ])
-    const failure = updateFailure(service)
-    if (failure !== undefined) {
-      screen.finish()
-      context.console.writeError(`${failure}\n`)
-      return 1
-    }
-    const progress = serviceProgress(service, tasks, nodes)
-    const converged = progress.done === progress.desired && !isUpdating(service)
-    stableSince = converged ? (stableSince ?? context.now()) : undefined
-    screen.draw(progress)
-    screen.showFetches(fetchLines(tasks, nodes), context.now())
-    if (stableSince !== undefined) {
-      const remainingMs = monitorMs(service) - (context.now() - stableSince)
-      if (remainingMs <= 0) {
-        screen.showVerification(`Service ${service.Spec.Name} converged`, { isCountdown: false })
-        screen.finish()
-        return 0
-      }
-      const seconds = Math.ceil(remainingMs / 1000)
-      const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
-      screen.showVerification(text, { isCountdown: true })
-    } else if (
-      timeout.hasExpired(context.now(), { services: [service], tasks, done: progress.done })
-    ) {
-      screen.finish()
-      const { Name: name } = service.Spec
-      const taskError = latestTaskError(tasks)
-      const taskCounts = `${name}: ${progress.done} out of ${progress.desired} tasks`
-      const reason = taskError === '' ? taskCounts : `${taskCounts}: ${taskError}`
-      context.console.writeError(timeout.message([reason], `skein service ps --no-trunc ${name}`))
-      return 1
-    }
-    await sleep(POLL_INTERVAL_MS, undefined, { signal })
-  }
+function serviceLines(progress: ServiceProgress, nowMs: number): string[] {
+  const { service, slots, tasks, done, desired } = progress
+  const prefix = isRollingBack(service) ? 'rolling back update: ' : ''
+  const summary = `overall progress: ${prefix}${done} out of ${desired} tasks`
+  const { Replicated, ReplicatedJob } = service.Spec.Mode ?? {}
+  if ((Replicated ?? ReplicatedJob) === undefined || desired > TASK_LINES_MAX) return [summary]
+  const lines = Array.from({ length: desired }, (_, index) => {
+    const task = slots[index]
+    return `${index + 1}/${desired}: ${task === undefined ? '' : taskText(task, tasks, nowMs)}`
+  })
+  return [summary, ...lines]
 }
 
-/** Returns whether an update or rollback is in progress. */
-export function isUpdating(service: ServiceJson): boolean {
-  const state = service.UpdateStatus?.State
-  return state === 'updating' || state === 'rollback_started'
+function taskText(task: TaskJson, tasks: readonly TaskJson[], nowMs: number): string {
+  const { State: state } = task.Status
+  const reason = state === 'running' ? '' : taskReason(task, tasks, nowMs)
+  if (reason !== '') return reason
+  const step = PROGRESS_STATES.indexOf(state) + 1
+  return step === 0 ? state : `${state.padEnd(9)} ${progressBar(step / PROGRESS_STATES.length)}`
 }
 
-/** Returns the reason why an update or rollback was paused, or undefined if it was not. */
-export function updateFailure(service: ServiceJson): string | undefined {
-  const status = service.UpdateStatus
-  const reason = printableLine(status?.Message ?? '')
-  if (status?.State === 'paused') return `service update paused: ${reason}`
-  if (status?.State === 'rollback_paused') return `service rollback paused: ${reason}`
-  return undefined
-}
+/** One wait for a service or for the services of a stack. */
+export class ConvergenceWait {
+  readonly #context: CommandContext
+  readonly #options: WaitOptions
+  readonly #api: SwarmApi
+  readonly #screen: Screen
+  readonly #timeout: ProgressTimeout
+  /**
+   * The description of each failed service's task, by service ID. It is fetched when the failure is
+   * first seen, because the task may be deleted before a rollback ends.
+   */
+  readonly #failedTasks = new Map<string, readonly string[]>()
+  #services: readonly ServiceProgress[] = []
+  /** The tasks with which the services converged, and since when they have been unchanged. */
+  #stable: { readonly taskIds: string; readonly sinceMs: number } | undefined
 
-/** Returns the state that the service's tasks should reach. */
-function targetState({ Spec: { Mode: mode } }: ServiceJson): 'running' | 'complete' {
-  return (mode?.ReplicatedJob ?? mode?.GlobalJob) ? 'complete' : 'running'
-}
-
-/**
- * Returns how long tasks must stay up. Jobs need no monitoring, because completed tasks stay
- * completed.
- */
-export function monitorMs(service: ServiceJson): number {
-  if (targetState(service) === 'complete') return 0
-  const ns = service.Spec.UpdateConfig?.Monitor
-  return ns === undefined || ns === 0 ? MONITOR_DEFAULT_MS : ns / 1e6
-}
-
-/** Computes a service's progress towards its desired state. */
-export function serviceProgress(
-  service: ServiceJson,
-  tasks: readonly TaskJson[],
-  nodes: readonly NodeJson[],
-): ServiceProgress {
-  const goal = targetState(service)
-  const liveNodeIds = new Set(
-    nodes.filter((node) => node.Status.State !== 'down').map((node) => node.ID),
-  )
-  const desiredTasks = tasks.filter(
-    (task) =>
-      task.DesiredState === goal && (task.NodeID === undefined || liveNodeIds.has(task.NodeID)),
-  )
-  const { Replicated, ReplicatedJob: job } = service.Spec.Mode ?? {}
-  const replicas =
-    job === undefined ? Replicated?.Replicas : job.TotalCompletions || job.MaxConcurrent
-  const desired = replicas ?? globalTaskCount(desiredTasks, nodes)
-  const bySlot = new Map(desiredTasks.map((task) => [task.Slot ?? task.NodeID, task]))
-  const running = [...bySlot.values()].filter((task) => task.Status.State === goal)
-  const slots = Array.from({ length: desired }, (_, index) => index + 1)
-  return {
-    done: running.length,
-    desired,
-    tasks:
-      replicas === undefined || desired > TASK_LINES_MAX
-        ? []
-        : slots.map((slot) => `${slot}/${desired}: ${taskText(bySlot.get(slot))}`),
-    rollingBack: service.UpdateStatus?.State === 'rollback_started',
-  }
-}
-
-/**
- * Returns the number of tasks that a global service needs: one per eligible node. Until tasks have
- * been created, every active node is assumed to be eligible.
- */
-function globalTaskCount(tasks: readonly TaskJson[], nodes: readonly NodeJson[]): number {
-  if (tasks.length > 0) return tasks.length
-  return nodes.filter(
-    (node) => node.Status.State === 'ready' && node.Spec.Availability === 'active',
-  ).length
-}
-
-function taskText(task: TaskJson | undefined): string {
-  if (task === undefined) return ''
-  if (task.Status.Err !== undefined && task.Status.State !== 'running') return task.Status.Err
-  const step = PROGRESS_STATES.indexOf(task.Status.State) + 1
-  if (step === 0) return task.Status.State
-  return `${task.Status.State.padEnd(9)} ${progressBar(step / PROGRESS_STATES.length)}`
-}
-
-/**
- * Displays progress. On a terminal it redraws in place; otherwise it prints each line when it
- * changes.
- */
-export class Screen {
-  readonly #console: Console
-  readonly #quiet: boolean
-  readonly #canvas: Canvas
-  /** The most recently displayed lines. */
-  #lastLines: string[] = []
-  #verifyLine = ''
-  #fetchLines: readonly string[] = []
-  /** When the fetches were first seen or last printed. Undefined while there are none. */
-  #fetchesShownMs: number | undefined
-  /** Number of times each line has been printed. */
-  readonly #printCounts = new Map<string, number>()
-  #lastPrinted = ''
-
-  constructor(console: Console, quiet: boolean) {
-    this.#console = console
-    this.#canvas = new Canvas(console)
-    this.#quiet = quiet
-  }
-
-  /** The summary line, which is the first line of the most recent output. */
-  get summary(): string {
-    return this.#lastLines[0] ?? ''
-  }
-
-  draw(progress: ServiceProgress): void {
-    const prefix = progress.rollingBack ? 'rolling back update: ' : ''
-    const summary = `overall progress: ${prefix}${progress.done} out of ${progress.desired} tasks`
-    this.show([summary, ...progress.tasks])
+  constructor(context: CommandContext, options: WaitOptions) {
+    this.#context = context
+    this.#options = options
+    this.#api = new SwarmApi(context.client)
+    this.#screen = new Screen(context.console, options.quiet)
+    this.#timeout = new ProgressTimeout(context.now(), options.timeoutMs)
   }
 
   /**
-   * Shows the final "verify" line. Without a terminal, a countdown is printed only once; the next
-   * line reports that the service has converged or that a task has stopped.
+   * Resolves to 0 when the services are stable, and to 1 when one fails or there is no progress
+   * within the timeout. After Ctrl-C, it resolves to 0 unless a service has already failed.
    */
-  showVerification(text: string, options: { readonly isCountdown: boolean }): void {
-    const line = `verify: ${text}`
-    if (this.#quiet || line === this.#verifyLine) return
-    const isRepeat = options.isCountdown && this.#verifyLine !== ''
-    this.#verifyLine = line
-    if (this.#console.isTerminal) this.#redraw(this.#lastLines)
-    else if (!isRepeat) this.#print(line)
-  }
-
-  /** Shows the progress of image fetches below the other lines. */
-  showFetches(lines: readonly string[], nowMs: number): void {
-    if (this.#quiet) return
-    const hasChanged = lines.join('\n') !== this.#fetchLines.join('\n')
-    this.#fetchLines = lines
-    if (this.#console.isTerminal) {
-      if (hasChanged) this.#redraw(this.#lastLines)
-      return
+  async run(): Promise<number> {
+    const signal = this.#context.interruption()
+    try {
+      for (;;) {
+        signal.throwIfAborted()
+        const exitCode = await this.#poll()
+        if (exitCode !== undefined) return exitCode
+        await sleep(POLL_INTERVAL_MS, undefined, { signal })
+      }
+    } catch (error) {
+      this.#screen.finish()
+      if (!signal.aborted) throw error
+      const hasFailed = this.#reportFailures()
+      const { summary } = this.#screen
+      this.#printErrors([
+        `Operation continuing in background${summary === '' ? '' : ` (${summary})`}.`,
+        `Use \`${this.#tasksCommand()}\` to check progress.`,
+      ])
+      return hasFailed ? 1 : 0
     }
-    this.#fetchesShownMs = lines.length === 0 ? undefined : (this.#fetchesShownMs ?? nowMs)
-    if (nowMs - (this.#fetchesShownMs ?? nowMs) < FETCH_REPORT_INTERVAL_MS) return
-    this.#fetchesShownMs = nowMs
-    for (const line of lines) this.#print(line)
   }
 
-  /** Stops redrawing and leaves the current output on the terminal. */
-  finish(): void {
-    this.#canvas.release()
+  /** Resolves to the exit code, or to undefined if the result is not final yet. */
+  async #poll(): Promise<number | undefined> {
+    const options = this.#options
+    const { services, tasks, nodes } = await fetchProgress(this.#api, options.ids, options)
+    this.#services = services
+    const nowMs = this.#context.now()
+    this.#screen.show(options.lines(services, nowMs))
+    this.#screen.showFetches(fetchLines(tasks, nodes), nowMs)
+    await this.#describeNewFailures()
+    const failures = services.flatMap(({ failure }) => failure ?? [])
+    if (failures.length > 0 && failures.every(({ isSettled }) => isSettled)) return this.#fail()
+    if (services.every(({ isConverged }) => isConverged)) return this.#verify(nowMs)
+    this.#stable = undefined
+    const done = services.reduce((sum, progress) => sum + progress.done, 0)
+    const snapshot = { services: services.map(({ service }) => service), tasks, done }
+    if (!this.#timeout.hasExpired(nowMs, snapshot)) return undefined
+    this.#screen.finish()
+    this.#reportFailures()
+    const incomplete = services.filter(({ isConverged }) => !isConverged)
+    const lines = incomplete.map((progress) => progressLine(progress, nowMs))
+    this.#context.console.writeError(this.#timeout.message(lines, this.#tasksCommand()))
+    return 1
   }
 
-  /** Replaces the previous output. The first line is the summary. */
-  show(lines: readonly string[]): void {
-    const changed = lines.filter((line, index) => line !== this.#lastLines[index])
-    if (this.#quiet || changed.length === 0) return
-    const isNewSummary = lines[0] !== this.#lastLines[0]
-    if (isNewSummary) this.#verifyLine = ''
-    this.#lastLines = [...lines]
-    if (this.#console.isTerminal) this.#redraw(lines)
-    else for (const line of changed) if (isInformative(line)) this.#print(line)
+  async #describeNewFailures(): Promise<void> {
+    for (const { service, failure } of this.#services) {
+      if (failure === undefined || this.#failedTasks.has(service.ID)) continue
+      const { describeFailedTask } = await import('./progress-failure.ts')
+      this.#failedTasks.set(service.ID, await describeFailedTask(this.#api, service, failure))
+    }
   }
 
-  #print(line: string): void {
-    const count = (this.#printCounts.get(line) ?? 0) + 1
-    this.#printCounts.set(line, count)
-    const shouldPrint = line !== this.#lastPrinted && count <= LINE_REPETITIONS_MAX
-    this.#lastPrinted = line
-    if (shouldPrint) this.#console.write(`${printableLine(line)}\n`)
+  /** Counts down the monitor period, and returns 0 when it is over. */
+  #verify(nowMs: number): number | undefined {
+    const services = this.#services
+    const taskIds = services.flatMap(({ slots }) => slots.map(({ ID }) => ID))
+    const key = taskIds.toSorted().join(' ')
+    if (this.#stable?.taskIds !== key) this.#stable = { taskIds: key, sinceMs: nowMs }
+    const remainingMs = Math.max(...services.map(monitorMs)) - (nowMs - this.#stable.sinceMs)
+    if (remainingMs > 0) {
+      const seconds = Math.ceil(remainingMs / 1000)
+      const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
+      this.#screen.showVerification(text, { isCountdown: true })
+      return undefined
+    }
+    const { stack } = this.#options
+    const subject = stack === undefined ? `Service ${this.#serviceName()}` : `Stack ${stack}`
+    if (services.every(({ service }) => service.SkeinHold === undefined)) {
+      this.#screen.showVerification(`${subject} converged`, { isCountdown: false })
+    }
+    this.#screen.finish()
+    this.#printErrors(services.flatMap(warningLines))
+    return 0
   }
 
-  #redraw(lines: readonly string[]): void {
-    const verification = this.#verifyLine === '' ? [] : [this.#verifyLine]
-    this.#canvas.draw([...lines, ...this.#fetchLines, ...verification])
+  #fail(): number {
+    this.#screen.finish()
+    this.#reportFailures()
+    const nowMs = this.#context.now()
+    const others = this.#services.filter(({ failure, isConverged }) => !failure && !isConverged)
+    this.#printErrors(others.map((other) => `Still in progress: ${progressLine(other, nowMs)}`))
+    return 1
+  }
+
+  /** Prints the failures and returns whether there were any. */
+  #reportFailures(): boolean {
+    const lines = this.#services.flatMap(({ service, failure }) => {
+      if (failure === undefined) return []
+      const prefix = this.#options.stack === undefined ? '' : `${service.Spec.Name}: `
+      return [prefix + failure.summary, ...(this.#failedTasks.get(service.ID) ?? [])]
+    })
+    this.#printErrors(lines)
+    return lines.length > 0
+  }
+
+  #printErrors(lines: readonly string[]): void {
+    for (const line of lines) this.#context.console.writeError(`${printableLine(line)}\n`)
+  }
+
+  #serviceName(): string {
+    return this.#services[0]?.service.Spec.Name ?? this.#options.ids.join(' ')
+  }
+
+  #tasksCommand(): string {
+    const { stack } = this.#options
+    return stack === undefined
+      ? `skein service ps --no-trunc ${this.#serviceName()}`
+      : `skein stack ps ${stack}`
   }
 }
 
-/**
- * Returns whether a line is worth printing without a terminal. Counts and errors are, but progress
- * bars would only be noise.
- */
-function isInformative(line: string): boolean {
-  return line.startsWith('overall') || !(line.endsWith(']') || line.endsWith(': '))
+/** Returns warnings about a service that needs no more waiting but does not work as intended. */
+function warningLines({ service, slots }: ServiceProgress): string[] {
+  const { SkeinHold: hold, Spec: spec } = service
+  const notices = hold === undefined ? slots.map(taskNotice) : [`${hold.Reason}; ${hold.Advice}`]
+  return [...new Set(notices)].flatMap((text) =>
+    text === '' ? [] : `WARNING: ${spec.Name}: ${text}`,
+  )
 }

@@ -102,8 +102,12 @@ export class ApiClient {
    * @yields chunks as they arrive
    * @throws ApiError, or ConnectionError (also if the connection is lost mid-stream)
    */
-  async *download(path: string, query: Query = {}): AsyncGenerator<Uint8Array> {
-    const message = await this.open('GET', path, { query })
+  async *download(
+    path: string,
+    query: Query = {},
+    signal?: AbortSignal,
+  ): AsyncGenerator<Uint8Array> {
+    const message = await this.open('GET', path, { query, signal })
     const { socket } = message
     try {
       yield* message as AsyncIterable<Uint8Array>

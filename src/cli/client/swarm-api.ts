@@ -69,6 +69,7 @@ export interface ServiceJson extends ObjectJson {
     readonly CompletedTasks: number
   }
   readonly UpdateStatus?: { readonly State: string; readonly Message: string }
+  readonly JobStatus?: { readonly JobIteration: { readonly Index?: number } }
   /** Present while a restored service waits for its volumes. */
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string }
 }
@@ -79,6 +80,7 @@ export interface TaskJson extends ObjectJson {
   readonly Slot?: number
   readonly NodeID?: string
   readonly DesiredState: string
+  readonly JobIteration?: { readonly Index?: number }
   /**
    * Present if an earlier task in this slot left volume data behind. `NodeID` is the node that has
    * the data.
@@ -95,6 +97,8 @@ export interface TaskJson extends ObjectJson {
     readonly State: string
     readonly Message: string
     readonly Err?: string
+    /** Present once the task's program has started. */
+    readonly ContainerStatus?: { readonly ExitCode: number }
     readonly PortStatus: { readonly Ports?: readonly PortJson[] }
   }
 }

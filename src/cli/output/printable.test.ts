@@ -11,7 +11,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { parse as parseYaml } from 'yaml'
 import { send } from '../../api/testing/client.ts'
-import { Screen } from '../progress.ts'
+import { Screen } from '../progress-screen.ts'
 import { run } from '../run.ts'
 import { manager } from '../testing/skein.ts'
 

@@ -1,13 +1,17 @@
 /**
  * Waits for a service's dependencies to run. The wait is bounded: after a timeout or Ctrl-C, the
- * deployment continues.
+ * deployment continues. It stops only if a dependency fails for good.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { at } from '../../base/assert.ts'
 import { printableLine } from '../../base/printable.ts'
 import type { Dependency } from '../../compose/start-order.ts'
+import { CommandError } from '../parser/command.ts'
 import type { CommandContext } from '../parser/command.ts'
-import { filterQuery } from '../client/swarm-api.ts'
-import type { ServiceJson, SwarmApi, TaskJson } from '../client/swarm-api.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import { fetchProgress, progressLine } from '../progress-state.ts'
+import type { Failure, ServiceProgress } from '../progress-state.ts'
+import { isJob } from '../task-slots.ts'
 
 /**
  * Timeout for one service. It is generous because the image may have to be downloaded over a slow
@@ -32,21 +36,27 @@ export class DependencyWaiter {
     this.#signal = context.interruption()
   }
 
-  /** Waits until a task of the service's current spec is running or has completed. */
+  /**
+   * Waits until a task of the service's current spec is running or has completed.
+   * @throws CommandError if the service can no longer become healthy or complete as required
+   */
   async waitFor(id: string, condition: Dependency['condition'], dependent: string): Promise<void> {
     const key = `${id} ${condition}`
     if (this.#settled.has(key) || this.#signal.aborted) return
     this.#settled.add(key)
-    const service = await this.#api.service(id)
-    // A service with no replicas has nothing to wait for.
-    if (service.Spec.Mode?.Replicated?.Replicas === 0) return
     const deadlineMs = this.#context.now() + WAIT_TIMEOUT_MS
     for (let isAnnounced = false; ; isAnnounced = true) {
-      const tasks = await this.#api.tasks(filterQuery({ service: [id], '_up-to-date': ['true'] }))
-      if (isReady(service, tasks, condition)) return
+      const progress = at((await fetchProgress(this.#api, [id])).services, 0)
+      const { service, failure } = progress
+      if (failure?.isSettled === true) {
+        // The failure is reported at the end of the deployment in any case.
+        if (condition === 'service_started') return
+        throw await this.#dependencyError(progress, failure, dependent)
+      }
+      if (failure === undefined && isReady(progress, condition)) return
       if (!isAnnounced)
         this.#print(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
-      if (this.#context.now() >= deadlineMs) return this.#reportTimeout(service, tasks, dependent)
+      if (this.#context.now() >= deadlineMs) return this.#reportTimeout(progress, dependent)
       const isInterrupted = await sleep(POLL_INTERVAL_MS, false, { signal: this.#signal }).catch(
         () => true,
       )
@@ -58,31 +68,41 @@ export class DependencyWaiter {
     this.#context.console.write(`${line}\n`)
   }
 
-  #reportTimeout({ Spec }: ServiceJson, tasks: readonly TaskJson[], dependent: string): void {
-    const reason = tasks.map((task) => task.Status.Err ?? '').find((text) => text !== '')
+  async #dependencyError(
+    { service }: ServiceProgress,
+    failure: Failure,
+    dependent: string,
+  ): Promise<CommandError> {
+    const { describeFailedTask } = await import('../progress-failure.ts')
+    const lines = [
+      `${service.Spec.Name}: ${failure.summary}`,
+      ...(await describeFailedTask(this.#api, service, failure)),
+      `The deployment stopped before ${dependent}, which depends on ${service.Spec.Name}.`,
+    ]
+    return new CommandError(lines.map(printableLine).join('\n'))
+  }
+
+  #reportTimeout(progress: ServiceProgress, dependent: string): void {
+    const { Name: name } = progress.service.Spec
+    const reason = printableLine(progressLine(progress, this.#context.now()))
     this.#context.console.writeError(
-      `Service ${Spec.Name} is not ready after ${WAIT_TIMEOUT_MS / 1000} s` +
-        `${reason === undefined ? '' : ` (${printableLine(reason)})`}; continuing with ${dependent}. ` +
-        `Use \`skein service ps ${Spec.Name}\` to see its tasks.\n`,
+      `Service ${name} is not ready after ${WAIT_TIMEOUT_MS / 1000} s (${reason}); ` +
+        `continuing with ${dependent}. Use \`skein service ps ${name}\` to see its tasks.\n`,
     )
   }
 }
 
 /**
  * Whether a dependency meets its condition. One running or completed task is enough, except that
- * `service_completed_successfully` needs every task of the job to complete.
+ * `service_completed_successfully` needs every task of a job to complete.
  */
 function isReady(
-  { Spec: { Mode: mode } }: ServiceJson,
-  tasks: readonly TaskJson[],
+  { service, tasks, done, desired }: ServiceProgress,
   condition: Dependency['condition'],
 ): boolean {
-  const complete = tasks.filter((task) => task.Status.State === 'complete').length
-  if (condition !== 'service_completed_successfully') {
-    return complete > 0 || tasks.some((task) => task.Status.State === 'running')
-  }
-  const { ReplicatedJob: job, GlobalJob: globalJob } = mode ?? {}
-  const required =
-    globalJob === undefined ? job?.TotalCompletions || job?.MaxConcurrent : tasks.length
-  return complete >= Math.max(1, required ?? 1)
+  // A service with no replicas has nothing to wait for.
+  if (desired === 0 || (isJob(service) && done >= desired)) return true
+  const has = (state: string): boolean => tasks.some(({ Status }) => Status.State === state)
+  if (condition !== 'service_completed_successfully') return has('complete') || has('running')
+  return !isJob(service) && has('complete')
 }

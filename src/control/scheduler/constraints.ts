@@ -13,6 +13,11 @@ const CONSTRAINT_LENGTH_MAX = 1024
 const KEY = /^[a-z_][a-z0-9\-_.]+$/i
 const VALUE = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i
 
+/** The parts of a node that constraints can refer to. */
+type NodeFacts = Pick<Node, 'id' | 'spec' | 'advertiseHost'> & {
+  readonly description: Pick<Node['description'], 'hostname' | 'platform' | 'engineLabels'>
+}
+
 /** A parsed constraint. */
 export interface Constraint {
   readonly key: string
@@ -49,14 +54,14 @@ function invalidArgument(message: string): SwarmError {
 }
 
 /** Whether `node` meets all of `constraints`. */
-export function meetsConstraints(constraints: readonly Constraint[], node: Node): boolean {
+export function meetsConstraints(constraints: readonly Constraint[], node: NodeFacts): boolean {
   return constraints.every((constraint) => meets(constraint, node))
 }
 
 /** Whether `node` meets the constraints in `expressions`. No node meets an invalid constraint. */
 export function meetsConstraintExpressions(
   expressions: readonly string[] | undefined,
-  node: Node,
+  node: NodeFacts,
 ): boolean {
   if (expressions === undefined || expressions.length === 0) return true
   const constraints = maybeParseConstraints(expressions)
@@ -75,7 +80,7 @@ export function maybeParseConstraints(
   }
 }
 
-function meets(constraint: Constraint, node: Node): boolean {
+function meets(constraint: Constraint, node: NodeFacts): boolean {
   if (constraint.key.toLowerCase() === 'node.ip') return meetsAddress(constraint, node)
   const actual = nodeProperty(constraint.key, node)
   if (actual === undefined) return false
@@ -83,7 +88,7 @@ function meets(constraint: Constraint, node: Node): boolean {
   return equal === (constraint.operator === '==')
 }
 
-function meetsAddress(constraint: Constraint, node: Node): boolean {
+function meetsAddress(constraint: Constraint, node: NodeFacts): boolean {
   const address = parseIpv4(node.advertiseHost)
   const range = parseIpv4Range(
     constraint.value.includes('/') ? constraint.value : `${constraint.value}/32`,
@@ -93,7 +98,7 @@ function meetsAddress(constraint: Constraint, node: Node): boolean {
 }
 
 /** Returns the node's value for a constraint or spread key, or undefined for an unknown key. */
-export function nodeProperty(key: string, node: Node): string | undefined {
+export function nodeProperty(key: string, node: NodeFacts): string | undefined {
   const { description, spec } = node
   switch (key.toLowerCase()) {
     case 'node.id':

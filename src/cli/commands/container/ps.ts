@@ -114,7 +114,8 @@ async function taskRows(
   const resolveNames = createNameResolver(services, nodes)
   const slots = Map.groupBy(tasks, slotKey)
   return (showAll ? tasks : currentTasks(tasks, servicesById)).map((task) => {
-    const reason = fetchText(task) ?? taskReason(task, slots.get(slotKey(task)) ?? [])
+    const reason =
+      fetchText(task) ?? taskReason(task, slots.get(slotKey(task)) ?? [], display.nowMs)
     const service = servicesById.get(task.ServiceID)
     const row = taskRow(task, { names: resolveNames(task), service, reason, view: display })
     const isNodeDown = task.Status.State === 'running' && downNodes.has(task.NodeID ?? '')

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { Screen } from '../../progress.ts'
+import { Screen } from '../../progress-screen.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { PrefetchStatusJson, PrefetchJson } from '../../client/swarm-api.ts'
 

@@ -35,7 +35,7 @@ export const update: Command = {
     const service = await api.service(args.positionals[0] ?? '')
     if (isRollback) await api.rollBackService(service)
     else await applyUpdate(context, { api, args, service })
-    return printNameAndWait(context, args, service)
+    return printNameAndWait(context, args, service, { isRollback })
   },
 }
 
@@ -49,7 +49,7 @@ export const rollback: Command = {
     const api = new SwarmApi(context.client)
     const service = await api.service(args.positionals[0] ?? '')
     await api.rollBackService(service)
-    return printNameAndWait(context, args, service)
+    return printNameAndWait(context, args, service, { isRollback: true })
   },
 }
 
@@ -100,8 +100,9 @@ async function printNameAndWait(
   context: CommandContext,
   args: Arguments,
   service: ServiceJson,
+  options: { readonly isRollback: boolean },
 ): Promise<number> {
   context.console.write(`${args.positionals[0]}\n`)
   if (args.flag('detach')) return 0
-  return waitForService(context, service.ID, args)
+  return waitForService(context, service.ID, args, options)
 }

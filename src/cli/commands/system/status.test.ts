@@ -19,7 +19,7 @@ const DOWN = { state: 'down', isReachable: false }
 
 test('a manager that is down must be demoted before it is removed', (t) => {
   const nodes = [manager('n1'), manager('n2'), manager('n3', DOWN)]
-  t.like(swarmReport(info('active'), nodes, [], []), {
+  t.like(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0), {
     Nodes: '2/3 ready',
     Problems: [
       { Reason: '2 of 3 managers are reachable; one more failure loses the quorum' },
@@ -35,7 +35,7 @@ test('a manager that is down must be demoted before it is removed', (t) => {
 test('without a quorum, status advises forcing a new cluster only as a last resort', (t) => {
   const cutOff = { isReachable: false }
   const nodes = [manager('n1'), manager('n3', cutOff), manager('n2', cutOff)]
-  const report = swarmReport(info('active'), nodes, [], [])
+  const report = swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0)
   t.like(report, { Leader: 'unknown', Nodes: 'unknown (3/3 ready at last contact)' })
   const [problem] = report.Problems
   t.regex(problem?.Reason ?? '', /cannot reach a majority .*\(unreachable: n2, n3\)/)
@@ -47,7 +47,7 @@ test('without a quorum, status advises forcing a new cluster only as a last reso
 
 test('removing a node is not advised without a quorum', (t) => {
   const nodes = [manager('n1'), manager('n2', DOWN)]
-  const { Problems: problems } = swarmReport(info('active'), nodes, [], [])
+  const { Problems: problems } = swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0)
   t.like(problems.at(-1), { Subject: 'n2', Advice: 'start the node' })
 })
 

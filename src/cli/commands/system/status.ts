@@ -9,8 +9,9 @@ import type { Command } from '../../parser/command.ts'
 import { byName, truncate } from '../../output/human.ts'
 import { SwarmApi, ignoreNotManager } from '../../client/swarm-api.ts'
 import type { InfoJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
-import { currentTasks, taskReason } from '../../task-slots.ts'
 import { printObject } from '../inspect.ts'
+import { serviceProblem } from './service-problems.ts'
+import type { Problem } from './service-problems.ts'
 
 /**
  * Limits on the number of problems shown and the length of each reason, so that the report fits on
@@ -18,14 +19,6 @@ import { printObject } from '../inspect.ts'
  */
 const PROBLEMS_MAX = 8
 const REASON_LENGTH_MAX = 240
-
-interface Problem {
-  readonly Subject: string
-  readonly State: string
-  readonly Reason: string
-  /** A command to run or an action to take. */
-  readonly Advice: string
-}
 
 interface Report {
   readonly Swarm: string
@@ -40,7 +33,10 @@ export const status: Command = {
   short: 'Show the health of the swarm, with suggested fixes for any problems',
   minimum: 0,
   maximum: 0,
-  flags: [OBJECT_FORMAT_FLAG],
+  flags: [
+    { name: 'check', kind: 'boolean', help: 'Exit with status 1 if there is a problem' },
+    OBJECT_FORMAT_FLAG,
+  ],
   async run(context, args) {
     const { client, console } = context
     const api = new SwarmApi(client)
@@ -48,11 +44,16 @@ export const status: Command = {
     const swarmState = await ignoreNotManager(
       Promise.all([api.nodes(), api.services({ status: 'true' }), api.tasks()]),
     )
-    const report = swarmState === undefined ? localReport(info) : swarmReport(info, ...swarmState)
-    if (await printObject(context, args, report)) return 0
+    const [nodes = [], services = [], tasks = []] = swarmState ?? []
+    const report =
+      swarmState === undefined
+        ? localReport(info)
+        : swarmReport(info, { nodes, services, tasks }, context.now())
+    const exitCode = args.flag('check') && report.Problems.length > 0 ? 1 : 0
+    if (await printObject(context, args, report)) return exitCode
     const colourise = console.hasColours === true ? colouriseState : (text: string): string => text
     console.write(reportText(printableData(report), colourise), 'verbatim')
-    return 0
+    return exitCode
   },
 }
 
@@ -86,11 +87,16 @@ const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   pending: 'wait for the node to finish joining; for details: skein info',
 }
 
+interface SwarmObjects {
+  readonly nodes: readonly NodeJson[]
+  readonly services: readonly ServiceJson[]
+  readonly tasks: readonly TaskJson[]
+}
+
 export function swarmReport(
   info: InfoJson,
-  nodes: readonly NodeJson[],
-  services: readonly ServiceJson[],
-  tasks: readonly TaskJson[],
+  { nodes, services, tasks }: SwarmObjects,
+  nowMs: number,
 ): Report {
   const managers = nodes.filter(({ ManagerStatus: manager }) => manager !== undefined)
   const unreachable = managers
@@ -102,7 +108,10 @@ export function swarmReport(
   const hasQuorum = failureTolerance >= 0
   const leader = managers.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
-  const serviceProblems = services.flatMap((service) => serviceProblem(service, tasks))
+  const byService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
+  const serviceProblems = services.flatMap((service) => {
+    return serviceProblem(service, { tasks: byService.get(service.ID) ?? [], nodes, nowMs }) ?? []
+  })
   // Without a quorum, this node's copy of the swarm's state receives no updates.
   const describeCount = (count: string): string =>
     hasQuorum ? count : `unknown (${count} at last contact)`
@@ -197,27 +206,6 @@ function nodeProblem(
   return [{ Subject, State: Spec.Availability, Reason, Advice }]
 }
 
-function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Problem[] {
-  const { ServiceStatus, UpdateStatus, Spec, SkeinHold } = service
-  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = ServiceStatus ?? {}
-  const { Name: Subject } = Spec
-  const State = `${running}/${desired}`
-  if (SkeinHold !== undefined) return [{ Subject, State, ...SkeinHold }]
-  if (UpdateStatus?.State.endsWith('paused') === true) {
-    const Advice = `skein service rollback ${Subject}`
-    return [{ Subject, State, Reason: `update paused: ${UpdateStatus.Message}`, Advice }]
-  }
-  if (running >= desired) return []
-  const serviceTasks = tasks.filter((task) => task.ServiceID === service.ID)
-  const current = currentTasks(serviceTasks, new Map([[service.ID, service]]))
-  const notRunning = current.filter((task) => task.Status.State !== 'running')
-  const reasons = notRunning
-    .map((task) => taskReason(task, serviceTasks))
-    .filter((reason) => reason !== '')
-  const [Reason = notRunning[0]?.Status.Message ?? ''] = reasons
-  return [{ Subject, State, Reason, Advice: adviceFor(Reason, Subject, Spec.TaskTemplate) }]
-}
-
 /**
  * Reports tasks that moved to another node and run without their slot's volume data. Returns one
  * problem per affected service.
@@ -245,26 +233,6 @@ function volumeMoveProblems(
     return [{ Subject: name, State: 'moved', Reason: move.Message, Advice }]
   })
   return problems.toSorted((a, b) => byName(a.Subject, b.Subject))
-}
-
-function adviceFor(
-  reason: string,
-  name: string,
-  { ContainerSpec, Placement }: ServiceJson['Spec']['TaskTemplate'],
-): string {
-  if (/image .*not found|No such image/.test(reason)) {
-    return `load an archive that contains ${ContainerSpec.Image.split('@', 1)[0]}: skein image load --input FILE`
-  }
-  if (reason.includes('(skein.volumes=pin)')) {
-    return `make that node available; to start without the data: skein service update --label-rm skein.volumes ${name}`
-  }
-  if (/non-zero exit|unhealthy/.test(reason)) return `skein logs ${name}`
-  const [constraint] = Placement?.Constraints ?? []
-  if (reason.includes('constraints not satisfied') && constraint !== undefined) {
-    const quoted = `'${constraint.replaceAll("'", String.raw`'\''`)}'`
-    return `make a node match, or: skein service update --constraint-rm ${quoted} ${name}`
-  }
-  return `skein service ps --no-trunc ${name}`
 }
 
 function reportText(report: Report, colourise: (text: string) => string): string {

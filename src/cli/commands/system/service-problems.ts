@@ -1,0 +1,126 @@
+/** Finds what is wrong with a service, and suggests a fix, for `skein status`. */
+import { meetsConstraintExpressions } from '../../../control/scheduler/constraints.ts'
+import { isPinned } from '../../../store/specs/service-labels.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
+import { currentTasks, finalTasks, hasExitedEarly, hasFailed, isJob } from '../../task-slots.ts'
+import { previousTask, slotKey, taskError, taskNotice, taskReason } from '../../task-slots.ts'
+
+export interface Problem {
+  readonly Subject: string
+  readonly State: string
+  readonly Reason: string
+  /** A command to run or an action to take. */
+  readonly Advice: string
+}
+
+/** A service's tasks and the swarm that they run in. */
+interface ServiceState {
+  readonly tasks: readonly TaskJson[]
+  readonly nodes: readonly NodeJson[]
+  readonly nowMs: number
+}
+
+/** Returns the service's most important problem, or undefined if it has none. */
+export function serviceProblem(service: ServiceJson, state: ServiceState): Problem | undefined {
+  const { ServiceStatus, UpdateStatus, Spec, SkeinHold } = service
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = ServiceStatus ?? {}
+  const subject = { Subject: Spec.Name, State: `${running}/${desired}` }
+  if (SkeinHold !== undefined) return { ...subject, ...SkeinHold }
+  if (UpdateStatus?.State.endsWith('paused') === true) {
+    const Advice = `skein service rollback ${Spec.Name}`
+    return { ...subject, Reason: `update paused: ${UpdateStatus.Message}`, Advice }
+  }
+  const finished = finalTasks(state.tasks).filter((task) => !hasFailed(task))
+  // A job that is running or has completed needs no tasks beyond those that it has.
+  const lacksTasks = !isJob(service) && running + finished.length < desired
+  const problem = taskProblem(service, state, { lacksTasks })
+  return problem && { ...subject, ...problem }
+}
+
+/** Explains the first task that is in trouble, looking at those that are not running first. */
+function taskProblem(
+  service: ServiceJson,
+  state: ServiceState,
+  { lacksTasks }: { readonly lacksTasks: boolean },
+): Pick<Problem, 'Reason' | 'Advice'> | undefined {
+  const current = currentTasks(state.tasks, new Map([[service.ID, service]]))
+  const stopped = current.filter(({ Status }) => Status.State !== 'running')
+  const suspects = [
+    ...(lacksTasks || isJob(service) ? stopped : []),
+    ...current.filter(({ Status }) => Status.State === 'running'),
+  ]
+  const slots = Map.groupBy(state.tasks, slotKey)
+  for (const task of suspects) {
+    const tasks = slots.get(slotKey(task)) ?? []
+    // The notice about a moved volume is reported as a problem of its own.
+    if (task.Status.State === 'running' && taskError(task) !== taskNotice(task)) continue
+    const Reason = taskReason(task, tasks, state.nowMs)
+    if (Reason === '') continue
+    return { Reason, Advice: adviceFor(service, task, { ...state, tasks }) }
+  }
+  if (!lacksTasks) return undefined
+  return { Reason: stopped[0]?.Status.Message ?? '', Advice: listTasks(service) }
+}
+
+function listTasks({ Spec }: ServiceJson): string {
+  return `skein service ps --no-trunc ${Spec.Name}`
+}
+
+/** Chooses the advice by how far the task, or the one that it replaces, got. */
+function adviceFor(service: ServiceJson, current: TaskJson, state: ServiceState): string {
+  const { Name: name, TaskTemplate: template } = service.Spec
+  const task = taskError(current) === '' ? (previousTask(current, state.tasks) ?? current) : current
+  const { State: taskState, ContainerStatus: container, Err: error = '' } = task.Status
+  if (taskState === 'pending') return placementAdvice(service, state) ?? listTasks(service)
+  if (hasExitedEarly(task)) {
+    return (
+      `keep the program in the foreground (see: skein logs ${name}); if it is meant to finish: ` +
+      `skein service update --restart-condition on-failure ${name}`
+    )
+  }
+  if (taskState === 'running' && (service.Endpoint.Ports ?? []).length > 0) {
+    return `check which port and address the program listens on: skein logs ${name}`
+  }
+  if (container !== undefined) return `skein logs ${name}`
+  // Nodes report only the text of the error that kept them from preparing a task.
+  if (/image .*not found|No such image/.test(error)) {
+    const [image] = template.ContainerSpec.Image.split('@', 1)
+    return `load an archive that contains ${image}: skein image load --input FILE`
+  }
+  return listTasks(service)
+}
+
+/** Suggests how to place a pending task. `state` holds the tasks of its slot. */
+function placementAdvice({ Spec: spec }: ServiceJson, state: ServiceState): string | undefined {
+  const { Name: name, TaskTemplate: template } = spec
+  const unmet = template.Placement?.Constraints?.find(
+    (constraint) => !state.nodes.some((node) => meetsConstraint(constraint, node)),
+  )
+  if (unmet !== undefined) {
+    const quoted = `'${unmet.replaceAll("'", String.raw`'\''`)}'`
+    return `make a node match, or: skein service update --constraint-rm ${quoted} ${name}`
+  }
+  // A pinned slot that has run before can only be waiting for the node that it ran on.
+  if (isPinned(spec.Labels) && state.tasks.some(({ NodeID }) => NodeID !== undefined)) {
+    return `make that node available; to start without the data: skein service update --label-rm skein.volumes ${name}`
+  }
+  const { NanoCPUs = 0, MemoryBytes = 0 } = template.Resources?.Reservations ?? {}
+  const flags = [NanoCPUs > 0 && '--reserve-cpu N', MemoryBytes > 0 && '--reserve-memory SIZE']
+  const lower = flags.filter((flag) => flag !== false).join(' ')
+  if (lower === '') return undefined
+  return `add a suitable node; to reserve less: skein service update ${lower} ${name}`
+}
+
+function meetsConstraint(constraint: string, node: NodeJson): boolean {
+  const { Hostname: hostname, Platform: platform, Engine: engine } = node.Description
+  return meetsConstraintExpressions([constraint], {
+    id: node.ID,
+    spec: node.Spec,
+    advertiseHost: node.Status.Addr,
+    description: {
+      hostname,
+      platform: { os: platform.OS, architecture: platform.Architecture },
+      engineLabels: engine.Labels ?? {},
+    },
+  })
+}

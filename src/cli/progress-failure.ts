@@ -1,0 +1,66 @@
+/** Explains a failed deployment with the failed task's reason and its last log lines. */
+import { ApiError, ConnectionError } from './client/connection.ts'
+import { readFrames } from './client/log-stream.ts'
+import { filterQuery } from './client/swarm-api.ts'
+import type { ServiceJson, SwarmApi, TaskJson } from './client/swarm-api.ts'
+import { createNameResolver } from './commands/service/tasks.ts'
+import { CommandError } from './parser/command.ts'
+import type { Failure } from './progress-state.ts'
+import { latestTask, taskError } from './task-slots.ts'
+
+const LOG_LINES = 10
+const LOG_LINE_LENGTH_MAX = 1000
+
+/** How long to wait for logs, which may have to come from a node that is not responding. */
+const LOG_TIMEOUT_MS = 5000
+
+/** Returns the lines that describe the task behind a failure. */
+export async function describeFailedTask(
+  api: SwarmApi,
+  service: ServiceJson,
+  { taskId }: Failure,
+): Promise<string[]> {
+  const [tasks, nodes] = await Promise.all([
+    api.tasks(filterQuery({ service: [service.ID] })),
+    api.nodes(),
+  ])
+  // A completed rollback no longer names its task, and old tasks are eventually deleted.
+  const task =
+    tasks.find(({ ID }) => ID === taskId) ??
+    latestTask(tasks.filter((other) => taskError(other) !== ''))
+  if (task === undefined) return []
+  const names = createNameResolver([service], nodes)(task)
+  const location = names.node === '' ? '' : ` on ${names.node}`
+  const reason = taskError(task) || task.Status.State
+  const logs = task.Status.ContainerStatus === undefined ? [] : await describeLogs(api, task)
+  return [`Task ${names.task}${location}: ${reason}`, ...logs]
+}
+
+async function describeLogs(api: SwarmApi, task: TaskJson): Promise<string[]> {
+  const signal = AbortSignal.timeout(LOG_TIMEOUT_MS)
+  const command = `skein logs ${task.Spec.ContainerSpec.TTY === true ? '--raw ' : ''}${task.ID}`
+  try {
+    const text = await readLogTail(api, task, signal)
+    if (text.trim() === '') return ['The task logged nothing.']
+    const lines = text.trimEnd().split(/\r?\n/).slice(-LOG_LINES)
+    const shown = lines.map((line) => line.slice(0, LOG_LINE_LENGTH_MAX).replaceAll('\t', '    '))
+    return [`Last log lines (see all: ${command}):`, ...shown.map((line) => `  ${line}`)]
+  } catch (error) {
+    if (signal.aborted) return [`Its logs did not arrive in time. Try: ${command}`]
+    const isExpected = [ApiError, ConnectionError, CommandError].some(
+      (type) => error instanceof type,
+    )
+    if (!isExpected) throw error
+    return [`Its logs are not available: ${(error as Error).message}`]
+  }
+}
+
+async function readLogTail(api: SwarmApi, task: TaskJson, signal: AbortSignal): Promise<string> {
+  const query = { stdout: '1', stderr: '1', tail: String(LOG_LINES) }
+  const chunks = api.client.download(`/tasks/${task.ID}/logs`, query, signal)
+  const parts: Uint8Array[] = []
+  // The output of a terminal is not framed.
+  if (task.Spec.ContainerSpec.TTY === true) for await (const chunk of chunks) parts.push(chunk)
+  else for await (const { bytes } of readFrames(chunks)) parts.push(bytes)
+  return Buffer.concat(parts).toString()
+}
