@@ -96,6 +96,9 @@ async function checkBackground(t: ExecutionContext, { type, ok }: Shell): Promis
   await ok('skein cp site web:/www; skein cp web:/ copy; diff -r --no-dereference site copy/www')
   t.is(await ok('find copy/dev copy/proc copy/sys -mindepth 1'), '')
 
+  t.is(await ok('skein kill web; skein wait web job; skein restart web'), 'web\n137\n7\nweb\n')
+  t.like(await type('skein exec web no-such-program'), { code: 127 })
+  t.like(await type('skein exec web /etc'), { code: 126 })
   t.like(await type('skein stop -t 0 nothing web'), { code: 1, stdout: 'web\n' })
   t.like(await type('skein rm -fv web job nothing'), { code: 0, stdout: 'web\njob\n' })
   t.regex(

@@ -87,6 +87,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Display detailed information on containers or other objects',
     load: async () => (await import('./commands/system/inspect-any.ts')).inspect,
   },
+  kill: {
+    short: 'Kill one or more running containers',
+    load: async () => (await import('./commands/container/lifecycle.ts')).kill,
+  },
   load: {
     short: 'Load an image from a tar archive or STDIN',
     load: async () => (await import('./commands/image/image.ts')).load,
@@ -114,6 +118,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   push: {
     short: 'Upload an image to a registry',
     load: async () => (await import('./commands/image/image-transfer.ts')).push,
+  },
+  restart: {
+    short: 'Restart one or more containers',
+    load: async () => (await import('./commands/container/lifecycle.ts')).restart,
   },
   rm: {
     short: 'Remove one or more containers',
@@ -150,5 +158,9 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   version: {
     short: 'Show the Skein version information',
     load: async () => (await import('./commands/system/version.ts')).version,
+  },
+  wait: {
+    short: 'Wait for one or more containers to exit, and print their exit codes',
+    load: async () => (await import('./commands/container/lifecycle.ts')).wait,
   },
 }

@@ -59,6 +59,10 @@ export class ContainerApi {
     await this.#client.call('POST', `${this.#path}/stop`, { query })
   }
 
+  async restart(query: Query): Promise<void> {
+    await this.#client.call('POST', `${this.#path}/restart`, { query })
+  }
+
   async remove(query: Query): Promise<void> {
     await this.#client.call('DELETE', this.#path, { query })
   }
@@ -86,7 +90,7 @@ export class ContainerApi {
    * waits for the exit code.
    */
   async watchExit(
-    condition: 'next-exit' | 'removed',
+    condition: 'not-running' | 'next-exit' | 'removed',
     signal: AbortSignal,
   ): Promise<() => Promise<number>> {
     const options = { query: { condition }, signal }

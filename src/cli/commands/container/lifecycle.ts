@@ -1,4 +1,4 @@
-/** `skein start | stop | rm` */
+/** `skein start | stop | restart | kill | wait | rm` */
 import { Semaphore } from '../../../base/semaphore.ts'
 import { ApiError } from '../../client/connection.ts'
 import { ContainerApi } from '../../client/container-api.ts'
@@ -12,6 +12,13 @@ import { checkForeground, runInForeground } from './foreground.ts'
 
 /** Each request needs its own SSH session, and sshd allows ten per login by default. */
 const CONCURRENT_REQUESTS_MAX = 8
+
+const SIGNAL_FLAG = {
+  name: 'signal',
+  short: 's',
+  kind: 'string',
+  help: 'Signal to send to the container',
+} as const
 
 export const start: Command = {
   usage: '[OPTIONS] CONTAINER [CONTAINER...]',
@@ -37,25 +44,56 @@ export const start: Command = {
   },
 }
 
-export const stop: Command = {
-  usage: '[OPTIONS] CONTAINER [CONTAINER...]',
-  short: 'Stop one or more running containers',
-  minimum: 1,
-  flags: [
-    { name: 'signal', short: 's', kind: 'string', help: 'Signal to send to the container' },
-    { name: 'time', kind: 'string', value: 'int', help: 'Same as --timeout' },
-    {
-      name: 'timeout',
-      short: 't',
-      kind: 'string',
-      value: 'int',
-      help: 'Seconds to wait before killing the container (-1 to wait forever)',
+export const stop = stopCommand('stop', 'Stop one or more running containers')
+
+export const restart = stopCommand('restart', 'Restart one or more containers')
+
+function stopCommand(action: 'stop' | 'restart', short: string): Command {
+  return {
+    usage: '[OPTIONS] CONTAINER [CONTAINER...]',
+    short,
+    minimum: 1,
+    flags: [
+      SIGNAL_FLAG,
+      { name: 'time', kind: 'string', value: 'int', help: 'Same as --timeout' },
+      {
+        name: 'timeout',
+        short: 't',
+        kind: 'string',
+        value: 'int',
+        help: 'Seconds to wait before killing the container (-1 to wait forever)',
+      },
+    ],
+    run(context, args) {
+      const seconds = parseInteger(args, 'timeout') ?? parseInteger(args, 'time')
+      const query = { t: seconds?.toString(), signal: args.text('signal') }
+      return runConcurrently(context, args.positionals, (container) => container[action](query))
     },
-  ],
+  }
+}
+
+export const kill: Command = {
+  usage: '[OPTIONS] CONTAINER [CONTAINER...]',
+  short: 'Kill one or more running containers',
+  minimum: 1,
+  flags: [SIGNAL_FLAG],
   run(context, args) {
-    const seconds = parseInteger(args, 'timeout') ?? parseInteger(args, 'time')
-    const query = { t: seconds?.toString(), signal: args.text('signal') }
-    return runConcurrently(context, args.positionals, (container) => container.stop(query))
+    const signal = args.text('signal') ?? 'KILL'
+    return runConcurrently(context, args.positionals, (container) => container.kill(signal))
+  },
+}
+
+export const wait: Command = {
+  usage: 'CONTAINER [CONTAINER...]',
+  short: 'Wait for one or more containers to exit, and print their exit codes',
+  minimum: 1,
+  flags: [],
+  run(context, args) {
+    const { signal } = new AbortController()
+    return runForEach(context, args.positionals, async (name) => {
+      const exitCode = await new ContainerApi(context.client, name).watchExit('not-running', signal)
+      return String(await exitCode())
+    })
   },
 }
 
