@@ -65,6 +65,7 @@ export async function resolveDevices(settings: StandaloneSettings = {}): Promise
 
 async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {
   const { source, target } = mapping
+  let problem = 'not a device node'
   try {
     const found = await stat(source)
     if (found.isDirectory()) return await listDeviceNodes(mapping)
@@ -72,9 +73,10 @@ async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {
     if (node !== undefined) return [node]
   } catch (error) {
     if (!hasErrno(error, 'ENOENT', 'ENOTDIR')) throw error
+    problem = 'no such file or directory'
   }
   const message = `error gathering device information while adding custom device "${source}"`
-  throw new SwarmError('INVALID_ARGUMENT', `${message}: no such device`)
+  throw new SwarmError('INVALID_ARGUMENT', `${message}: ${problem}`)
 }
 
 async function listDeviceNodes({ source, target, access }: DeviceMapping): Promise<DeviceNode[]> {
