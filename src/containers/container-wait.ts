@@ -17,7 +17,7 @@ import type { StandaloneContainers } from './standalone/standalone-containers.ts
 /** Docker's exit code for a container whose exit was not observed. */
 const EXIT_CODE_LOST = 255
 
-/** How often to check whether the agent has noticed a task's exit, which it does at once. */
+/** How often to check whether the agent has noticed a task's exit, which is prompt. */
 const EXIT_POLL_MS = 10
 /** How often to check whether a finished task has been removed, which can take days. */
 const REMOVAL_POLL_MS = 1_000

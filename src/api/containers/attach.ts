@@ -146,8 +146,8 @@ async function replayLogs(
 ): Promise<void> {
   for await (const { stream, line, timestamp } of records) {
     if (Date.parse(timestamp) > untilMs) continue
-    const hasRoom = connection.write(isFramed ? frame(FRAME_STREAMS[stream], line) : line)
-    if (!hasRoom) await once(connection, 'drain', { signal })
+    const hasCapacity = connection.write(isFramed ? frame(FRAME_STREAMS[stream], line) : line)
+    if (!hasCapacity) await once(connection, 'drain', { signal })
   }
 }
 

@@ -9,7 +9,7 @@ import {
 interface StartFailure {
   readonly message: string
   readonly exitCode: number
-  /** Whether the container's command or mounts are at fault, rather than the node. */
+  /** Whether the container's command or mounts are the problem, rather than the node. */
   readonly isInvalid: boolean
 }
 
