@@ -55,6 +55,8 @@ export interface StandaloneSettings {
    * `StdinOnce`).
    */
   readonly endsInput?: boolean | undefined
+  /** The initial size of the container's terminal, in characters. */
+  readonly consoleSize?: { readonly height: number; readonly width: number } | undefined
   /** Size of /dev/shm in bytes. */
   readonly shmBytes?: number | undefined
   readonly limits?: KernelLimits | undefined

@@ -137,6 +137,7 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
   // The permitted and effective sets matter only for root; exec clears them for other users.
   return {
     terminal: hasTerminal,
+    ...(hasTerminal && plan.local?.consoleSize && { consoleSize: plan.local.consoleSize }),
     user: { uid: user.uid, gid: user.gid, additionalGids: user.additionalGids },
     args: inputs.argv,
     env: inputs.env,

@@ -1,8 +1,7 @@
 /**
  * The schema of the `POST /containers/create` body. Each field is either honoured, rejected with a
  * reason (`container-validation.ts`), or one of the following, which have no effect:
- * - `AttachStdin`, `AttachStdout`, `AttachStderr`, `ContainerIDFile` and `ConsoleSize` concern only
- *   the client.
+ * - `AttachStdin`, `AttachStdout`, `AttachStderr` and `ContainerIDFile` concern only the client.
  * - `ArgsEscaped`, `CpuCount`, `CpuPercent`, `IOMaximumIOps` and `IOMaximumBandwidth` apply only to
  *   Windows.
  * - `OnBuild` and `Shell` apply only to images.

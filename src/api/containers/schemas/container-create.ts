@@ -32,6 +32,7 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
   const container = containerSpec(body, host)
   assertNameSettings(container)
   if (container.StopSignal !== undefined) assertSignal(container.StopSignal)
+  const [height = 0, width = 0] = host.ConsoleSize ?? []
   return {
     name,
     spec: {
@@ -39,7 +40,11 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
       Resources: toResources(host),
       ...logDriver(host),
     },
-    local: { ...toStandaloneSettings(host), ...(body.StdinOnce === true && { endsInput: true }) },
+    local: {
+      ...toStandaloneSettings(host),
+      ...(body.StdinOnce === true && { endsInput: true }),
+      ...(height > 0 && width > 0 && { consoleSize: { height, width } }),
+    },
     network: parseNetworkMode(body, host),
     restart: parseRestartPolicy(host),
     isBrief: host.AutoRemove === true,
