@@ -95,7 +95,7 @@ testRequiring('docker', 'root').serial(
       async () => (await run('exec', web, 'test', '-e', '/tmp/made')).code === 0,
     )
     const missing = await run('exec', web, 'no-such-program')
-    t.true([126, 127].includes(missing.code), String(missing.code))
+    t.is(missing.code, 127)
 
     // exec with a terminal: the TTY, Ctrl-C and the shell's exit code.
     const terminal = spawnInTerminal(node, 'exec', '-it', web, 'sh')
@@ -173,7 +173,11 @@ testRequiring('docker', 'root').serial(
       })
     const second = await untilReplaced(web)
     await dockerOk('stop', '--time', '1', second)
-    await untilReplaced(second)
+    const third = await untilReplaced(second)
+    t.is((await skein(manager, 'exec', third, 'no-such-program')).code, 127)
+    t.is((await skein(manager, 'kill', third)).code, 0)
+    t.is(await dockerOk('inspect', '--format', '{{.State.Status}}', third), 'exited')
+    t.is(await skeinOk(manager, 'wait', third), '137')
 
     // A foreground run delivers all output and the exit code.
     const foreground = spawnDocker(

@@ -188,3 +188,12 @@ test('a command gets a hang-up if its client disconnects while it is starting', 
   await until(() => daemon.host.hangUps === 1)
   t.is(daemon.host.requests.length, 1)
 })
+
+test('a background process does not keep the session open', async (t) => {
+  await using daemon = await startDaemon()
+  const id = await daemon.shell('sleep 300 & echo $!')
+  const { stdout } = await readOutputs(await daemon.start(id))
+  t.regex(stdout, /^[1-9]\d+\n$/)
+  t.true(process.kill(Number(stdout), 'SIGKILL'))
+  t.like(await daemon.inspect(id), { Running: false, ExitCode: 0 })
+})
