@@ -45,9 +45,10 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
     why: 'Container `inspect` shows the paths, runtime and kernel restrictions that this node uses.',
   },
   {
-    where: /^POST \/exec\/<id>\/start \[\]\.(?:stream|data): /,
+    where:
+      /^POST \/exec\/<id>\/start \[\]\.(?:stream|data): |^GET \/exec\/<id>\/json \.ExitCode: 126 → 127/,
     commands: ['065'],
-    why: 'An `exec` that fails to start prints the runtime’s error on standard error.',
+    why: 'An `exec` that fails to start prints its error on standard error, and has the exit code of current Docker.',
   },
   {
     where: /^GET \/images\/nosuchobject\/json \.message/,

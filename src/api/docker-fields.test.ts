@@ -95,7 +95,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     ...hostConfigFields(
       'CpusetCpus CpusetMems CpuShares Memory BlkioWeight CpuPeriod CpuQuota MemoryReservation MemorySwap ' +
         'MemorySwappiness NanoCpus PidsLimit OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ' +
-        'DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
+        'ConsoleSize DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
         'MaskedPaths ReadonlyPaths Sysctls Annotations Devices Ulimits LogConfig CgroupParent',
     ),
   ],
@@ -216,9 +216,7 @@ const NO_EFFECT_FIELDS: readonly string[] = [
   `${CONTAINER}.Configs[].Runtime`,
   `${MOUNT}.Consistency`,
   ...containerFields('AttachStdin AttachStdout AttachStderr ArgsEscaped OnBuild Shell'),
-  ...hostConfigFields(
-    'ContainerIDFile ConsoleSize CpuCount CpuPercent IOMaximumIOps IOMaximumBandwidth',
-  ),
+  ...hostConfigFields('ContainerIDFile CpuCount CpuPercent IOMaximumIOps IOMaximumBandwidth'),
   'service.EndpointSpec.Ports[].Name',
   'network.Scope',
 ]
