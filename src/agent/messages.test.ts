@@ -34,6 +34,7 @@ test('Command replaces the entry point and arguments; Args replaces only the arg
   t.deepEqual(commandLine(config, { Image: '', Args: ['a'] }), ['entry', 'a'])
   t.deepEqual(commandLine(config, { Image: '', Command: ['c'] }), ['c'])
   t.deepEqual(commandLine(config, { Image: '', Command: ['c'], Args: ['a'] }), ['c', 'a'])
+  t.deepEqual(commandLine(config, { Image: '', Command: [''], Args: ['a'] }), ['a'])
   const emptyConfig = buildTestImage('/', { command: [] }).config
   t.throws(() => commandLine(emptyConfig, { Image: '' }), { code: 'INVALID_ARGUMENT' })
 })

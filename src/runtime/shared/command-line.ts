@@ -14,9 +14,11 @@ export const CONTAINER_PATH_DEFAULT = '/usr/local/sbin:/usr/local/bin:/usr/sbin:
 export function commandLine(image: ReadyImage['config'], spec: ContainerSpec): readonly string[] {
   const command = spec.Command ?? []
   const args = spec.Args ?? []
+  // As in Docker, a command of one empty string removes the image's entrypoint.
+  const entrypoint = command.length === 1 && command[0] === '' ? [] : command
   const argv =
     command.length > 0
-      ? [...command, ...args]
+      ? [...entrypoint, ...args]
       : [...image.entrypoint, ...(args.length > 0 ? args : image.command)]
   if (argv.length === 0 || argv[0] === '') {
     throw new SwarmError('INVALID_ARGUMENT', 'no command specified')
