@@ -18,6 +18,7 @@ interface Scope extends PathScope {
 const COMPOSE_SYNTAX = [
   { pattern: /^\s*["']/, kept: 'quotes' },
   { pattern: /^(?!\s*["']).*\s#|["']\s+#/, kept: 'trailing comments' },
+  { pattern: /\s$/, kept: 'trailing spaces' },
   { pattern: /^(?!').*\$\{\w/, kept: '${…} references' },
 ] as const
 

@@ -144,7 +144,7 @@ test('env_file values reach the container verbatim, with a warning for Composeâ€
     'A="one"',
     "B='#two' # note",
     'C=3 # note',
-    'D=${A}',
+    'D=${A} ',
     'E="a # b"',
   ]
   const files = { 'web.env': lines.join('\n') }
@@ -156,7 +156,7 @@ test('env_file values reach the container verbatim, with a warning for Composeâ€
   )
   t.deepEqual(
     notices.map((notice) => /web\.env:(.*) stay in the value/.exec(notice)?.[1]),
-    ['2: A, B, E: quotes', '3: B, C: trailing comments', '5: D: ${â€¦} references'],
+    ['2: A, B, E: quotes', '3: B, C: trailing comments', '5: D: trailing spaces', '5: D: ${â€¦} references'],
   )
   const raw = load({ ...files, stack: `${WEB}    env_file: [{path: web.env, format: raw}]\n` })
   t.deepEqual([raw.stack.services['web']?.environment?.['A'], raw.notices], ['"one"', []])

@@ -47,7 +47,7 @@ export function buildContainerSpec(
 
 /**
  * An empty entrypoint removes the image's. The API treats an empty `Command` as unset, so the
- * command takes its place.
+ * command is sent as the entrypoint.
  */
 function commandLine({
   entrypoint,
