@@ -2,7 +2,9 @@
  * Tests `skein stack` against an API server. The translation of stack files is tested in
  * `compose/`.
  */
+import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { createServer, request as httpRequest } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
@@ -14,7 +16,7 @@ import type { Command } from './parser/command.ts'
 import { deploy, list, remove, services, tasks } from './commands/stack.ts'
 import { ApiClient } from './client/connection.ts'
 import { parseArguments } from './parser/parse-arguments.ts'
-import { manager } from './testing/skein.ts'
+import { manager, runSkein } from './testing/skein.ts'
 
 interface StackFixture {
   readonly fixture: ApiFixture
@@ -211,7 +213,7 @@ test('every problem of a stack is reported at once, and nothing is changed', asy
   await run(deploy, '-d', '-c', await write(first), 'shop')
   const text = `services:
   fine: {image: a, ports: ["80:80"], networks: [one], secrets: [fresh], configs: [big]}
-  twice: {image: a, ports: ["80:80"], networks: [two, gone], secrets: [gone]}
+  twice: {image: "a:", ports: ["80:80"], networks: [two, gone], secrets: [gone]}
   taken: {image: a, ports: ["81:80"], volumes: ["data:/data"], deploy: {placement: {constraints: [x]}}}
   mode: {image: a, deploy: {mode: global}}
   typo: {image: a, networks: [tree]}
@@ -242,6 +244,7 @@ configs:
     /^4: services\.taken: .*constraint/,
     /^4: services\.taken: .*volume driver "glusterfs" is not supported/,
     /^4: services\.taken: .*port '81' is already in use by service 'other_a' \(\w+\)/,
+    /^3: services\.twice: .*"a:" is not a valid repository\/tag/,
     /^3: services\.twice: .*port '80' is already in use by service 'shop_fine' as an ingress/,
     /^Nothing was deployed\.$/,
   ])
@@ -350,4 +353,34 @@ test('a redeploy runs a job again only if it has changed or failed', async (t) =
   await endTask('failed')
   await deployJob('b')
   t.is(iteration(), 2)
+})
+
+test('a stack is deployed with a warning if the daemon has no dry run', async (t) => {
+  const { fixture, write } = await setUp(t)
+  const paths: string[] = []
+  // Release 0.2.0 answers 404 for every path that it does not know.
+  const server = createServer((request, response) => {
+    const { method, url: path = '', headers } = request
+    if (method !== 'GET') paths.push(path.replace(/^\/v[\d.]+/, ''))
+    if (path.endsWith('/skein/dry-run')) {
+      request.resume()
+      response.writeHead(404).end('{"message":"page not found"}')
+      return
+    }
+    const options = { socketPath: fixture.socketPath, method, path, headers }
+    request.pipe(
+      httpRequest(options, (reply) => {
+        reply.pipe(response.writeHead(reply.statusCode ?? 500, reply.headers))
+      }),
+    )
+  })
+  const socket = `${fixture.socketPath}.old`
+  await once(server.listen(socket), 'listening')
+  t.teardown(() => void server.close())
+  const path = await write('services: {web: {image: "web:1"}}')
+  const args = ['--host', `unix://${socket}`, 'stack', 'deploy', '-d', '-c', path, 'shop']
+  const { exitCode, err } = await runSkein({ args })
+  t.is(exitCode, 0)
+  t.regex(err, /^This daemon is too old to validate the whole stack/)
+  t.deepEqual(paths, ['/skein/dry-run', '/networks/create', '/services/create'])
 })

@@ -11,7 +11,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { specJson } from './service-spec-json.ts'
 
-/** Whether `service` is a job that already has this spec, and is complete or still on its way. */
+/** Whether `service` is a job that already has this spec, and is complete or still running. */
 export function isUnchangedJob(store: StoreView, service: Service, next: ServiceSpec): boolean {
   if (!isJob(service.spec) || hasFailures(store, service)) return false
   const before = service.spec.TaskTemplate.ContainerSpec.Image

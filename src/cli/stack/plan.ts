@@ -21,7 +21,7 @@ import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
 
 type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
 
-/** One change. `path` is the place in the stack file at which its errors are reported. */
+/** One change. `path` is the location in the stack file at which its errors are reported. */
 export type Step = { readonly path: Path } & (
   | { readonly type: 'prune'; readonly current: ServiceJson }
   | { readonly type: 'network'; readonly spec: NetworkSpec }
@@ -224,10 +224,10 @@ export class StackPlan {
     }
   }
 
-  /** Adds a step if `holder`, which is deployed later, is giving up ports that `taker` needs. */
-  #planRelease({ current, spec: next, path }: ServiceStep, taker: ServiceStep): void {
+  /** Adds a step if `holder`, which is deployed later, is giving up ports that `receiver` needs. */
+  #planRelease({ current, spec: next, path }: ServiceStep, receiver: ServiceStep): void {
     if (current === undefined) return
-    const ports = portsOf(taker.spec).filter(
+    const ports = portsOf(receiver.spec).filter(
       (port) => conflictsWith(port, portsOf(current.Spec)) && !conflictsWith(port, portsOf(next)),
     )
     if (ports.length === 0) return
