@@ -37,6 +37,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'store',
     'image/ports.ts',
     'image/endpoint/ports.ts',
+    'image/oci/reference.ts',
     'network/local/local-network.ts',
     'runtime/standalone-container.ts',
     'runtime/operations/process-session.ts',

@@ -7,10 +7,12 @@
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
 import { createService } from '../control/commands/commands.ts'
+import { tryParseReference } from '../image/oci/reference.ts'
 import { assertNameSettings } from '../store/specs/name-settings.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
+import { IMAGE_ID } from './services/image-pin.ts'
 
 /** Docker's rule for service names: a DNS name component. */
 const SERVICE_NAME = /^[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?$/
@@ -50,8 +52,16 @@ export function assertValidSpecStrings(spec: ServiceSpec, before?: ServiceSpec):
   if (!SERVICE_NAME.test(spec.Name)) {
     throw new SwarmError('INVALID_ARGUMENT', 'name must be valid as a DNS name component')
   }
-  if (spec.TaskTemplate.ContainerSpec.Image === '') {
+  assertValidImage(spec.TaskTemplate.ContainerSpec.Image, before?.TaskTemplate.ContainerSpec.Image)
+  assertNameSettings(spec.TaskTemplate.ContainerSpec, before?.TaskTemplate.ContainerSpec)
+}
+
+/** A malformed image that an older release accepted may stay, so the service can be scaled down. */
+function assertValidImage(image: string, before: string | undefined): void {
+  if (image === '') {
     throw new SwarmError('INVALID_ARGUMENT', 'ContainerSpec: image reference must be provided')
   }
-  assertNameSettings(spec.TaskTemplate.ContainerSpec, before?.TaskTemplate.ContainerSpec)
+  if (image === before || IMAGE_ID.test(image) || tryParseReference(image) !== undefined) return
+  const message = `ContainerSpec: ${JSON.stringify(image)} is not a valid repository/tag`
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }

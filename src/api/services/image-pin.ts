@@ -22,7 +22,7 @@ import { decodeRegistryAuth } from '../images/registry-auth.ts'
 const RESOLVE_TIMEOUT_MS = 5000
 
 /** A full image ID, which always refers to the same content. */
-const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
+export const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
 
 /** Matches a tag. It does not match a registry's port, because a port is followed by a path. */
 const TAG = /:[^/]+$/
