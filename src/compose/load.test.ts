@@ -156,7 +156,12 @@ test('env_file values reach the container verbatim, with a warning for Compose�
   )
   t.deepEqual(
     notices.map((notice) => /web\.env:(.*) stay in the value/.exec(notice)?.[1]),
-    ['2: A, B, E: quotes', '3: B, C: trailing comments', '5: D: trailing spaces', '5: D: ${…} references'],
+    [
+      '2: A, B, E: quotes',
+      '3: B, C: trailing comments',
+      '5: D: trailing spaces',
+      '5: D: ${…} references',
+    ],
   )
   const raw = load({ ...files, stack: `${WEB}    env_file: [{path: web.env, format: raw}]\n` })
   t.deepEqual([raw.stack.services['web']?.environment?.['A'], raw.notices], ['"one"', []])
