@@ -71,7 +71,7 @@ test('the daemon decodes the flags of run to the intended settings', (t) => {
       { Type: 'bind', Source: resolve('site'), Target: '/www', ReadOnly: true },
       { Type: 'volume', Source: 'data', Target: '/data' },
       { Type: 'volume', Source: 'v', Target: '/v' },
-      { Type: 'tmpfs', Target: '/run', TmpfsOptions: { SizeBytes: 2 ** 20 } },
+      { Type: 'tmpfs', Target: '/run', TmpfsOptions: { Options: [['size', '1048576']] } },
       { Type: 'volume', Target: '/cache' },
     ],
   })

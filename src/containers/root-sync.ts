@@ -1,6 +1,6 @@
 /** Makes files that were copied into a container survive a power cut. */
 import { access, constants } from 'node:fs/promises'
-import { readMountPoints } from '../volumes/volume-mount.ts'
+import { readMountTable } from '../host/mount-table.ts'
 import { syncFileSystems } from '../host/files/durable-directory.ts'
 import { hasErrno } from '../base/json-file.ts'
 
@@ -12,7 +12,7 @@ import { hasErrno } from '../base/json-file.ts'
 export async function syncRoot(root: string): Promise<void> {
   const [, pid] = /^\/proc\/(\d+)\/root$/.exec(root) ?? []
   const directories = [root]
-  for (const point of pid === undefined ? [] : await readMountPoints(pid)) {
+  for (const { point } of pid === undefined ? [] : await readMountTable(pid)) {
     const path = `${root}${point}/.`
     if (!/^\/(proc|sys)(\/|$)/.test(point) && (await isReadable(path))) directories.push(path)
   }

@@ -86,6 +86,10 @@ const FIRST_FORMATS = {
   restoreHold: 3,
   /** The store records which node has each slot's volumes, and tasks can be pinned to that node. */
   slotVolumes: 3,
+  /** Services can set their swap limit and swappiness. Older nodes allow no swap. */
+  swapLimits: 3,
+  /** A tmpfs can have mount options other than `exec` and `noexec`. Older nodes reject them. */
+  tmpfsOptions: 3,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -4,13 +4,14 @@
  * calls run in child processes with a timeout. Follows the behaviour of moby's
  * `volume/local/local_unix.go`.
  */
-import { readFile, rm, writeFile } from 'node:fs/promises'
+import { rm, writeFile } from 'node:fs/promises'
 import { isIP, isIPv4 } from 'node:net'
 import type { Clock } from '../base/clock.ts'
 import { deadline, rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { withoutPasswords } from '../store/specs/local-volume.ts'
 import type { Volume } from '../store/specs/local-volume.ts'
+import { isAtOrBelow, readMountTable } from '../host/mount-table.ts'
 import { runCommand } from '../host/run-command.ts'
 import type { CommandResult } from '../host/run-command.ts'
 
@@ -141,14 +142,8 @@ interface MountSource {
 
 /** Lists the mount points at or below `directory`. It reads mountinfo and contacts no server. */
 export async function mountsIn(directory: string): Promise<readonly string[]> {
-  const points = await readMountPoints('self')
-  return points.filter((point) => point === directory || point.startsWith(`${directory}/`))
-}
-
-/** All mount points that a process sees, relative to its root. */
-export async function readMountPoints(pid: string): Promise<readonly string[]> {
-  const lines = (await readFile(`/proc/${pid}/mountinfo`, 'utf8')).trimEnd().split('\n')
-  return lines.map((line) => unescapeField(line.split(' ')[4] ?? ''))
+  const points = (await readMountTable()).map(({ point }) => point)
+  return points.filter((point) => isAtOrBelow(point, directory))
 }
 
 async function isMountPoint(directory: string): Promise<boolean> {
@@ -171,11 +166,5 @@ function assertSucceeded(subject: string, { code, stderr }: CommandResult): void
 function escapeField(field: string): string {
   return field.replaceAll(/[\s\\]/g, (character) => {
     return `\\${character.charCodeAt(0).toString(8).padStart(3, '0')}`
-  })
-}
-
-function unescapeField(field: string): string {
-  return field.replaceAll(/\\(\d{3})/g, (_, digits: string) => {
-    return String.fromCharCode(Number.parseInt(digits, 8))
   })
 }

@@ -31,7 +31,7 @@ const volumeOptions = z
 
 /** A mount of a task or container. */
 export const mount = z.looseObject({
-  Type: anyCase(['bind', 'volume', 'tmpfs', 'npipe', 'cluster']).default('bind'),
+  Type: anyCase(['bind', 'volume', 'tmpfs', 'npipe', 'cluster', 'image']).default('bind'),
   Source: text.exactOptional(),
   Target: text,
   ReadOnly: flag.exactOptional(),

@@ -4,11 +4,13 @@
  */
 import { isAbsolute, resolve } from 'node:path'
 import { parseBytes } from '../../formats/quantity.ts'
+import { IMAGE_MOUNT_PROBLEM } from '../../store/specs/mount-options.ts'
 import type { Labels, MountSpec } from '../../store/specs/spec.ts'
 import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import { parseCsvLine } from './csv.ts'
 
 type VolumeOptionsSpec = NonNullable<MountSpec['VolumeOptions']>
+type TmpfsOptionsSpec = NonNullable<MountSpec['TmpfsOptions']>
 
 /**
  * Applies the value of one field to a mount.
@@ -34,9 +36,11 @@ function volumeField(
   })
 }
 
-function tmpfsField(change: (value: string) => MountSpec['TmpfsOptions']): FieldParser {
-  return ({ TmpfsOptions: previous }, value) => ({
-    TmpfsOptions: { ...previous, ...change(value) },
+function tmpfsField(
+  change: (value: string, previous: TmpfsOptionsSpec) => TmpfsOptionsSpec,
+): FieldParser {
+  return ({ TmpfsOptions: previous = {} }, value) => ({
+    TmpfsOptions: { ...previous, ...change(value, previous) },
   })
 }
 
@@ -75,6 +79,9 @@ const FIELDS: Readonly<Record<string, FieldParser>> = {
     if (!/^[0-7]{1,11}$/.test(value)) throw new Error(`invalid value for tmpfs-mode: ${value}`)
     return { Mode: Number.parseInt(value, 8) }
   }),
+  'tmpfs-opt': tmpfsField((value, { Options: previous = [] }) => ({
+    Options: [...previous, value.split(/=(.*)/s, 2)],
+  })),
 }
 
 /** @throws CommandError */
@@ -136,6 +143,7 @@ function validateMount(mount: MountSpec): void {
 
 function parseType(value: string): MountSpec['Type'] {
   if (value === 'bind' || value === 'volume' || value === 'tmpfs') return value
+  if (value === 'image') throw new Error(IMAGE_MOUNT_PROBLEM)
   throw new Error(`type must be bind, volume or tmpfs, not "${value}"`)
 }
 

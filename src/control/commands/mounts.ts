@@ -5,6 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
 import { LOCAL_DRIVER, volumeOptionProblem } from '../../store/specs/local-volume.ts'
+import { mountOptionProblem, tmpfsOptions } from '../../store/specs/mount-options.ts'
 import { features } from '../../store/features.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -117,11 +118,13 @@ function mountsOf(spec: ServiceSpec | undefined): readonly MountSpec[] {
 }
 
 function mountProblem(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | undefined {
-  const { Type: type, VolumeOptions: { DriverConfig: driver = {} } = {} } = mount
-  if (type === 'npipe') return 'named pipes (npipe) exist on Windows only'
-  if (type === 'cluster') {
-    return 'cluster volumes are not supported; use a volume with the options type=nfs or type=cifs'
+  const problem = mountOptionProblem(mount)
+  if (problem !== undefined) return problem
+  const newer = tmpfsOptions(mount).find((option) => option !== 'exec' && option !== 'noexec')
+  if (newer !== undefined && !features(store).tmpfsOptions) {
+    return `tmpfs option ${newer} is not supported by every node yet; see \`skein swarm upgrade\``
   }
+  const { DriverConfig: driver = {} } = mount.VolumeOptions ?? {}
   const { Name: name = '', Options: options = {} } = driver
   if (name !== '' && name !== LOCAL_DRIVER) {
     return (

@@ -284,8 +284,11 @@ test('mount errors match Docker’s, and read-only binds are recursive', async (
   const tmpfsMounts = (...Options: string[][]) => {
     return resolveSpecMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], context)
   }
-  t.deepEqual((await tmpfsMounts(['exec']))[0]?.options.slice(0, 3), ['nosuid', 'nodev', 'exec'])
-  await t.throwsAsync(tmpfsMounts(['uid', '0']), { message: /invalid option: uid=0$/ })
+  const [tmpfs] = await tmpfsMounts(['exec'], ['uid', '1000'])
+  t.is(tmpfs?.options.join(), 'nosuid,nodev,noexec,mode=1777,exec,uid=1000')
+  for (const option of [['bind'], ['uid', 'web'], ['uid', '0,remount'], ['size', '']]) {
+    await t.throwsAsync(tmpfsMounts(option), { message: /: invalid tmpfs option "/ })
+  }
 })
 
 test('mounting Docker’s socket gives this node’s API if dockerd is not installed', async (t) => {

@@ -3,7 +3,7 @@
  * `/run`, because it describes processes and must not survive a reboot.
  *
  * crun 1.8 refuses to create containers on "hybrid" hosts, where cgroup v1 coexists with a v2 tree
- * that has controllers. The workaround is to create the container in a private mount namespace
+ * that has controllers. The workaround is to create the container in a separate mount namespace
  * without that tree, which does not affect the host. Only `create` and `run` need it; in tests,
  * `start`, `kill` and `delete` worked without it.
  */
@@ -15,8 +15,7 @@ import { runCommand, runTool } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 
-/** The extra cgroup tree that crun 1.8 rejects. */
-const UNIFIED_TREE = '/sys/fs/cgroup/unified'
+const CGROUP_ROOT = '/sys/fs/cgroup'
 
 /** A runtime and the settings for invoking it. */
 export interface OciRuntime {
@@ -73,14 +72,15 @@ export function liveState(runtime: OciRuntime, id: string): 'created' | 'running
 }
 
 /**
- * Wraps the runtime command `argv` so that it can create containers on this host. Unmounts on the
- * host propagate to the new namespace; otherwise a disk would stay busy while the command runs.
+ * Wraps the runtime command `argv` so that it can create containers on this host. The new namespace
+ * keeps the host's mount propagation, which shared binds rely on. The exception is the cgroup tree,
+ * or the unmount would reach the host.
  */
 export function wrapForCreate(runtime: OciRuntime, argv: readonly string[]): readonly string[] {
   if (!runtime.hidesUnifiedTree) return argv
   const unshare = findTool('unshare') ?? 'unshare'
-  const script = `umount ${UNIFIED_TREE}; exec "$@"`
-  return [unshare, '--mount', '--propagation', 'slave', 'sh', '-c', script, 'sh', ...argv]
+  const script = `mount --make-rslave ${CGROUP_ROOT} && umount ${CGROUP_ROOT}/unified; exec "$@"`
+  return [unshare, '--mount', '--propagation', 'unchanged', 'sh', '-c', script, 'sh', ...argv]
 }
 
 /**

@@ -15,8 +15,9 @@ import {
   namespaceEntries,
   applyMountSettings,
 } from './standalone-spec.ts'
-import { sortMounts, systemMounts } from '../shared/mounts.ts'
+import { sortMounts, systemMounts, withoutReplaced } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
+import { rootPropagation } from '../shared/propagation.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { cgroupResources } from './resources.ts'
 import type { CgroupInfo } from './resources.ts'
@@ -117,7 +118,7 @@ export function buildOciSpec(inputs: SpecInputs): OciSpec {
     process: processSection(inputs, capabilities),
     root: { path: inputs.rootPath, readonly: container.ReadOnly === true },
     ...(plan.namespaces?.uts === undefined ? { hostname: plan.hostname } : {}),
-    mounts: sortMounts([...mounts, ...inputs.mounts]),
+    mounts: sortMounts([...withoutReplaced(mounts, inputs.mounts), ...inputs.mounts]),
     annotations: {
       ...annotations,
       'skein.task.id': plan.task.id,
@@ -203,6 +204,7 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
       ...networkNamespace(inputs),
       ...(cgroups.mode === 'v2' ? namespaceEntries('cgroup', plan.namespaces) : []),
     ],
+    rootfsPropagation: rootPropagation(inputs.mounts),
     devices: devices.nodes,
     resources: resourcesSection(inputs),
     cgroupsPath: inputs.cgroupsPath,

@@ -23,7 +23,7 @@ import { RESOLVER_FILE, findResolverFile, makeDirectoryInRoot, makeReadable } fr
 
 const HOLDER_SCRIPT = 'mount -t overlay overlay -o "$1" rootfs && echo mounted && read -r nothing'
 const UNSHARE_ARGS: Readonly<Record<MountingMode, readonly string[]>> = {
-  chroot: ['--mount', '--propagation', 'private'],
+  chroot: ['--mount'],
   'user-chroot': ['--map-root-user', '--mount'],
 }
 const RESTRICTIVE_OPTIONS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noexec'])
@@ -40,6 +40,8 @@ interface OverlayRequest {
   readonly directory: string
   /** The lower layers, topmost first, relative to `directory`. */
   readonly lower: readonly string[]
+  /** Whether the task's binds show what the host mounts later. */
+  readonly followsHost?: boolean
 }
 
 /**
@@ -66,7 +68,8 @@ export class MountedRoot implements Disposable {
     const { mode, directory, lower } = request
     const extra = mode === 'user-chroot' ? ',userxattr' : ''
     const options = `lowerdir=${lower.join(':')},upperdir=upper,workdir=work${extra}`
-    const args = [...UNSHARE_ARGS[mode], 'sh', '-c', HOLDER_SCRIPT, 'skein-mounts', options]
+    const propagation = `--propagation=${request.followsHost === true ? 'slave' : 'private'}`
+    const args = [...UNSHARE_ARGS[mode], propagation, 'sh', '-c', HOLDER_SCRIPT, 'skein-mounts', options]
     const holder = spawn('unshare', args, { cwd: directory, env: toolEnvironment() })
     let errors = ''
     holder.stderr.setEncoding('utf8').on('data', (chunk: string) => (errors += chunk))

@@ -27,6 +27,7 @@ import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
+import { rootPropagation } from '../shared/propagation.ts'
 import { sortMounts, resolveSpecMounts } from '../shared/mounts.ts'
 import type { MountContext, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
@@ -255,7 +256,8 @@ export class ProcessExecutor implements Executor {
     // The cast is safe because only `prepare` writes the file.
     const { lower, mounts, cwd } = (await readJsonFile(join(directory, ROOT_PLAN_FILE))) as RootPlan
     const { nsenter } = this.#options.tools
-    const root = await MountedRoot.open({ mode, nsenter, directory, lower })
+    const followsHost = rootPropagation(mounts) !== undefined
+    const root = await MountedRoot.open({ mode, nsenter, directory, lower, followsHost })
     try {
       await applyDirectoryAttributes(root.path, image)
       await root.mountSystem()
@@ -290,6 +292,10 @@ export class ProcessExecutor implements Executor {
       const names = mounts.map(({ Target: target }) => target).join(', ')
       const message = `mounts: this node cannot mount anything, but the task requires ${names}`
       throw new SwarmError('INVALID_ARGUMENT', message)
+    }
+    if (mounts.some(({ BindOptions }) => BindOptions?.Propagation?.endsWith('shared') === true)) {
+      const advice = 'use rslave, or install crun or runc on this node'
+      throw new SwarmError('INVALID_ARGUMENT', `mounts: shared binds require containers; ${advice}`)
     }
     return resolveSpecMounts(mounts, {
       volumesDirectory: this.#options.volumesDirectory,

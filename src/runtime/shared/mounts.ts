@@ -3,9 +3,12 @@ import { existsSync, statSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
+import { isDockerSocket, mountOptionProblem, tmpfsOptions } from '../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
-import type { CgroupInfo } from '../oci/resources.ts'
+import { isAtOrBelow } from '../../host/mount-table.ts'
+import type { CgroupInfo } from '../oci/cgroup-info.ts'
+import { bindPropagation } from './propagation.ts'
 import { subpathOf, ensureVolumeDirectory } from './volumes.ts'
 import type { VolumeContext } from './volumes.ts'
 
@@ -32,16 +35,6 @@ export interface TaskMount extends OciMount {
   readonly subpath?: string
 }
 
-const PROPAGATIONS: ReadonlySet<string> = new Set([
-  'private',
-  'rprivate',
-  'shared',
-  'rshared',
-  'slave',
-  'rslave',
-])
-/** The usual paths of Docker's API socket. */
-const DOCKER_SOCKETS: ReadonlySet<string> = new Set(['/var/run/docker.sock', '/run/docker.sock'])
 /** World-writable with the sticky bit, like /tmp. */
 const TMPFS_MODE_DEFAULT = 0o1777
 
@@ -95,9 +88,7 @@ export function withImageVolumes(
   directories: readonly string[],
 ): readonly MountSpec[] {
   const targets = mounts.map(({ Target: target }) => resolve('/', target))
-  const isCovered = (path: string): boolean => {
-    return targets.some((target) => path === target || path.startsWith(`${target}/`))
-  }
+  const isCovered = (path: string): boolean => targets.some((target) => isAtOrBelow(path, target))
   const missing = new Set(
     directories.map((path) => resolve('/', path)).filter((path) => !isCovered(path)),
   )
@@ -117,6 +108,17 @@ export async function resolveSpecMounts(
   return translated
 }
 
+/**
+ * Drops the system mounts that the task replaces. A task that mounts its own /dev gets nothing below
+ * it: with a shared bind, those mounts would cover the host's /dev/pts and /dev/shm.
+ */
+export function withoutReplaced(system: readonly OciMount[], own: readonly OciMount[]): OciMount[] {
+  const replaced = new Set(own.map(({ destination }) => destination))
+  return system.filter(({ destination: path }) => {
+    return !replaced.has(path) && !(replaced.has('/dev') && isAtOrBelow(path, '/dev'))
+  })
+}
+
 /** Sorts mounts by depth, so that no mount hides another. */
 export function sortMounts<Mount extends OciMount>(mounts: readonly Mount[]): Mount[] {
   const depth = ({ destination }: OciMount): number => destination.split('/').length
@@ -129,29 +131,25 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
   if (!isAbsolute(mount.Target) || destination === '/') {
     throw invalidMount(mount, `invalid mount target "${mount.Target}"`)
   }
-  switch (mount.Type) {
-    case 'bind':
-      return bindMount(mount, destination, await resolveBindSource(mount, context))
-    case 'volume': {
-      const volumeMount = bindMount(mount, destination, await ensureVolumeDirectory(mount, context))
-      const subpath = subpathOf(mount)
-      return subpath === undefined ? volumeMount : { ...volumeMount, subpath }
-    }
-    case 'tmpfs':
-      return tmpfsMount(mount, destination)
-    case 'npipe':
-    case 'cluster':
-      throw invalidMount(mount, 'mount type is not supported')
-    default:
-      return mount.Type satisfies never
+  const problem = mountOptionProblem(mount)
+  if (problem !== undefined) throw invalidMount(mount, problem)
+  if (mount.Type === 'tmpfs') return tmpfsMount(mount, destination)
+  if (mount.Type === 'bind') {
+    const source = await resolveBindSource(mount, context)
+    const propagation = await bindPropagation(mount, { ...context, source })
+    return bindMount(mount, { source, destination }, propagation)
   }
+  const source = await ensureVolumeDirectory(mount, context)
+  const volumeMount = bindMount(mount, { source, destination }, 'rprivate')
+  const subpath = subpathOf(mount)
+  return subpath === undefined ? volumeMount : { ...volumeMount, subpath }
 }
 
-function bindMount(mount: MountSpec, destination: string, source: string): OciMount {
-  const propagation = mount.BindOptions?.Propagation ?? 'rprivate'
-  if (!PROPAGATIONS.has(propagation)) {
-    throw invalidMount(mount, `invalid propagation "${propagation}"`)
-  }
+function bindMount(
+  mount: MountSpec,
+  { source, destination }: Pick<OciMount, 'source' | 'destination'>,
+  propagation: string,
+): OciMount {
   const depth = mount.BindOptions?.NonRecursive === true ? 'bind' : 'rbind'
   const access = mount.ReadOnly === true ? readOnly(mount, source) : ['rw']
   return { destination, type: 'bind', source, options: [depth, ...access, propagation] }
@@ -176,7 +174,7 @@ async function resolveBindSource(mount: MountSpec, { apiSocket }: MountContext):
   const source = mount.Source ?? ''
   if (!isAbsolute(source)) throw invalidMount(mount, 'mount path must be absolute')
   if (existsSync(source)) return source
-  if (apiSocket !== undefined && DOCKER_SOCKETS.has(resolve(source))) return apiSocket()
+  if (apiSocket !== undefined && isDockerSocket(source)) return apiSocket()
   if (mount.BindOptions?.CreateMountpoint !== true) {
     throw invalidMount(mount, `bind source path does not exist: ${source}`)
   }
@@ -187,13 +185,22 @@ async function resolveBindSource(mount: MountSpec, { apiSocket }: MountContext):
 function tmpfsMount(mount: MountSpec, destination: string): OciMount {
   const size = mount.TmpfsOptions?.SizeBytes ?? 0
   const mode = mount.TmpfsOptions?.Mode ?? TMPFS_MODE_DEFAULT
-  const requested = (mount.TmpfsOptions?.Options ?? []).map((parts) => parts.join('='))
-  const unknown = requested.find((option) => option !== 'exec' && option !== 'noexec')
-  if (unknown !== undefined) throw invalidMount(mount, `invalid option: ${unknown}`)
-  const options = ['nosuid', 'nodev', requested.at(-1) ?? 'noexec', `mode=${mode.toString(8)}`]
-  if (size > 0) options.push(`size=${size}`)
-  if (mount.ReadOnly === true) options.push('ro')
-  return { destination, type: 'tmpfs', source: 'tmpfs', options }
+  const options = [
+    ...['nosuid', 'nodev', 'noexec', `mode=${mode.toString(8)}`],
+    ...(size > 0 ? [`size=${size}`] : []),
+    ...tmpfsOptions(mount),
+    ...(mount.ReadOnly === true ? ['ro'] : []),
+  ]
+  // The last value of each setting wins. crun cannot be left to apply that rule: it keeps `noexec`
+  // even if `exec` follows.
+  const settings = new Map(options.map((option) => [settingName(option), option]))
+  return { destination, type: 'tmpfs', source: 'tmpfs', options: [...settings.values()] }
+}
+
+/** Returns the same name for options that override each other, such as `exec` and `noexec`. */
+function settingName(option: string): string {
+  if (option === 'ro') return 'rw'
+  return option === 'async' ? 'sync' : option.replace(/^no|=.*/g, '')
 }
 
 function invalidMount(mount: MountSpec, reason: string): SwarmError {

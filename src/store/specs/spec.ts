@@ -24,7 +24,7 @@ export interface NodeSpec {
 
 /** A bind mount, volume or tmpfs of a container. */
 export interface MountSpec {
-  readonly Type: 'bind' | 'volume' | 'tmpfs' | 'npipe' | 'cluster'
+  readonly Type: 'bind' | 'volume' | 'tmpfs' | 'npipe' | 'cluster' | 'image'
   readonly Source?: string
   readonly Target: string
   readonly ReadOnly?: boolean
@@ -249,7 +249,14 @@ export interface NetworkAttachment {
 /** The template of a service's tasks. */
 export interface TaskSpec {
   readonly ContainerSpec: ContainerSpec
-  readonly Resources?: { readonly Limits?: ResourceSpec; readonly Reservations?: ResourceSpec }
+  readonly Resources?: {
+    readonly Limits?: ResourceSpec
+    readonly Reservations?: ResourceSpec
+    /** Swap in addition to the memory limit; -1 means unlimited. Defaults to the memory limit. */
+    readonly SwapBytes?: number
+    /** 0 to 100. Absent or -1 keeps the node's setting. */
+    readonly MemorySwappiness?: number
+  }
   readonly RestartPolicy?: RestartPolicy
   readonly Placement?: Placement
   readonly Networks?: readonly NetworkAttachment[]

@@ -44,7 +44,7 @@ test('docker run options are converted to a task spec, or rejected with a reason
     {
       Type: 'tmpfs',
       Target: '/run',
-      TmpfsOptions: { SizeBytes: 65_536, Mode: 0o755, Options: [['exec']] },
+      TmpfsOptions: { Options: [['rw'], ['exec'], ['size', '65536'], ['mode', '755']] },
     },
     { Type: 'volume', Target: '/cache' },
   ])

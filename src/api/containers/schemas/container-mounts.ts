@@ -1,10 +1,13 @@
 /** Combines `-v`, `--mount`, `--tmpfs` and anonymous volumes into one list of mounts. */
+import { existsSync } from 'node:fs'
 import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../../base/errors.ts'
 import { parseBytes } from '../../../formats/quantity.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
+import { isDockerSocket, mountOptionProblem } from '../../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
+import { isEmpty } from './container-validation.ts'
 
 const PROPAGATION = /^r?(?:private|shared|slave)$/
 /**
@@ -25,6 +28,10 @@ export function parseMounts(
     ...mounts,
     ...Object.entries(tmpfs).map(([target, options]) => parseTmpfsMount(target, options)),
   ]
+  for (const mount of explicit) {
+    const problem = mountOptionProblem(mount) ?? fieldProblem(mount)
+    if (problem !== undefined) throw invalidMountError(mount, problem)
+  }
   const targets = explicit.map(({ Target: target }) => resolve('/', target))
   const duplicate = targets.find((path, index) => targets.indexOf(path) !== index)
   if (duplicate !== undefined) throw invalidArgumentError(`Duplicate mount point: ${duplicate}`)
@@ -36,6 +43,36 @@ export function parseMounts(
     return targets.includes(resolve('/', mount.Target)) ? [] : [mount]
   })
   return [...explicit, ...anonymous]
+}
+
+/**
+ * Checks the host paths when a container is created, so that a typing error leaves no container
+ * behind.
+ * @throws INVALID_ARGUMENT
+ */
+export function assertBindSourcesExist(mounts: readonly MountSpec[] = []): void {
+  for (const mount of mounts) {
+    const { Type: type, Source: source = '', BindOptions: options } = mount
+    if (type !== 'bind' || options?.CreateMountpoint === true) continue
+    if (existsSync(source) || isDockerSocket(source)) continue
+    throw invalidMountError(mount, `bind source path does not exist: ${source}`)
+  }
+}
+
+/** Explains, in Docker's words, why a mount's fields do not fit its type. */
+function fieldProblem(mount: MountSpec): string | undefined {
+  const { Type: type, Source: source = '', Target: target } = mount
+  if (target === '') return 'field Target must not be empty'
+  if (resolve('/', target) === '/') return "invalid specification: destination can't be '/'"
+  if (type === 'bind' && source === '') return 'field Source must not be empty'
+  const relative = [target, ...(type === 'bind' ? [source] : [])].find((path) => !isAbsolute(path))
+  if (relative !== undefined) return `invalid mount path: '${relative}' mount path must be absolute`
+  const unexpected = Object.entries({
+    BindOptions: type !== 'bind' && mount.BindOptions?.Propagation !== undefined,
+    VolumeOptions: type !== 'volume' && !isEmpty(mount.VolumeOptions),
+    Source: type === 'tmpfs' && source !== '',
+  }).find(([, isSet]) => isSet)
+  return unexpected && `field ${unexpected[0]} must not be specified`
 }
 
 /** Parses `/host/path:/target:ro`, `name:/target` or `/target`. */
@@ -60,34 +97,41 @@ function parseVolumeSpec(spec: string): MountSpec {
   const common = { Target: target, Source: source, ...(isReadOnly ? { ReadOnly: true } : {}) }
   if (!isAbsolute(source)) {
     const VolumeOptions = isNoCopy ? { VolumeOptions: { NoCopy: true } } : {}
-    return { ...common, Type: 'volume', ...VolumeOptions }
+    if (propagation === undefined || propagation.endsWith('private')) {
+      return { ...common, Type: 'volume', ...VolumeOptions }
+    }
+    const reason = `${propagation} applies only to a bind mount of a host path`
+    throw invalidArgumentError(`invalid volume specification: '${spec}': ${reason}`)
   }
   const BindOptions = withoutUndefined({ Propagation: propagation, CreateMountpoint: true })
   return { ...common, Type: 'bind', BindOptions }
 }
 
-/** Parses options in the syntax of mount(8), such as `rw,noexec,size=64m,mode=1777`. */
+/** Parses options in the syntax of mount(8), such as `rw,noexec,size=64m,uid=1000`. */
 function parseTmpfsMount(target: string, options: string): MountSpec {
-  const optionList = options.split(',').filter((option) => option !== '')
-  const optionValue = (name: string): string | undefined =>
-    optionList.findLast((option) => option.startsWith(`${name}=`))?.slice(name.length + 1)
-  const size = optionValue('size')
-  const mode = optionValue('mode')
-  const SizeBytes = size === undefined ? undefined : parseBytes(size)
-  const Mode = mode === undefined ? undefined : Number.parseInt(mode, 8)
-  const execOption = optionList.findLast((option) => option === 'exec' || option === 'noexec')
-  const supported = /^(?:rw|ro|nosuid|nodev|exec|noexec|size=.*|mode=.*)$/
-  const unknown = optionList.find((option) => !supported.test(option))
-  if (unknown !== undefined || Number.isNaN(SizeBytes) || Number.isNaN(Mode)) {
-    throw invalidArgumentError(`invalid tmpfs option ${JSON.stringify(unknown ?? options)}`)
-  }
-  const Options = execOption === undefined ? undefined : [[execOption]]
+  const Options = options
+    .split(',')
+    .filter((option) => option !== '')
+    .map(splitTmpfsOption)
+  const access = Options.findLast(([name]) => name === 'ro' || name === 'rw')
   return {
     Type: 'tmpfs',
     Target: target,
-    ...(optionList.includes('ro') ? { ReadOnly: true } : {}),
-    TmpfsOptions: withoutUndefined({ SizeBytes, Mode, Options }),
+    ...(access?.[0] === 'ro' ? { ReadOnly: true } : {}),
+    TmpfsOptions: { Options },
   }
+}
+
+/** Splits `name=value`. A size may have a form that the kernel does not read, such as `1.5gb`. */
+function splitTmpfsOption(option: string): readonly string[] {
+  const [, name, value = ''] = /^([^=]*)=(.*)$/s.exec(option) ?? []
+  if (name === undefined) return [option]
+  const bytes = name === 'size' ? parseBytes(value) : Number.NaN
+  return [name, Number.isNaN(bytes) ? value : String(bytes)]
+}
+
+function invalidMountError({ Type: type }: MountSpec, problem: string): SwarmError {
+  return invalidArgumentError(`invalid mount config for type "${type}": ${problem}`)
 }
 
 function invalidArgumentError(message: string): SwarmError {

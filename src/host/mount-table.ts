@@ -1,0 +1,51 @@
+/** Reads a process's mounts from `/proc/PID/mountinfo`. Source: proc_pid_mountinfo(5). */
+import { readFile } from 'node:fs/promises'
+
+export interface MountEntry {
+  /** The mount point, relative to the process's root. */
+  readonly point: string
+  /** Whether mounts below this one propagate to and from its peers. */
+  readonly isShared: boolean
+  /** Whether this mount receives mounts from a master. A mount can be both shared and a slave. */
+  readonly isSlave: boolean
+}
+
+/** Lists the mounts that a process sees. No file system is accessed, so no server is contacted. */
+export async function readMountTable(pid = 'self'): Promise<readonly MountEntry[]> {
+  return parseMountTable(await readFile(`/proc/${pid}/mountinfo`, 'utf8'))
+}
+
+export function parseMountTable(text: string): readonly MountEntry[] {
+  return text
+    .trimEnd()
+    .split('\n')
+    .map((line) => {
+      const fields = line.split(' ')
+      const tags = fields.slice(6, fields.indexOf('-', 6))
+      return {
+        point: unescapeField(fields[4] ?? ''),
+        isShared: tags.some((tag) => tag.startsWith('shared:')),
+        isSlave: tags.some((tag) => tag.startsWith('master:')),
+      }
+    })
+}
+
+/** Finds the mount that holds `path`, which must not contain symbolic links. */
+export function findMount(table: readonly MountEntry[], path: string): MountEntry | undefined {
+  // The sort is stable, so of several mounts at one point, the topmost stays last.
+  return table
+    .filter(({ point }) => isAtOrBelow(path, point))
+    .toSorted((a, b) => a.point.length - b.point.length)
+    .at(-1)
+}
+
+/** Whether `path` is `directory` or is inside it. Both must be normalised absolute paths. */
+export function isAtOrBelow(path: string, directory: string): boolean {
+  return directory === '/' || path === directory || path.startsWith(`${directory}/`)
+}
+
+function unescapeField(field: string): string {
+  return field.replaceAll(/\\(\d{3})/g, (_, digits: string) => {
+    return String.fromCharCode(Number.parseInt(digits, 8))
+  })
+}

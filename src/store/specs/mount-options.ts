@@ -1,0 +1,45 @@
+/** The types and options that a mount may have, for both services and standalone containers. */
+import { resolve } from 'node:path'
+import type { MountSpec } from './spec.ts'
+
+export const IMAGE_MOUNT_PROBLEM =
+  'mounts of images are not supported; add the files to your own image with COPY --from=IMAGE, ' +
+  'or copy them to a volume'
+
+const UNSUPPORTED_TYPES: Readonly<Partial<Record<MountSpec['Type'], string>>> = {
+  npipe: 'named pipes (npipe) exist on Windows only',
+  cluster: 'cluster volumes are not supported; use a volume with the options type=nfs or type=cifs',
+  image: IMAGE_MOUNT_PROBLEM,
+}
+
+/** Source: mount(8), tmpfs(5). */
+const TMPFS_OPTIONS: readonly RegExp[] = [
+  /^(?:defaults|ro|rw|a?sync|dirsync)$/,
+  /^(?:no)?(?:suid|dev|exec|mand|atime|diratime|relatime|strictatime)$/,
+  /^r?(?:private|shared|slave|unbindable)$/,
+  /^[ug]id=\d{1,10}$/,
+  /^mode=[0-7]{1,11}$/,
+  /^size=\d+[kKmMgGtT%]?$/,
+  /^nr_(?:inodes|blocks)=\d+[kKmMgGtT]?$/,
+  // A comma would begin another option.
+  /^mpol=[\w=:-]+$/,
+]
+
+/** Returns the options of a tmpfs as mount(8) spells them, such as `noatime` and `uid=1000`. */
+export function tmpfsOptions({ TmpfsOptions: options }: MountSpec): readonly string[] {
+  return (options?.Options ?? []).map((parts) => parts.join('='))
+}
+
+/** Explains why no node can provide a mount's type or options. Returns undefined if all can. */
+export function mountOptionProblem(mount: MountSpec): string | undefined {
+  if (mount.Type !== 'tmpfs') return UNSUPPORTED_TYPES[mount.Type]
+  if ((mount.TmpfsOptions?.SizeBytes ?? 0) < 0) return 'the size must not be negative'
+  const isKnown = (option: string): boolean => TMPFS_OPTIONS.some((form) => form.test(option))
+  const unknown = tmpfsOptions(mount).find((option) => !isKnown(option))
+  return unknown === undefined ? undefined : `invalid tmpfs option ${JSON.stringify(unknown)}`
+}
+
+/** Whether `path` is Docker's API socket. On a node without Docker, Skein's is mounted instead. */
+export function isDockerSocket(path: string): boolean {
+  return ['/var/run/docker.sock', '/run/docker.sock'].includes(resolve(path))
+}
