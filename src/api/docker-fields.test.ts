@@ -93,12 +93,16 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
         'Labels StopTimeout Healthcheck',
     ),
     ...hostConfigFields(
-      'CpusetCpus CpusetMems CpuShares Memory BlkioWeight CpuPeriod CpuQuota MemoryReservation MemorySwap ' +
-        'MemorySwappiness NanoCpus PidsLimit OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ' +
-        'ConsoleSize DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
+      'OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ConsoleSize ' +
+        'DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
         'MaskedPaths ReadonlyPaths Sysctls Annotations Devices Ulimits LogConfig CgroupParent',
     ),
   ],
+  'api/containers/schemas/container-limits.ts': hostConfigFields(
+    'CpusetCpus CpusetMems CpuShares CpuPeriod CpuQuota NanoCpus PidsLimit Memory MemoryReservation ' +
+      'MemorySwap MemorySwappiness OomKillDisable BlkioWeight BlkioWeightDevice BlkioDeviceReadBps ' +
+      'BlkioDeviceWriteBps BlkioDeviceReadIOps BlkioDeviceWriteIOps',
+  ),
   'api/containers/schemas/container-mounts.ts': [
     ...containerFields('Volumes'),
     ...hostConfigFields('Binds Tmpfs Mounts'),
@@ -111,9 +115,8 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'api/containers/schemas/container-validation.ts': [
     ...hostConfigFields(
       'VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Runtime Isolation ' +
-        'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP OomKillDisable SecurityOpt StorageOpt ' +
-        'BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps BlkioDeviceReadIOps ' +
-        'BlkioDeviceWriteIOps DeviceRequests RestartPolicy',
+        'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP SecurityOpt StorageOpt ' +
+        'DeviceRequests RestartPolicy',
     ),
   ],
   // Ports that are exposed but not published are only displayed.
@@ -147,10 +150,13 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'runtime/oci/container-files.ts': [`${CONTAINER}.Hosts`, `${CONTAINER}.DNSConfig`],
   'runtime/oci/host-limits.ts': [`${CONTAINER}.Ulimits`],
   'runtime/shared/mounts.ts': [
-    ...['Target', 'Source', 'Type', 'ReadOnly', 'BindOptions', 'TmpfsOptions'].map(
-      (field) => `${MOUNT}.${field}`,
+    ...['Target', 'Source', 'Type', 'ReadOnly', 'TmpfsOptions.SizeBytes', 'TmpfsOptions.Mode'],
+    ...['CreateMountpoint', 'NonRecursive', 'ReadOnlyNonRecursive', 'ReadOnlyForceRecursive'].map(
+      (field) => `BindOptions.${field}`,
     ),
-  ],
+  ].map((field) => `${MOUNT}.${field}`),
+  'runtime/shared/propagation.ts': [`${MOUNT}.BindOptions.Propagation`],
+  'store/specs/mount-options.ts': [`${MOUNT}.TmpfsOptions.Options`],
   'runtime/shared/volumes.ts': ['NoCopy', 'Subpath'].map(
     (field) => `${MOUNT}.VolumeOptions.${field}`,
   ),

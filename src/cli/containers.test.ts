@@ -54,6 +54,7 @@ test('the daemon decodes the flags of run to the intended settings', (t) => {
       '-v ./site:/www:ro -v data:/data -v /cache --tmpfs /run:size=1m --mount src=v,dst=/v ' +
       '--restart on-failure:3 --health-cmd true --health-interval 2s -l a=b=c -u 5 -w /www ' +
       '--network name=front,alias=a,ip=10.1.0.5 --network-alias b --net back -P -p 127.0.0.1:81:80 ' +
+      '--device-read-bps /dev/disk/by-path/pci-0:1:2mb --device-write-iops /dev/sda:9 --oom-kill-disable ' +
       '--device /dev/ttyS0:r --add-host db:10.0.0.2 --stop-timeout 3 web:1',
   )
   const { spec, local, network, restart } = decodeContainerCreate(body, 'web')
@@ -76,7 +77,14 @@ test('the daemon decodes the flags of run to the intended settings', (t) => {
     ],
   })
   t.like(local, {
-    limits: { memoryAndSwap: -1 },
+    limits: {
+      memoryAndSwap: -1,
+      disablesOomKiller: true,
+      blockDevices: [
+        { kind: 'readBps', path: '/dev/disk/by-path/pci-0:1', value: 2 ** 21 },
+        { kind: 'writeIops', path: '/dev/sda', value: 9 },
+      ],
+    },
     devices: [{ source: '/dev/ttyS0', target: '/dev/ttyS0', access: 'r' }],
   })
   t.like(network, {
@@ -125,6 +133,8 @@ test('invalid and conflicting flags of run are refused with a reason', (t) => {
     ['--network host --network a', /cannot be combined/],
     ['--network a --net a', /multiple times/],
     ['--pids-limit many', /must be an integer/],
+    ['--device-read-iops /dev/sda:1mb', /must be a device and a count/],
+    ['--device-write-bps sda:1mb', /must be a device and a size/],
     ['--memory-swap -2', /must be -1 or a size/],
     ['--device ttyS0', /\/dev\/NAME/],
     ['--env-file /no/such/file', /\/no\/such\/file/],

@@ -4,7 +4,7 @@
  * memory that it cannot read back after the daemon is killed with SIGKILL.
  */
 import type { ReadyImage } from '../image/ports.ts'
-import type { StandaloneSettings } from './standalone-container.ts'
+import type { LimitKind, StandaloneSettings } from './standalone-container.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
@@ -173,6 +173,8 @@ export interface Executor {
    * (`memory-files.ts`).
    */
   readonly canReload: boolean
+  /** The kinds of resource limit that are enforced. Absent if there are none. */
+  readonly enforcedLimits?: ReadonlySet<LimitKind> | undefined
   /** User operations on running tasks, such as exec, attach and pause. */
   readonly operations: TaskOperations
   /**

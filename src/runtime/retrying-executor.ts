@@ -97,6 +97,10 @@ class RetryingExecutor implements Executor, AsyncDisposable {
     return this.#delegate.canReload
   }
 
+  get enforcedLimits(): Executor['enforcedLimits'] {
+    return this.#delegate.enforcedLimits
+  }
+
   get operations(): Executor['operations'] {
     return this.#delegate.operations
   }

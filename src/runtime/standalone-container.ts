@@ -3,6 +3,7 @@
  * tasks without a service: they use the same specs (`spec.ts`) plus settings that services do not
  * support, and they are never written to the replicated store.
  */
+import { SwarmError } from '../base/errors.ts'
 import type {
   AttachedContainer,
   EndpointRequest,
@@ -34,8 +35,31 @@ export interface KernelLimits {
   readonly memoryAndSwap?: number | undefined
   /** 0 to 100. */
   readonly swappiness?: number | undefined
+  /** Whether processes wait for memory at the limit, instead of being killed. */
+  readonly disablesOomKiller?: boolean | undefined
   readonly blockWeight?: number | undefined
+  readonly blockDevices?: readonly BlockDeviceLimit[] | undefined
 }
+
+/** A container's relative weight on one disk, or a limit on its bytes or operations per second. */
+export interface BlockDeviceLimit {
+  readonly kind: 'weight' | 'readBps' | 'writeBps' | 'readIops' | 'writeIops'
+  readonly path: string
+  readonly value: number
+}
+
+/** The kinds of limit that a kernel may or may not provide. */
+export type LimitKind =
+  | 'memory'
+  | 'swap'
+  | 'swappiness'
+  | 'oomKiller'
+  | 'pids'
+  | 'cpuShares'
+  | 'cpuQuota'
+  | 'cpuset'
+  | 'ioWeight'
+  | 'ioRate'
 
 /** The owner of a namespace that a container shares: the host, or the container with this ID. */
 export type SharedNamespace = 'host' | { readonly container: string }
@@ -159,10 +183,64 @@ export interface ContainerChanges {
   readonly limits?: KernelLimits
   /** Fields of `HostConfig` as the client sent them. */
   readonly asked?: PlainRecord
+  /** Fields of `HostConfig` that the client sent, but that cannot be changed. */
+  readonly ignored?: readonly string[]
 }
 
 /** The smallest memory limit that a container can start with. Docker uses the same minimum. */
 export const MEMORY_BYTES_MIN = 6 * 1024 * 1024
+
+/**
+ * Returns the limit on memory plus swap, as `HostConfig.MemorySwap` reports it: -1 for unlimited
+ * swap, and 0 without a memory limit. As in Docker, the default is as much swap as memory.
+ */
+export function memoryAndSwapBytes(
+  { Limits: limits = {}, SwapBytes: swap }: TaskSpec['Resources'] = {},
+  { memoryAndSwap: total }: KernelLimits = {},
+): number {
+  if ((limits.MemoryBytes ?? 0) <= 0) return 0
+  if ((total ?? swap ?? 0) < 0) return -1
+  const memory = Math.max(limits.MemoryBytes ?? 0, MEMORY_BYTES_MIN)
+  return total === undefined ? memory + (swap ?? memory) : Math.max(total, memory)
+}
+
+/**
+ * Rejects limits that contradict each other, with dockerd's messages.
+ * @throws INVALID_ARGUMENT
+ */
+export function assertConsistentLimits({ spec, local }: ContainerCreateRequest): void {
+  const { Resources: resources = {} } = spec
+  const { limits = {} } = local
+  const problem = memoryConflict(resources, limits) ?? cpuConflict(resources, limits)
+  if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', problem)
+}
+
+function memoryConflict(
+  { Limits: limits = {}, Reservations: reservations = {} }: NonNullable<TaskSpec['Resources']>,
+  { memoryAndSwap: total = 0 }: KernelLimits,
+): string | undefined {
+  const { MemoryBytes: memory = 0 } = limits
+  if (memory === 0) {
+    return total > 0
+      ? 'You should always set the Memory limit when using Memoryswap limit, see usage'
+      : undefined
+  }
+  if (total > 0 && total < memory) {
+    return 'Minimum memoryswap limit should be larger than memory limit, see usage'
+  }
+  return Math.max(memory, MEMORY_BYTES_MIN) < (reservations.MemoryBytes ?? 0)
+    ? 'Minimum memory limit can not be less than memory reservation limit, see usage'
+    : undefined
+}
+
+function cpuConflict(
+  { Limits: limits }: NonNullable<TaskSpec['Resources']>,
+  { cpuPeriod = 0, cpuQuota = 0 }: KernelLimits,
+): string | undefined {
+  if ((limits?.NanoCPUs ?? 0) <= 0 || (cpuPeriod <= 0 && cpuQuota <= 0)) return undefined
+  const other = cpuPeriod > 0 ? 'Period' : 'Quota'
+  return `Conflicting options: Nano CPUs and CPU ${other} cannot both be set`
+}
 
 export interface CreateOptions {
   readonly signal: AbortSignal
@@ -175,6 +253,8 @@ export interface CreateOptions {
  * containers are managed by their service instead. Implemented by `containers/standalone/`.
  */
 export interface ContainerLifecycle {
+  /** The limits that this node can enforce. Containers run without the others. */
+  readonly enforcedLimits: ReadonlySet<LimitKind>
   /**
    * @returns the container's ID
    * @throws NOT_FOUND if the image does not exist, ALREADY_EXISTS, INVALID_ARGUMENT

@@ -1,4 +1,5 @@
 /** Builds a container's `HostConfig`, the settings that depend on the host. */
+import { memoryAndSwapBytes } from '../../runtime/standalone-container.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { logDriverOf } from '../../store/specs/log-driver.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
@@ -49,7 +50,6 @@ const DEFAULTS = {
   DeviceCgroupRules: null,
   DeviceRequests: null,
   MemoryReservation: 0,
-  MemorySwap: 0,
   Ulimits: [],
   AutoRemove: false,
   ConsoleSize: [0, 0],
@@ -77,6 +77,7 @@ export function hostConfigJson(container: NodeContainer, details: ContainerDetai
   return {
     ...DEFAULTS,
     ...host,
+    MemorySwap: host['MemorySwap'] || memoryAndSwapBytes(task.spec.Resources),
     PidsLimit: host['PidsLimit'] || null,
     MemorySwappiness: host['MemorySwappiness'] === -1 ? null : (host['MemorySwappiness'] ?? null),
     IpcMode: host['IpcMode'] || 'private',
@@ -149,6 +150,7 @@ function taskHostConfig(task: Task, { settings }: ContainerDetails): HostConfig 
     DnsSearch: Search,
     ExtraHosts: nullIfEmpty((container.Hosts ?? []).flatMap(toExtraHosts)),
     Memory: MemoryBytes,
+    MemorySwappiness: resources.MemorySwappiness,
     NanoCpus: NanoCPUs,
     PidsLimit: Pids,
     Devices: null,

@@ -6,7 +6,6 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
 import { assertSignal } from '../../formats/signals.ts'
-import { MEMORY_BYTES_MIN } from '../../runtime/standalone-container.ts'
 import type { ContainerLifecycle, StopOptions } from '../../runtime/standalone-container.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
@@ -23,6 +22,8 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeContainerChanges, decodeContainerCreate } from './schemas/container-create.ts'
 import { pruneEvent } from '../system/local-events.ts'
+import { limitWarnings } from './schemas/container-limits.ts'
+import { assertBindSourcesExist } from './schemas/container-mounts.ts'
 
 /** The routes that do not name an existing container. */
 export function containerCollectionRoutes(components: ApiComponents): readonly Route[] {
@@ -60,10 +61,9 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
       await lifecycle.rename(idOf(request), request.query.get('name') ?? '')
       return empty(204)
     }),
-    route('POST', '/containers/{name}/update', 'change', async (request) => {
-      await lifecycle.update(idOf(request), decodeContainerChanges(await jsonBody(request)))
-      return json({ Warnings: [] })
-    }),
+    route('POST', '/containers/{name}/update', 'change', (request) =>
+      update(lifecycle, idOf(request), request),
+    ),
     route('DELETE', '/containers/{name}', 'change', (request) =>
       remove(lifecycle, idOf(request), request),
     ),
@@ -79,12 +79,15 @@ async function create(
     await jsonBody(request),
     request.query.get('name') ?? '',
   )
+  assertBindSourcesExist(createRequest.spec.ContainerSpec.Mounts)
   const endpoints = createRequest.network.type === 'networks' ? createRequest.network.endpoints : []
   for (const { network } of endpoints) await ensureLocalCopy(components, network)
   const platform = request.query.get('platform') || undefined
   const Id = await lifecycle.create(createRequest, { signal: request.signal, platform })
-  const { LogDriver: driver, Resources: resources } = createRequest.spec
-  const Warnings = [...logWarnings(driver), ...memoryWarnings(resources?.Limits?.MemoryBytes)]
+  const Warnings = [
+    ...logWarnings(createRequest.spec.LogDriver),
+    ...limitWarnings(createRequest.asked.hostConfig, lifecycle.enforcedLimits),
+  ]
   return json({ Id, Warnings }, 201)
 }
 
@@ -111,12 +114,24 @@ async function start(
   return empty((await lifecycle.start(id)) ? 204 : 304)
 }
 
-/** A tiny limit usually means that the unit was left out, as in `--memory 512`. */
-function memoryWarnings(limitBytes: number | undefined): readonly string[] {
-  if (limitBytes === undefined || limitBytes <= 0 || limitBytes >= MEMORY_BYTES_MIN) return []
-  return [
-    `memory limit of ${limitBytes} bytes: raised to the minimum, ${MEMORY_BYTES_MIN / 2 ** 20} MiB`,
+async function update(
+  lifecycle: ContainerLifecycle,
+  id: string,
+  request: ApiRequest,
+): Promise<Reply> {
+  const changes = decodeContainerChanges(await jsonBody(request))
+  try {
+    await lifecycle.update(id, changes)
+  } catch (error) {
+    if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
+    return errorJson(409, `Cannot update container ${id}: ${error.message}`)
+  }
+  const { asked = {}, ignored = [] } = changes
+  const Warnings = [
+    ...limitWarnings(asked, lifecycle.enforcedLimits),
+    ...ignored.map((field) => `${field} was not changed; create the container again to change it`),
   ]
+  return json({ Warnings })
 }
 
 /**

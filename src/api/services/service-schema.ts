@@ -36,6 +36,8 @@ const genericResource = z
   })
   .exactPartial()
 
+const SWAPPINESS_RANGE = "must be from 0 to 100, or -1 for the node's setting"
+
 const resources = z
   .looseObject({
     Limits: z
@@ -48,8 +50,14 @@ const resources = z
         GenericResources: z.array(genericResource),
       })
       .exactPartial(),
+    SwapBytes: z.int().min(-1, 'must be a number of bytes, or -1 for unlimited swap'),
+    MemorySwappiness: z.int().min(-1, SWAPPINESS_RANGE).max(100, SWAPPINESS_RANGE),
   })
   .exactPartial()
+  .refine(
+    ({ Limits: limits, SwapBytes: swap = 0 }) => swap <= 0 || (limits?.MemoryBytes ?? 0) > 0,
+    'memory swap provided, but no memory-limit was set',
+  )
 
 const restartPolicy = z
   .looseObject({

@@ -7,11 +7,11 @@ import type { ContainerBody, HostConfig } from '../../api/containers/schemas/con
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { readSource } from '../../compose/source-text.ts'
 import { readEnvFile } from '../../compose/variable-files.ts'
-import { parseBytes } from '../../formats/quantity.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
-import { applyLogDriverFlags, invalidFlag, parseOomScore, parseUlimit } from './container-flags.ts'
+import { applyLogDriverFlags, invalidFlag, parseOomScore } from './container-flags.ts'
 import { parseHealthcheckFlags } from './healthcheck.ts'
+import { parseInteger, parseRunLimits } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkFlags } from './run-network.ts'
 import { parsePairs, resolveEnvEntry } from './service-parts.ts'
@@ -75,14 +75,6 @@ export function buildRunBody(args: Arguments, environment: Environment): RunBody
   }
 }
 
-/** Reads a flag whose value may be negative. @throws CommandError */
-export function parseInteger(args: Arguments, name: string): number | undefined {
-  const text = args.text(name)
-  if (text === undefined) return undefined
-  if (/^-?\d{1,15}$/.test(text)) return Number(text)
-  throw invalidFlag(name, text, 'must be an integer')
-}
-
 function parseStreams(args: Arguments): ContainerBody {
   const isDetached = args.flag('detach')
   if (isDetached && args.has('attach')) {
@@ -124,14 +116,14 @@ function readEntries(args: Arguments, flag: string): string[] {
 
 function buildHostConfig(args: Arguments): HostConfig {
   const { LogDriver: log } = applyLogDriverFlags(args, undefined)
-  const texts = Object.entries(TEXT_FIELDS).map(
+  const singleValues = Object.entries(TEXT_FIELDS).map(
     ([field, flag]) => [field, args.text(flag)] as const,
   )
   const lists = Object.entries(LIST_FIELDS).filter(([, flag]) => args.has(flag))
   return {
-    ...withoutUndefined(Object.fromEntries(texts)),
+    ...withoutUndefined(Object.fromEntries(singleValues)),
     ...Object.fromEntries(lists.map(([field, flag]) => [field, args.list(flag)])),
-    ...parseLimits(args),
+    ...parseRunLimits(args),
     ...parseStorage(args),
     ...withoutUndefined({
       Init: args.has('init') ? args.flag('init') : undefined,
@@ -147,30 +139,6 @@ function buildHostConfig(args: Arguments): HostConfig {
     Sysctls: parsePairs(args.list('sysctl')),
     Annotations: parsePairs(args.list('annotation')),
   }
-}
-
-function parseLimits(args: Arguments): HostConfig {
-  return withoutUndefined({
-    BlkioWeight: args.number('blkio-weight', 'uint'),
-    CpuPeriod: args.number('cpu-period', 'uint'),
-    CpuQuota: parseInteger(args, 'cpu-quota'),
-    CpuShares: args.number('cpu-shares', 'uint'),
-    NanoCpus: args.number('cpus', 'decimal'),
-    Memory: args.number('memory', 'bytes'),
-    MemoryReservation: args.number('memory-reservation', 'bytes'),
-    MemorySwap: parseSwap(args.text('memory-swap')),
-    MemorySwappiness: parseInteger(args, 'memory-swappiness'),
-    PidsLimit: parseInteger(args, 'pids-limit'),
-    ShmSize: args.number('shm-size', 'bytes'),
-    Ulimits: args.list('ulimit').map((text) => ({ ...parseUlimit(text) })),
-  })
-}
-
-function parseSwap(text: string | undefined): number | undefined {
-  if (text === undefined) return undefined
-  const bytes = text === '-1' ? -1 : parseBytes(text)
-  if (!Number.isNaN(bytes)) return bytes
-  throw invalidFlag('memory-swap', text, 'must be -1 or a size such as 512m')
 }
 
 function parseStorage(args: Arguments): HostConfig {

@@ -18,6 +18,7 @@ const SHARED_WITH_SERVICES: ReadonlySet<string> = new Set([
   'health-start-period',
   'health-timeout',
   'log-opt',
+  'memory-swappiness',
   'no-healthcheck',
   'oom-score-adj',
   'read-only',
@@ -105,6 +106,7 @@ const STORAGE_FLAGS: readonly Flag[] = [
 
 const LIMIT_FLAGS: readonly Flag[] = [
   { name: 'blkio-weight', kind: 'uint', help: 'Relative block I/O weight (10 to 1000)' },
+  { name: 'blkio-weight-device', kind: 'list', help: 'Relative weight on a disk: /dev/sda:100' },
   { name: 'cgroup-parent', kind: 'string', help: 'Parent cgroup for the container' },
   { name: 'cpu-period', kind: 'uint', help: 'CPU scheduler period in microseconds' },
   { name: 'cpu-quota', kind: 'string', value: 'int', help: 'CPU microseconds per period' },
@@ -112,15 +114,19 @@ const LIMIT_FLAGS: readonly Flag[] = [
   { name: 'cpus', kind: 'decimal', help: 'Number of CPUs' },
   { name: 'cpuset-cpus', kind: 'string', help: 'CPUs to run on (0-3, 0,1)' },
   { name: 'cpuset-mems', kind: 'string', help: 'Memory nodes to use (0-3, 0,1)' },
+  { name: 'device-read-bps', kind: 'list', help: 'Limit bytes read per second: /dev/sda:10mb' },
+  { name: 'device-read-iops', kind: 'list', help: 'Limit reads per second: /dev/sda:100' },
+  { name: 'device-write-bps', kind: 'list', help: 'Limit bytes written per second: /dev/sda:10mb' },
+  { name: 'device-write-iops', kind: 'list', help: 'Limit writes per second: /dev/sda:100' },
   { name: 'memory', short: 'm', kind: 'bytes', help: 'Memory limit' },
   { name: 'memory-reservation', kind: 'bytes', help: 'Memory soft limit' },
   {
     name: 'memory-swap',
     kind: 'string',
     value: 'bytes',
-    help: 'Limit on memory plus swap (-1 for unlimited swap)',
+    help: 'Limit on memory plus swap (default twice --memory, -1 for unlimited swap)',
   },
-  { name: 'memory-swappiness', kind: 'string', value: 'int', help: 'Swappiness (0 to 100)' },
+  { name: 'oom-kill-disable', kind: 'boolean', help: 'Disable the OOM killer (cgroup v1 only)' },
   { name: 'pids-limit', kind: 'string', value: 'int', help: 'Process limit (-1 for unlimited)' },
   { name: 'shm-size', kind: 'bytes', help: 'Size of /dev/shm' },
 ]

@@ -93,6 +93,18 @@ export const SERVICE_FLAGS: readonly Flag[] = [
   { name: 'limit-cpu', kind: 'decimal', help: 'Limit CPUs' },
   { name: 'limit-memory', kind: 'bytes', help: 'Limit memory' },
   {
+    name: 'memory-swap',
+    kind: 'string',
+    value: 'bytes',
+    help: 'Swap in addition to --limit-memory (default the same amount, -1 for unlimited)',
+  },
+  {
+    name: 'memory-swappiness',
+    kind: 'string',
+    value: 'int',
+    help: 'Swappiness from 0 to 100 (cgroup v1 only)',
+  },
+  {
     name: 'limit-pids',
     kind: 'uint',
     help: 'Limit maximum number of processes (default 0 = unlimited)',

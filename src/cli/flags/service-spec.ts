@@ -10,6 +10,7 @@ import { applyContainerFlags, readEnvFiles, applyLogDriverFlags } from './contai
 import { secretAndConfigFields } from './secret-flags.ts'
 import type { SecretAndConfigReferences } from './secret-flags.ts'
 import { parseHealthcheckFlags } from './healthcheck.ts'
+import { parseServiceSwap } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePublish } from './publish.ts'
@@ -63,6 +64,7 @@ function buildTaskTemplate(
       ...secretAndConfigFields(secretsAndConfigs),
     },
     Resources: {
+      ...parseServiceSwap(args),
       Limits: parseResources(args, 'limit'),
       Reservations: {
         ...parseResources(args, 'reserve'),

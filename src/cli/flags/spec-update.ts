@@ -21,6 +21,7 @@ import { applyContainerFlags, applyLogDriverFlags } from './container-flags.ts'
 import { updateSecretsAndConfigs } from './secret-flags.ts'
 import type { SecretAndConfigReferences } from './secret-flags.ts'
 import { updateHealthcheck } from './healthcheck.ts'
+import { parseServiceSwap } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { maxConcurrent } from './service-spec.ts'
@@ -200,11 +201,13 @@ function updateResources(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'R
     ...parseResources(args, 'reserve'),
     ...updateGenericResources(args, template.Resources?.Reservations),
   }
-  if (Object.keys({ ...limits, ...reservations }).length === 0) return {}
+  const swap = parseServiceSwap(args)
+  if (Object.keys({ ...limits, ...reservations, ...swap }).length === 0) return {}
   const { Resources: previous } = template
   return {
     Resources: {
       ...previous,
+      ...swap,
       Limits: { ...previous?.Limits, ...limits },
       Reservations: { ...previous?.Reservations, ...reservations },
     },

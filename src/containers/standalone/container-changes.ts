@@ -1,4 +1,6 @@
 /** Applies `docker update` to a standalone container's settings. */
+import { SwarmError } from '../../base/errors.ts'
+import { assertConsistentLimits } from '../../runtime/standalone-container.ts'
 import type {
   ContainerChanges,
   ContainerCreateRequest,
@@ -14,13 +16,25 @@ export function applyChanges(
     Limits: { ...request.spec.Resources?.Limits, ...resources?.Limits },
     Reservations: { ...request.spec.Resources?.Reservations, ...resources?.Reservations },
   }
-  return {
+  assertWithinSwapLimit(request, changes)
+  const changed = {
     ...request,
     restart,
     spec: { ...request.spec, Resources },
     local: { ...request.local, limits: { ...request.local.limits, ...limits } },
     asked: { ...request.asked, hostConfig: { ...request.asked.hostConfig, ...asked } },
   }
+  if (changesLimits(changes)) assertConsistentLimits(changed)
+  return changed
+}
+
+/** The default swap limit follows the memory limit, but one that the user set does not. */
+function assertWithinSwapLimit({ local }: ContainerCreateRequest, changes: ContainerChanges): void {
+  const total = local.limits?.memoryAndSwap ?? 0
+  const memory = changes.resources?.Limits?.MemoryBytes ?? 0
+  if (changes.limits?.memoryAndSwap !== undefined || total <= 0 || memory <= total) return
+  const reason = 'Memory limit should be smaller than already set memoryswap limit'
+  throw new SwarmError('FAILED_PRECONDITION', `${reason}, update the memoryswap at the same time`)
 }
 
 /** Whether the cgroup of a running container has to be updated. */

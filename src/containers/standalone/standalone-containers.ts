@@ -287,6 +287,10 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     container.events.emit('rename', { oldName })
   }
 
+  get enforcedLimits(): ContainerLifecycle['enforcedLimits'] {
+    return this.#components.executor.enforcedLimits ?? new Set()
+  }
+
   async update(id: string, changes: ContainerChanges): Promise<void> {
     const container = this.#get(id)
     await container.redefine(async (definition) => {

@@ -20,6 +20,7 @@ import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
+import { assertSwapSupported } from './swap.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
@@ -51,6 +52,7 @@ export function createService(
   assertValidFileReferences(store, spec)
   assertValidLabels(spec)
   assertValidMounts(store, spec)
+  assertSwapSupported(store, spec)
   assertPortsFree(store, spec)
   return [{ type: 'create', table: 'services', object: { ...request, spec, specVersion: 0 } }]
 }
@@ -93,6 +95,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertValidFileReferences(store, spec)
   assertValidLabels(spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
+  assertSwapSupported(store, spec)
   assertVolumeOptionsUnchanged(store, service, spec)
   // The conflict check is skipped if the ports are unchanged. As in SwarmKit, the allocator handles
   // that case.

@@ -46,10 +46,15 @@ export function isSameTemplate(a: TaskSpec, b: TaskSpec): boolean {
   return isDeepStrictEqual(a, b) || isEquivalent(normalise(a), normalise(b))
 }
 
-function normalise(template: TaskSpec): TaskSpec {
+function normalise(template: TaskSpec): object {
   const { SealedAccount: _account, ...ContainerSpec } = template.ContainerSpec
   const { Networks: _networks, ImagePlatforms: _platforms, ...rest } = template
-  return withTemplateDefaults({ ...rest, ContainerSpec })
+  const { SwapBytes: swap, MemorySwappiness: swappiness } = template.Resources ?? {}
+  // For the swap settings, 0 differs from a missing field.
+  return {
+    ...withTemplateDefaults({ ...rest, ContainerSpec }),
+    zeros: [swap === 0, swappiness === 0],
+  }
 }
 
 /**

@@ -3,10 +3,15 @@
  * moby's `oci/devices_linux.go`.
  */
 import { readdir, stat } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import type { DeviceMapping, StandaloneSettings } from '../standalone-container.ts'
+import type {
+  BlockDeviceLimit,
+  DeviceMapping,
+  StandaloneSettings,
+} from '../standalone-container.ts'
 import { hasErrno } from '../../base/json-file.ts'
 
 /** A device node in a container's /dev. */
@@ -24,7 +29,21 @@ interface DeviceNode {
 export interface ContainerDevices {
   readonly nodes: readonly DeviceNode[]
   readonly rules: readonly DeviceRule[]
+  readonly limits?: BlockDeviceLimits
 }
+
+/** The lists in `linux.resources.blockIO`, by the kind of limit that each one holds. */
+const BLOCK_IO_LISTS = {
+  weight: 'weightDevice',
+  readBps: 'throttleReadBpsDevice',
+  writeBps: 'throttleWriteBpsDevice',
+  readIops: 'throttleReadIOPSDevice',
+  writeIops: 'throttleWriteIOPSDevice',
+} as const
+
+export type BlockDeviceLimits = Partial<
+  Record<(typeof BLOCK_IO_LISTS)[BlockDeviceLimit['kind']], object[]>
+>
 
 /** A device cgroup rule. Later rules take precedence. */
 interface DeviceRule {
@@ -60,7 +79,34 @@ export async function resolveDevices(settings: StandaloneSettings = {}): Promise
       ...found.map(({ type, major, minor }) => ({ allow: true, type, major, minor, access })),
     )
   }
-  return { nodes, rules: [...rules, ...deviceRules.map(parseRule)] }
+  const limits = await resolveBlockLimits(settings.limits?.blockDevices ?? [])
+  return { nodes, rules: [...rules, ...deviceRules.map(parseRule)], limits }
+}
+
+/** Device numbers can change when the machine boots, so they are looked up at every start. */
+async function resolveBlockLimits(limits: readonly BlockDeviceLimit[]): Promise<BlockDeviceLimits> {
+  const lists: BlockDeviceLimits = {}
+  for (const { kind, path, value } of limits) {
+    const { major, minor } = await findDisk(path)
+    // 0 means no limit, which cgroup v2 spells differently.
+    if (value === 0) continue
+    const list = (lists[BLOCK_IO_LISTS[kind]] ??= [])
+    list.push({ major, minor, [kind === 'weight' ? 'weight' : 'rate']: value })
+  }
+  return lists
+}
+
+/** The kernel limits only whole disks, and reports "no such device" for anything else. */
+async function findDisk(path: string): Promise<DeviceNode> {
+  const refuse = (reason: string): SwarmError =>
+    new SwarmError('INVALID_ARGUMENT', `block I/O limit for ${path}: ${reason}`)
+  if (!existsSync(path)) throw refuse('no such device; lsblk lists the disks of the node')
+  const node = toDeviceNode(path, await stat(path))
+  if (node?.type !== 'b') throw refuse('not a block device; lsblk lists the disks of the node')
+  if (existsSync(`/sys/dev/block/${node.major}:${node.minor}/partition`)) {
+    throw refuse('this is a partition; name the whole disk instead')
+  }
+  return node
 }
 
 async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {

@@ -41,7 +41,6 @@ import { OciOperations } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
 import { resolveDevices } from './devices.ts'
 import { initMount } from './init.ts'
-import { buildCgroupLimits } from './standalone-spec.ts'
 import { runtimeJson } from './host-limits.ts'
 import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import type { HostLimits } from './host-limits.ts'
@@ -50,8 +49,8 @@ import { resolveSpecMounts, withImageVolumes } from '../shared/mounts.ts'
 import type { MountContext } from '../shared/mounts.ts'
 import { createRoot } from './overlay.ts'
 import type { RootComponents } from './overlay.ts'
-import type { CgroupInfo } from './resources.ts'
-import { containerState, deleteContainer, updateContainerLimits, liveState } from './runtime.ts'
+import type { CgroupInfo } from './cgroup-info.ts'
+import { containerState, deleteContainer, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { containerLabels, relabel } from './security/selinux.ts'
@@ -59,6 +58,7 @@ import type { SelinuxLabels } from './security/selinux.ts'
 import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
 import type { SpecInputs } from './spec.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
+import { updateContainerLimits } from './update-limits.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
 
@@ -98,6 +98,7 @@ export class OciExecutor implements Executor {
   readonly isolation = 'container'
   readonly hasNetwork = true
   readonly canReload = canReplaceMounts()
+  readonly enforcedLimits: Executor['enforcedLimits']
   readonly operations: OciOperations
   readonly reason: string
   readonly #components: OciComponents
@@ -111,6 +112,7 @@ export class OciExecutor implements Executor {
     const { runtime, monitor } = components
     this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
+    this.enforcedLimits = runtime.isNested ? undefined : components.cgroups.limits
     this.operations = new OciOperations(components)
     this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
   }
@@ -163,10 +165,8 @@ export class OciExecutor implements Executor {
     return checkContainer(this.#components, directory, options)
   }
 
-  async updateLimits(directory: string, { resources, kernel }: TaskLimits): Promise<void> {
-    const { runtime, cgroups } = this.#components
-    const { devices: _devices, ...limits } = buildCgroupLimits(resources, kernel, cgroups)
-    await updateContainerLimits(runtime, new TaskFiles(directory), limits)
+  async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
+    await updateContainerLimits(this.#components, new TaskFiles(directory), limits)
   }
 
   securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity {

@@ -1,33 +1,16 @@
 /**
  * Converts limits and reservations to cgroup settings, in the OCI form that works for v1 and v2.
+ * Limits that the kernel lacks are left out, because a runtime would refuse to start the container.
  */
-import { existsSync, readFileSync } from 'node:fs'
-import type { TaskSpec } from '../../store/specs/spec.ts'
-import { MEMORY_BYTES_MIN } from '../standalone-container.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { TaskLimits } from '../executor.ts'
+import { MEMORY_BYTES_MIN, memoryAndSwapBytes } from '../standalone-container.ts'
+import type { LimitKind } from '../standalone-container.ts'
+import type { CgroupInfo } from './cgroup-info.ts'
+import type { BlockDeviceLimits } from './devices.ts'
 
-/** The fields of `linux.resources` (OCI runtime specification) that Skein sets. */
-export interface CgroupResources {
-  readonly devices: readonly { readonly allow: boolean; readonly access: string }[]
-  readonly memory?: {
-    readonly limit?: number
-    readonly swap?: number
-    readonly reservation?: number
-  }
-  readonly cpu?: { readonly quota?: number; readonly period?: number }
-  readonly pids?: { readonly limit: number }
-}
-
-/** The cgroup layout and features of this host. */
-export interface CgroupInfo {
-  /** `hybrid` is version 1 with an extra, mostly empty, version 2 tree. */
-  readonly mode: 'v1' | 'v2' | 'hybrid' | 'none'
-  /** False if the kernel was booted without the memory controller, as on many ARM boards. */
-  readonly limitsMemory: boolean
-  /** Whether swap is accounted, so that a memory limit can include it. */
-  readonly limitsSwap: boolean
-  /** Whether cgroups are mounted read-only, as they are inside a container. */
-  readonly isReadOnly: boolean
-}
+/** The limits in `linux.resources` (OCI runtime specification). Empty sections are absent. */
+export type CgroupResources = Partial<Record<'memory' | 'cpu' | 'pids' | 'blockIO', object>>
 
 /** The kernel's default CFS period. */
 const CPU_PERIOD_US = 100_000
@@ -36,75 +19,53 @@ const CPU_QUOTA_US_MIN = 1_000
 const NANO = 1e9
 
 /**
- * Converts a task's resources to cgroup settings. CPU reservations are used only to place tasks on
+ * Converts a task's limits to cgroup settings. CPU reservations are used only to place tasks on
  * nodes. If they were converted to CPU shares, a task with a small reservation would be slower than
  * a task with none.
  */
 export function cgroupResources(
-  resources: TaskSpec['Resources'],
+  { resources = {}, kernel = {} }: TaskLimits,
   cgroups: CgroupInfo,
+  { weightDevice, ...rates }: BlockDeviceLimits = {},
 ): CgroupResources {
-  const limits = resources?.Limits
-  const reservations = resources?.Reservations
-  const memory = cgroups.limitsMemory
-    ? {
-        ...memoryLimit(limits?.MemoryBytes ?? 0, cgroups),
-        ...fieldIfPositive('reservation', reservations?.MemoryBytes),
-      }
-    : {}
-  const cpu = cpuLimit(limits?.NanoCPUs ?? 0)
-  const pids = limits?.Pids ?? 0
-  return {
-    devices: [{ allow: false, access: 'rwm' }],
-    ...(Object.keys(memory).length > 0 ? { memory } : {}),
-    ...(Object.keys(cpu).length > 0 ? { cpu } : {}),
-    ...(pids > 0 ? { pids: { limit: pids } } : {}),
+  const { Limits: limits = {}, Reservations: reservations = {} } = resources
+  const { MemoryBytes: memory = 0, NanoCPUs: nanoCpus = 0, Pids: pids = 0 } = limits
+  const swappiness = kernel.swappiness ?? resources.MemorySwappiness ?? -1
+  const ifEnforced = (kind: LimitKind, fields: Readonly<Record<string, unknown>>): object =>
+    cgroups.limits.has(kind) ? withoutUndefined(fields) : {}
+  const sections = {
+    memory: {
+      ...ifEnforced('memory', {
+        limit: memoryLimit(memory),
+        reservation: reservations.MemoryBytes || undefined,
+      }),
+      ...ifEnforced('swap', { swap: memoryAndSwapBytes(resources, kernel) || undefined }),
+      ...ifEnforced('swappiness', { swappiness: swappiness < 0 ? undefined : swappiness }),
+      ...ifEnforced('oomKiller', { disableOOMKiller: kernel.disablesOomKiller }),
+    },
+    cpu: {
+      ...ifEnforced('cpuQuota', cpuLimit(nanoCpus)),
+      ...ifEnforced('cpuQuota', { quota: kernel.cpuQuota, period: kernel.cpuPeriod }),
+      ...ifEnforced('cpuShares', { shares: kernel.cpuShares }),
+      ...ifEnforced('cpuset', { cpus: kernel.cpus, mems: kernel.memoryNodes }),
+    },
+    pids: ifEnforced('pids', { limit: pids > 0 ? pids : undefined }),
+    blockIO: {
+      ...ifEnforced('ioWeight', { weight: kernel.blockWeight, weightDevice }),
+      ...ifEnforced('ioRate', rates),
+    },
   }
+  return Object.fromEntries(
+    Object.entries(sections).filter(([, fields]) => Object.keys(fields).length > 0),
+  )
 }
 
-/** Detects how cgroups are mounted under `root`. */
-export function readCgroupInfo(
-  mounts: string = readFileSync('/proc/self/mounts', 'utf8'),
-  root = '/sys/fs/cgroup',
-): CgroupInfo {
-  const rows = mounts.split('\n').map((line) => line.split(' '))
-  const unified = rows.some((row) => row[1] === root && row[2] === 'cgroup2')
-  const legacy = rows.some((row) => row[2] === 'cgroup' && row[1]?.startsWith(`${root}/`) === true)
-  const isReadOnly = rows
-    .filter((row) => row[2] === 'cgroup' || row[2] === 'cgroup2')
-    .some((row) => row[3]?.split(',').includes('ro') === true)
-  if (unified) {
-    return { mode: 'v2', limitsMemory: hasMemoryController(root), limitsSwap: true, isReadOnly }
-  }
-  if (!legacy) return { mode: 'none', limitsMemory: false, limitsSwap: false, isReadOnly }
-  const limitsMemory = rows.some((row) => {
-    return row[2] === 'cgroup' && row[3]?.split(',').includes('memory') === true
-  })
-  const hasUnifiedTree = rows.some((row) => row[1] === `${root}/unified` && row[2] === 'cgroup2')
-  const limitsSwap = existsSync(`${root}/memory/memory.memsw.limit_in_bytes`)
-  return { mode: hasUnifiedTree ? 'hybrid' : 'v1', limitsMemory, limitsSwap, isReadOnly }
-}
-
-function hasMemoryController(root: string): boolean {
-  const path = `${root}/cgroup.controllers`
-  return !existsSync(path) || readFileSync(path, 'utf8').split(/\s/).includes('memory')
-}
-
-/**
- * Limits memory and swap together, so that a container over the limit is killed, not swapped out.
- */
-function memoryLimit(bytes: number, cgroups: CgroupInfo): { limit?: number; swap?: number } {
-  if (bytes <= 0) return {}
-  const limit = Math.max(bytes, MEMORY_BYTES_MIN)
-  return cgroups.limitsSwap ? { limit, swap: limit } : { limit }
+function memoryLimit(bytes: number): number | undefined {
+  return bytes > 0 ? Math.max(bytes, MEMORY_BYTES_MIN) : undefined
 }
 
 function cpuLimit(nanoCpus: number): { quota?: number; period?: number } {
   if (nanoCpus <= 0) return {}
   const quota = Math.max(CPU_QUOTA_US_MIN, Math.round((nanoCpus / NANO) * CPU_PERIOD_US))
   return { quota, period: CPU_PERIOD_US }
-}
-
-function fieldIfPositive(name: string, value: number | undefined): Record<string, number> {
-  return value === undefined || value <= 0 ? {} : { [name]: value }
 }

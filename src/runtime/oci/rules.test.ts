@@ -11,7 +11,6 @@ import { ALL_CAPABILITIES, DEFAULT_CAPABILITIES } from './security/capabilities.
 import { searchDomains, writeContainerFiles } from './container-files.ts'
 import { clampLimits, parseLimits, runtimeJson } from './host-limits.ts'
 import { sortMounts, resolveSpecMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
-import { cgroupResources, readCgroupInfo } from './resources.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { seccompFilter } from './security/seccomp.ts'
 import { containerLabels, readSelinuxLabels } from './security/selinux.ts'
@@ -27,7 +26,7 @@ const HOST = {
   canSetNetworkSysctls: true,
   thermalPaths: ['/hot'],
 }
-const CGROUPS = { mode: 'v2', limitsMemory: true, limitsSwap: true, isReadOnly: false } as const
+const CGROUPS = { mode: 'v2', limits: new Set<never>(), isReadOnly: false } as const
 
 interface SpecShape {
   readonly root: { readonly readonly: boolean }
@@ -88,39 +87,6 @@ test('an unlimited resource is written as RLIM_INFINITY, and user strings are un
   const written = runtimeJson({ rlimits, text })
   t.regex(written, /"type":"RLIMIT_CORE","soft":18446744073709551615,"hard":18446744073709551615/)
   t.is((JSON.parse(written) as { text: string }).text, text)
-})
-
-test('the cgroup layout is recognised: version 2, version 1, hybrid, none', (t) => {
-  const v2 = 'cgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n'
-  const v1 = 'tmpfs /none/cg tmpfs rw 0 0\ncgroup /none/cg/memory cgroup rw,memory 0 0\n'
-  const hybrid = `${v1}cgroup2 /none/cg/unified cgroup2 rw 0 0\n`
-  t.deepEqual(readCgroupInfo(v2.replace('/sys/fs/cgroup', '/none/cg'), '/none/cg'), CGROUPS)
-  t.is(readCgroupInfo(v1, '/none/cg').mode, 'v1')
-  t.true(readCgroupInfo(v1, '/none/cg').limitsMemory)
-  const withoutMemory = v1.replaceAll('memory', 'cpu')
-  t.false(readCgroupInfo(withoutMemory, '/none/cg').limitsMemory, 'as on a Raspberry Pi')
-  t.is(readCgroupInfo(hybrid, '/none/cg').mode, 'hybrid')
-  t.is(readCgroupInfo('', '/none/cg').mode, 'none')
-  t.true(readCgroupInfo(v2.replace('rw', 'ro,nosuid')).isReadOnly, 'as in a container')
-})
-
-test('limits set the CPU quota, memory, swap and PID limits; CPU reservations are ignored', (t) => {
-  const resources = {
-    Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 20 },
-    Reservations: { NanoCPUs: 2_000_000_000, MemoryBytes: 1024 },
-  }
-  t.deepEqual(cgroupResources(resources, CGROUPS), {
-    devices: [{ allow: false, access: 'rwm' }],
-    memory: { limit: 67_108_864, swap: 67_108_864, reservation: 1024 },
-    cpu: { quota: 50_000, period: 100_000 },
-    pids: { limit: 20 },
-  })
-  const withoutSwap = cgroupResources(resources, { ...CGROUPS, mode: 'v1', limitsSwap: false })
-  t.is(withoutSwap.memory?.swap, undefined)
-  t.is(cgroupResources(resources, { ...CGROUPS, limitsMemory: false }).memory, undefined)
-  t.deepEqual(cgroupResources(undefined, CGROUPS), {
-    devices: [{ allow: false, access: 'rwm' }],
-  })
 })
 
 test('containers see cgroups read-only on every host that has cgroups', (t) => {
@@ -285,7 +251,7 @@ test('mount errors match Docker’s, and read-only binds are recursive', async (
     return resolveSpecMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], context)
   }
   const [tmpfs] = await tmpfsMounts(['exec'], ['uid', '1000'])
-  t.is(tmpfs?.options.join(), 'nosuid,nodev,noexec,mode=1777,exec,uid=1000')
+  t.is(tmpfs?.options.join(), 'nosuid,nodev,exec,mode=1777,uid=1000')
   for (const option of [['bind'], ['uid', 'web'], ['uid', '0,remount'], ['size', '']]) {
     await t.throwsAsync(tmpfsMounts(option), { message: /: invalid tmpfs option "/ })
   }

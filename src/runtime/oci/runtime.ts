@@ -8,12 +8,10 @@
  * `start`, `kill` and `delete` worked without it.
  */
 import { existsSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
-import type { TaskFiles } from '../shared/task-files.ts'
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
 
@@ -89,20 +87,6 @@ export function wrapForCreate(runtime: OciRuntime, argv: readonly string[]): rea
  */
 export async function startContainer(runtime: OciRuntime, id: string): Promise<void> {
   await runTool(runtimeCommand(runtime, 'start', id))
-}
-
-/**
- * Updates a running container's limits, which are given in OCI form.
- * @throws RUNTIME_FAILED
- */
-export async function updateContainerLimits(
-  runtime: OciRuntime,
-  { id, directory }: Pick<TaskFiles, 'id' | 'directory'>,
-  resources: object,
-): Promise<void> {
-  const path = join(directory, 'limits.json')
-  await writeFile(path, JSON.stringify(resources))
-  await runTool(runtimeCommand(runtime, 'update', '--resources', path, id))
 }
 
 /** Kills and deletes a container, including its cgroup. Does nothing if it does not exist. */

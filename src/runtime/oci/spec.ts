@@ -9,18 +9,13 @@ import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
 import { clampLimits } from './host-limits.ts'
 import type { HostLimits } from './host-limits.ts'
-import {
-  restrictedPaths,
-  buildCgroupLimits,
-  namespaceEntries,
-  applyMountSettings,
-} from './standalone-spec.ts'
+import { restrictedPaths, namespaceEntries, applyMountSettings } from './standalone-spec.ts'
 import { sortMounts, systemMounts, withoutReplaced } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { rootPropagation } from '../shared/propagation.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { cgroupResources } from './resources.ts'
-import type { CgroupInfo } from './resources.ts'
+import type { CgroupInfo } from './cgroup-info.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import type { ContainerUser } from '../shared/user.ts'
@@ -216,10 +211,11 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
 }
 
 function resourcesSection({ plan, cgroups, devices }: SpecInputs): object {
-  const { Resources: resources } = plan.task.spec
-  if (plan.local === undefined) return cgroupResources(resources, cgroups)
-  const all = buildCgroupLimits(resources, plan.local.limits, cgroups)
-  return { ...all, devices: [...all.devices, ...devices.rules] }
+  const limits = { resources: plan.task.spec.Resources, kernel: plan.local?.limits }
+  return {
+    ...cgroupResources(limits, cgroups, devices.limits),
+    devices: [{ allow: false, access: 'rwm' }, ...devices.rules],
+  }
 }
 
 function seccompSection(

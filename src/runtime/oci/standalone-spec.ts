@@ -1,9 +1,7 @@
 /** The parts of `config.json` that only standalone containers can configure. */
-import type { KernelLimits, StandaloneSettings } from '../standalone-container.ts'
-import type { SharedNamespaces, TaskLimits, TaskPlan } from '../executor.ts'
+import type { StandaloneSettings } from '../standalone-container.ts'
+import type { SharedNamespaces, TaskPlan } from '../executor.ts'
 import type { OciMount } from '../shared/mounts.ts'
-import { cgroupResources } from './resources.ts'
-import type { CgroupInfo, CgroupResources } from './resources.ts'
 
 /**
  * Returns the entries for one namespace type: one entry for a new or shared namespace, or none to
@@ -43,39 +41,6 @@ function buildShmMount(base: OciMount, ipc: string | undefined, sizeBytes: numbe
   if (sizeBytes === 0) return base
   const others = base.options.filter((option) => !option.startsWith('size='))
   return { ...base, options: [...others, `size=${sizeBytes}`] }
-}
-
-/** Builds `linux.resources` from a task's resources and the additional kernel limits. */
-export function buildCgroupLimits(
-  resources: TaskLimits['resources'],
-  kernel: KernelLimits | undefined,
-  cgroups: CgroupInfo,
-): CgroupResources & { readonly blockIO: object } {
-  const base = cgroupResources(resources, cgroups)
-  const { cpu, memory, blockIO } = kernelLimits(kernel, cgroups)
-  return { ...base, cpu: { ...base.cpu, ...cpu }, memory: { ...base.memory, ...memory }, blockIO }
-}
-
-/**
- * Converts kernel limits to sections of `linux.resources`. They override the values derived from
- * the task's resources.
- */
-function kernelLimits(
-  limits: KernelLimits = {},
-  cgroups: CgroupInfo,
-): Readonly<Record<'cpu' | 'memory' | 'blockIO', object>> {
-  const { cpuShares: shares, cpuPeriod: period, cpuQuota: quota } = limits
-  const { cpus, memoryNodes: mems, swappiness, blockWeight: weight } = limits
-  const swap = cgroups.limitsSwap ? limits.memoryAndSwap : undefined
-  return {
-    cpu: omitUndefined({ shares, period, quota, cpus, mems }),
-    memory: cgroups.limitsMemory ? omitUndefined({ swap, swappiness }) : {},
-    blockIO: omitUndefined({ weight }),
-  }
-}
-
-function omitUndefined(fields: Readonly<Record<string, unknown>>): object {
-  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined))
 }
 
 /** Returns the masked and read-only paths: the defaults, unless the container overrides them. */

@@ -69,7 +69,15 @@ export class MountedRoot implements Disposable {
     const extra = mode === 'user-chroot' ? ',userxattr' : ''
     const options = `lowerdir=${lower.join(':')},upperdir=upper,workdir=work${extra}`
     const propagation = `--propagation=${request.followsHost === true ? 'slave' : 'private'}`
-    const args = [...UNSHARE_ARGS[mode], propagation, 'sh', '-c', HOLDER_SCRIPT, 'skein-mounts', options]
+    const args = [
+      ...UNSHARE_ARGS[mode],
+      propagation,
+      'sh',
+      '-c',
+      HOLDER_SCRIPT,
+      'skein-mounts',
+      options,
+    ]
     const holder = spawn('unshare', args, { cwd: directory, env: toolEnvironment() })
     let errors = ''
     holder.stderr.setEncoding('utf8').on('data', (chunk: string) => (errors += chunk))

@@ -3,7 +3,11 @@ import { existsSync, statSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { isDockerSocket, mountOptionProblem, tmpfsOptions } from '../../store/specs/mount-options.ts'
+import {
+  isDockerSocket,
+  mountOptionProblem,
+  tmpfsOptions,
+} from '../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
@@ -109,8 +113,8 @@ export async function resolveSpecMounts(
 }
 
 /**
- * Drops the system mounts that the task replaces. A task that mounts its own /dev gets nothing below
- * it: with a shared bind, those mounts would cover the host's /dev/pts and /dev/shm.
+ * Drops the system mounts that the task replaces. A task that mounts its own /dev gets nothing
+ * below it: with a shared bind, those mounts would cover the host's /dev/pts and /dev/shm.
  */
 export function withoutReplaced(system: readonly OciMount[], own: readonly OciMount[]): OciMount[] {
   const replaced = new Set(own.map(({ destination }) => destination))
@@ -186,7 +190,10 @@ function tmpfsMount(mount: MountSpec, destination: string): OciMount {
   const size = mount.TmpfsOptions?.SizeBytes ?? 0
   const mode = mount.TmpfsOptions?.Mode ?? TMPFS_MODE_DEFAULT
   const options = [
-    ...['nosuid', 'nodev', 'noexec', `mode=${mode.toString(8)}`],
+    'nosuid',
+    'nodev',
+    'noexec',
+    `mode=${mode.toString(8)}`,
     ...(size > 0 ? [`size=${size}`] : []),
     ...tmpfsOptions(mount),
     ...(mount.ReadOnly === true ? ['ro'] : []),

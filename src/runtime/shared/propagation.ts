@@ -11,8 +11,8 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 
 /**
  * Returns the propagation of a bind mount. As in Docker, the default is `rprivate`, except that a
- * bind that contains the data directory, such as `/`, follows the host if it can. Otherwise it would
- * keep other containers' volumes mounted.
+ * bind that contains the data directory, such as `/`, follows the host if it can. Otherwise it
+ * would keep other containers' volumes mounted.
  * @throws INVALID_ARGUMENT if the host's mount cannot provide the requested propagation
  */
 export async function bindPropagation(
@@ -23,9 +23,14 @@ export async function bindPropagation(
   const { Propagation: requested } = options
   if (requested?.endsWith('private') === true) return requested
   // The host's later mounts would be writable, even below a read-only bind.
-  const mayFollow = isAtOrBelow(volumesDirectory, resolve(source)) && options.ReadOnlyForceRecursive !== true
+  const mayFollow =
+    isAtOrBelow(volumesDirectory, resolve(source)) && options.ReadOnlyForceRecursive !== true
   if (requested === undefined && !mayFollow) return 'rprivate'
-  const { point = '/', isShared, isSlave } = findMount(await readMountTable(), await realpath(source)) ?? {}
+  const {
+    point = '/',
+    isShared,
+    isSlave,
+  } = findMount(await readMountTable(), await realpath(source)) ?? {}
   const canFollow = isShared === true || isSlave === true
   if (requested === undefined) return canFollow ? 'rslave' : 'rprivate'
   const needsShared = requested.endsWith('shared')

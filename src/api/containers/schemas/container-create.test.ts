@@ -1,5 +1,7 @@
 import test from 'ava'
+import type { LimitKind } from '../../../runtime/standalone-container.ts'
 import { decodeContainerCreate } from './container-create.ts'
+import { limitWarnings } from './container-limits.ts'
 
 test('docker run options are converted to a task spec, or rejected with a reason', (t) => {
   const request = decodeContainerCreate(
@@ -71,4 +73,18 @@ test('docker run options are converted to a task spec, or rejected with a reason
     errorMessage({ AutoRemove: true, RestartPolicy: { Name: 'always' } }),
     /can't create 'AutoRemove' container with restart policy/,
   )
+})
+
+test('only the requested limits that the kernel lacks cause a warning', (t) => {
+  const unset = { Memory: 0, MemorySwappiness: -1, PidsLimit: 0, BlkioWeightDevice: [] }
+  t.deepEqual(limitWarnings({ ...unset, OomKillDisable: false }, new Set()), [])
+  const effects = (host: Record<string, number | boolean>, ...kinds: LimitKind[]): string[] =>
+    limitWarnings(host, new Set(kinds)).map((warning) => warning.split('. ')[1] ?? '')
+  t.deepEqual(effects({ Memory: 64e6 }), ['Limitation discarded.'])
+  t.deepEqual(effects({ Memory: 64e6 }, 'memory'), ['Memory limited without swap.'])
+  t.deepEqual(effects({ Memory: 64e6, MemorySwap: -1 }, 'memory'), [])
+  t.deepEqual(effects({ MemorySwappiness: 0, OomKillDisable: true }, 'memory', 'swap'), [
+    'Memory swappiness discarded.',
+    'OomKillDisable discarded.',
+  ])
 })

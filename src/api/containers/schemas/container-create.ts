@@ -2,10 +2,10 @@
 import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { assertSignal } from '../../../formats/signals.ts'
+import { assertConsistentLimits } from '../../../runtime/standalone-container.ts'
 import type {
   ContainerChanges,
   ContainerCreateRequest,
-  KernelLimits,
   StandaloneSettings,
   SharedNamespace,
 } from '../../../runtime/standalone-container.ts'
@@ -13,6 +13,7 @@ import { assertNameSettings } from '../../../store/specs/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../../store/specs/spec.ts'
 import { containerBody, updateBody } from './container-body.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
+import { assertLimitsInRange, toKernelLimits, toResources } from './container-limits.ts'
 import { parseMounts } from './container-mounts.ts'
 import { parseNetworkMode } from './container-network.ts'
 import {
@@ -29,11 +30,12 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
   const body = decode(containerBody, value)
   const { HostConfig: host = {}, NetworkingConfig: _networking, ...config } = body
   assertSupported(body, host)
+  assertLimitsInRange(host)
   const container = containerSpec(body, host)
   assertNameSettings(container)
   if (container.StopSignal !== undefined) assertSignal(container.StopSignal)
   const [height = 0, width = 0] = host.ConsoleSize ?? []
-  return {
+  const request = {
     name,
     spec: {
       ContainerSpec: container,
@@ -51,23 +53,50 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
     volumesFrom: host.VolumesFrom ?? [],
     asked: { config, hostConfig: host },
   }
+  assertConsistentLimits(request)
+  return request
 }
+
+/** Fields that `update` accepts but that, as in Docker, only `create` can set. */
+const FIXED_FIELDS: ReadonlySet<string> = new Set([
+  'BlkioDeviceReadBps',
+  'BlkioDeviceReadIOps',
+  'BlkioDeviceWriteBps',
+  'BlkioDeviceWriteIOps',
+  'BlkioWeightDevice',
+  'DeviceCgroupRules',
+  'Devices',
+  'MemorySwappiness',
+  'OomKillDisable',
+  'Ulimits',
+])
 
 /**
  * Decodes the body of `update`. Omitted fields keep their values.
  * @throws INVALID_ARGUMENT, UNIMPLEMENTED
  */
 export function decodeContainerChanges(value: unknown): ContainerChanges {
-  const host = decode(updateBody, value)
+  const fields = Object.entries(decode(updateBody, value))
+  const host: HostConfig = Object.fromEntries(fields.filter(([name]) => !FIXED_FIELDS.has(name)))
   assertSupported({}, host)
+  assertLimitsInRange(host)
   if (!isEmpty(host.CgroupParent)) {
     const message = 'CgroupParent: it cannot be changed; create the container again'
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   // The docker CLI sends every field, and uses empty or 0 for those that the user did not set.
   const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : parseRestartPolicy(host)
-  const requested = Object.fromEntries(Object.entries(host).filter(([, field]) => !isEmpty(field)))
-  return { restart, resources: toResources(host), limits: toKernelLimits(host), asked: requested }
+  const given = fields.filter(([name, field]) => !isEmpty(field) || name === 'PidsLimit')
+  return {
+    restart,
+    // Only here does 0 differ from an absent field: like -1, it removes the limit.
+    resources: toResources(host.PidsLimit === 0 ? { ...host, PidsLimit: -1 } : host),
+    limits: toKernelLimits(host),
+    asked: Object.fromEntries(given.filter(([name]) => !FIXED_FIELDS.has(name))),
+    ignored: given.flatMap(([name, field]) =>
+      FIXED_FIELDS.has(name) && field !== -1 ? [name] : [],
+    ),
+  }
 }
 
 function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
@@ -128,21 +157,6 @@ function toHostsLine(entry: string): string {
   return `${address.replaceAll(/[[\]]/g, '')}\t${name}`
 }
 
-/** Converts the resource limits to service spec fields. */
-function toResources(host: HostConfig): NonNullable<TaskSpec['Resources']> {
-  const { Memory: MemoryBytes, NanoCpus: NanoCPUs, PidsLimit: pids = 0 } = host
-  const { MemoryReservation: reserved } = host
-  const Pids = pids > 0 ? pids : undefined
-  return {
-    Limits: withoutUndefined({
-      MemoryBytes: MemoryBytes || undefined,
-      NanoCPUs: NanoCPUs || undefined,
-      Pids,
-    }),
-    Reservations: withoutUndefined({ MemoryBytes: reserved || undefined }),
-  }
-}
-
 function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> {
   const { Type: Name = '', Config: Options = {} } = log ?? {}
   return Name === '' && Object.keys(Options).length === 0 ? {} : { LogDriver: { Name, Options } }
@@ -167,20 +181,6 @@ function toStandaloneSettings(host: HostConfig): StandaloneSettings {
     annotations: host.Annotations,
   }
   return withoutUndefined(settings)
-}
-
-function toKernelLimits(host: HostConfig): KernelLimits {
-  return withoutUndefined({
-    cpuShares: host.CpuShares || undefined,
-    cpuPeriod: host.CpuPeriod || undefined,
-    cpuQuota: host.CpuQuota || undefined,
-    cpus: host.CpusetCpus || undefined,
-    memoryNodes: host.CpusetMems || undefined,
-    memoryAndSwap: host.MemorySwap || undefined,
-    // The docker CLI sends -1 for "not set".
-    swappiness: (host.MemorySwappiness ?? -1) < 0 ? undefined : host.MemorySwappiness,
-    blockWeight: host.BlkioWeight || undefined,
-  })
 }
 
 /**

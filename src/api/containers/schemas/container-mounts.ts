@@ -59,7 +59,7 @@ export function assertBindSourcesExist(mounts: readonly MountSpec[] = []): void 
   }
 }
 
-/** Explains, in Docker's words, why a mount's fields do not fit its type. */
+/** Returns Docker's error message if a mount's fields do not fit its type. */
 function fieldProblem(mount: MountSpec): string | undefined {
   const { Type: type, Source: source = '', Target: target } = mount
   if (target === '') return 'field Target must not be empty'

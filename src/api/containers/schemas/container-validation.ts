@@ -7,11 +7,6 @@ import type { ContainerBody, HostConfig } from './container-body.ts'
 
 /** `HostConfig` fields that must be absent, empty or 0, with the error message for each. */
 const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = {
-  BlkioDeviceReadBps: 'per-device limits are not supported; use --blkio-weight',
-  BlkioDeviceReadIOps: 'per-device limits are not supported; use --blkio-weight',
-  BlkioDeviceWriteBps: 'per-device limits are not supported; use --blkio-weight',
-  BlkioDeviceWriteIOps: 'per-device limits are not supported; use --blkio-weight',
-  BlkioWeightDevice: 'per-device limits are not supported; use --blkio-weight',
   Cgroup: 'joining the cgroup of another container is not supported',
   CpuRealtimePeriod: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
   CpuRealtimeRuntime: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
@@ -20,7 +15,6 @@ const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = 
     'kernel memory limits are not supported, as current kernels lack them; use --memory',
   KernelMemoryTCP:
     'kernel memory limits are not supported, as current kernels lack them; use --memory',
-  OomKillDisable: 'disabling the OOM killer is not supported',
   StorageOpt: 'storage quotas for containers are not supported',
 }
 

@@ -2,7 +2,7 @@
 import { Semaphore } from '../../../base/semaphore.ts'
 import { ApiError } from '../../client/connection.ts'
 import { ContainerApi } from '../../client/container-api.ts'
-import { parseInteger } from '../../flags/run-body.ts'
+import { parseInteger } from '../../flags/limit-flags.ts'
 import { DETACH_KEYS_FLAG } from '../../flags/run-flags.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
