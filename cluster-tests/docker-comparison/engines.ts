@@ -3,6 +3,8 @@ import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SKEIN, until } from '../../scripts/daemon-process.ts'
+import { findTool } from '../../src/host/find-tool.ts'
+import { runTool } from '../../src/host/run-command.ts'
 import { privateDockerd } from '../harness/peers/dockerd.ts'
 import { TestSwarm, demoImage } from '../harness/swarm.ts'
 import { Engine } from './engine.ts'
@@ -12,6 +14,8 @@ import { HOST_ADDRESS, HOST_NAME, Machine } from './machine.ts'
 export interface EngineOptions {
   /** Whether the engine is the manager of a one-node swarm. */
   readonly swarm?: boolean
+  /** A program that is not installed on the engine's machine, such as `crun`. */
+  readonly without?: string
 }
 
 /** Starts an engine. Disposing of `resources` stops it and removes everything that it created. */
@@ -21,6 +25,10 @@ export async function startEngine(
   resources: AsyncDisposableStack,
 ): Promise<Engine> {
   const machine = resources.use(await Machine.create())
+  const hidden = options.without === undefined ? undefined : findTool(options.without)
+  if (hidden !== undefined) {
+    await runTool([...machine.prefix, 'mount', '--bind', '/dev/null', hidden])
+  }
   const engine = await (name === 'skein' ? startSkein : startDockerd)(machine, resources)
   await engine.ok('load', '--input', await demoImage())
   if (options.swarm === true) {

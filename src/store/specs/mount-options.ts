@@ -34,7 +34,9 @@ export function tmpfsOptions({ TmpfsOptions: options }: MountSpec): readonly str
 export function mountOptionProblem(mount: MountSpec): string | undefined {
   if (mount.Type !== 'tmpfs') return UNSUPPORTED_TYPES[mount.Type]
   if ((mount.TmpfsOptions?.SizeBytes ?? 0) < 0) return 'the size must not be negative'
-  const unknown = tmpfsOptions(mount).find((option) => !TMPFS_OPTIONS.some((form) => form.test(option)))
+  const unknown = tmpfsOptions(mount).find(
+    (option) => !TMPFS_OPTIONS.some((form) => form.test(option)),
+  )
   return unknown === undefined ? undefined : `invalid tmpfs option ${JSON.stringify(unknown)}`
 }
 
