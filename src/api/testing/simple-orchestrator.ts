@@ -48,7 +48,7 @@ function taskActions(swarm: Swarm, serviceId: string, service?: Service): Action
 function allocationActions(service?: Service): Action[] {
   const ports = service?.spec.EndpointSpec?.Ports ?? []
   if (service === undefined || service.endpoint?.allocatedFor === service.specVersion) return []
-  if (service.endpoint === undefined && ports.length === 0) return []
+  if (ports.length === 0 && (service.endpoint?.ports ?? []).length === 0) return []
   const { meta, ...draft } = service
   const allocated = ports.map((port) => ({
     protocol: port.Protocol ?? 'tcp',
