@@ -21,6 +21,7 @@ import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../task-slots.ts'
 import { createNameResolver } from '../service/tasks.ts'
+import { withSizes } from './sizes.ts'
 
 /** Reasons are truncated to this length unless `--no-trunc` is set. */
 const REASON_LENGTH_MAX = 60
@@ -57,6 +58,7 @@ export const ps: Command = {
     },
     NO_TRUNC_FLAG,
     QUIET_FLAG,
+    { name: 'size', short: 's', kind: 'boolean', help: 'Show the size of each container’s files' },
   ],
   async run(context, args) {
     const matchesFilters = buildFilter(parseFilters(args))
@@ -77,7 +79,9 @@ export const ps: Command = {
       .toSorted((a, b) =>
         last === undefined ? byName(a.Name, b.Name) : b.CreatedAt.localeCompare(a.CreatedAt),
       )
-    await printRows(context, rows.slice(0, last), {
+    const shown = rows.slice(0, last)
+    const hasSizes = args.flag('size') || /\.Size\b/.test(args.text('format') ?? '')
+    await printRows(context, hasSizes ? await withSizes(context.client, shown) : shown, {
       args,
       identifier: 'ID',
       columns: [
@@ -87,6 +91,7 @@ export const ps: Command = {
         ['NODE', 'Node'],
         ['STATUS', 'Status', 'state'],
         ['PORTS', 'Ports'],
+        ...(hasSizes ? [['SIZE', 'Size'] as const] : []),
         ['REASON', 'Reason'],
       ],
     })

@@ -1,5 +1,9 @@
 /** Measures containers, for `--size`. */
+import { Semaphore } from '../../../base/semaphore.ts'
+import { ApiError } from '../../client/connection.ts'
 import type { ApiClient } from '../../client/connection.ts'
+import { sizeText } from '../../output/human.ts'
+import type { Row } from '../../output/table.ts'
 
 /** The sizes of a container in bytes: the files that it wrote, and those plus its image. */
 interface ContainerSizes {
@@ -14,4 +18,29 @@ export async function measureContainer(
 ): Promise<ContainerSizes> {
   const path = `/containers/${encodeURIComponent(reference)}/json`
   return (await client.get(path, { size: '1' })) as ContainerSizes
+}
+
+/** Maximum number of containers that are measured concurrently. */
+const CONCURRENT_MEASUREMENTS_MAX = 4
+
+/** Adds the column `Size` to a list of containers, which may be on any node. */
+export function withSizes(client: ApiClient, rows: readonly Row[]): Promise<Row[]> {
+  const slots = new Semaphore(CONCURRENT_MEASUREMENTS_MAX)
+  const { signal } = new AbortController()
+  return Promise.all(
+    rows.map(async (row) => {
+      return { ...row, Size: await slots.run(signal, () => formatSizes(client, String(row['ID']))) }
+    }),
+  )
+}
+
+async function formatSizes(client: ApiClient, id: string): Promise<string> {
+  try {
+    const { SizeRw: written, SizeRootFs: total = 0 } = await measureContainer(client, id)
+    return written === undefined ? 'N/A' : `${sizeText(written)} (virtual ${sizeText(total)})`
+  } catch (error) {
+    // The task has no container, or its node cannot be reached.
+    if (error instanceof ApiError && [404, 501, 503].includes(error.status)) return 'N/A'
+    throw error
+  }
 }
