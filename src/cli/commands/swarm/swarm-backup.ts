@@ -1,5 +1,5 @@
 /** `skein swarm backup`, `skein swarm restore` and `skein service resume` */
-import { readFile } from 'node:fs/promises'
+import { readFile, stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
@@ -28,14 +28,34 @@ export const backup: Command = {
   usage: '[OPTIONS] FILE',
   short:
     'Back up services, networks, configs and secrets to an encrypted file. ' +
-    'Every backup gets a new key, and an existing file is replaced.',
+    'Every backup gets a new key.',
   minimum: 1,
   maximum: 1,
-  flags: [{ name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' }],
+  flags: [
+    { name: 'force', short: 'f', kind: 'boolean', help: 'Replace an existing file' },
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' },
+  ],
   async run({ client, console }, args) {
     const [path = ''] = args.positionals
+    const isUnconfirmed =
+      !args.flag('force') &&
+      (await stat(path).then(
+        (stats) => stats.isFile(),
+        () => false,
+      ))
+    // Scripts that replace yesterday's backup must keep working, so they only get a warning.
+    if (isUnconfirmed && console.isTerminal) {
+      throw new CommandError(
+        `${path} already exists: choose another name, or use --force to replace it`,
+      )
+    }
     const { Key: key, Data: data } = (await client.get('/skein/backup')) as BackupJson
     await writeAtomically(path, Readable.from([Buffer.from(data, 'base64')]))
+    if (isUnconfirmed) {
+      console.writeError(
+        `WARNING: replaced ${path}; the previous key does not open the new backup\n`,
+      )
+    }
     const text =
       `Saved to ${path}.\n\nTo restore it, run \`skein swarm restore ${path}\` on a manager and ` +
       `provide the following key:\n\n    ${key}\n\n` +
