@@ -23,7 +23,8 @@ test.before(async () => {
 test.after.always(() => hasPrerequisites && swarm[Symbol.asyncDispose]())
 
 /** Stays up unless `CRASH` is set. */
-const PROGRAM = 'test -z "$CRASH" || { seq 12; echo "$CRASH" >&2; exit 3; }; exec sleep 1000'
+const PROGRAM =
+  'test -z "$CRASH" || { seq 12; echo "$CRASH" >&2; exit 3; }; trap exit TERM; sleep 1000 & wait'
 const QUICK = '--stop-grace-period 0s --update-monitor 1s --rollback-monitor 1s'
 
 function create(name: string, flags: string, script: string): Promise<CommandResult> {
@@ -116,6 +117,12 @@ containerTest('a one-shot service succeeds, and a failed one stops its dependent
   t.regex(stderr, /exit \(1\)\nThe task logged nothing\.\nThe deployment stopped before bad_seed/)
   t.like(await deploy('good', services('true')), { code: 0 })
   t.is(await problemOf('good_seed'), undefined)
+})
+
+containerTest('doctor checks the selected daemon, and knows its ports', async (t) => {
+  const { stdout } = await skein(node, 'doctor')
+  t.regex(stdout, /^ok +mesh port: port \d+ is in use by this node$/m)
+  t.true(stdout.includes(`data directory: ${node.dataDirectory}`))
 })
 
 containerTest('status and ps explain an early exit and a wrong target port', async (t) => {

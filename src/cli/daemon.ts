@@ -27,6 +27,7 @@ import {
   SOCKET_PATH_DEFAULT,
 } from '../daemon/options.ts'
 import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
+import { assertPurgeTarget } from './client/hosts.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 
@@ -192,13 +193,14 @@ export const daemon: Command = {
       help: 'Stop the daemon for --data-dir, remove its tasks, interfaces and data, then exit',
     },
   ],
-  async run({ environment }, args) {
+  async run({ environment, hostChoice = {} }, args) {
     const options = daemonOptions(args, environment, {
       isRoot: process.getuid?.() === 0,
       dataDirectory: defaultDataDirectory(environment),
       isTerminal: process.stderr.isTTY,
     })
     if (args.flag('purge')) {
+      assertPurgeTarget(hostChoice, environment, options)
       await purge(options)
       return 0
     }

@@ -80,9 +80,8 @@ test('a mistyped command, flag, field or name gets a suggestion', async (t) => {
     ['node ls --format {{.Hostnam}}', '.Hostname'],
     ['service ps gatway', 'gateway'],
     ['service inspect gatewya', 'gateway'],
-    ['service rm gatewy', 'gateway'],
     ['service scale gatewy=2', 'gateway'],
-    ['node update --role worker gose', 'goose'],
+    ['node update --label-add a=b gose', 'goose'],
     ['network inspect ingres', 'ingress'],
     ['-c defalt node ls', 'default'],
   ]
@@ -92,6 +91,35 @@ test('a mistyped command, flag, field or name gets a suggestion', async (t) => {
     t.true(err.includes(`\nDid you mean '${text}'?\n`), `${line}\n${err}`)
   }
   t.false((await type('service inspect elephant')).err.includes('Did you mean'))
+})
+
+test('a destructive command never gets a suggestion, and is never suggested', async (t) => {
+  const { type } = await setUp(t)
+  await type('service create -d --name gateway web:1')
+  await type('context create ship --host ssh://ship')
+  const lines = [
+    ...['rm', 'remove', 'rollback', 'update --replicas 0'].map((verb) => `service ${verb} gatewy`),
+    ...['rm', 'demote', 'revoke', 'update --availability drain'].map((verb) => `node ${verb} gose`),
+    ...['service scale gatewy=0', 'network rm ingres', 'rmi web:2', 'context rm shp'],
+    ...['-c shp service rm gateway', 'service rn gateway', 'prune'],
+  ]
+  for (const line of lines) {
+    const { exitCode, err } = await type(line)
+    t.is(exitCode, 1, line)
+    t.notRegex(err, /Did you mean/, line)
+  }
+})
+
+test('swarm backup does not replace a file silently', async (t) => {
+  const { type, directory } = await setUp(t)
+  const file = join(directory, 'backup')
+  await writeFile(file, 'old')
+  t.regex((await type(`swarm backup ${file}`, { TERM: 'xterm' })).err, /already exists: .*--force/)
+  t.is(await readFile(file, 'utf8'), 'old')
+  t.like(await type(`swarm backup --force ${file}`, { TERM: 'xterm' }), { exitCode: 0, err: '' })
+  const { exitCode, err } = await type(`swarm backup ${file}`)
+  t.is(exitCode, 0)
+  t.regex(err, /^WARNING: replaced /)
 })
 
 test('--format accepts Docker’s templates for both lists and single objects', async (t) => {

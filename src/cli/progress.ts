@@ -216,7 +216,7 @@ export class ConvergenceWait {
   }
 }
 
-/** Returns warnings about a service that needs no more waiting but does not work as intended. */
+/** Returns warnings about a service that has settled but does not work as intended. */
 function warningLines({ service, slots }: ServiceProgress): string[] {
   const { SkeinHold: hold, Spec: spec } = service
   const notices = hold === undefined ? slots.map(taskNotice) : [`${hold.Reason}; ${hold.Advice}`]

@@ -7,14 +7,16 @@ import type { Arguments } from './parser/arguments.ts'
 import { NO_COLOUR_FLAG, checkArgumentCount, parseArguments } from './parser/parse-arguments.ts'
 import { supportsColour } from './output/colours.ts'
 import { CommandError } from './parser/command.ts'
-import type { Command, Console } from './parser/command.ts'
+import type { Command, CommandContext, Console } from './parser/command.ts'
 import { COMMANDS, GROUPS } from './commands.ts'
 import { findEntry } from './parser/entry.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import { ApiClient, ApiError, ConnectionError } from './client/connection.ts'
 import { defaultSocketPath } from './default-paths.ts'
 import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts'
-import { resolveHost } from './client/hosts.ts'
+import { suggestContext } from './client/contexts.ts'
+import { hostFlag, resolveHost } from './client/hosts.ts'
+import { isDestructive, isDestructiveVerb } from './parser/destructive-commands.ts'
 import { suggestionText } from './parser/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
 import { processEnvironment } from './environment.ts'
@@ -119,19 +121,47 @@ async function runCommand(
       return 0
     }
     checkArgumentCount(command, path, parsed)
-    const host = selectHost(command, globals, environment)
-    using tunnel = await openTunnel(host)
-    const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
+    const hostChoice = { host: globals.text('host'), context: globals.text('context') }
     const isColourDisabled = globals.flag('no-color') || parsed.flag('no-color')
     const hasColours = !isColourDisabled && supportsColour(environment, console.isTerminal)
-    const context = { ...cli, client, console: { ...console, hasColours } }
-    try {
-      return await command.run(context, parsed)
-    } catch (error) {
-      throw await withSuggestion(error, client)
-    }
+    return await connectAndRun(
+      { path, command, args: parsed },
+      {
+        ...cli,
+        console: { ...console, hasColours },
+        hostChoice,
+        isDestructive: isDestructive(path, parsed),
+      },
+    )
   } catch (error) {
     throw withUsage(error, path, command)
+  }
+}
+
+interface Invocation {
+  /** The command as it was typed, such as `skein service ls`. */
+  readonly path: string
+  readonly command: Command
+  readonly args: Arguments
+}
+
+async function connectAndRun(
+  invocation: Invocation,
+  context: Omit<CommandContext, 'client'>,
+): Promise<number> {
+  const { path, command, args } = invocation
+  let host: string
+  try {
+    host = selectHost(invocation, context)
+  } catch (error) {
+    throw await withSuggestion(error, context)
+  }
+  using tunnel = await openTunnel(host)
+  const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
+  try {
+    return await command.run({ ...context, client }, args)
+  } catch (error) {
+    throw await withSuggestion(error, context, client)
   }
 }
 
@@ -160,26 +190,29 @@ function parseGlobalFlags(args: readonly string[]): Arguments {
  * @throws CommandError
  */
 function selectHost(
-  command: Command,
-  globals: Arguments,
-  environment: CliEnvironment['environment'],
+  { path, command }: Invocation,
+  { hostChoice = {}, environment, console }: Omit<CommandContext, 'client'>,
 ): string {
-  const choice = { host: globals.text('host'), context: globals.text('context') }
-  return command.needsNoDaemon === true
-    ? `unix://${defaultSocketPath(environment)}`
-    : resolveHost(choice, environment)
+  if (command.needsNoDaemon !== true) return resolveHost(hostChoice, environment)
+  const flag = hostFlag(hostChoice)
+  if (flag !== undefined && command.readsHostChoice !== true) {
+    console.writeError(`WARNING: ${path} acts on this machine and does not use ${flag}\n`)
+  }
+  return `unix://${defaultSocketPath(environment)}`
 }
 
 /** @throws CommandError if there is no such group */
 function findGroup(name: string): Group {
   const group = Object.hasOwn(GROUPS, name) ? GROUPS[name] : undefined
   if (group !== undefined) return group
-  const similar = suggestionText(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
+  const similar = suggestCommand(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
   const parentGroup = Object.keys(GROUPS).find((word) =>
     findEntry(GROUPS[word]?.entries ?? {}, name),
   )
   const subcommandHint =
-    parentGroup === undefined ? '' : `\nDid you mean 'skein ${parentGroup} ${name}'?`
+    parentGroup === undefined || isDestructiveVerb(name)
+      ? ''
+      : `\nDid you mean 'skein ${parentGroup} ${name}'?`
   throw unknownCommand(`skein ${name}`, 'skein', similar || subcommandHint)
 }
 
@@ -187,8 +220,16 @@ function findGroup(name: string): Group {
 function findSubcommand(first: string, { entries }: Group, second: string): Entry {
   const subcommand = findEntry(entries, second)
   if (subcommand !== undefined) return subcommand
-  const suggestion = suggestionText(second, Object.keys(entries), `skein ${first} `)
+  const suggestion = suggestCommand(second, Object.keys(entries), `skein ${first} `)
   throw unknownCommand(`skein ${first} ${second}`, `skein ${first}`, suggestion)
+}
+
+function suggestCommand(word: string, names: readonly string[], prefix: string): string {
+  return suggestionText(
+    word,
+    names.filter((name) => !isDestructiveVerb(name)),
+    prefix,
+  )
 }
 
 function commandSummaries(group: Group): ReadonlyMap<string, string> {
@@ -210,11 +251,18 @@ function unknownCommand(path: string, parent: string, suggestion: string): Comma
 }
 
 /** Appends a suggestion to an error that reports an unknown object name. */
-async function withSuggestion(error: unknown, client: ApiClient): Promise<unknown> {
+async function withSuggestion(
+  error: unknown,
+  context: Omit<CommandContext, 'client'>,
+  client?: ApiClient,
+): Promise<unknown> {
   const isNotFound = error instanceof ApiError && error.status === 404
-  if (!isNotFound && !(error instanceof CommandError)) return error
+  if (context.isDestructive === true || (!isNotFound && !(error instanceof CommandError)))
+    return error
   const { suggestObject } = await import('./parser/object-names.ts')
-  const suggestion = await suggestObject(client, error.message)
+  const suggestion =
+    suggestContext(context.environment, error.message) ||
+    (client === undefined ? '' : await suggestObject(client, error.message))
   if (suggestion === '') return error
   if (error instanceof ApiError) return new ApiError(error.status, error.message + suggestion)
   return new CommandError(error.message + suggestion, error)

@@ -1,6 +1,7 @@
-/** `_ping`, `version` and `info`: the first requests that clients make. */
+/** `_ping`, `version` and `info`, which are the first requests that clients make, and `ports`. */
 import { infoJson } from './info-json.ts'
 import { versionJson } from './version-json.ts'
+import { DATA_PATH_PORT } from '../swarm/swarm-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -15,7 +16,19 @@ export function systemRoutes(components: ApiComponents): readonly Route[] {
       const images = await components.images.list()
       return json(infoJson(components, { imageCount: images.length, apiVersion }))
     }),
+    route('GET', '/skein/ports', 'read', () => json(portsJson(components))),
   ]
+}
+
+/** Returns the ports on which this node receives traffic from other nodes, for `skein doctor`. */
+function portsJson(components: ApiComponents): object {
+  const context = components.context()
+  const addresses = context?.store.get('nodes', context.nodeId)?.addresses ?? []
+  const ports = addresses.flatMap((address) => /\/tcp\/(\d+)$/.exec(address)?.[1] ?? [])
+  return {
+    MeshPorts: [...new Set(ports)].map(Number),
+    DataPathPort: context?.store.cluster()?.dataPathPort ?? DATA_PATH_PORT,
+  }
 }
 
 /**

@@ -71,6 +71,12 @@ export function contextHost(environment: Environment, name: string): string {
   const { contexts } = readContexts(environment)
   const found = Object.hasOwn(contexts, name) ? contexts[name] : undefined
   if (found !== undefined) return found.host
-  const suggestion = suggestionText(name, [DEFAULT_CONTEXT, ...Object.keys(contexts)])
-  throw new CommandError(`context "${name}" does not exist (see: skein context ls)${suggestion}`)
+  throw new CommandError(`context "${name}" does not exist (see: skein context ls)`)
+}
+
+/** Returns a "Did you mean" line if `message` reports a missing context, or an empty string. */
+export function suggestContext(environment: Environment, message: string): string {
+  const name = /^context "(.*)" does not exist/.exec(message)?.[1]
+  if (name === undefined) return ''
+  return suggestionText(name, [DEFAULT_CONTEXT, ...Object.keys(readContexts(environment).contexts)])
 }

@@ -3,36 +3,65 @@
  * current context and the local daemon.
  */
 import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
-import { contextHost, readContexts } from './contexts.ts'
+import type { HostChoice } from '../parser/command.ts'
+import { DEFAULT_CONTEXT, contextHost, readContexts } from './contexts.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
-
-/** The global flags that select a daemon. */
-interface HostChoice {
-  readonly host?: string | undefined
-  readonly context?: string | undefined
-}
 
 /**
  * Returns the daemon's address: `unix:///path` or `ssh://…`.
  * @throws CommandError
  */
-export function resolveHost({ host, context }: HostChoice, environment: Environment): string {
+export function resolveHost(choice: HostChoice, environment: Environment): string {
+  const address = selectedAddress(choice, environment)
+  return parseHost(address ?? contextHost(environment, selectedContext(choice, environment)))
+}
+
+/**
+ * Returns the name of the context in effect. As in Docker, an address selects the default context.
+ * @throws CommandError
+ */
+export function selectedContext(choice: HostChoice, environment: Environment): string {
+  if (selectedAddress(choice, environment) !== undefined) return DEFAULT_CONTEXT
+  return choice.context ?? (environment['SKEIN_CONTEXT'] || readContexts(environment).current)
+}
+
+/** Returns the address that was given directly, unless a context takes precedence. */
+function selectedAddress(
+  { host, context }: HostChoice,
+  environment: Environment,
+): string | undefined {
   if (host !== undefined && context !== undefined) {
     throw new CommandError('--host and --context cannot be used together', {
       exitCode: EXIT_INVALID_FLAG,
     })
   }
-  const {
-    SKEIN_HOST: skeinHost = '',
-    DOCKER_HOST: dockerHost = '',
-    SKEIN_CONTEXT = '',
-  } = environment
-  if (host !== undefined) return parseHost(host)
-  if (context !== undefined) return parseHost(contextHost(environment, context))
-  if (skeinHost !== '' || dockerHost !== '') return parseHost(skeinHost || dockerHost)
-  const name = SKEIN_CONTEXT || readContexts(environment).current
-  return parseHost(contextHost(environment, name))
+  if (context !== undefined) return undefined
+  return host ?? (environment['SKEIN_HOST'] || environment['DOCKER_HOST'] || undefined)
+}
+
+/** Returns the name of the flag that selects a daemon, if one was given. */
+export function hostFlag({ host, context }: HostChoice = {}): string | undefined {
+  if (host !== undefined) return '--host'
+  return context === undefined ? undefined : '--context'
+}
+
+/**
+ * Checks that no flag selects a daemon other than the one that `daemon --purge` would delete.
+ * @throws CommandError
+ */
+export function assertPurgeTarget(
+  choice: HostChoice,
+  environment: Environment,
+  target: { readonly dataDirectory: string; readonly socketPath: string },
+): void {
+  if (hostFlag(choice) === undefined) return
+  const host = resolveHost(choice, environment)
+  if (host === `unix://${target.socketPath}`) return
+  throw new CommandError(
+    `--purge would delete ${target.dataDirectory} on this machine, not the data of ${host}. ` +
+      "Run it on that daemon's machine, and select the daemon with --data-dir.",
+  )
 }
 
 /**

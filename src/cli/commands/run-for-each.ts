@@ -8,7 +8,7 @@ import { suggestObject } from '../parser/object-names.ts'
 
 /** Calls `action` for each reference and prints its result. Resolves to the exit code. */
 export async function runForEach(
-  { client, console }: CommandContext,
+  { client, console, isDestructive = false }: CommandContext,
   references: readonly string[],
   action: (reference: string) => Promise<string>,
 ): Promise<number> {
@@ -18,7 +18,8 @@ export async function runForEach(
       console.write(`${await action(reference)}\n`)
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      const suggestion = error.status === 404 ? await suggestObject(client, error.message) : ''
+      const maySuggest = error.status === 404 && !isDestructive
+      const suggestion = maySuggest ? await suggestObject(client, error.message) : ''
       console.writeError(`Error response from daemon: ${error.message}${suggestion}\n`)
       exitCode = 1
     }

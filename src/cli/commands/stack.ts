@@ -43,6 +43,7 @@ const RESOLVE_CHOICES = ['always', 'changed', 'never'] as const
 export const config: Command = {
   usage: '[OPTIONS]',
   short: 'Output the final stack file, after merging and interpolation',
+  needsNoDaemon: true,
   minimum: 0,
   maximum: 0,
   flags: [

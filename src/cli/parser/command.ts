@@ -35,10 +35,19 @@ export interface Console {
   writeError(text: string, mode?: 'verbatim'): void
 }
 
+/** The global flags that select a daemon. */
+export interface HostChoice {
+  readonly host?: string | undefined
+  readonly context?: string | undefined
+}
+
 /** The dependencies of a command. */
 export interface CommandContext {
   readonly client: ApiClient
   readonly console: Console
+  readonly hostChoice?: HostChoice
+  /** If true, errors do not suggest other names (`destructive-commands.ts`). */
+  readonly isDestructive?: boolean
   readonly environment: Readonly<Record<string, string | undefined>>
   /** Returns the wall-clock time in milliseconds, which is used to display relative times. */
   now(): number
@@ -64,8 +73,13 @@ export interface Command {
    * container.
    */
   readonly flagsFirst?: boolean
-  /** If true, the command works even if `--host` or the environment names an invalid daemon. */
+  /**
+   * If true, the command works even if `--host` or the environment names an invalid daemon. Its
+   * help says that it is local, and `--host` and `--context` produce a warning.
+   */
   readonly needsNoDaemon?: boolean
+  /** If true, the command needs no daemon but still acts on `--host` and `--context`. */
+  readonly readsHostChoice?: boolean
   /**
    * Resolves to the exit code.
    * @throws CommandError, ApiError

@@ -20,7 +20,11 @@ const VALUE_NAMES: Readonly<Record<Flag['kind'], string>> = {
 export function commandHelp(path: string, command: Command): string {
   const options = optionsText(command)
   const section = options === '' ? '' : `\nOptions:\n${options}\n`
-  return `${usageLine(path, command)}\n\n${command.short}\n${section}`
+  const isLocal = command.needsNoDaemon === true && command.readsHostChoice !== true
+  const note = isLocal
+    ? '\nThis command acts on this machine, whichever daemon or context is selected.\n'
+    : ''
+  return `${usageLine(path, command)}\n\n${command.short}\n${note}${section}`
 }
 
 /** Renders a command's flags and their descriptions. */

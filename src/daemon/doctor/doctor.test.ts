@@ -75,8 +75,12 @@ kernelTest(
   'a firewall that drops forwarded traffic is reported with advice',
   async (t, sandbox) => {
     const { netns, run: sh } = sandbox
+    const daemon = { nodeId: '', meshPorts: [], dataPathPort: 5000 }
     const runCheck = async (): Promise<readonly Finding[]> => {
-      const checks = networkChecks({ listenAddress: '127.0.0.1:0' }, { proc: '/proc', netns })
+      const checks = networkChecks(
+        { listenAddress: '127.0.0.1:7000', daemon },
+        { proc: '/proc', netns },
+      )
       const found = await checks.find(({ name }) => name === 'host firewall')?.run()
       return Array.isArray(found) ? (found as readonly Finding[]) : []
     }
@@ -92,6 +96,8 @@ kernelTest(
     t.regex(finding?.message ?? '', /chain FORWARD of the host's table ip filter drops by default/)
     t.regex(finding?.advice ?? '', /^accept forwarded traffic from and to/)
     t.deepEqual(more, [])
+    sh(`nft 'table ip filter { chain INPUT { type filter hook input priority 0; policy drop; }; }'`)
+    t.regex((await runCheck()).at(-1)?.advice ?? '', /UDP 5000 and TCP 7000 from other nodes$/)
   },
 )
 
@@ -104,6 +110,9 @@ test('a port in use is a warning, and an address of another host is a failure', 
     run(networkChecks({ listenAddress }), 'mesh port')
   t.is((await runCheck(`127.0.0.1:${port}`)).level, 'warn')
   t.is((await runCheck('192.0.2.77:2377')).level, 'fail')
+  const daemon = { nodeId: '', meshPorts: [port], dataPathPort: 4789 }
+  const own = await run(networkChecks({ listenAddress: `127.0.0.1:${port}`, daemon }), 'mesh port')
+  t.like(own, { level: 'pass', message: `port ${port} is in use by this node` })
 })
 
 test('an in-memory data directory is a failure, and a slow disk is a warning', async (t) => {

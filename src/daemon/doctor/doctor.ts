@@ -12,12 +12,11 @@ import { fail, warn, worstLevel } from './finding.ts'
 import { hostChecks } from './host-checks.ts'
 import { keeperCheck } from './keeper-check.ts'
 import { networkChecks } from './network-checks.ts'
+import type { NetworkOptions } from './network-checks.ts'
 import { storageChecks } from './storage-checks.ts'
 
-interface DoctorOptions {
+interface DoctorOptions extends NetworkOptions {
   readonly dataDirectory: string
-  /** The mesh's listen address, as `host:port`. */
-  readonly listenAddress: string
 }
 
 /** Timeout for a single check. */

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { loadNative } from '../../host/addon.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
 import { findHostFirewallProblems } from '../../network/plane/firewall/host-firewall.ts'
+import type { SwarmPorts } from '../../network/plane/firewall/host-firewall.ts'
 import { pass, warn } from './finding.ts'
 import type { Finding } from './finding.ts'
 
@@ -16,10 +17,10 @@ export interface FirewallPaths {
 }
 
 /** Returns one finding for each chain that would block traffic. @throws NetlinkError, SwarmError */
-export async function checkHostFirewall({
-  proc,
-  netns,
-}: FirewallPaths): Promise<readonly Finding[]> {
+export async function checkHostFirewall(
+  { proc, netns }: FirewallPaths,
+  ports: SwarmPorts,
+): Promise<readonly Finding[]> {
   const load = loadNative()
   if (load.type === 'absent') {
     return [
@@ -31,7 +32,7 @@ export async function checkHostFirewall({
     ]
   }
   await using socket = await NetlinkSocket.open(load.native, { protocol: 'netfilter', netns })
-  const problems = await findHostFirewallProblems(socket, { hasIpv6: true, netns })
+  const problems = await findHostFirewallProblems(socket, { ...ports, hasIpv6: true, netns })
   const findings = problems.map((problem) => {
     const [message = problem, ...advice] = problem.split('; ')
     return warn(CHECK, message, advice.join('; '))

@@ -4,6 +4,8 @@ import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import { kernelNames } from '../../host/kernel-names.ts'
 import { loadNative } from '../../host/addon.ts'
 import { chooseDriver, probeCapabilities } from '../../network/plane/capabilities.ts'
 import { join } from 'node:path'
@@ -14,22 +16,41 @@ import type { Check, Finding } from './finding.ts'
 import { HOST_PATHS } from './host-checks.ts'
 import type { HostPaths } from './host-checks.ts'
 
-/** UDP port of the overlay's tunnels. */
+/** Default UDP port of the overlay's tunnels. */
 const OVERLAY_PORT = 4_789
 
 /** Smallest uplink MTU that carries a minimum-MTU IPv6 packet over the overlay unfragmented. */
 const UPLINK_MTU_MIN = 1_350
 
+/** The settings of the daemon that is running on this machine. */
+export interface RunningDaemon {
+  /** Empty outside a swarm. */
+  readonly nodeId: string
+  readonly meshPorts: readonly number[]
+  readonly dataPathPort: number
+}
+
+export interface NetworkOptions {
+  /** The mesh's listen address, as `host:port`. */
+  readonly listenAddress: string
+  readonly daemon?: RunningDaemon | undefined
+}
+
 export function networkChecks(
-  options: { readonly listenAddress: string },
+  options: NetworkOptions,
   paths: FirewallPaths = HOST_PATHS,
 ): readonly Check[] {
+  const { listenAddress, daemon } = options
+  const ports = {
+    meshPort: Number(listenAddress.slice(listenAddress.lastIndexOf(':') + 1)),
+    tunnelPort: daemon?.dataPathPort ?? OVERLAY_PORT,
+  }
   return [
-    { name: 'mesh port', run: () => checkMeshPort(options.listenAddress) },
-    { name: 'overlay port', run: () => checkOverlayPort() },
+    { name: 'mesh port', run: () => checkMeshPort(options, ports.meshPort) },
+    { name: 'overlay port', run: () => checkOverlayPort(ports.tunnelPort, daemon) },
     { name: 'MTU', run: () => checkMtu() },
     { name: 'bridge filter', run: () => checkBridgeFilter() },
-    { name: 'host firewall', run: () => checkHostFirewall(paths) },
+    { name: 'host firewall', run: () => checkHostFirewall(paths, ports) },
     { name: SETTINGS_CHECK, run: () => checkSettings(paths) },
     { name: 'kernel balancing', run: () => checkKernel() },
   ]
@@ -80,16 +101,18 @@ const SETTINGS_CHECK = 'kernel settings'
  */
 const CONNECTIONS_MIN = 65_536
 
-async function checkMeshPort(listenAddress: string): Promise<Finding> {
+async function checkMeshPort(
+  { listenAddress, daemon }: NetworkOptions,
+  port: number,
+): Promise<Finding> {
   const check = 'mesh port'
-  const separator = listenAddress.lastIndexOf(':')
-  const host = listenAddress.slice(0, separator).replaceAll(/[[\]]/g, '')
-  const port = Number(listenAddress.slice(separator + 1))
+  const host = listenAddress.slice(0, listenAddress.lastIndexOf(':')).replaceAll(/[[\]]/g, '')
   const errorCode = await tryListen(createServer(), { host, port })
   if (errorCode === undefined) return pass(check, `${listenAddress} is free`)
   if (errorCode === 'EADDRINUSE') {
-    const advice =
-      'ignore this if the daemon is already running; otherwise choose another --listen-addr'
+    if (daemon?.meshPorts.includes(port) === true)
+      return pass(check, `port ${port} is in use by this node`)
+    const advice = 'stop the program that uses it, or choose another --listen-addr'
     return warn(check, `${listenAddress} is in use`, advice)
   }
   return fail(
@@ -109,22 +132,22 @@ function tryListen(
   })
 }
 
-function checkOverlayPort(): Promise<Finding> {
+function checkOverlayPort(port: number, daemon: RunningDaemon | undefined): Promise<Finding> {
   const check = 'overlay port'
+  const { nodeId = '' } = daemon ?? {}
+  if (nodeId !== '' && kernelNames(nodeId).vxlan in networkInterfaces()) {
+    return Promise.resolve(pass(check, `UDP port ${port} is in use by this node`))
+  }
   return new Promise((resolve) => {
     const socket = createSocket('udp4')
     socket.once('error', (error: NodeJS.ErrnoException) => {
-      const message = `UDP port ${OVERLAY_PORT}: ${error.code ?? error.message}`
-      resolve(
-        warn(
-          check,
-          message,
-          'it may be in use by another overlay (Docker, Flannel) or by this node',
-        ),
-      )
+      const message = `UDP port ${port}: ${error.code ?? error.message}`
+      const advice =
+        'if another overlay (Docker, Flannel) uses it, create the swarm with another --data-path-port'
+      resolve(warn(check, message, advice))
     })
-    socket.bind(OVERLAY_PORT, () => {
-      socket.close(() => resolve(pass(check, `UDP port ${OVERLAY_PORT} is free`)))
+    socket.bind(port, () => {
+      socket.close(() => resolve(pass(check, `UDP port ${port} is free`)))
     })
   })
 }

@@ -58,7 +58,8 @@ export const scale: Command = {
       } catch (error) {
         if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error
         const prefix = error instanceof ApiError ? 'Error response from daemon: ' : ''
-        const suggestion = await suggestObject(context.client, error.message)
+        const suggestion =
+          context.isDestructive === true ? '' : await suggestObject(context.client, error.message)
         context.console.writeError(`${name}: ${prefix}${error.message}${suggestion}\n`)
         exitCode = 1
       }

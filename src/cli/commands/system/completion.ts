@@ -1,6 +1,6 @@
 /** `skein completion`, and the hidden `skein __complete` that the generated scripts call. */
 import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import type { Command, HostChoice } from '../../parser/command.ts'
 import { SHELLS, findCompletions, completionScript } from '../../parser/completion.ts'
 import { ApiClient } from '../../client/connection.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'
@@ -27,10 +27,11 @@ export const complete: Command = {
   usage: '-- WORD...',
   short: 'Complete a command line',
   needsNoDaemon: true,
+  readsHostChoice: true,
   minimum: 0,
   flags: [],
-  async run({ console, environment }, { positionals }) {
-    const { choice, words } = splitHostFlag(positionals)
+  async run({ console, environment, hostChoice = {} }, { positionals }) {
+    const { choice = hostChoice, words } = splitHostFlag(positionals)
     const contexts = [DEFAULT_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
     const host = resolveHost(choice, environment)
     const client = new ApiClient(host, 'completion')
@@ -44,7 +45,7 @@ export const complete: Command = {
  * Splits a leading `--host` or `--context` flag, long or short, from the rest of the command line.
  */
 function splitHostFlag(commandLine: readonly string[]): {
-  readonly choice: { readonly host?: string; readonly context?: string }
+  readonly choice?: HostChoice
   readonly words: readonly string[]
 } {
   const [flag = '', value = ''] = commandLine
@@ -54,5 +55,5 @@ function splitHostFlag(commandLine: readonly string[]): {
   if (commandLine.length > 2 && ['-c', '--context'].includes(flag)) {
     return { choice: { context: value }, words: commandLine.slice(2) }
   }
-  return { choice: {}, words: commandLine }
+  return { words: commandLine }
 }

@@ -1,8 +1,8 @@
-/** `skeinHost context` manages named daemon addresses. */
+/** `skein context` manages named daemon addresses. */
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { DEFAULT_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
-import { parseHost } from '../../client/hosts.ts'
+import { parseHost, resolveHost, selectedContext } from '../../client/hosts.ts'
 import { byName } from '../../output/human.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import { inspectAll } from '../inspect.ts'
@@ -49,12 +49,14 @@ export const list: Command = {
   usage: '[OPTIONS]',
   short: 'List contexts',
   needsNoDaemon: true,
+  readsHostChoice: true,
   minimum: 0,
   maximum: 0,
   flags: [FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only show context names' }],
   async run(context, args) {
-    const { environment } = context
-    const { current, contexts } = readContexts(environment)
+    const { environment, hostChoice = {} } = context
+    const { contexts } = readContexts(environment)
+    const current = selectedContext(hostChoice, environment)
     const rows = [DEFAULT_CONTEXT, ...Object.keys(contexts).toSorted(byName)].map((Name) => ({
       Name,
       Description: contexts[Name]?.description ?? 'The local daemon',
@@ -105,18 +107,14 @@ export const show: Command = {
   usage: '',
   short: 'Print the name of the current context',
   needsNoDaemon: true,
+  readsHostChoice: true,
   minimum: 0,
   maximum: 0,
   flags: [],
-  run({ environment, console }) {
-    const {
-      SKEIN_HOST: skeinHost = '',
-      DOCKER_HOST: dockerHost = '',
-      SKEIN_CONTEXT = '',
-    } = environment
-    const isHostSet = skeinHost !== '' || dockerHost !== ''
-    const name = SKEIN_CONTEXT || readContexts(environment).current
-    console.write(`${isHostSet ? DEFAULT_CONTEXT : name}\n`)
+  run({ environment, console, hostChoice = {} }) {
+    const name = selectedContext(hostChoice, environment)
+    contextHost(environment, name)
+    console.write(`${name}\n`)
     return Promise.resolve(0)
   },
 }
@@ -152,10 +150,11 @@ export const inspect: Command = {
   usage: '[OPTIONS] [CONTEXT...]',
   short: 'Display detailed information on one or more contexts',
   needsNoDaemon: true,
+  readsHostChoice: true,
   minimum: 0,
   flags: [OBJECT_FORMAT_FLAG],
   run(context, args) {
-    const { current } = readContexts(context.environment)
+    const current = selectedContext(context.hostChoice ?? {}, context.environment)
     const names = args.positionals.length === 0 ? [current] : args.positionals
     return inspectAll(context, args, {
       names,
@@ -164,10 +163,13 @@ export const inspect: Command = {
   },
 }
 
-function contextJson({ environment }: CommandContext, Name: string): object {
+function contextJson({ environment, hostChoice = {} }: CommandContext, Name: string): object {
+  // The default context stands for an address that was given directly.
+  const isSelected = Name === selectedContext(hostChoice, environment)
+  const Host = isSelected ? resolveHost(hostChoice, environment) : contextHost(environment, Name)
   return {
     Name,
     Metadata: { Description: readContexts(environment).contexts[Name]?.description ?? '' },
-    Endpoints: { docker: { Host: contextHost(environment, Name), SkipTLSVerify: false } },
+    Endpoints: { docker: { Host, SkipTLSVerify: false } },
   }
 }

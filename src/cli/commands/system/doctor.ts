@@ -2,14 +2,26 @@
 import { printableData } from '../../../base/printable.ts'
 import { daemonOptions } from '../../daemon.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
+import { CommandError, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import type { Finding } from '../../../daemon/doctor/doctor.ts'
+import type { RunningDaemon } from '../../../daemon/doctor/network-checks.ts'
+import { ApiError, ConnectionError } from '../../client/connection.ts'
+import { hostFlag } from '../../client/hosts.ts'
+import type { InfoJson } from '../../client/swarm-api.ts'
 import { printObject } from '../inspect.ts'
 import { checkLink } from '../node/links.ts'
-import { defaultDataDirectory } from '../../default-paths.ts'
+import { defaultDataDirectory, defaultSocketPath } from '../../default-paths.ts'
 
 const LEVEL_LABELS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
+
+/** How long to wait for the daemon to report its settings. */
+const DAEMON_TIMEOUT_MS = 5000
+
+interface PortsJson {
+  readonly MeshPorts: readonly number[]
+  readonly DataPathPort: number
+}
 
 export const doctor: Command = {
   usage: '[OPTIONS] [NODE]',
@@ -31,14 +43,65 @@ export const doctor: Command = {
     if (node !== undefined) {
       return printFindings(context, args, await checkLink(context, node))
     }
-    const options = daemonOptions(args, environment, {
-      isRoot: process.getuid?.() === 0,
-      isTerminal: false,
-      dataDirectory: defaultDataDirectory(environment),
-    })
+    const daemon = await findDaemon(context)
+    const [meshPort] = daemon?.meshPorts ?? []
+    // The running daemon's settings apply unless a flag or a variable overrides them.
+    const defaults = meshPort === undefined ? {} : { SKEIN_LISTEN_ADDR: `0.0.0.0:${meshPort}` }
+    const options = daemonOptions(
+      args,
+      { ...defaults, ...environment },
+      {
+        isRoot: process.getuid?.() === 0,
+        isTerminal: false,
+        dataDirectory: daemon?.dataDirectory ?? defaultDataDirectory(environment),
+      },
+    )
     const { runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
-    return printFindings(context, args, await runDoctorChecks(options))
+    return printFindings(context, args, await runDoctorChecks({ ...options, daemon }))
   },
+}
+
+/**
+ * Asks the selected daemon for its settings. Resolves to undefined if it is not running on this
+ * machine, in which case the checks use the defaults.
+ * @throws CommandError if a flag selects a daemon on another machine
+ */
+async function findDaemon({
+  client,
+  console,
+  environment,
+  hostChoice,
+}: CommandContext): Promise<(RunningDaemon & { readonly dataDirectory: string }) | undefined> {
+  const { host } = client
+  if (host.startsWith('ssh:')) {
+    const advice = `To check ${host}, log in there and run skein doctor.`
+    if (hostFlag(hostChoice) !== undefined) {
+      throw new CommandError(`skein doctor can check only the machine that it runs on. ${advice}`)
+    }
+    console.writeError(`WARNING: skein doctor checks this machine. ${advice}\n`)
+    return undefined
+  }
+  // The keeper accepts connections while the daemon is down, but does not answer them.
+  const signal = AbortSignal.timeout(DAEMON_TIMEOUT_MS)
+  try {
+    const info = (await client.get('/info', {}, signal)) as InfoJson
+    const ports = (await client.get('/skein/ports', {}, signal)) as PortsJson
+    return {
+      nodeId: info.Swarm.NodeID,
+      dataDirectory: info.DockerRootDir,
+      meshPorts: ports.MeshPorts,
+      dataPathPort: ports.DataPathPort,
+    }
+  } catch (error) {
+    if (!signal.aborted && !(error instanceof ApiError || error instanceof ConnectionError))
+      throw error
+    if (host !== `unix://${defaultSocketPath(environment)}`) {
+      console.writeError(
+        `WARNING: cannot read the settings of the daemon at ${host}; checking this machine without them\n`,
+      )
+    }
+    return undefined
+  }
 }
 
 async function printFindings(

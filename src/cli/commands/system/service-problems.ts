@@ -31,7 +31,7 @@ export function serviceProblem(service: ServiceJson, state: ServiceState): Probl
     return { ...subject, Reason: `update paused: ${UpdateStatus.Message}`, Advice }
   }
   const finished = finalTasks(state.tasks).filter((task) => !hasFailed(task))
-  // A job that is running or has completed needs no tasks beyond those that it has.
+  // The desired count of a job is its concurrency, which it need not reach.
   const lacksTasks = !isJob(service) && running + finished.length < desired
   const problem = taskProblem(service, state, { lacksTasks })
   return problem && { ...subject, ...problem }

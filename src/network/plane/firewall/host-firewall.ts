@@ -21,13 +21,20 @@ const EFFECTS = {
   input: 'containers cannot resolve names, and other nodes cannot reach the tunnel',
 } as const
 
-/** The remedy for each hook. */
-const REMEDIES = {
-  forward: 'accept forwarded traffic from and to sk* and sv*',
-  input: 'accept input from sk* and sv*, and UDP 4789 and TCP 2377 from other nodes',
-} as const
+/** The ports on which other nodes reach this one, as far as the caller knows them. */
+export interface SwarmPorts {
+  readonly tunnelPort?: number
+  readonly meshPort?: number
+}
 
-interface HostFirewallOptions {
+function remedy(hook: keyof typeof EFFECTS, { tunnelPort, meshPort }: SwarmPorts): string {
+  if (hook === 'forward') return 'accept forwarded traffic from and to sk* and sv*'
+  const udp = tunnelPort ?? 'on the --data-path-port (4789 by default)'
+  const tcp = meshPort ?? 'on the port of --listen-addr (2377 by default)'
+  return `accept input from sk* and sv*, and UDP ${udp} and TCP ${tcp} from other nodes`
+}
+
+interface HostFirewallOptions extends SwarmPorts {
   /** The bridge to look for. Defaults to the bridge of any node. */
   readonly bridge?: string
   readonly hasIpv6: boolean
@@ -61,7 +68,7 @@ export async function findHostFirewallProblems(
     if (policy !== 'drop' && !endsWithCatchAll(rules, chain.name)) continue
     const behaviour = policy === 'drop' ? 'drops by default' : 'blocks all unmatched packets'
     const subject = `chain ${chain.name} of the host's table ${name} ${behaviour}`
-    problems.push(`${subject}: ${EFFECTS[hook]}; ${REMEDIES[hook]}`)
+    problems.push(`${subject}: ${EFFECTS[hook]}; ${remedy(hook, options)}`)
   }
   return problems
 }
