@@ -25,14 +25,14 @@ export const info: Command = {
   },
 }
 
-/**
- * Returns the output lines. The layout is Docker's, with extra lines that name the executor and the
- * load balancer and explain why each was chosen.
- */
 interface AddressPoolsJson {
   readonly DefaultAddressPools?: readonly { readonly Base: string; readonly Size: number }[]
 }
 
+/**
+ * Returns the output lines. The layout is Docker's, with extra lines that name the executor and the
+ * load balancer and explain why each was chosen.
+ */
 function infoLines(details: InfoJson & AddressPoolsJson): string[] {
   return [
     'Client:',
