@@ -183,7 +183,7 @@ async function remove(
   request: ApiRequest,
 ): Promise<Reply> {
   if (flag(request, 'link')) {
-    throw new SwarmError('UNIMPLEMENTED', 'links are not supported; use networks')
+    throw new SwarmError('UNIMPLEMENTED', 'a link cannot be removed; recreate the container')
   }
   try {
     await lifecycle.remove(id, {
