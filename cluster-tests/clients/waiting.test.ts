@@ -65,6 +65,8 @@ containerTest('a rolled-back stack fails, and deploying the old version succeeds
       image: IMAGE,
       command: ['sh', '-c', PROGRAM.replaceAll('$', '$$$$')],
       environment: { CRASH },
+      // Without a check, each task would first wait for the port that the image exposes.
+      healthcheck: { test: 'true', interval: '1s' },
       stop_grace_period: '0s',
       deploy: {
         update_config: { failure_action: 'rollback', monitor: CRASH === '' ? '1s' : '1m' },
