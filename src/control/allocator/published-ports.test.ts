@@ -39,5 +39,6 @@ test('ports that nodes use to talk to each other are rejected', async (t) => {
   t.throws(() => create({ PublishedPort: 4789, Protocol: 'udp', PublishMode: 'host' }), {
     message: /for the tunnels between nodes/,
   })
+  t.throws(() => create({ PublishedPort: 305 }), { message: /for the containers' DNS resolver/ })
   t.notThrows(() => create({ PublishedPort: 2399, Protocol: 'udp' }))
 })

@@ -8,6 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
+import { RESOLVER_PORT } from '../../base/resolver-port.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -51,12 +52,14 @@ export function assertPortsFree(store: StoreView, spec: ServiceSpec, serviceId?:
 }
 
 /**
- * Rejects ports that nodes use to talk to each other. The kernel or the daemon listens on these
+ * Rejects ports that the nodes themselves use. The kernel or the daemon listens on these
  * ports, so no replica would receive the traffic.
  */
 function assertNotSwarmPort(store: StoreView, spec: ServiceSpec): void {
   const swarmPorts = new Map([
     [`udp/${store.cluster()?.dataPathPort ?? TUNNEL_PORT}`, 'the tunnels between nodes'],
+    [`udp/${RESOLVER_PORT}`, "the containers' DNS resolver"],
+    [`tcp/${RESOLVER_PORT}`, "the containers' DNS resolver"],
   ])
   for (const node of store.list('nodes')) {
     for (const address of node.addresses) {

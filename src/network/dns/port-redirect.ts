@@ -8,16 +8,11 @@
 import type { Native } from '../../host/addon.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
+import { RESOLVER_PORT } from '../../base/resolver-port.ts'
 import { deleteConnections } from '../netlink/netfilter/conntrack.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 
 export const DNS_PORT = 53
-
-/**
- * The port on which resolvers listen. IANA has not assigned it, only root can bind it, and it lies
- * below the ranges from which the kernel and NFS clients choose source ports.
- */
-export const RESOLVER_PORT = 305
 
 const UDP = 17
 
