@@ -160,8 +160,8 @@ toolTest(
         State: { Running: true },
         NetworkSettings: { Ports: { '80/tcp': null } },
       })
-      await untilServed(id, field(inspected, `NetworkSettings.Networks.${network}.IPAddress`))
       t.deepEqual(await fetchActions(id), ['create', 'start'])
+      await untilServed(id, field(inspected, `NetworkSettings.Networks.${network}.IPAddress`))
       await ok('kill', id)
       await until('the die event', async () => (await fetchActions(id)).includes('die'))
     }

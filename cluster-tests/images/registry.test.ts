@@ -53,7 +53,7 @@ testRequiring('docker', 'docker-registry').serial(
       /^1: Pulling from shop\/hello\n[^]*: Pull complete\n[^]*Status: Downloaded newer image for /,
     )
     const imageEvents = (daemon: Daemon, action: string): Promise<string> =>
-      ok(daemon, 'events', '--until=0s', `--filter=event=${action}`)
+      ok(daemon, 'events', `--until=${Date.now() / 1000}`, `--filter=event=${action}`)
     t.true((await imageEvents(first, 'push')).includes(`${IMAGE} (name=${HOST}/shop/hello)`))
     t.true((await imageEvents(second, 'pull')).includes(`${IMAGE} (name=${HOST}/shop/hello)`))
     t.regex((await docker(first, 'pull', `${HOST}/shop/none`)).stderr, /does not have this image/)
