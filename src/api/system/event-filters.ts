@@ -4,7 +4,7 @@ import type { Filters } from '../http/filters.ts'
 
 /**
  * Filters that match a prefix of an object's ID or name. As in Docker, they do not check the
- * object's type: that takes a `type` filter.
+ * object's type: that requires a `type` filter.
  */
 const OBJECT_FILTERS = 'container volume network service node secret config plugin daemon'.split(
   ' ',
