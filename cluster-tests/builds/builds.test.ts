@@ -75,7 +75,12 @@ test('docker build makes a multi-stage image that runs, and repeats it from the 
   t.notRegex(log, /Warning|SKEIN/)
   const image = await inspect(node, 'app:1')
   t.is(readFileSync(idFile, 'utf8'), image.Id)
-  const events = ['events', `--until=${Date.now() / 1000}`, `--filter=image=${image.Id}`, '--format={{.Action}}']
+  const events = [
+    'events',
+    `--until=${Date.now() / 1000}`,
+    `--filter=image=${image.Id}`,
+    '--format={{.Action}}',
+  ]
   t.is(await dockerOk(node, ...events), 'create\ntag\ntag\n')
   t.is(image.Config.Labels['a'], '$b "c"\nd')
   t.deepEqual(image.Config.Healthcheck?.Test, ['CMD-SHELL', 'cat /greeting'])
