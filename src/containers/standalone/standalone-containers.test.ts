@@ -30,6 +30,7 @@ const NO_GRACE = { graceMs: 0 }
  */
 const NETWORK_NAMES = {
   find: (id: string) => ({ id, name: id }),
+  validate: () => undefined,
   attached: () => undefined,
   rename: () => Promise.resolve(),
 } as unknown as LocalNetworks
