@@ -53,6 +53,9 @@ export async function observeProgram(
   await daemon.restart({ command: [process.execPath, ...execArgv, cliMain(root)], flags })
   const routes = await listRoutes(daemon.socket, candidateRoutes)
   const output = await listOutput({ cli, swarm, offered: new Set([...commands, ...routes]) })
+  // The variables that SKEIN_HOST overrides are read only when it is not set.
+  using withoutHost = new CliSession(root, { env: { HOME: swarm.directory }, execArgv })
+  await withoutHost.run(['context', 'show'])
   const names = readFileSync(trace, 'utf8').split('\n')
   const variables = names.filter((name) => PUBLIC_VARIABLE.test(name))
   return { commands, variables, routes, ...output }
