@@ -4,6 +4,7 @@
  * rejected step does not end the run. Images are not resolved, because a missing image is not an
  * error.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { z } from 'zod'
 import { defined } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -63,6 +64,8 @@ export async function dryRun(components: ApiComponents, request: ApiRequest): Pr
   const run = new DryRun(components, request)
   const Problems: DryRunProblem[] = []
   for (const [index, step] of steps.entries()) {
+    // No step waits for I/O, so a large stack would otherwise hold up Raft's heartbeats.
+    await nextTurn()
     request.signal.throwIfAborted()
     Problems.push(...(await run.problemsOf(step, index)))
   }
