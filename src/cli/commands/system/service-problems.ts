@@ -11,6 +11,8 @@ export interface Problem {
   readonly Reason: string
   /** A command to run or an action to take. */
   readonly Advice: string
+  /** Set if the operator has chosen this state, in which case it does not fail `--check`. */
+  readonly Intended?: true
 }
 
 /** A service's tasks and the swarm that they run in. */

@@ -1,24 +1,35 @@
 import test from 'ava'
 import type { InfoJson, NodeJson } from '../../client/swarm-api.ts'
-import { localReport, swarmReport } from './status.ts'
+import { hasFault, localReport, swarmReport } from './status.ts'
 
 function info(state: string, error = ''): InfoJson {
   return { Name: 'n1', Swarm: { LocalNodeState: state, Error: error } } as InfoJson
 }
 
-function manager(hostname: string, { state = 'ready', isReachable = true } = {}): NodeJson {
+function manager(hostname: string, { state = 'ready', isReachable = true, isLeader = false } = {}): NodeJson {
   return {
     Description: { Hostname: hostname },
     Spec: { Role: 'manager', Availability: 'active' },
     Status: { State: state },
-    ManagerStatus: { Reachability: isReachable ? 'reachable' : 'unreachable' },
+    ManagerStatus: { Reachability: isReachable ? 'reachable' : 'unreachable', Leader: isLeader },
   } as NodeJson
 }
 
 const DOWN = { state: 'down', isReachable: false }
+const LEADER = manager('n1', { isLeader: true })
+
+test('--check fails for faults, but not for a small swarm or a drained node', (t) => {
+  const fails = (...nodes: NodeJson[]): boolean =>
+    hasFault(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0))
+  const [n2, n3] = [manager('n2'), manager('n3')]
+  t.false(fails(LEADER, n2))
+  t.false(fails(LEADER, n2, { ...n3, Spec: { ...n3.Spec, Availability: 'drain' } }))
+  t.true(fails(LEADER, n2, manager('n3', { isReachable: false })))
+  t.true(fails(manager('n1'), n2, n3))
+})
 
 test('a manager that is down must be demoted before it is removed', (t) => {
-  const nodes = [manager('n1'), manager('n2'), manager('n3', DOWN)]
+  const nodes = [LEADER, manager('n2'), manager('n3', DOWN)]
   t.like(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0), {
     Nodes: '2/3 ready',
     Problems: [

@@ -49,12 +49,17 @@ export const status: Command = {
       swarmState === undefined
         ? localReport(info)
         : swarmReport(info, { nodes, services, tasks }, context.now())
-    const exitCode = args.flag('check') && report.Problems.length > 0 ? 1 : 0
+    const exitCode = args.flag('check') && hasFault(report) ? 1 : 0
     if (await printObject(context, args, report)) return exitCode
     const colourise = console.hasColours === true ? colouriseState : (text: string): string => text
     console.write(reportText(printableData(report), colourise), 'verbatim')
     return exitCode
   },
+}
+
+/** Whether `--check` fails. An alert for a state that is meant to last would never clear. */
+export function hasFault({ Problems }: Report): boolean {
+  return Problems.some(({ Intended }) => Intended !== true)
 }
 
 /** Builds the report for a node that is not a manager and knows only its own state. */
@@ -85,6 +90,13 @@ const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   inactive: 'skein swarm init, or skein swarm join --token TOKEN',
   locked: 'skein swarm unlock',
   pending: 'wait for the node to finish joining; for details: skein info',
+}
+
+const NO_LEADER: Problem = {
+  Subject: 'managers',
+  State: 'pending',
+  Reason: 'no leader has been elected',
+  Advice: "an election takes a few seconds; if this persists, read the managers' logs",
 }
 
 interface SwarmObjects {
@@ -130,6 +142,7 @@ export function swarmReport(
       ...(managers.length === 1 && nodes.length === 1
         ? []
         : quorumProblem(failureTolerance, managers.length, unreachable)),
+      ...(hasQuorum && leader === undefined ? [NO_LEADER] : []),
       ...nodes.toSorted(byHostname).flatMap((node) => nodeProblem(node, { hasQuorum })),
       ...volumeMoveProblems(services, tasks),
       ...serviceProblems.toSorted((a, b) => byName(a.Subject, b.Subject)),
@@ -178,7 +191,8 @@ function quorumProblem(
     count < 3
       ? 'run at least three managers: skein node promote NODE'
       : 'bring the unreachable managers back'
-  return [{ Subject, State: 'at risk', Reason, Advice }]
+  const problem = { Subject, State: 'at risk', Reason, Advice }
+  return [unreachable.length === 0 ? { ...problem, Intended: true } : problem]
 }
 
 function nodeProblem(
@@ -203,7 +217,7 @@ function nodeProblem(
     Spec.Availability === 'drain'
       ? 'the node is drained, so it runs no tasks'
       : 'the node is paused, so it accepts no new tasks'
-  return [{ Subject, State: Spec.Availability, Reason, Advice }]
+  return [{ Subject, State: Spec.Availability, Reason, Advice, Intended: true }]
 }
 
 /**
