@@ -24,7 +24,7 @@ test.after.always(() => hasPrerequisites && swarm[Symbol.asyncDispose]())
 
 /** Stays up unless `CRASH` is set. */
 const PROGRAM =
-  'test -z "$CRASH" || { seq 12; echo "$CRASH" >&2; exit 3; }; trap exit TERM; sleep 1000 & wait'
+  'test -z "$CRASH" || { seq 12 >&2; echo "$CRASH" >&2; exit 3; }; trap exit TERM; sleep 1000 & wait'
 const QUICK = '--stop-grace-period 0s --update-monitor 1s --rollback-monitor 1s'
 
 function create(name: string, flags: string, script: string): Promise<CommandResult> {
@@ -127,7 +127,7 @@ containerTest('doctor checks the selected daemon, and knows its ports', async (t
   t.true(stdout.includes(`data directory: ${node.dataDirectory}`))
 })
 
-containerTest('status and ps explain an early exit and a wrong target port', async (t) => {
+containerTest('status and ps explain an early exit and a wrong target port (long)', async (t) => {
   await create('exits', '--detach --restart-delay 10m', 'true')
   const healthy = '--health-cmd true --health-interval 1s --stop-grace-period 0s'
   await create('deaf', `--detach ${healthy} --publish 18227:3000`, 'exec sleep 1000')

@@ -113,7 +113,7 @@ compare('tasks that the restart policy does not restart stay ended', async (engi
   await checkLines(engine, 'ls', '--format', '{{.Name}} {{.Replicas}}')
 })
 
-compare('a failed update is paused or rolled back', async (engine) => {
+compare('a failed update is paused or rolled back (long)', async (engine) => {
   await checkWait(engine, `create --name web ${QUICK} --restart-delay 1m`, PROGRAM)
   await checkWait(engine, 'rollback web')
   const crash = 'update --no-resolve-image --update-monitor 1m --env-add CRASH=1'
