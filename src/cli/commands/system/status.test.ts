@@ -6,7 +6,10 @@ function info(state: string, error = ''): InfoJson {
   return { Name: 'n1', Swarm: { LocalNodeState: state, Error: error } } as InfoJson
 }
 
-function manager(hostname: string, { state = 'ready', isReachable = true, isLeader = false } = {}): NodeJson {
+function manager(
+  hostname: string,
+  { state = 'ready', isReachable = true, isLeader = false } = {},
+): NodeJson {
   return {
     Description: { Hostname: hostname },
     Spec: { Role: 'manager', Availability: 'active' },
