@@ -6,8 +6,8 @@ import type { Daemon } from '../../scripts/daemon-process.ts'
 
 /**
  * Writes an `ssh` to `directory` that runs the remote command on this machine against `daemon`,
- * whichever host is named. The command can outlive the test, so it gets no home directory to write
- * its compile cache to.
+ * whichever host is named. The command can outlive the test, so HOME is unset to stop it from
+ * writing its compile cache.
  */
 export function installFakeSsh(directory: string, daemon: Daemon): void {
   const lines = [

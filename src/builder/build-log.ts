@@ -43,7 +43,7 @@ export class BuildLog {
     const [, cached] = CACHE_HIT.exec(line) ?? []
     if (cached !== undefined) onCacheHit(cached)
     this.#hasFormatError ||= /exec format error/i.test(line)
-    // If a signal ends the step's first process, Buildah says so here and reports exit code 1.
+    // If a signal ends the step's main process, Buildah says so here and reports exit code 1.
     this.#wasKilled ||= line.startsWith('container exited on killed')
     this.#hasReachedFileLimit ||= FILE_LIMIT.test(line)
     const step = STEP.exec(line)
