@@ -97,6 +97,7 @@ function pipedOutput(clock: Clock, { child, stdout, stderr }: PipedProcess): Pro
   let linger: Timer | undefined
   const streams = new ProcessOutput(clock, {
     hasTerminal: false,
+    mayDropLateOutput: true,
     setPaused: (isPaused) => {
       for (const pipe of pipes) pipe[isPaused ? 'pause' : 'resume']()
     },

@@ -11,7 +11,7 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /**
- * Maximum size of each stream's buffer; the streams fail if it is exceeded. Only a process that
+ * Maximum size of each stream's buffer; the streams end if it is exceeded. Only a process that
  * outlives the program and keeps writing to its output can reach it.
  */
 const BUFFER_BYTES_MAX = 16 * 1024 * 1024
@@ -22,6 +22,8 @@ const EXIT_POLL_MS = 50
 /** The socket or terminal that delivers the output. */
 export interface OutputSource {
   readonly hasTerminal: boolean
+  /** If true, it is not an error to lose the output of processes that outlive the program. */
+  readonly mayDropLateOutput?: boolean
   setPaused(isPaused: boolean): void
   hasExited(): boolean
   close(): void
@@ -50,7 +52,9 @@ export class ProcessOutput {
     if (!target.writable || bytes.length === 0 || target.write(bytes)) return
     if (target.writableLength > BUFFER_BYTES_MAX) {
       const message = 'a process that outlived the program writes faster than the client reads'
-      this.end(new SwarmError('RESOURCE_EXHAUSTED', message))
+      // An error would also discard the program's own output, which is still in the buffer.
+      if (this.#source.mayDropLateOutput === true) this.end()
+      else this.end(new SwarmError('RESOURCE_EXHAUSTED', message))
     } else if (this.#exitPoll === undefined && !this.#hasExited) {
       this.#source.setPaused(true)
       this.#pollExit()

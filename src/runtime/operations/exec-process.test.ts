@@ -1,0 +1,36 @@
+/** Tests how the output of an exec process ends, with real processes and a fake clock. */
+import type { Transform } from 'node:stream'
+import { buffer, text } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
+import { until } from '../../base/testing/until.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
+import { killGroup } from '../../host/process-identity.ts'
+import { startExecProcess } from './exec-process.ts'
+
+/** Runs a script to its end without reading any of its output. */
+async function runUnread(t: ExecutionContext, script: string) {
+  const clock = new ManualClock()
+  const command = { argv: ['sh', '-c', script], env: { PATH: SYSTEM_PATH } }
+  const exec = await startExecProcess(clock, { ...command, streams: 'output' })
+  const pid = exec.pid()
+  t.teardown(() => void (pid !== undefined && killGroup(pid)))
+  t.is(await exec.exitCode, 0)
+  return { clock, output: exec.output as Transform }
+}
+
+test('a slow client gets the command’s output after a background process is cut off', async (t) => {
+  const { clock, output } = await runUnread(t, 'echo own; sleep 600 &')
+  await until(() => output.readableLength > 0, 'the output')
+  t.false(output.writableEnded)
+  await clock.advance(2_000)
+  await until(() => output.writableEnded, 'the end of the output')
+  t.is(await text(output), 'own\n')
+})
+
+test('a slow client gets the command’s output although a background process floods it', async (t) => {
+  const { output } = await runUnread(t, 'echo own; cat /dev/zero &')
+  await until(() => !output.writable, 'the end of the output')
+  t.is((await buffer(output)).toString('latin1', 0, 5), 'own\n\0')
+})
