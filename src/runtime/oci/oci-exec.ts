@@ -58,12 +58,11 @@ export async function runInContainer(
   const stateDirectory = await mkdtemp(join(parent, `${container.files.id}-`))
   const pidFile = join(stateDirectory, 'pid')
   const processFile = join(stateDirectory, 'process.json')
-  await writeFile(processFile, runtimeJson({ ...section, capabilities }), { mode: 0o600 })
-  const cleanUp = (): Promise<void> => rm(stateDirectory, { recursive: true, force: true })
   const logFile = join(stateDirectory, 'log.json')
   const logOptions = [`--log=${logFile}`, '--log-format=json']
   const args = ['--process', processFile, '--pid-file', pidFile, container.files.id]
   try {
+    await writeFile(processFile, runtimeJson({ ...section, capabilities }), { mode: 0o600 })
     const execProcess = await startExecProcess(clock, {
       argv: runtimeCommand(runtime, ...logOptions, 'exec', ...args),
       env: toolEnvironment(),
@@ -71,19 +70,13 @@ export async function runInContainer(
       terminal: request.terminal,
       pid: pidReader(pidFile),
     })
-    if (await hasStarted(clock, execProcess)) {
-      const exitCode = execProcess.exitCode.then(async (code) => {
-        await cleanUp()
-        return code
-      })
-      return { ...execProcess, exitCode }
-    }
+    if (await hasStarted(clock, execProcess)) return execProcess
     execProcess.hangUp()
     const reason = (await readLastError(logFile)) ?? `${runtime.name} gave no reason`
     throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${toDockerWording(reason)}`)
-  } catch (error) {
-    await cleanUp()
-    throw error
+  } finally {
+    // Do not wait for the process to exit: it may outlive the daemon.
+    await rm(stateDirectory, { recursive: true, force: true })
   }
 }
 
@@ -110,7 +103,7 @@ async function readLastError(logFile: string): Promise<string | undefined> {
 
 /**
  * Returns a function that reads the PID from `file`. It caches the PID, because the file is deleted
- * when the process exits.
+ * once the process has started.
  */
 function pidReader(file: string): () => number | undefined {
   let cachedPid: number | undefined
