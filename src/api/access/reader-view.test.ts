@@ -35,6 +35,14 @@ test('read-only users see the results of health checks, but not their output', (
   t.deepEqual(redactReply({ user: 'ann', access: 'read' }, container('KEY=a')), container(HIDDEN))
 })
 
+test('read-only users see the program of an exec, but not its arguments', (t) => {
+  const exec = (...args: string[]) =>
+    json({ ProcessConfig: { entrypoint: 'mysql', arguments: args } })
+  const full = exec('-psecret', 'shop')
+  t.deepEqual(redactReply({ user: 'ann', access: 'read' }, full), exec(HIDDEN, HIDDEN))
+  t.is(redactReply(undefined, full), full)
+})
+
 test('read-only users may pass common ps options, but none that reveal the environment', (t) => {
   for (const args of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(args), args)
   for (const args of [
