@@ -8,6 +8,8 @@ export interface RunObserver {
   /** A health check is starting. The returned function takes its exit code. */
   readonly onCheck: (argv: readonly string[]) => (exitCode: number | undefined) => void
   onHealthChange(health: string): void
+  /** The kernel has killed one of the processes for lack of memory. Called at most once per run. */
+  readonly onOutOfMemory: () => void
   /** A signal was sent in order to stop the process, which may have ended a pause. */
   readonly onStopSignal: (signal: number, wasResumed: boolean) => void
   /** The process has exited, and the task has its final status. */

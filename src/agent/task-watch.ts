@@ -69,7 +69,8 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   })
   const interruptSignal = AbortSignal.any([signal, task.stopping, unhealthy.signal])
   try {
-    return await executor.wait(task.directory, { signal: interruptSignal })
+    const onOutOfMemory = task.observer?.onOutOfMemory
+    return await executor.wait(task.directory, { signal: interruptSignal, onOutOfMemory })
   } catch (error) {
     signal.throwIfAborted()
     if (!interruptSignal.aborted) throw error

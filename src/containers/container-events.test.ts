@@ -24,6 +24,17 @@ test('running out of memory is reported before the exit, which says how long the
   ])
 })
 
+test('running out of memory is reported once for each run', (t) => {
+  const { log, events } = createFixture()
+  events.whileRunning.onOutOfMemory()
+  events.emitExit({ exitCode: 0, outOfMemory: true }, 0)
+  events.emitExit({ exitCode: 137, outOfMemory: true }, 0)
+  t.deepEqual(
+    log.history().map(({ action }) => action),
+    ['oom', 'die', 'oom', 'die'],
+  )
+})
+
 test('a run that never got its networks and volumes does not report releasing them', (t) => {
   const { log, events } = createFixture()
   events.emitDetached([{ id: 'n1', name: 'back', type: 'bridge' }], ['data'])

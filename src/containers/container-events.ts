@@ -54,6 +54,8 @@ export class ContainerEvents {
   isStopping = false
   /** Whether the current run has networks and volumes. One that fails early never gets them. */
   #isAttached = false
+  /** Whether `oom` has been emitted for the current run. */
+  #hasReportedOom = false
 
   constructor(components: EventComponents, describe: DescribeContainer) {
     this.#components = components
@@ -70,6 +72,10 @@ export class ContainerEvents {
       onStart: () => this.emit('start'),
       onCheck: (argv) => this.#onCheck(argv),
       onHealthChange: (health) => this.emit(`health_status: ${health}`),
+      onOutOfMemory: () => {
+        this.#hasReportedOom = true
+        this.emit('oom')
+      },
       onStopSignal: (signal, wasResumed) => {
         this.isStopping = true
         this.emit('kill', { signal: String(signal) })
@@ -97,7 +103,8 @@ export class ContainerEvents {
   emitExit({ exitCode = EXIT_CODE_LOST, outOfMemory }: TaskExit, ranMs: number | undefined): void {
     // An earlier daemon may have attached the container.
     this.#isAttached = true
-    if (outOfMemory) this.emit('oom')
+    if (outOfMemory && !this.#hasReportedOom) this.emit('oom')
+    this.#hasReportedOom = false
     const duration = ranMs !== undefined && { execDuration: String(Math.floor(ranMs / 1000)) }
     this.emit('die', { exitCode: String(exitCode), ...duration })
   }

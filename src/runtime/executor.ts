@@ -148,6 +148,13 @@ export interface TaskSecurity {
   readonly readonlyPaths: readonly string[]
 }
 
+/** How to wait for a task's exit. */
+export interface WaitOptions {
+  readonly signal: AbortSignal
+  /** Called when the kernel first kills one of the task's processes for lack of memory. */
+  readonly onOutOfMemory?: (() => void) | undefined
+}
+
 /** How to stop a task. */
 export interface StopRequest {
   readonly signalName: string
@@ -205,7 +212,7 @@ export interface Executor {
   /** Returns the task's current state. Used to adopt tasks after a daemon restart. */
   inspect(directory: string): Promise<ProcessState>
   /** Resolves when the task has exited. Supports concurrent callers. */
-  wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit>
+  wait(directory: string, options: WaitOptions): Promise<TaskExit>
   /** Sends the stop signal, then SIGKILL after the grace period. Resolves once the task exits. */
   stop(directory: string, options: StopRequest): Promise<void>
   /**

@@ -28,6 +28,7 @@ import type {
   TaskPlan,
   TaskSecurity,
   ProcessState,
+  WaitOptions,
 } from '../executor.ts'
 import { canReplaceMounts } from '../shared/replace-mount.ts'
 import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
@@ -201,8 +202,8 @@ export class OciExecutor implements Executor {
     return { state: state.status === 'created' ? 'created' : 'running', pid: state.pid }
   }
 
-  wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit> {
-    return waitForExit(new TaskFiles(directory), this.#components.clock, options.signal)
+  wait(directory: string, { signal, onOutOfMemory }: WaitOptions): Promise<TaskExit> {
+    return waitForExit(new TaskFiles(directory), this.#components.clock, signal, onOutOfMemory)
   }
 
   async stop(directory: string, options: Parameters<Executor['stop']>[1]): Promise<void> {

@@ -23,15 +23,18 @@ const EXIT_FILE_GRACE_MS = 1_000
 const GRACE_POLL_MS = 25
 
 /**
- * Resolves when the task has exited.
+ * Resolves when the task has exited. `onOutOfMemory` is called if the task runs out of memory for
+ * the first time during the wait, which need not end it.
  * @throws the signal's reason
  */
 export async function waitForExit(
   files: TaskFiles,
   clock: Clock,
   signal: AbortSignal,
+  onOutOfMemory?: () => void,
 ): Promise<TaskExit> {
   using watcher = new ExitFileWatcher(files.exitDirectory)
+  let report = files.hasRunOutOfMemory() ? undefined : onOutOfMemory
   for (;;) {
     signal.throwIfAborted()
     const exit = await readExitIfDead(files, clock)
@@ -41,6 +44,10 @@ export async function waitForExit(
     const isRunning = () => identity !== undefined && isAlive(identity) && !existsSync(files.exit)
     do {
       await watcher.next(clock, signal)
+      if (report !== undefined && files.hasRunOutOfMemory()) {
+        report()
+        report = undefined
+      }
     } while (isRunning())
   }
 }

@@ -9,7 +9,7 @@
  *     process.json   identity of the init process (process-identity.ts), written before it runs
  *     started        created just before the user's process is allowed to run
  *     exits/<id>     exit code in decimal, written atomically by the monitor
- *     exits/oom      exists if the task was killed for running out of memory
+ *     exits/oom      exists if one of its processes was killed for running out of memory
  *     health.json    the last results of the health check (health/health-log.ts)
  *     log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
  *     logs/          rotated files (output/conmon-rotation.ts), or start offsets of raw logs
@@ -129,8 +129,13 @@ export class TaskFiles {
     const code = Number.parseInt(text, 10)
     return {
       exitCode: Number.isInteger(code) ? code & 0xff : undefined,
-      outOfMemory: existsSync(join(this.exitDirectory, 'oom')),
+      outOfMemory: this.hasRunOutOfMemory(),
     }
+  }
+
+  /** Whether the kernel has killed one of the task's processes for lack of memory. */
+  hasRunOutOfMemory(): boolean {
+    return existsSync(join(this.exitDirectory, 'oom'))
   }
 }
 
