@@ -29,6 +29,17 @@ export function signalNumber(name: string): number {
   throw new SwarmError('INVALID_ARGUMENT', `signal "${name}": no such signal`)
 }
 
+/**
+ * Whether a signal from a user asks the container to stop for good. Docker treats every signal that
+ * way unless the container has a stop signal, so that a SIGHUP to reload the configuration silently
+ * disables the restart policy.
+ */
+export function isStopRequest(signalName: string, stopSignal: string | undefined): boolean {
+  const signal = signalNumber(signalName)
+  const stopSignals = stopSignal === undefined ? ['TERM', 'INT', 'QUIT'] : [stopSignal]
+  return ['KILL', ...stopSignals].some((name) => signalNumber(name) === signal)
+}
+
 function parseSignal(name: string): number | undefined {
   const upper = name.trim().toUpperCase()
   if (/^\d+$/.test(upper)) {

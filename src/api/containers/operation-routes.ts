@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { delay, wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { signalNumber } from '../../formats/signals.ts'
+import { isStopRequest, signalNumber } from '../../formats/signals.ts'
 import { isUp } from './container-filters.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { usageJson } from './stats-json.ts'
@@ -83,7 +83,8 @@ async function kill(
   const notRunning = errorJson(409, `${subject}: container ${container.id} is not running`)
   if (!isUp(container)) return notRunning
   if (container.local?.status === 'restarting') {
-    // There is no process to signal, so the request can only mean that the restarts should stop.
+    // There is no process to signal, so the request can only stop the restarts.
+    if (!isStopRequest(signalName, container.task.spec.ContainerSpec.StopSignal)) return notRunning
     await lifecycle?.stop(container.id, { signalName, graceMs: isFatal ? 0 : undefined })
     return empty(204)
   }

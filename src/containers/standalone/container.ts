@@ -13,6 +13,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { isStopRequest } from '../../formats/signals.ts'
 import type { AttachableNetworks, LocalNetworks } from '../../network/local/local-network.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
@@ -38,7 +39,7 @@ import type {
   ContainerState,
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
-import { isStopRequest, restartDelayMs } from './restart-rule.ts'
+import { restartDelayMs } from './restart-rule.ts'
 import { closeFiles, openFiles } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'

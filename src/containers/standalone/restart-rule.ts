@@ -3,7 +3,6 @@
  * `restartmanager/restartmanager.go`.
  */
 import { backoffMs } from '../../base/backoff.ts'
-import { signalNumber } from '../../formats/signals.ts'
 import type { ContainerRestartPolicy } from '../../runtime/standalone-container.ts'
 
 /** The delay starts at the minimum and doubles with each restart, up to the maximum. */
@@ -32,15 +31,4 @@ export function restartDelayMs(policy: ContainerRestartPolicy, run: EndedRun): n
   const isStable = run.ranMs === undefined || run.ranMs >= STABLE_RUN_MS
   if (isStable || run.delayMs === 0) return MIN_DELAY_MS
   return backoffMs(1, { minMs: run.delayMs, maxMs: MAX_DELAY_MS })
-}
-
-/**
- * Whether a signal from a user asks the container to stop for good. Docker treats every signal that
- * way unless the container has a stop signal, so that a SIGHUP to reload the configuration silently
- * disables the restart policy.
- */
-export function isStopRequest(signalName: string, stopSignal: string | undefined): boolean {
-  const signal = signalNumber(signalName)
-  const stopSignals = stopSignal === undefined ? ['TERM', 'INT', 'QUIT'] : [stopSignal]
-  return ['KILL', ...stopSignals].some((name) => signalNumber(name) === signal)
 }
