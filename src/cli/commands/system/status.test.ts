@@ -1,6 +1,6 @@
 import test from 'ava'
 import type { InfoJson, NodeJson } from '../../client/swarm-api.ts'
-import { hasFault, localReport, swarmReport } from './status.ts'
+import { failsCheck, localReport, swarmReport } from './status.ts'
 
 function info(state: string, error = ''): InfoJson {
   return { Name: 'n1', Swarm: { LocalNodeState: state, Error: error } } as InfoJson
@@ -21,9 +21,9 @@ function manager(
 const DOWN = { state: 'down', isReachable: false }
 const LEADER = manager('n1', { isLeader: true })
 
-test('--check fails for faults, but not for a small swarm or a drained node', (t) => {
+test('--check fails for real problems, but not for a small swarm or a drained node', (t) => {
   const fails = (...nodes: NodeJson[]): boolean =>
-    hasFault(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0))
+    failsCheck(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0))
   const [n2, n3] = [manager('n2'), manager('n3')]
   t.false(fails(LEADER, n2))
   t.false(fails(LEADER, n2, { ...n3, Spec: { ...n3.Spec, Availability: 'drain' } }))

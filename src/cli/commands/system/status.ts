@@ -49,7 +49,7 @@ export const status: Command = {
       swarmState === undefined
         ? localReport(info)
         : swarmReport(info, { nodes, services, tasks }, context.now())
-    const exitCode = args.flag('check') && hasFault(report) ? 1 : 0
+    const exitCode = args.flag('check') && failsCheck(report) ? 1 : 0
     if (await printObject(context, args, report)) return exitCode
     const colourise = console.hasColours === true ? colouriseState : (text: string): string => text
     console.write(reportText(printableData(report), colourise), 'verbatim')
@@ -57,8 +57,8 @@ export const status: Command = {
   },
 }
 
-/** Whether `--check` fails. An alert for a state that is meant to last would never clear. */
-export function hasFault({ Problems }: Report): boolean {
+/** Intended states do not count, because an alert for them would never clear. */
+export function failsCheck({ Problems }: Report): boolean {
   return Problems.some(({ Intended }) => Intended !== true)
 }
 
