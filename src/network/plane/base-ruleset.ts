@@ -52,7 +52,7 @@
  */
 import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
-import { redirectChain } from '../dns/port-redirect.ts'
+import { DNS_PORT, redirectChain } from '../dns/port-redirect.ts'
 import { buildTypedRules } from '../nft/table-rules.ts'
 import type { TypedRules } from '../nft/table-rules.ts'
 import { DATA_PLANE_SETS } from './plane-elements.ts'
@@ -102,7 +102,7 @@ interface FamilySyntax {
   readonly neighbours: string
   /** Rules that block access to this node's link-local address. */
   readonly linkLocal: string
-  /** Rules that allow access to the host at the gateway address. */
+  /** Rules that allow access to the resolver and the host at the gateway address. */
   readonly hostGateway: string
 }
 
@@ -116,7 +116,8 @@ const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
     ping: 'echo-request',
     neighbours: '',
     linkLocal: '',
-    hostGateway: 'ip daddr @gateways ip saddr != @insiders accept',
+    hostGateway: `ip daddr @gateways meta l4proto { tcp, udp } th dport ${DNS_PORT} accept
+    ip daddr @gateways ip saddr != @insiders accept`,
   },
   ipv6: {
     ip: 'ip6',
@@ -145,7 +146,6 @@ function ingressChains(names: KernelNames, syntax: FamilySyntax): string {
     reject with ${syntax.rejectWith}
   }
   chain from_task {
-    ${ip} daddr @gateways meta l4proto { tcp, udp } th dport 53 accept
     ${ip} daddr @gateways ${icmp} type ${ping} accept
     meta mark set 0
     meta mark set ${ip} saddr map @profiles

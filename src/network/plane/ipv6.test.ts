@@ -70,7 +70,7 @@ kernelTest(
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 3, { hasIpv6: true })
     const tasks = await startWeb(overlay)
-    const [n1, n2, n3] = [at(overlay.nodes, 0), at(overlay.nodes, 1), at(overlay.nodes, 2)]
+    const n1 = at(overlay.nodes, 0)
     const outsider = await overlay.task('outsider', n1, ['back'])
     for (const report of await overlay.apply()) t.deepEqual(report.problems, [])
     await applyBalancers(t, sandbox, overlay)
@@ -130,7 +130,12 @@ kernelTest(
       'refused',
       'a port without a service is refused',
     )
-    t.truthy(n2.id && n3.id)
+    await overlay.serve(n1.netns, 'n1', 53)
+    t.is(
+      overlay.request(w1.netns, toIpv6('10.32.1.1'), 53),
+      'refused',
+      'port 53 of the gateway is closed, because the resolver does not listen on IPv6',
+    )
   },
 )
 
