@@ -105,6 +105,19 @@ test('the kernel handles a virtual address even if it has no backends', (t) => {
   t.deepEqual(kernelPart(virtual), { ...virtual, backends: [] })
 })
 
+test('neither driver gets the port of the DNS resolver', async (t) => {
+  const { kernel, userspace, layered } = createFixture()
+  const other = server([serving(ROUTED)], { id: 'other' })
+  await layered.apply([server([serving(ROUTED)], { port: 305 })])
+  const failures = await layered.change({ set: [other], removed: [] })
+  t.deepEqual(
+    failures.map(({ message }) => message),
+    ["cannot publish 305/tcp: the containers' DNS resolver uses this port; choose another"],
+  )
+  t.deepEqual([kernel.servers, userspace.servers], [[other], [other]])
+  t.deepEqual(await layered.apply([other]), [])
+})
+
 test('userspace gets every published port but no virtual addresses', async (t) => {
   const { kernel, userspace, layered } = createFixture()
   const virtual = server([], { id: 's/net', protocol: 'any', address: '10.96.0.2', port: 0 })

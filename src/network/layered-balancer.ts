@@ -9,11 +9,13 @@
  *   serving backends, userspace handles all of that server's connections.
  * - A port that userspace could not open belongs to another program, so the kernel must not
  *   intercept it.
+ * - Neither driver gets the resolver's port, because all containers would lose their DNS.
  * - A kernel failure is reported only if userspace cannot take over.
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import { addressFamily, isLoopbackAddress } from './ports.ts'
+import { RESOLVER_PORT } from '../base/resolver-port.ts'
+import { ANY_ADDRESS, addressFamily, isLoopbackAddress } from './ports.ts'
 import type {
   Backend,
   BalancerFailure,
@@ -41,6 +43,8 @@ export class LayeredBalancer implements LoadBalancer {
   readonly #inKernel = new Map<string, VirtualServer>()
   /** IDs of servers that userspace could not open. */
   #failed: ReadonlySet<string> = new Set()
+  /** The failures of servers that ask for the resolver's port, by ID. */
+  readonly #refused = new Map<string, BalancerFailure>()
   /** The most recently logged kernel failures that userspace is covering for. */
   #loggedFailures = ''
 
@@ -58,7 +62,12 @@ export class LayeredBalancer implements LoadBalancer {
 
   async change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const changedIds = new Set(applyChange(this.#desired, change).keys())
-    const failures = await this.#changeUserspace(changedIds)
+    for (const id of changedIds) {
+      const failure = refuseResolverPort(this.#desired.get(id))
+      if (failure === undefined) this.#refused.delete(id)
+      else this.#refused.set(id, failure)
+    }
+    const failures = [...this.#refused.values(), ...(await this.#changeUserspace(changedIds))]
     const failed = new Set(failures.map((failure) => failure.id))
     // Revisit ports that another program has just taken or released.
     for (const id of failed.symmetricDifference(this.#failed)) changedIds.add(id)
@@ -76,7 +85,7 @@ export class LayeredBalancer implements LoadBalancer {
 
   #changeUserspace(changedIds: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
     const updates = this.#selectUpdates(changedIds, (server) =>
-      isForUserspace(server) ? server : undefined,
+      isForUserspace(server) && !this.#refused.has(server.id) ? server : undefined,
     )
     const change = applyUpdates(this.#inUserspace, updates)
     return this.#components.userspace.change(change)
@@ -121,6 +130,13 @@ export class LayeredBalancer implements LoadBalancer {
         'kernel rejected virtual servers; falling back to userspace',
       )
   }
+}
+
+function refuseResolverPort(server: VirtualServer | undefined): BalancerFailure | undefined {
+  if (server?.port !== RESOLVER_PORT || server.address !== ANY_ADDRESS.ipv4) return undefined
+  if (!isForUserspace(server)) return undefined
+  const reason = "the containers' DNS resolver uses this port; choose another"
+  return { id: server.id, message: `cannot publish ${server.port}/${server.protocol}: ${reason}` }
 }
 
 /** Applies `updates` to `servers` and returns the change. An undefined value removes the server. */
