@@ -78,6 +78,28 @@ kernelTest('127.0.0.11 answers over UDP and TCP, also while the daemon is down',
   t.deepEqual(await queryFrom(container, ['crate', 'web']), { crate: box, web })
 })
 
+kernelTest('clients that keep their socket recover from a firewall reload (long)', async (t) => {
+  using hosts = new TestHosts('sktdn', '172.31.153', 1)
+  await using swarm = await HostSwarm.formed(hosts, 1)
+  const node = swarm.node(0)
+  await createNetworks(node)
+  const task = await startService(swarm, '--replicas 1')
+  const container = await startContainer(node, 'box')
+  const firewall = 'add chain ip wall input { type filter hook input priority 0; }'
+  const tracking = 'add rule ip wall input ct state established accept'
+  hosts.run(0, 'nft', `flush ruleset; add table ip wall; ${firewall}; ${tracking}`)
+  using taskWatch = new NameWatch(task, { server: '127.0.0.11', name: 'web' })
+  using containerWatch = new NameWatch(container, { server: '127.0.0.11', name: 'box' })
+  const watches = [taskWatch, containerWatch]
+  await until('queries to fail', () =>
+    Promise.resolve(watches.every(({ results }) => results.includes('x'))),
+  )
+  // These changes restore the tables sooner than the periodic check.
+  await command(node, `service create -d ${FAST_STOP} --name other --network wide ${IMAGE}`)
+  await command(node, `run -d --stop-signal KILL ${IMAGE}`)
+  await t.notThrowsAsync(Promise.all(watches.map((watch) => watch.untilAnswered())))
+})
+
 const release = earlierRelease('0.2.0')
 const upgradeTest = testUnless('need' in release ? release : firstMissing('namespaces', 'nftables'))
 

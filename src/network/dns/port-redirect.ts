@@ -32,16 +32,17 @@ export function redirectChain(match: {
 }
 
 /**
- * Deletes the UDP flows to port 53 of these gateways that began before the rule existed. NAT rules
- * see only the first packet of a flow, so a client that keeps its socket open, as nginx does, would
- * otherwise never be redirected.
+ * Deletes the UDP flows to port 53 of these gateways that began while the rule was missing, before
+ * an upgrade or after a firewall reload. NAT rules see only the first packet of a flow, so a client
+ * that keeps its socket open, as nginx does, would otherwise never be redirected.
  */
 export async function resetDirectFlows(
   { native, log }: { readonly native: Native; readonly log: Logger },
   gateways: readonly string[],
+  netns?: string,
 ): Promise<void> {
   try {
-    await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter' })
+    await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
     const [only] = gateways.length === 1 ? gateways : []
     await deleteConnections(
       socket,

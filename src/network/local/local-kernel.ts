@@ -13,6 +13,7 @@ import { BRIDGE_OPTION, parseMtu } from '../../store/specs/network-options.ts'
 import type { Logger } from '../../base/log.ts'
 import { runNft } from '../../host/run-nft.ts'
 import type { Native } from '../../host/addon.ts'
+import { resetDirectFlows } from '../dns/port-redirect.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { findHostFirewallProblems } from '../plane/firewall/host-firewall.ts'
@@ -193,7 +194,12 @@ export class LocalKernel {
       return
     }
     await this.#components.enableForwarding(family)
-    if (!(await kernel.areCurrent())) await kernel.load(rules.script)
+    if (await kernel.areCurrent()) return
+    const wasRedirecting = this.hasRules && (await kernel.tableExists())
+    await kernel.load(rules.script)
+    if (family === 'ipv6' || wasRedirecting) return
+    const gateways = networks.map(({ gateway }) => gateway)
+    await resetDirectFlows(this.#components, gateways, netns)
   }
 
   /** Removes the bridges of these networks, and our nftables tables. */

@@ -15,7 +15,7 @@ import type { NameKeeper } from '../dns/keeper-name-sync.ts'
 import { borrowSockets, dropSockets } from '../dns/keeper-sockets.ts'
 import { routeLoopbackAddress } from '../dns/loopback-address.ts'
 import type { ResolverRoute } from '../dns/loopback-address.ts'
-import { DNS_PORT, resetDirectFlows } from '../dns/port-redirect.ts'
+import { DNS_PORT } from '../dns/port-redirect.ts'
 import { ResolvConf } from '../dns/resolv-conf.ts'
 import { Resolver } from '../dns/resolver.ts'
 import type { KnownNames } from '../dns/responder.ts'
@@ -61,7 +61,6 @@ export class LocalResolvers {
   #keeper: { readonly link: NameKeeper; readonly table: KeeperTable } | undefined
   /** The version of each container for which 127.0.0.11 has been set up. */
   readonly #routed = new WeakSet<ConnectedContainer>()
-  #hasResetFlows = false
 
   constructor(components: ResolversComponents) {
     const { clock, random } = components
@@ -154,10 +153,6 @@ export class LocalResolvers {
     const { native: load, log } = this.#components
     if (load.type === 'absent') return
     const components = { native: load.native, log }
-    if (!this.#hasResetFlows && state.kernel.hasRules) {
-      this.#hasResetFlows = true
-      await resetDirectFlows(components, [...this.#resolvers.keys()])
-    }
     for (const container of state.containers) {
       const route = this.#routed.has(container) ? undefined : findRoute(container, state)
       if (route === undefined) continue

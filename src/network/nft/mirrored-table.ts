@@ -56,6 +56,8 @@ export class MirroredTable<Name extends string> {
   readonly #desired: Map<Name, Map<string, SetElement>>
   /** Whether the kernel is believed to have the desired elements. */
   #isInSync = false
+  /** How many times the rules were missing or outdated, and had to be loaded. */
+  loadCount = 0
 
   constructor(target: NftTarget, rules: TypedRules<Name>) {
     this.#kernel = new KernelRules(target, rules)
@@ -99,6 +101,7 @@ export class MirroredTable<Name extends string> {
     if (await this.#kernel.areCurrent()) return this.#write(await this.#compareWithKernel())
     const script = this.#rules.script((set) => [...this.#elementsOf(set).keys()].join(', '))
     await this.#kernel.load(script)
+    this.loadCount += 1
     this.#isInSync = true
     return 1
   }

@@ -64,6 +64,8 @@ interface DataPlaneOptions {
    * encrypted network.
    */
   readonly carrier?: Pick<PacketCarrier, 'open' | 'follow' | 'close'> | undefined
+  /** Called after the rules that redirect this gateway's DNS queries are installed or restored. */
+  readonly onRedirectLoaded?: (gateway: string) => Promise<void>
 }
 
 /** The result of one `apply`. */
@@ -395,7 +397,11 @@ export class DataPlane implements AsyncDisposable {
     if (desired.ipv6Prefix === undefined) this.#firewalls.ipv6.forget()
     for (const family of families) {
       const succeeded = await steps.run(`firewall (${family})`, async () => {
-        steps.changes += await this.#firewalls[family].apply(desired, changed)
+        const firewall = this.#firewalls[family]
+        const { loadCount } = firewall
+        steps.changes += await firewall.apply(desired, changed)
+        if (family === 'ipv4' && firewall.loadCount > loadCount)
+          await this.#options.onRedirectLoaded?.(desired.gateway)
       })
       if (!succeeded) return false
     }

@@ -15,6 +15,7 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { PacketCarrier } from '../../../network/carrier/packet-carrier.ts'
 import type { CarrierComponents } from '../../../network/carrier/packet-carrier.ts'
+import { resetDirectFlows } from '../../../network/dns/port-redirect.ts'
 import { raiseHalfClosedTimeout } from '../../../network/half-close.ts'
 import { HostSettings } from '../../../network/host-settings.ts'
 import { IpvsBalancer } from '../../../network/ipvs/ipvs-balancer.ts'
@@ -116,7 +117,7 @@ export class HostKernel {
     await (family === 'ipv4' ? settings.forward('ipv4') : forwardIpv6(settings))
   }
 
-  /** Raises the timeout of half-closed connections until {@link leave}.  */
+  /** Raises the timeout of half-closed connections until {@link leave}. */
   async raiseHalfClosedTimeout(): Promise<void> {
     await raiseHalfClosedTimeout(this.#host.settings)
   }
@@ -172,7 +173,10 @@ export class HostKernel {
   async openPlane(nodeId: string, carrier?: PacketCarrier): Promise<DataPlane | undefined> {
     const { kernel, settings, guardsPorts } = this.#host
     if (kernel === undefined) return undefined
-    return await DataPlane.open(kernel.native, { nodeId, settings, guardsPorts, carrier })
+    const { native } = kernel
+    const onRedirectLoaded = (gateway: string): Promise<void> =>
+      resetDirectFlows({ native, log: this.#components.log }, [gateway])
+    return await DataPlane.open(native, { nodeId, settings, guardsPorts, carrier, onRedirectLoaded })
   }
 
   /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */

@@ -11,7 +11,6 @@ import type { Logger } from '../../../base/log.ts'
 import type { Native } from '../../../host/addon.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { routeLoopbackAddress } from '../../../network/dns/loopback-address.ts'
-import { resetDirectFlows } from '../../../network/dns/port-redirect.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import { TaskLinks } from '../../../network/plane/task-links.ts'
 import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
@@ -70,7 +69,6 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
       const isConnected = status.container !== undefined && existsSync(netns)
       return address !== undefined && isConnected ? [{ netns, address, resolver }] : []
     })
-    if (running.length > 0) await resetDirectFlows(this.#components, [resolver])
     for (const route of running) await routeLoopbackAddress(this.#components, route)
   }
 

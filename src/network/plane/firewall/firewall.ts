@@ -32,6 +32,11 @@ export class Firewall {
     this.#table = new MirroredTable(target, buildBaseRuleset(options.names, options.family))
   }
 
+  /** How many times the rules were missing or outdated, and had to be loaded. */
+  get loadCount(): number {
+    return this.#table.loadCount
+  }
+
   /** Makes the next `apply` compare against the kernel. */
   forget(): void {
     this.#last = undefined
