@@ -11,6 +11,7 @@ import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import type { IpFamily } from '../../base/ip-block.ts'
 import { FORWARDING } from '../host-settings.ts'
+import { COMPOSE_LABEL } from './local-network.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
@@ -56,6 +57,27 @@ test('names resolve only on a container’s own networks, and only for known con
   t.is(resolve('2.2.2.2', 'db'), undefined)
   t.true(names.callerAt('2.2.2.2')?.outside)
   t.is(names.callerAt('9.9.9.9'), undefined)
+})
+
+test('a name resolves on the networks of the caller’s Compose project first', (t) => {
+  const on = (network: string, address: string) => {
+    return { network, address, prefixLength: 16, gateway: '', mac: '', containerName: '' }
+  }
+  const networks = ['proxy', 'shop'].map((name) => {
+    return { ...FRONT, id: name, name, labels: { [COMPOSE_LABEL]: name } }
+  })
+  const places = [on('proxy', '1.1.1.1'), on('shop', '2.2.2.1')]
+  const resolveDb = (project: string | undefined): readonly string[] | undefined => {
+    const names = new LocalNames(networks, [
+      { id: '1', name: 'web', project, places },
+      { id: '2', name: 'other', hostname: 'db', places: [on('proxy', '1.1.1.2')] },
+      { id: '3', name: 'own', hostname: 'db', places: [on('shop', '2.2.2.2')] },
+    ])
+    const caller = names.callerAt('1.1.1.1')
+    return caller && names.lookup(caller, 'db')?.addresses
+  }
+  t.deepEqual(resolveDb('shop'), ['2.2.2.2'])
+  t.deepEqual(resolveDb(undefined), ['1.1.1.2'])
 })
 
 kernelTest(
