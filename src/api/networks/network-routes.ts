@@ -142,7 +142,9 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const local = mayBeNodeLocal(spec, hints) ? localNetworks : undefined
   const isUnscoped = controlAvailable && failure === undefined && isUsableByServices(spec)
   if (local !== undefined && (!isUnscoped || local.find(spec.Name)?.name === spec.Name)) {
-    return json({ Id: await createLocal(local, spec, components), Warning: '' }, 201)
+    const hasIpamOptions = Object.keys(spec.IPAM?.Options ?? {}).length > 0
+    const Warning = hasIpamOptions ? `network ${spec.Name}: IPAM options have no effect` : ''
+    return json({ Id: await createLocal(local, spec, components), Warning }, 201)
   }
   const { store, propose } = requireWriter(components, request)
   const { id, actions } = createNetworkActions(store, spec, request.requestId)
