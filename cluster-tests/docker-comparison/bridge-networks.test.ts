@@ -99,6 +99,9 @@ compare(
     await create('two-subnets', ipam({ Subnet: '10.8.0.0/24' }, { Subnet: '10.9.0.0/24' }))
     await create('ipv6-without-subnet', { EnableIPv6: true })
     await create('unknown-option', { Options: { [`${BRIDGE}.enable_ic`]: 'false' } })
+    const IPAM = { Options: { colour: 'red' } }
+    const created = await engine.request('POST', '/networks/create', { Name: 'tuned', IPAM })
+    engine.record('ipam-options', [created.status, (created.body as { Warning: string }).Warning])
     await checkSucceeds(engine, `create --network host --link db ${IMAGE}`)
     await checkSucceeds(engine, `create --link missing ${IMAGE}`)
   },
@@ -111,6 +114,10 @@ compare(
     'ipv6-without-subnet': {
       reason: 'The network gets a unique local subnet, as in Docker 27 and later.',
       skein: 'created',
+    },
+    'ipam-options': {
+      reason: 'Neither engine uses IPAM options, and Skein says so.',
+      skein: [201, 'network tuned: IPAM options have no effect'],
     },
     'unknown-option': {
       reason: 'A misspelt option is refused, because ignoring it could leave a network open.',
@@ -131,6 +138,7 @@ compare('driver options take effect', async (engine) => {
   await serve(engine, 'two', '--network quiet')
   await engine.check('port', 'one')
   await checkIn(engine, 'two', `ls /sys/class/net | grep -e net -e eth; ${ask('one')}`)
+  for (const name of ['one', 'two']) await checkIn(engine, name, ask(HOST_ADDRESS, 8081))
   const targets = [ask('127.0.0.1', 8080), ask(HOST_ADDRESS, 8080), ask(HOST_ADDRESS, 8081)]
   const fromHost = await engine.shell(targets.join('; ').replaceAll(' nc ', ' busybox nc '))
   engine.record('published ports', fromHost.stdout)

@@ -10,7 +10,9 @@
  *   masqueraded. Otherwise the reply would bypass the host, which has to reverse the translation.
  * - Traffic within a bridge also passes these rules if the host filters it (`br_netfilter`).
  * - Containers that may not reach each other have isolated bridge ports. These rules keep them from
- *   using the host as a router instead.
+ *   using the host as a router instead. Published ports are open to everyone, but an isolated
+ *   bridge port may drop redirected packets, so these containers use the userspace proxy, as in
+ *   Docker. A translation that changes nothing makes the kernel skip the balancer's own.
  */
 import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
@@ -36,6 +38,8 @@ const FAMILY_SYNTAX = {
 /** The set of our bridges. Lookups in sets keep the cost per packet independent of their number. */
 const BRIDGES = '@bridges'
 
+const BETWEEN_RESOLVER_AND_BALANCERS = -105
+
 /** Returns the rules for the networks of one family, and the script that installs them. */
 export function localRules(
   table: { readonly name: string; readonly family: IpFamily },
@@ -59,6 +63,7 @@ export function localRules(
     `    oifname ${BRIDGES} ${icmp} type ${redirect} drop`,
     '  }',
     ...(family === 'ipv4' ? [redirectChain({ bridges: BRIDGES, gateways })] : []),
+    ...proxyChain(family, networks),
     '  chain leave {',
     '    type nat hook postrouting priority srcnat; policy accept;',
     ...networks.flatMap((network) => natRules(family, network)).map((rule) => `    ${rule}`),
@@ -67,6 +72,20 @@ export function localRules(
   const text = `  set bridges { type ifname; elements = { ${elements} } }\n${chains}\n`
   const rules = { table, versionSet: `version_${rulesDigest(text)}`, ruleCount: countRules(chains) }
   return { ...rules, script: tableScript(rules, text) }
+}
+
+function proxyChain(family: IpFamily, networks: readonly BridgedNetwork[]): string[] {
+  const bridges = networks
+    .filter((network) => network.isInternal !== true && !bridgeSettings(network).allowsPeers)
+    .map(({ bridge }) => `"${bridge}"`)
+  if (bridges.length === 0) return []
+  const toHost = 'fib daddr type local meta l4proto { tcp, udp }'
+  return [
+    '  chain proxied {',
+    `    type nat hook prerouting priority ${BETWEEN_RESOLVER_AND_BALANCERS}; policy accept;`,
+    `    iifname { ${bridges.join(', ')} } ${toHost} dnat to ${FAMILY_SYNTAX[family].ip} daddr`,
+    '  }',
+  ]
 }
 
 function forwardRules(family: IpFamily, networks: readonly BridgedNetwork[]): string[] {
