@@ -176,7 +176,13 @@ export class HostKernel {
     const { native } = kernel
     const onRedirectLoaded = (gateway: string): Promise<void> =>
       resetDirectFlows({ native, log: this.#components.log }, [gateway])
-    return await DataPlane.open(native, { nodeId, settings, guardsPorts, carrier, onRedirectLoaded })
+    return await DataPlane.open(native, {
+      nodeId,
+      settings,
+      guardsPorts,
+      carrier,
+      onRedirectLoaded,
+    })
   }
 
   /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */
