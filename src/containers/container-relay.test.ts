@@ -436,6 +436,21 @@ test.serial('an exec whose final output was lost fails even after the link recov
   await t.throwsAsync(client.get(`/exec/${Id}/json`), { message: /session was interrupted/ })
 })
 
+test.serial('a client of API 1.41 gets an error frame when the link is lost', async (t) => {
+  await using fixture = await startRelayFixture()
+  const { client, net, socketPath } = fixture
+  const body = { Cmd: ['cat'], AttachStdin: true, AttachStdout: true }
+  const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
+  const headers = { Connection: 'Upgrade', Upgrade: 'tcp', 'Content-Type': 'application/json' }
+  const path = `/v1.41/exec/${Id}/start`
+  const request = httpRequest({ socketPath, method: 'POST', path, headers, agent: false })
+  const [, session] = (await once(request.end('{}'), 'upgrade')) as [unknown, Duplex]
+  net.set([0, 1], 'down')
+  const output = await buffer(session)
+  t.is(output[0], FRAME_STREAMS.error)
+  t.regex(output.toString('utf8', 8), /^lost the connection/)
+})
+
 test.serial('an exec without a terminal does not report success after a reset', async (t) => {
   await using fixture = await startRelayFixture()
   const { client } = fixture

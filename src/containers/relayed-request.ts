@@ -11,7 +11,7 @@ import { pipeline } from 'node:stream/promises'
 import type { RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Reply } from '../api/http/reply.ts'
 import { readBody } from '../api/http/request.ts'
-import { FRAMED_TYPE, completeFrames } from '../api/http/stream-frames.ts'
+import { FRAMED_HEADER, FRAMED_TYPE, completeFrames } from '../api/http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
 import { toDuplex } from '../network/userspace/remote-stream.ts'
@@ -89,13 +89,15 @@ function sessionReply(
   translateError: (error: unknown) => unknown,
 ): Reply {
   const contentType = headers['content-type'] ?? ''
+  // Older releases do not send the header.
+  const isFramed = FRAMED_HEADER.toLowerCase() in headers || contentType === FRAMED_TYPE
   const proxy = async (client: Duplex): Promise<void> => {
     // The two directions end independently: input may outlast output, and output may outlast input.
     client.pipe(connection)
     connection.once('close', () => client.unpipe(connection).resume())
     const output = connection.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>
     try {
-      await pipeline(contentType === FRAMED_TYPE ? completeFrames(output) : output, client, {
+      await pipeline(isFramed ? completeFrames(output) : output, client, {
         end: false,
       })
     } catch (error) {
@@ -105,7 +107,7 @@ function sessionReply(
       throw client.errored ?? translateError(error)
     }
   }
-  return { type: 'session', contentType, proxy }
+  return { type: 'session', contentType, isFramed, proxy }
 }
 
 function bytesReply(message: IncomingMessage): Extract<Reply, { type: 'bytes' }> {

@@ -109,7 +109,7 @@ async function attach(
     if (!signal.aborted) session.hangUp()
   }
   events.emit(containerEvent(container, 'attach'))
-  return { type: 'session', contentType: streamType(request, hasTerminal), proxy }
+  return { type: 'session', contentType: streamType(request, hasTerminal), isFramed, proxy }
 }
 
 /** Attaches to a container. Returns undefined if it is removed before it starts. */

@@ -248,7 +248,7 @@ function sessionReply(
   { request, isRaw }: ExecClient,
   proxy: (connection: Duplex) => Promise<void>,
 ): Reply {
-  return { type: 'session', contentType: streamType(request, isRaw), proxy }
+  return { type: 'session', contentType: streamType(request, isRaw), isFramed: !isRaw, proxy }
 }
 
 /** Compose starts an exec again after attaching to it, and treats an error status as a failure. */

@@ -18,6 +18,7 @@ test('bytes that a client sends before the upgrade is confirmed are not lost', a
         return {
           type: 'session',
           contentType: 'x',
+          isFramed: false,
           proxy: (connection) => pipeline(connection, connection),
         }
       },

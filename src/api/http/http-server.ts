@@ -12,6 +12,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Reply } from './reply.ts'
+import { FRAMED_HEADER } from './stream-frames.ts'
 import { runSession, writeReply } from './write-reply.ts'
 import type { ReplyTarget } from './write-reply.ts'
 
@@ -123,7 +124,8 @@ export class HttpServer implements AsyncDisposable {
     const headers = this.#handler.headers()
     const reply = await this.#handler.handle(message, signal)
     if (reply.type === 'session') {
-      connection.write(formatUpgradeResponse({ ...headers, 'Content-Type': reply.contentType }))
+      const format = { 'Content-Type': reply.contentType, ...(reply.isFramed && { [FRAMED_HEADER]: '1' }) }
+      connection.write(formatUpgradeResponse({ ...headers, ...format }))
       await runSession(reply, connection, this.#replyContext(disconnect))
       connection.end()
       return

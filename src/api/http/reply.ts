@@ -41,6 +41,8 @@ export type Reply =
        */
       readonly type: 'session'
       readonly contentType: string
+      /** Whether the output consists of frames. */
+      readonly isFramed: boolean
       /** Resolves when all output has been written. The connection is then closed. */
       readonly proxy: (connection: Duplex) => Promise<void>
     }

@@ -20,6 +20,12 @@ export const FRAME_STREAMS = { stdout: 1, stderr: 2, error: 3 } as const
 export const FRAMED_TYPE = 'application/vnd.docker.multiplexed-stream'
 const RAW_TYPE = 'application/vnd.docker.raw-stream'
 
+/**
+ * The response header that tells a relaying manager that a session has frames. The content type
+ * shows that only for API versions from {@link FRAMED_TYPE_SINCE} on.
+ */
+export const FRAMED_HEADER = 'Skein-Framed'
+
 const HEADER_BYTES = 8
 
 /** Largest payload that {@link completeFrames} buffers; a daemon's frames are far smaller. */
@@ -42,8 +48,8 @@ export function streamType({ apiVersion }: ApiRequest, hasTerminal: boolean): st
 /**
  * Builds the final output of a failed session: an error frame, or a line of text for a terminal.
  */
-export function failureNotice(contentType: string, message: string): Uint8Array {
-  return contentType === FRAMED_TYPE
+export function failureNotice(isFramed: boolean, message: string): Uint8Array {
+  return isFramed
     ? frame(FRAME_STREAMS.error, Buffer.from(message))
     : Buffer.from(`\r\nskein: ${message}\r\n`)
 }

@@ -105,7 +105,7 @@ function endReply({ message, response }: ReplyTarget, text?: string): void {
  * process has finished, so an interrupted session ends with a notice that gives the reason.
  */
 export async function runSession(
-  { proxy, contentType }: Extract<Reply, { readonly type: 'session' }>,
+  { proxy, isFramed }: Extract<Reply, { readonly type: 'session' }>,
   connection: Duplex,
   { disconnected, closing, log }: Pick<ReplyTarget, 'disconnected' | 'closing' | 'log'>,
 ): Promise<void> {
@@ -115,7 +115,7 @@ export async function runSession(
   } catch (error) {
     if (disconnected.aborted) return
     if (!closing.aborted) log.warn({ err: errorText(error) }, 'api session failed')
-    connection.write(failureNotice(contentType, errorText(error)))
+    connection.write(failureNotice(isFramed, errorText(error)))
     // Unread input would keep the connection from closing.
     connection.unpipe().resume()
   }
