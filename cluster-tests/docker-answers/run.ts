@@ -34,6 +34,10 @@ const { values, positionals } = parseCommandLine(USAGE, {
 const unknown = positionals.find((name) => !SEQUENCES.some((sequence) => sequence.name === name))
 if (unknown !== undefined) exitWithUsage(USAGE, `unknown sequence: ${unknown}`)
 
+const names = SEQUENCES.filter(({ name }) => positionals.includes(name)).flatMap(
+  ({ name, requires = [] }) => [...requires, name],
+)
+
 const COLUMNS = 76
 const shown = new Set<string>()
 const counts = { same: 0, 'differs intentionally': 0, differs: 0 }
@@ -56,7 +60,7 @@ function report({ recording, findings }: Outcome): void {
 {
   await using cluster = new ReplayCluster()
   await cluster.start()
-  for await (const outcome of replaySequences(cluster, positionals)) report(outcome)
+  for await (const outcome of replaySequences(cluster, names)) report(outcome)
 }
 const all = Object.entries(counts).map(([verdict, count]) => `${count} ${verdict}`)
 process.stdout.write(`${all.join(', ')}\n`)

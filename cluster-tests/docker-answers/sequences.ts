@@ -1,5 +1,5 @@
 /**
- * Groups the recordings into sequences that can be replayed independently. Each sequence states how
+ * Groups the recordings into sequences that can be replayed separately. Each sequence states how
  * many nodes it needs, and `ReplayCluster` sets up the swarm accordingly.
  */
 
@@ -12,6 +12,8 @@ interface Sequence {
   readonly nodes: 0 | 1 | 2 | 3
   /** A service that must already exist. */
   readonly service?: string
+  /** Earlier sequences that leave behind a node label or a volume, which this one lists. */
+  readonly requires?: readonly string[]
   readonly recordings: readonly Range[]
 }
 
@@ -45,17 +47,18 @@ export const SEQUENCES: readonly Sequence[] = [
       [412, 414],
     ],
   },
-  { name: 'modes', nodes: 3, recordings: [[340, 361]] },
+  { name: 'modes', nodes: 3, requires: ['events'], recordings: [[340, 361]] },
   {
     name: 'stacks',
     nodes: 3,
+    requires: ['events'],
     recordings: [
       [400, 411],
       [415, 416],
     ],
   },
-  { name: 'versions', nodes: 2, recordings: [[500, 532]] },
-  { name: 'raw', nodes: 2, service: 'rw', recordings: [[600, 629]] },
+  { name: 'versions', nodes: 2, requires: ['events', 'stacks'], recordings: [[500, 532]] },
+  { name: 'raw', nodes: 2, requires: ['events'], service: 'rw', recordings: [[600, 629]] },
   { name: 'joins', nodes: 2, recordings: [[630, 634]] },
   // This one runs last because it changes the swarm's keys and settings.
   {

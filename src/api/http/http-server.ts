@@ -124,7 +124,10 @@ export class HttpServer implements AsyncDisposable {
     const headers = this.#handler.headers()
     const reply = await this.#handler.handle(message, signal)
     if (reply.type === 'session') {
-      const format = { 'Content-Type': reply.contentType, ...(reply.isFramed && { [FRAMED_HEADER]: '1' }) }
+      const format = {
+        'Content-Type': reply.contentType,
+        ...(reply.isFramed && { [FRAMED_HEADER]: '1' }),
+      }
       connection.write(formatUpgradeResponse({ ...headers, ...format }))
       await runSession(reply, connection, this.#replyContext(disconnect))
       connection.end()
