@@ -51,6 +51,10 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
     why: 'An `exec` that fails to start prints its error on standard error, and has the exit code of current Docker.',
   },
   {
+    where: /^GET \/containers\/s3\/json \.message: .* has several containers/,
+    why: 'The error for a service name that matches several containers lists them.',
+  },
+  {
     where: /^GET \/images\/nosuchobject\/json \.message/,
     why: 'The error for a missing image quotes the name exactly as it was requested.',
   },

@@ -14,7 +14,7 @@ import { ORIGIN_CHARACTERS_MAX } from '../store/audit/audit-event.ts'
 import { assertAccess } from './access/callers.ts'
 import type { Caller } from './access/callers.ts'
 import type { NodeContainers } from './containers/container-ports.ts'
-import type { RemoteRequest } from './containers/remote-containers.ts'
+import type { RemoteContainers, RemoteRequest } from './containers/remote-containers.ts'
 import { containerRoutes } from './containers/container-routes.ts'
 import { HttpServer } from './http/http-server.ts'
 import type { ApiComponents } from './ports.ts'
@@ -199,7 +199,7 @@ class DockerApiServer implements ApiServer {
     }
     if (name === undefined || !path.startsWith('/containers/')) return local
     if (hasContainer(containers, name)) return local
-    const found = remote.find(name)
+    const found = findRemote(remote, name, path)
     if (found === undefined) return local
     const isLocal = found.nodeId === this.#components.context()?.nodeId
     return {
@@ -248,6 +248,23 @@ interface RequestTarget {
 function authorize(caller: Caller, match: Match | undefined, query: URLSearchParams): void {
   assertAccess(caller, match?.access ?? 'read')
   if (caller.access === 'read') match?.assertReaderQuery?.(query)
+}
+
+/**
+ * The name of a service with several containers is an error. It must be a 404 when a container is
+ * inspected, because only then does `docker inspect NAME` go on to look for a service.
+ */
+function findRemote(
+  remote: RemoteContainers,
+  name: string,
+  path: string,
+): ReturnType<RemoteContainers['find']> {
+  try {
+    return remote.find(name)
+  } catch (error) {
+    if (!path.endsWith('/json') || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
+    throw new SwarmError('NOT_FOUND', error.message)
+  }
 }
 
 function hasContainer(containers: NodeContainers, reference: string): boolean {

@@ -323,6 +323,15 @@ test.serial(
   },
 )
 
+test.serial('inspecting a service with several containers as a container gives 404', async (t) => {
+  await using fixture = await startRelayFixture()
+  const inspected = await send(fixture.socketPath, { path: '/containers/web/json' })
+  t.is(inspected.status, 404)
+  t.regex(inspected.text, /use one of web\.\d, web\.\d/)
+  const removed = await send(fixture.socketPath, { method: 'DELETE', path: '/containers/web' })
+  t.is(removed.status, 400)
+})
+
 test.serial('a node that lacks a route is reported as too old', async (t) => {
   await using fixture = await startRelayFixture()
   const answers = {
