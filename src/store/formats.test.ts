@@ -34,6 +34,8 @@ test('each feature is available in its own format and all later ones, even unkno
     'offlineSetting',
     'restoreHold',
     'slotVolumes',
+    'swapLimits',
+    'tmpfsOptions',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

@@ -4,6 +4,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { z } from 'zod'
 import { at } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { decode } from './decode.ts'
 import { parseJson, readAsGo } from './go-json.ts'
 import { decodeNetworkSpec } from '../networks/network-schema.ts'
@@ -31,12 +32,22 @@ test('field names are case-insensitive in every schema, and map keys are preserv
     fc.assert(
       fc.property(spellings(schema), ({ plain, written }) => {
         t.deepEqual(readAsGo(schema, written), plain)
-        t.deepEqual(decode(schema, written), decode(schema, plain))
+        t.deepEqual(decodeOrRefuse(schema, written), decodeOrRefuse(schema, plain))
       }),
       { numRuns: 50 },
     )
   }
 })
+
+/** Returns the decoded value, or the error's message if the generated fields contradict each other. */
+function decodeOrRefuse(schema: z.ZodType, body: unknown): unknown {
+  try {
+    return decode(schema, body)
+  } catch (error) {
+    if (error instanceof SwarmError) return error.message
+    throw error
+  }
+}
 
 function spellings(schema: z.core.$ZodType): fc.Arbitrary<Spelling> {
   const {
