@@ -65,11 +65,18 @@ export const duration = parsedString((input) => {
 })
 
 /** A size, parsed to bytes. */
-export const size = parsedString((input) => {
+export const size = parsedString(parseSize)
+
+/** A size, or -1 for no limit. */
+export const sizeOrUnlimited = parsedString((input) =>
+  input.trim() === '-1' ? -1 : parseSize(input),
+)
+
+function parseSize(input: string): number {
   const value = parseBytes(input.trim())
   if (!Number.isNaN(value)) return value
   throw new ParseError(`must be a size such as 512m, not "${input}"`)
-})
+}
 
 export const stringList = z.array(z.string())
 

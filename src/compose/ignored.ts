@@ -70,8 +70,6 @@ export const FORBIDDEN: Readonly<Record<string, string>> = {
   cpuset: LIMITS_ADVICE,
   mem_limit: LIMITS_ADVICE,
   mem_reservation: LIMITS_ADVICE,
-  mem_swappiness: LIMITS_ADVICE,
-  memswap_limit: LIMITS_ADVICE,
   oom_kill_disable: LIMITS_ADVICE,
   pids_limit: LIMITS_ADVICE,
 }

@@ -129,3 +129,14 @@ test('an error in extends names the file and line', (t) => {
     t.throws(() => convert(`extends: ${reference}`, files), { message }, reference)
   }
 })
+
+test('memswap_limit includes the memory limit, as in Compose', (t) => {
+  const limit = 'deploy: {resources: {limits: {memory: 64m}}}'
+  const swapFor = (total: string): number | undefined =>
+    convert(`memswap_limit: ${total}, ${limit}`).spec.TaskTemplate.Resources?.SwapBytes
+  t.deepEqual(['64m', '96m', '-1', '0'].map(swapFor), [0, 32 * 2 ** 20, -1, undefined])
+  t.deepEqual(convert('mem_swappiness: 0').spec.TaskTemplate.Resources, { MemorySwappiness: 0 })
+  const message = /memswap_limit.*deploy\.resources\.limits\.memory must be set/
+  t.throws(() => swapFor('32m'), { message })
+  t.throws(() => convert('memswap_limit: 64m'), { message })
+})

@@ -239,6 +239,8 @@ export const service = mapping({
   links: ignored,
   logging: mapping({ driver: text, options: labels }),
   mac_address: ignored,
+  mem_swappiness: integer,
+  memswap_limit: field.sizeOrUnlimited,
   network_mode: ignored,
   networks,
   oom_score_adj: integer,

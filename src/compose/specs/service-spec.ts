@@ -37,7 +37,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     Labels: { ...stackLabels(context.name, deploy.labels), [IMAGE_LABEL]: image },
     TaskTemplate: {
       ContainerSpec: buildContainerSpec(service, context, path),
-      Resources: buildResources(deploy, path),
+      Resources: { ...buildResources(deploy, path), ...buildSwap(service, path) },
       ...withoutUndefined({
         RestartPolicy: buildRestartPolicy(service, path),
         LogDriver: logging && withoutUndefined({ Name: logging.driver, Options: logging.options }),
@@ -82,6 +82,20 @@ function buildResources(
         })),
       }),
   })
+}
+
+/** `memswap_limit` includes the memory, whereas `SwapBytes` does not. Zero means unset. */
+function buildSwap(service: Service, path: Path): NonNullable<TaskSpec['Resources']> {
+  const { memswap_limit: total = 0, mem_swappiness: MemorySwappiness, deploy } = service
+  const memory = deploy?.resources?.limits?.memory ?? 0
+  if (total > 0 && (memory === 0 || total < memory)) {
+    throw new PathError(
+      [...path, 'memswap_limit'],
+      'includes memory, so deploy.resources.limits.memory must be set and must not exceed it',
+    )
+  }
+  const SwapBytes = total > 0 ? total - memory : total || undefined
+  return withoutUndefined({ SwapBytes, MemorySwappiness })
 }
 
 function toNanoCpus(text: string | undefined, path: Path): number | undefined {
