@@ -420,7 +420,7 @@ withDocker(
     needed = new Set(['used:1'])
     t.is((await prune('--filter', 'until=2026-01-01')).out, 'Total reclaimed space: 0B\n')
     t.is((await prune('--filter', 'label!=role')).out, 'Total reclaimed space: 0B\n')
-    const freed = /^Deleted Images:\ndeleted: sha256:\w+\n\nTotal reclaimed space: 5\d\.\d+kB\n$/
+    const freed = /^Deleted Images:\ndeleted: sha256:\w+\n\nTotal reclaimed space: 50kB\n$/
     t.regex((await prune()).out, freed)
     const all = await skein(fixture, 'image', 'prune', '-a')
     t.regex(all.out, /^Deleted Images:\nuntagged: web:1\ndeleted: .*\n\nTotal reclaimed space: 5/)

@@ -9,7 +9,7 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { writeArchive } from './archives/archive-writer.ts'
 import type { SavedImage } from './archives/archive-writer.ts'
-import type { CollectionLock } from './gc/collection-lock.ts'
+import type { ReadWriteLock } from '../base/read-write-lock.ts'
 import type { Digest } from './oci/digest.ts'
 import { importFiles } from './archives/image-import.ts'
 import type { ImageMetadata } from './archives/image-import.ts'
@@ -22,7 +22,7 @@ import { digestsOf } from './storage/local-images.ts'
 import type { ImageStorage, LocalImages } from './storage/local-images.ts'
 import type { NameLookup } from './name-lookup.ts'
 import { parsePlatform, formatPlatform } from './oci/platform.ts'
-import type { ImageCommands, ImageDetails, ImageSummary, Images } from './ports.ts'
+import type { ImageCommands, ImageDetails, Images } from './ports.ts'
 import type { ImageCost, PrunedImages } from './ports.ts'
 import type { SwarmNames } from './swarm-ports.ts'
 import type { ImageEvents } from './image-events.ts'
@@ -40,7 +40,7 @@ export interface CommandComponents {
   readonly retention: Retention
   readonly parts: ImageStorage
   readonly local: LocalImages
-  readonly lock: CollectionLock
+  readonly lock: ReadWriteLock
   /**
    * Returns the callbacks that are needed to assign names to images.
    * @throws SHUTTING_DOWN
@@ -56,9 +56,11 @@ export interface CommandComponents {
    * Undefined if the store has no peers.
    */
   readonly costs: PeerTransfer['estimateCosts'] | undefined
-  /** Deletes unreferenced content and returns the number of bytes freed. */
-  readonly collect: () => Promise<number>
+  /** Deletes unreferenced content. */
+  readonly collect: () => Promise<unknown>
 }
+
+type StoredImage = ImageDetails & { readonly digest: Digest }
 
 export class LocalImageCommands implements ImageCommands {
   readonly #components: CommandComponents
@@ -209,7 +211,7 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   async prune(options: Parameters<ImageCommands['prune']>[0]): Promise<PrunedImages> {
-    const { parts, local, lookup, retention, collect } = this.#components
+    const { local, lookup, retention, collect } = this.#components
     const needed = options.isInSwarm ? await retention.requiredImages() : new Set<Digest>()
     if (needed === undefined) {
       const reason = 'the swarm is locked or has no leader; check it with `skein status`'
@@ -218,29 +220,44 @@ export class LocalImageCommands implements ImageCommands {
         `images: cannot determine which images services need: ${reason}`,
       )
     }
-    const inUse = await local.findMatching(lookup.withDigests(options.inUse))
-    const pruned = new Map<Digest, ImageSummary>()
+    const pruned = await options.withImagesInUse(async (references) => {
+      const inUse = await local.findMatching(lookup.withDigests(references))
+      return await this.#removeWhere(
+        (image) =>
+          !needed.has(image.digest) &&
+          !inUse.has(image.digest) &&
+          (options.isAll || image.tags.length === 0) &&
+          options.matchesFilters(image),
+      )
+    })
+    if (pruned.deleted.length === 0) return pruned
+    await collect()
+    await this.#unpublish(pruned.untagged, options.requester)
+    return { ...pruned, untagged: pruned.untagged.map(familiarName) }
+  }
+
+  /**
+   * Removes images and their names from the table. The freed space is that of the layers that no
+   * other image uses, which is how `system df` counts it.
+   */
+  async #removeWhere(isRemoved: (image: StoredImage) => boolean): Promise<PrunedImages> {
+    const { parts, local, retention, events } = this.#components
+    const all: StoredImage[] = []
     for (const digest of parts.tags.images()) {
-      const image = await local.summary(digest)
-      if (image === undefined || needed.has(digest) || inUse.has(digest)) continue
-      if ((options.isAll || image.tags.length === 0) && options.matchesFilters(image)) {
-        pruned.set(digest, image)
-      }
+      const image = await local.details(digest)
+      if (image !== undefined) all.push({ ...image, digest })
     }
-    if (pruned.size === 0) return { untagged: [], deleted: [], freedBytes: 0 }
-    const digests = [...pruned.keys()]
-    const names = digests.flatMap((digest) => parts.tags.namesOf(digest))
-    const removed = new Map(digests.map((digest) => [digest, parts.tags.namesOf(digest)]))
-    await parts.tags.write(() => ({ removeTags: names, removeImages: digests }))
-    await this.#components.events.emitRemovals(removed)
-    for (const digest of digests) retention.onRemoval(await local.tree(digest))
-    const freedBytes = await collect()
-    await this.#unpublish(names, options.requester)
-    return {
-      untagged: names.map(familiarName),
-      deleted: [...pruned.values()].map(({ id }) => id),
-      freedBytes,
+    const removed = all.filter(isRemoved)
+    const kept = all.filter((image) => !removed.includes(image))
+    const names = new Map(removed.map(({ digest }) => [digest, parts.tags.namesOf(digest)]))
+    const untagged = [...names.values()].flat()
+    if (removed.length > 0) {
+      await parts.tags.write(() => ({ removeTags: untagged, removeImages: [...names.keys()] }))
+      await events.emitRemovals(names)
     }
+    for (const { digest } of removed) retention.onRemoval(await local.tree(digest))
+    const freedBytes = totalLayerBytes(all) - totalLayerBytes(kept)
+    return { untagged, deleted: removed.map(({ id }) => id), freedBytes }
   }
 
   async remove(
@@ -345,6 +362,13 @@ export function parseNewName(name: string): string {
   const parsed = parseReference(name)
   if (parsed.digest === undefined) return canonicalTag(parsed)
   throw new SwarmError('INVALID_ARGUMENT', `image "${name}": a tag must not include a digest`)
+}
+
+/** Adds up the sizes of the images' layers, counting each layer once. */
+function totalLayerBytes(images: readonly ImageDetails[]): number {
+  const layers = images.flatMap((image) => image.layers)
+  const sizes = new Map(layers.map(({ diffId, sizeBytes }) => [diffId, sizeBytes]))
+  return sizes.values().reduce((sum, size) => sum + size, 0)
 }
 
 function noSuchImage(reference: string): SwarmError {

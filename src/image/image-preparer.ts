@@ -1,7 +1,7 @@
 /** Makes images ready on this node: resolves the name, fetches what is missing and unpacks it. */
 import { isSwarmError } from '../base/errors.ts'
 import { unpackImage } from './archives/image-loader.ts'
-import type { CollectionLock } from './gc/collection-lock.ts'
+import type { ReadWriteLock } from '../base/read-write-lock.ts'
 import type { ImageCollector } from './gc/image-collector.ts'
 import type { Retention } from './gc/retention.ts'
 import { notFound } from './image-fetch.ts'
@@ -23,7 +23,7 @@ import type { TagTarget } from './storage/tag-table.ts'
 interface PreparerComponents extends ServiceImageComponents {
   readonly parts: ImageStorage
   readonly local: LocalImages
-  readonly lock: CollectionLock
+  readonly lock: ReadWriteLock
   readonly events: ImageEvents
   readonly retention: Retention
   readonly collector: ImageCollector

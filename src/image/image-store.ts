@@ -8,7 +8,7 @@
  * ```
  *
  * Invariants: every name in the tag table points to content on this node; unreferenced content is
- * garbage-collected, but never while content is being added (`CollectionLock`); data from peers is
+ * garbage-collected, but never while content is being added; data from peers is
  * trusted only if it matches its digest. This file does not depend on how content is fetched
  * (`peer-fetcher.ts`) or stored (`content-store.ts`).
  */
@@ -20,7 +20,7 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventSink } from '../base/event-log.ts'
-import { CollectionLock } from './gc/collection-lock.ts'
+import { ReadWriteLock } from '../base/read-write-lock.ts'
 import { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
 import { ImageEndpoint } from './endpoint/image-endpoint.ts'
@@ -115,7 +115,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly #lookup: NameLookup
   readonly #registries: Registries | undefined
   readonly #preparer: ImagePreparer
-  readonly #lock = new CollectionLock()
+  /** Newly added blobs are not referenced yet, so garbage collection must wait for them. */
+  readonly #lock = new ReadWriteLock()
   readonly #closing = new AbortController()
   readonly #retention: Retention
   readonly #collector: ImageCollector

@@ -255,9 +255,12 @@ export interface ImageCommands {
   prune(options: {
     readonly isAll: boolean
     readonly matchesFilters: (image: ImageSummary) => boolean
-    /** References to keep in addition to those that services use. */
-    readonly inUse: ReadonlySet<string>
-    /** Outside a swarm there are no services, so only `inUse` is kept. */
+    /**
+     * Calls `work` with the references to keep in addition to those that services use. No container
+     * is created while it runs.
+     */
+    readonly withImagesInUse: <T>(work: (inUse: ReadonlySet<string>) => Promise<T>) => Promise<T>
+    /** Outside a swarm there are no services, so only the images of containers are kept. */
     readonly isInSwarm: boolean
     readonly requester?: Requester
   }): Promise<PrunedImages>

@@ -261,6 +261,11 @@ export interface ContainerLifecycle {
    */
   create(request: ContainerCreateRequest, options: CreateOptions): Promise<string>
   /**
+   * Runs `work` while no container is being created. Until it is listed, a new container has an
+   * image that nothing seems to use.
+   */
+  withCreationPaused<T>(work: () => Promise<T>): Promise<T>
+  /**
    * Resolves once the container's process is running. Returns false if it was already running.
    * @throws RUNTIME_FAILED, among others
    */

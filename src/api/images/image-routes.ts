@@ -261,7 +261,10 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
     isAll:
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
     matchesFilters: prunePredicate(filters, components.clock.wallMs()),
-    inUse: imagesInUse(components),
+    withImagesInUse(work) {
+      const run = (): ReturnType<typeof work> => work(imagesInUse(components))
+      return components.lifecycle?.withCreationPaused(run) ?? run()
+    },
     isInSwarm: components.swarm.status().state !== 'inactive',
     requester: request.requester,
   })

@@ -249,3 +249,11 @@ test('only a signal that asks a container to stop cancels its restart policy', a
   await node.untilStatus('exited')
   t.like(node.state(), { restartCount: 1, exitCode: 137 })
 })
+
+test('work that pauses creation sees a container that was being created', async (t) => {
+  const node = await startNode(t)
+  const creating = node.create('web')
+  const names = await node.containers.withCreationPaused(() => Promise.resolve(node.names()))
+  await creating
+  t.deepEqual(names, ['web'])
+})

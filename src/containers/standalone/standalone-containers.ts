@@ -15,6 +15,7 @@ import type {
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import { ReadWriteLock } from '../../base/read-write-lock.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { EventSink, NodeEvent } from '../../base/event-log.ts'
 import type { Images, ReadyImage } from '../../image/ports.ts'
@@ -95,6 +96,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   readonly #containers = new Map<string, StandaloneContainer>()
   /** Names that are reserved by a create or rename in progress. */
   readonly #reservedNames = new Set<string>()
+  readonly #creationLock = new ReadWriteLock()
   readonly #listeners = new Set<(id: string) => void>()
   readonly #eventListeners = new Set<(event: NodeEvent) => void>()
   readonly #stopping = new AbortController()
@@ -185,8 +187,12 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
 
   async create(request: ContainerCreateRequest, options: CreateOptions): Promise<string> {
     return await this.#withReservedName(request.name, (name) =>
-      this.#create({ ...request, name }, options),
+      this.#creationLock.shared(() => this.#create({ ...request, name }, options)),
     )
+  }
+
+  withCreationPaused<T>(work: () => Promise<T>): Promise<T> {
+    return this.#creationLock.exclusive(work)
   }
 
   /** Reserves a name while `use` runs. @throws INVALID_ARGUMENT, ALREADY_EXISTS */

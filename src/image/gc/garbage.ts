@@ -1,7 +1,7 @@
 /**
  * Mark-and-sweep garbage collection, starting from the tag table. It deletes content that no image
  * references, and layer blobs that can be reproduced from the unpacked files. The caller must
- * ensure that no content is added during a collection (`CollectionLock`).
+ * ensure that no content is added during a collection.
  */
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'

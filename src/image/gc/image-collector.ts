@@ -6,7 +6,7 @@ import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { CollectionLock } from './collection-lock.ts'
+import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 import type { Digest } from '../oci/digest.ts'
 import { collectGarbage } from './garbage.ts'
 import type { PartialLayers } from './garbage.ts'
@@ -26,7 +26,7 @@ interface CollectorComponents {
   readonly log: Logger
   readonly parts: ImageStorage
   readonly local: LocalImages
-  readonly lock: CollectionLock
+  readonly lock: ReadWriteLock
   readonly retention: Retention
   readonly unfinished: UnfinishedImages
   readonly access: Pick<ImageAccess, 'needsBlobs'>

@@ -1,13 +1,9 @@
 /**
- * Keeps garbage collection from running while content is being added. Newly added blobs are not
- * referenced yet and must not be collected.
- *
- * Any number of callers may add content (`shared`). A collection (`exclusive`) waits until they
- * have all finished. New callers wait for a running collection, but not for a queued one.
+ * A read-write lock that gives readers priority. Any number of callers may hold it with `shared`.
+ * An `exclusive` caller waits until they have all finished. New `shared` callers wait for one that
+ * is running, but not for one that is queued.
  */
-
-/** A read-write lock that gives readers priority. */
-export class CollectionLock {
+export class ReadWriteLock {
   #sharedCount = 0
   #isExclusive = false
   /** Every release wakes all waiters, which then recheck their condition. */
@@ -18,7 +14,7 @@ export class CollectionLock {
     return !this.#isExclusive && this.#sharedCount === 0
   }
 
-  /** Runs `work` while no collection is running. */
+  /** Runs `work` while no exclusive work is running. */
   async shared<T>(work: () => Promise<T>): Promise<T> {
     while (this.#isExclusive) await this.#waitForRelease()
     this.#sharedCount++
@@ -30,7 +26,7 @@ export class CollectionLock {
     }
   }
 
-  /** Runs `work` while no content is being added. */
+  /** Runs `work` while no other work is running. */
   async exclusive<T>(work: () => Promise<T>): Promise<T> {
     while (this.#isExclusive || this.#sharedCount > 0) await this.#waitForRelease()
     this.#isExclusive = true
