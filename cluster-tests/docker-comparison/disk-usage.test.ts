@@ -27,7 +27,7 @@ compare('containers, images and volumes are measured, and pruning frees them', a
   const relative = (bytes: unknown): unknown =>
     Number(bytes) >= baseBytes ? `base + ${Number(bytes) - baseBytes}` : bytes
   await run(engine, 'writer', '-v', 'data:/data', IMAGE, 'sh', '-c', WRITE_FILES)
-  await run(engine, 'small', IMAGE, 'sh', '-c', 'head -c 700 /dev/zero >/f')
+  await run(engine, 'small', IMAGE, 'sh', '-c', 'head -c 700 /dev/zero >/f; ln -s f /l')
   await engine.ok('commit', 'small', 'child:1')
   await run(engine, 'idle', '--detach', 'child:1', 'sleep', '600')
   await engine.ok('volume', 'create', 'empty')

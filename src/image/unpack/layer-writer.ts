@@ -215,6 +215,7 @@ export class LayerWriter implements AsyncDisposable {
     }
     this.#skipped.delete(path)
     await this.#tree.create({ ...entry, mode: this.#mode(entry) }, location)
+    if (entry.type === 'symlink') this.#addBytes(entry.linkPath.length)
     if (entry.type === 'file' && entry.sparse === undefined) {
       this.#plainFile = { path, sizeBytes: entry.sizeBytes }
     }
