@@ -1,4 +1,4 @@
-import { link, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises'
+import { link, mkdir, mkdtemp, rm, symlink, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
@@ -17,4 +17,15 @@ test('each file counts once, and links are not followed', async (t) => {
   t.is(await treeSize(root), 40 * 5 + '..'.length + 3)
   t.is(await treeSize(join(base, 'missing')), 0)
   await t.throwsAsync(treeSize(root, AbortSignal.abort(new Error('gone'))), { message: 'gone' })
+})
+
+test('the total of huge sparse files stays an integer that clients can decode', async (t) => {
+  // Unlike ext4, a tmpfs allows files of this length.
+  const root = await mkdtemp('/dev/shm/skein-tree-size-')
+  t.teardown(() => rm(root, { recursive: true }))
+  for (const name of ['a', 'b', 'c']) {
+    await writeFile(join(root, name), '')
+    await truncate(join(root, name), 2 ** 52)
+  }
+  t.is(await treeSize(root), Number.MAX_SAFE_INTEGER)
 })

@@ -1,12 +1,16 @@
 /** Measures a tree that programs may be changing, through descriptors (`rooted-files.ts`). */
 import type { Stats } from 'node:fs'
+import { opendir } from 'node:fs/promises'
 import { hasErrno } from '../../base/json-file.ts'
 import { Directory } from './rooted-files.ts'
 
 /** Files that are looked up concurrently. A small batch leaves room in the thread pool. */
 const BATCH_FILES = 16
 
-/** Each level holds a descriptor open, so deeper directories are not counted. */
+/** Names that are read from a directory at a time. */
+const READ_NAMES = 256
+
+/** Each level holds descriptors open, so deeper directories are not counted. */
 const DEPTH_MAX = 256
 
 /**
@@ -17,7 +21,9 @@ const DEPTH_MAX = 256
 export async function treeSize(root: string, signal?: AbortSignal): Promise<number> {
   await using directory = await Directory.openRoot(root).catch(ignoreUnreachable)
   if (directory === undefined) return 0
-  return await directorySize(directory, 0, { linkedFiles: new Set(), signal })
+  const sizeBytes = await directorySize(directory, 0, { linkedFiles: new Set(), signal })
+  // Sparse files can add up to more than the 64-bit integer that Docker's clients decode.
+  return Math.min(sizeBytes, Number.MAX_SAFE_INTEGER)
 }
 
 interface Measurement {
@@ -31,11 +37,9 @@ async function directorySize(
   depth: number,
   measurement: Measurement,
 ): Promise<number> {
-  const names = (await directory.names().catch(ignoreUnreachable)) ?? []
   let sizeBytes = 0
-  for (let start = 0; start < names.length; start += BATCH_FILES) {
+  for await (const batch of nameBatches(directory)) {
     measurement.signal?.throwIfAborted()
-    const batch = names.slice(start, start + BATCH_FILES)
     const lookups = batch.map((name) => directory.entry(name).catch(ignoreUnreachable))
     for (const entry of await Promise.all(lookups)) {
       if (entry?.stats === undefined) continue
@@ -47,6 +51,22 @@ async function directorySize(
     }
   }
   return sizeBytes
+}
+
+/**
+ * Reads a directory gradually, because it may hold millions of entries.
+ * @yields names, as byte strings
+ */
+async function* nameBatches(directory: Directory): AsyncGenerator<readonly string[]> {
+  // Names need not be UTF-8. Node accepts this encoding, although its types omit it.
+  const options = { encoding: 'buffer' as BufferEncoding, bufferSize: READ_NAMES }
+  const entries = await opendir(directory.at('.'), options).catch(ignoreUnreachable)
+  const batch: string[] = []
+  for await (const { name } of entries ?? []) {
+    batch.push(Buffer.from(name).toString('latin1'))
+    if (batch.length === BATCH_FILES) yield batch.splice(0)
+  }
+  yield batch
 }
 
 function countOnce({ size, nlink, dev, ino }: Stats, { linkedFiles }: Measurement): number {
