@@ -61,6 +61,15 @@ const VOLATILE_FIELDS = new RegExp(
       'Created',
       'CgroupVersion',
     ],
+    ...[
+      'MemoryLimit',
+      'SwapLimit',
+      'PidsLimit',
+      'CpuCfsPeriod',
+      'CpuCfsQuota',
+      'CPUShares',
+      'CPUSet',
+    ],
     ...['CgroupDriver', 'OomKillDisable', String.raw`KernelMemory\w*`, 'size'],
   ].join('|')}))$`,
 )

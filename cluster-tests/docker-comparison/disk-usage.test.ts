@@ -31,6 +31,12 @@ compare('containers, images and volumes are measured, and pruning frees them', a
   await engine.ok('commit', 'small', 'child:1')
   await run(engine, 'idle', '--detach', 'child:1', 'sleep', '600')
   await engine.ok('volume', 'create', 'empty')
+  const counts =
+    '{{.Containers}} {{.ContainersRunning}} {{.ContainersPaused}} {{.ContainersStopped}}'
+  await engine.check('info', '--format', counts)
+  await engine.ok('pause', 'idle')
+  await engine.check('info', '--format', counts)
+  await engine.ok('unpause', 'idle')
 
   await engine.check('inspect', '--size', '--format', '{{.SizeRw}}', 'writer', 'idle')
   const { body: listed } = await engine.request('GET', '/containers/json?all=1&size=1')

@@ -16,7 +16,13 @@ import { identifyProcess } from '../host/process-identity.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { DaemonArguments } from './testing/agent-daemon.ts'
 import { TestCluster } from './testing/test-cluster.ts'
-import { AgentSuite, RESTART_IMMEDIATELY, NEVER, collect } from './testing/agent-fixture.ts'
+import {
+  AgentSuite,
+  RESTART_IMMEDIATELY,
+  NEVER,
+  collect,
+  countTasks,
+} from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('adoption', '10.213.44')
 const taskTest = suite.test
@@ -32,7 +38,7 @@ taskTest('a restarted agent adopts running tasks without disturbing them', async
     'running',
     'balancers never see the task as starting again',
   )
-  await until(() => fixture.agent.containerCounts().running === 1, 'adoption')
+  await until(() => countTasks(fixture.agent).running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   t.deepEqual(fixture.cluster.task(id).status, status)
 })
@@ -108,10 +114,7 @@ taskTest(
     for (let round = 0; round < 3; round += 1) {
       const directory = join(fixture.dataDirectory, 'tasks', current)
       await until(() => existsSync(join(directory, 'started')), `attempt ${round} to start`)
-      await until(
-        () => fixture.agent.containerCounts().running === 1,
-        `attempt ${round} to be running`,
-      )
+      await until(() => countTasks(fixture.agent).running === 1, `attempt ${round} to be running`)
       process.kill(Number(readFileSync(join(directory, 'pid'), 'utf8')), 'SIGKILL')
       current = successorTaskId(current)
     }
@@ -184,10 +187,10 @@ taskTest(
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
     const directory = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
     await until(() => existsSync(join(directory, 'started')), 'successor')
-    await until(() => fixture.agent.containerCounts().running === 1, 'the successor to be running')
+    await until(() => countTasks(fixture.agent).running === 1, 'the successor to be running')
     const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
     await fixture.restart()
-    await until(() => fixture.agent.containerCounts().running === 1, 'adopted')
+    await until(() => countTasks(fixture.agent).running === 1, 'adopted')
     fixture.cluster.partitioned = false
     await until(
       () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
@@ -208,7 +211,7 @@ taskTest('a stale copy of the store does not cause a task to be removed', async 
   const staleCluster = new TestCluster()
   await staleCluster.bootstrap(suite.nodeId, suite.subnet)
   const staleFixture = await suite.createFixture(t, staleCluster, fixture.dataDirectory)
-  await until(() => staleFixture.agent.containerCounts().running === 1, 'adoption')
+  await until(() => countTasks(staleFixture.agent).running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   // Once the stale store has caught up with the task's record on disk and still lacks the task, the
   // task is removed.
@@ -259,10 +262,10 @@ for (const kind of ['auto', 'process'] as const) {
     const executor = await suite.chooseExecutor(dataDirectory, kind)
     const agent = await suite.start(cluster, dataDirectory, executor)
     t.teardown(() => agent.removeAll())
-    await until(() => agent.containerCounts().running === 1, 'adoption')
+    await until(() => countTasks(agent).running === 1, 'adoption')
     t.deepEqual(identifyProcess(pid), identity)
     await writeFile(`/proc/${pid}/root/tmp/go`, '')
-    await until(() => agent.containerCounts().running === 0, 'the task to exit')
+    await until(() => countTasks(agent).running === 0, 'the task to exit')
     const exits = join(dataDirectory, 'tasks', id, 'exits')
     t.true((await readdir(exits)).includes(id))
     t.is(Number(readFileSync(join(exits, id), 'utf8')), 31)

@@ -13,6 +13,7 @@ import {
   NEVER,
   collect,
   readLogLines,
+  countTasks,
 } from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('tasks', '10.213.42')
@@ -25,7 +26,7 @@ taskTest('an assigned task is run, and its status identifies its container', asy
   t.is(status.message, 'started')
   t.is(status.container?.id, id)
   t.true(existsSync(`/proc/${status.container?.pid ?? 0}`))
-  t.deepEqual(fixture.agent.containerCounts(), { running: 1, total: 1 })
+  t.deepEqual(countTasks(fixture.agent), { running: 1, total: 1 })
   await until(async () => (await readLogLines(fixture, id)).includes('hello'), 'the log')
   const [line] = await collect(fixture.agent.readLogs(id))
   t.regex(line?.time ?? '', /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}/)
@@ -77,7 +78,7 @@ taskTest(
     t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
     t.true(existsSync(join(fixture.dataDirectory, 'tasks', id)))
     await fixture.cluster.propose([{ type: 'remove', table: 'tasks', id }])
-    await until(() => fixture.agent.containerCounts().total === 0, 'the task to be forgotten')
+    await until(() => countTasks(fixture.agent).total === 0, 'the task to be forgotten')
     t.false(existsSync(join(fixture.dataDirectory, 'tasks', id)))
   },
 )
@@ -100,7 +101,7 @@ taskTest('a task with desired state "ready" is prepared but not started', async 
   const fields = { desiredState: 'ready', address: suite.nextAddress() } as const
   const id = await fixture.cluster.assign(suite.nodeId, { ContainerSpec }, fields)
   await fixture.cluster.untilState(id, 'ready')
-  t.deepEqual(fixture.agent.containerCounts(), { running: 0, total: 1 })
+  t.deepEqual(countTasks(fixture.agent), { running: 0, total: 1 })
   await fixture.cluster.setDesiredState(id, 'running')
   await fixture.cluster.untilState(id, 'running')
   t.pass()

@@ -217,13 +217,6 @@ export class Agent {
     return () => this.#listeners.delete(listener)
   }
 
-  /** Counts the running containers and all containers of this node's tasks. */
-  containerCounts(): { readonly running: number; readonly total: number } {
-    const runners = [...this.#runners.values()]
-    const running = runners.filter(({ runner }) => runner.status.state === 'running').length
-    return { running, total: runners.length }
-  }
-
   /**
    * Stops a task's container on a user's request. The task then proceeds as if its program had
    * exited.

@@ -315,8 +315,6 @@ export interface ApiComponents {
    * omitted, tasks can be stopped only through their services.
    */
   readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
-  /** Counts the running and total task containers on this node. */
-  containerCounts(): { readonly running: number; readonly total: number }
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems?(): readonly string[]
   /** Returns the path from containers on this node to those on another, with the reason for it. */

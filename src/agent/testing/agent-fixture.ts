@@ -174,3 +174,9 @@ export async function collect<T>(values: AsyncIterable<T>): Promise<T[]> {
 export async function readLogLines(fixture: AgentFixture, taskId: string): Promise<string[]> {
   return (await collect(fixture.agent.readLogs(taskId))).map(({ line }) => line)
 }
+
+/** Counts an agent's running tasks and all of its tasks. */
+export function countTasks(agent: Agent): { readonly running: number; readonly total: number } {
+  const states = agent.tasks().map(({ status }) => status.state)
+  return { running: states.filter((state) => state === 'running').length, total: states.length }
+}

@@ -9,6 +9,8 @@ import { wallTimeText } from '../../base/clock.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
+import { stateOf } from '../containers/container-filters.ts'
+import type { ListedContainer } from '../containers/container-list-json.ts'
 import { lastCopyWarnings } from '../images/image-locations.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -20,16 +22,16 @@ import { PLUGINS } from './plugins.ts'
 
 export function infoJson(
   components: ApiComponents,
-  options: { readonly imageCount: number; readonly apiVersion: string },
+  options: {
+    readonly containers: readonly ListedContainer[]
+    readonly imageCount: number
+    readonly apiVersion: string
+  },
 ): object {
   const description = components.describe()
-  const containers = components.containerCounts()
   return {
     ID: components.swarm.status().nodeId,
-    Containers: containers.total,
-    ContainersRunning: containers.running,
-    ContainersPaused: 0,
-    ContainersStopped: containers.total - containers.running,
+    ...containerCounts(options.containers),
     Images: options.imageCount,
     Driver: 'overlay',
     DriverStatus: [
@@ -59,6 +61,17 @@ export function infoJson(
     Architecture: description.platform.architecture,
     Swarm: swarmInfo(components),
     Warnings: warnings(components),
+  }
+}
+
+function containerCounts(containers: readonly ListedContainer[]): object {
+  const running = containers.filter((container) => stateOf(container) === 'running')
+  const pausedCount = running.filter(({ isPaused }) => isPaused).length
+  return {
+    Containers: containers.length,
+    ContainersRunning: running.length - pausedCount,
+    ContainersPaused: pausedCount,
+    ContainersStopped: containers.length - running.length,
   }
 }
 
@@ -96,17 +109,18 @@ const NO_ACCESS_CONTROL_TEXT =
 function hostFacts(components: ApiComponents, apiVersion: string): object {
   const cgroupVersion = existsSync('/sys/fs/cgroup/cgroup.controllers') ? '2' : '1'
   const isCgroupV1 = cgroupVersion === '1'
+  const limits = components.lifecycle?.enforcedLimits ?? new Set()
   return {
-    MemoryLimit: true,
-    SwapLimit: true,
-    CpuCfsPeriod: true,
-    CpuCfsQuota: true,
-    CPUShares: true,
-    CPUSet: true,
-    PidsLimit: true,
+    MemoryLimit: limits.has('memory'),
+    SwapLimit: limits.has('swap'),
+    CpuCfsPeriod: limits.has('cpuQuota'),
+    CpuCfsQuota: limits.has('cpuQuota'),
+    CPUShares: limits.has('cpuShares'),
+    CPUSet: limits.has('cpuset'),
+    PidsLimit: limits.has('pids'),
     IPv4Forwarding: true,
     Debug: false,
-    OomKillDisable: isCgroupV1,
+    OomKillDisable: limits.has('oomKiller'),
     KernelMemoryTCP: isCgroupV1,
     ...fieldsUntil('1.42', apiVersion, { KernelMemory: isCgroupV1 }),
     // Clients print a warning if these are false, although no Skein network needs them.

@@ -6,6 +6,7 @@ import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { route } from '../http/router.ts'
+import { listContainers } from '../containers/container-routes.ts'
 import type { Route } from '../http/router.ts'
 
 export function systemRoutes(components: ApiComponents): readonly Route[] {
@@ -14,7 +15,8 @@ export function systemRoutes(components: ApiComponents): readonly Route[] {
     route('GET', '/version', 'read', () => json(versionJson(components.describe()))),
     route('GET', '/info', 'read', async ({ apiVersion }) => {
       const images = await components.images.list()
-      return json(infoJson(components, { imageCount: images.length, apiVersion }))
+      const containers = await listContainers(components)
+      return json(infoJson(components, { containers, imageCount: images.length, apiVersion }))
     }),
     route('GET', '/skein/ports', 'read', () => json(portsJson(components))),
   ]

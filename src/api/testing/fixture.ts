@@ -326,7 +326,6 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     containers: new AllContainers([
       taskContainers(() => swarm.store.find('tasks', 'nodeId', swarm.status().nodeId)),
     ]),
-    containerCounts: () => ({ running: 0, total: 0 }),
     dataDirectory: directory,
     random: seededRandom(11),
     ...extra,

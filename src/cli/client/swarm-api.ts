@@ -117,6 +117,7 @@ export interface InfoJson {
   readonly SkeinVersion?: string
   readonly Containers: number
   readonly ContainersRunning: number
+  readonly ContainersPaused: number
   readonly ContainersStopped: number
   readonly Images: number
   readonly DriverStatus: readonly (readonly [string, string])[]

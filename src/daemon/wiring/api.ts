@@ -103,7 +103,6 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     ],
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),
     stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
-    containerCounts: () => swarm.attachment?.agent.containerCounts() ?? { running: 0, total: 0 },
   }
 }
 

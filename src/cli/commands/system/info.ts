@@ -41,6 +41,7 @@ function infoLines(details: InfoJson & AddressPoolsJson): string[] {
     'Server:',
     ` Containers: ${details.Containers}`,
     `  Running: ${details.ContainersRunning}`,
+    ...(details.ContainersPaused > 0 ? [`  Paused: ${details.ContainersPaused}`] : []),
     `  Stopped: ${details.ContainersStopped}`,
     ` Images: ${details.Images}`,
     ` Server Version: ${details.ServerVersion}`,
