@@ -167,6 +167,12 @@ if (limits.has('swappiness') && !limits.has('ioWeight')) {
       const result = await engine.docker(...words(`run --rm ${flags}`), IMAGE, 'sh', '-c', files)
       engine.record(flags, result)
     }
+    await engine.ok(
+      ...words('create --name weighted --blkio-weight 300 --blkio-weight-device DISK:200'),
+      IMAGE,
+    )
+    const weights = '{{.HostConfig.BlkioWeight}} {{json .HostConfig.BlkioWeightDevice}}'
+    await engine.check('inspect', '--format', weights, 'weighted')
     await attempt(engine, 'swappiness out of range', { MemorySwappiness: 101 })
     await engine.ok(...words('run -d --name app -m 64m'), ...SLEEP)
     await engine.check('update', '--blkio-weight', '300', 'app')

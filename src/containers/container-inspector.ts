@@ -22,7 +22,10 @@ import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
 interface InspectorComponents {
-  readonly executor: Pick<Executor, 'name' | 'isolation' | 'hasNetwork' | 'securityOf'>
+  readonly executor: Pick<
+    Executor,
+    'name' | 'isolation' | 'hasNetwork' | 'securityOf' | 'enforcedLimits'
+  >
   /** Returns undefined if this node has left the swarm. */
   taskContext(task: Task): TaskContext | undefined
   /** Returns the subnet of this node's tasks, if it has one. */
@@ -67,6 +70,7 @@ export class NodeContainerInspector implements ContainerInspector {
       }),
       runtime: this.#components.executor.name.split('+')[0],
       hasCgroupNamespaces: (this.#cgroups ??= readCgroupInfo()).mode === 'v2',
+      enforcedLimits: this.#components.executor.enforcedLimits ?? new Set(),
       execIds: this.#execSources.flatMap((source) => source(container.id)),
       networkNamespace,
     }

@@ -8,6 +8,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
 import type { ContainerDetails } from './inspector-ports.ts'
 import { groupBindings } from './port-json.ts'
+import { withoutDiscardedLimits } from './schemas/container-limits.ts'
 import { parseLink } from './schemas/container-network.ts'
 
 /** Default size of a container's /dev/shm. */
@@ -69,12 +70,12 @@ const DEFAULTS = {
 
 type HostConfig = Readonly<Record<string, unknown>>
 
-/** Returns the host config as it was requested, with defaults for the omitted fields. */
+/** Returns the host config that is in effect, with defaults for the omitted fields. */
 export function hostConfigJson(container: NodeContainer, details: ContainerDetails): object {
   const { task, local } = container
   const host = local === undefined ? taskHostConfig(task, details) : standaloneHostConfig(local)
   const { maskedPaths = [], readonlyPaths = [] } = details.security ?? {}
-  return {
+  const json = {
     ...DEFAULTS,
     ...host,
     MemorySwap: host['MemorySwap'] || memoryAndSwapBytes(task.spec.Resources),
@@ -89,6 +90,8 @@ export function hostConfigJson(container: NodeContainer, details: ContainerDetai
     MaskedPaths: nullIfEmpty(maskedPaths),
     ReadonlyPaths: nullIfEmpty(readonlyPaths),
   }
+  const { enforcedLimits } = details
+  return enforcedLimits === undefined ? json : withoutDiscardedLimits(json, enforcedLimits)
 }
 
 /** Reports what the node really uses, which a request cannot always choose. */

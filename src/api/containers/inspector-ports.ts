@@ -1,4 +1,5 @@
 /** The details and sizes of containers. Implemented by `containers/container-inspector.ts`. */
+import type { LimitKind } from '../../runtime/standalone-container.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { NodeContainer } from './container-ports.ts'
 
@@ -59,6 +60,8 @@ export interface ContainerDetails {
   readonly runtime?: string | undefined
   /** Whether this node can give containers their own cgroup namespace. */
   readonly hasCgroupNamespaces?: boolean
+  /** The limits that this node can enforce. */
+  readonly enforcedLimits?: ReadonlySet<LimitKind>
   /** IDs of the exec sessions that have not finished. */
   readonly execIds?: readonly string[]
   /** Path of the network namespace of a running container. */

@@ -1,7 +1,7 @@
 import test from 'ava'
 import type { LimitKind } from '../../../runtime/standalone-container.ts'
 import { decodeContainerCreate } from './container-create.ts'
-import { limitWarnings } from './container-limits.ts'
+import { limitWarnings, withoutDiscardedLimits } from './container-limits.ts'
 
 test('docker run options are converted to a task spec, or rejected with a reason', (t) => {
   const request = decodeContainerCreate(
@@ -87,4 +87,16 @@ test('only the requested limits that the kernel lacks cause a warning', (t) => {
     'Memory swappiness discarded.',
     'OomKillDisable discarded.',
   ])
+})
+
+test('limits that the kernel lacks are reported as unset', (t) => {
+  const cpu = { NanoCpus: 1e9, CpusetCpus: '' }
+  const host = { ...cpu, Memory: 64e6, MemorySwap: 128e6, MemorySwappiness: 0, PidsLimit: 9 }
+  t.like(withoutDiscardedLimits(host, new Set(['cpuQuota'])), {
+    ...cpu,
+    Memory: 0,
+    MemorySwap: -1,
+    MemorySwappiness: null,
+    PidsLimit: null,
+  })
 })

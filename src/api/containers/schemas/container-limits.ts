@@ -132,6 +132,31 @@ function isOutside(value: number | undefined, min: number, max: number): boolean
   return value !== undefined && (value < min || value > max)
 }
 
+/** What `inspect` shows for a discarded limit. Numbers that are not listed become 0. */
+const DISCARDED_VALUES: PlainRecord = {
+  MemorySwap: -1,
+  MemorySwappiness: null,
+  OomKillDisable: null,
+  PidsLimit: null,
+  CpusetCpus: '',
+  CpusetMems: '',
+}
+
+/** Resets the limits in a complete `HostConfig` that the node does not enforce, as dockerd does. */
+export function withoutDiscardedLimits(
+  host: Readonly<Record<string, unknown>>,
+  enforced: ReadonlySet<LimitKind>,
+): Readonly<Record<string, unknown>> {
+  const result = { ...host }
+  for (const [field, kind] of REQUIREMENTS) {
+    const value = host[field]
+    if (enforced.has(kind) || (!value && field !== 'MemorySwappiness')) continue
+    const fallback = Array.isArray(value) ? [] : 0
+    result[field] = field in DISCARDED_VALUES ? DISCARDED_VALUES[field] : fallback
+  }
+  return result
+}
+
 /** Returns the warnings about the limits in a `HostConfig`, given those that the node enforces. */
 export function limitWarnings(host: PlainRecord, enforced: ReadonlySet<LimitKind>): string[] {
   const memoryBytes = Number(host['Memory'] ?? 0)
