@@ -59,6 +59,7 @@ export async function propagation(engine: Engine): Promise<void> {
   await engine.ok('run', '-d', '--name', 'all', ...admin, ...binds(modes), ...SLEEP)
   await engine.ok('run', '-d', '--name', 'slaves', ...binds(modes.slice(0, 3)), ...SLEEP)
   await engine.ok('run', '-d', '--name', 'root', '-v', '/:/host', ...SLEEP)
+  await engine.check('inspect', '--format', '{{(index .Mounts 0).Propagation}}', 'root')
   await onHost(
     engine,
     'for path in /run/m/*/in /run/m/*/sub/in; do mount -t tmpfs late $path; done',

@@ -17,6 +17,7 @@ import { readHealthLog } from '../runtime/health/health-log.ts'
 import { readBundle } from '../runtime/oci/bundle.ts'
 import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { CgroupInfo } from '../runtime/oci/cgroup-info.ts'
+import { defaultPropagation } from '../runtime/shared/propagation.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
@@ -82,7 +83,15 @@ export class NodeContainerInspector implements ContainerInspector {
 
   mounts(container: NodeContainer): readonly MountSpec[] {
     const { Mounts: mounts = [] } = container.task.spec.ContainerSpec
-    return mounts.length === 0 ? mounts : (this.#settings(container)?.mounts ?? mounts)
+    if (mounts.length === 0) return mounts
+    const volumesDirectory = join(this.#dataDirectory, 'volumes')
+    return (this.#settings(container)?.mounts ?? mounts).map((mount) => {
+      const { Type, Source: source = '', BindOptions: options } = mount
+      if (Type !== 'bind') return mount
+      const Propagation =
+        options?.Propagation ?? defaultPropagation(mount, { source, volumesDirectory })
+      return { ...mount, BindOptions: { ...options, Propagation } }
+    })
   }
 
   macAddress({ address }: Task): string | undefined {

@@ -1,4 +1,5 @@
 /** Reads a process's mounts from `/proc/PID/mountinfo`. Source: proc_pid_mountinfo(5). */
+import { readFileSync, realpathSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 
 export interface MountEntry {
@@ -31,12 +32,18 @@ export function parseMountTable(text: string): readonly MountEntry[] {
 }
 
 /** Finds the mount that holds `path`, which must not contain symbolic links. */
-export function findMount(table: readonly MountEntry[], path: string): MountEntry | undefined {
+function findMount(table: readonly MountEntry[], path: string): MountEntry | undefined {
   // The sort is stable, so of several mounts at one point, the topmost stays last.
   return table
     .filter(({ point }) => isAtOrBelow(path, point))
     .toSorted((a, b) => a.point.length - b.point.length)
     .at(-1)
+}
+
+/** Finds the mount that holds an existing path, as this process sees it. */
+export function findHostMount(path: string): MountEntry | undefined {
+  const table = parseMountTable(readFileSync('/proc/self/mountinfo', 'utf8'))
+  return findMount(table, realpathSync(path))
 }
 
 /** Whether `path` is `directory` or is inside it. Both must be normalised absolute paths. */

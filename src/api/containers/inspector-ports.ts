@@ -72,7 +72,7 @@ export interface ContainerInspector {
   details(container: NodeContainer): Promise<ContainerDetails>
   /** Registers the exec sessions of an API server, as a function that lists the unfinished ones. */
   addExecSource(source: (containerId: string) => readonly string[]): void
-  /** Returns the container's mounts with their templates expanded. */
+  /** Returns the container's mounts, with templates expanded and default propagation filled in. */
   mounts(container: NodeContainer): readonly MountSpec[]
   /** Returns the MAC address of a task's interface on the swarm's networks, if it has one. */
   macAddress(task: NodeContainer['task']): string | undefined

@@ -140,7 +140,7 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
   if (mount.Type === 'tmpfs') return tmpfsMount(mount, destination)
   if (mount.Type === 'bind') {
     const source = await resolveBindSource(mount, context)
-    const propagation = await bindPropagation(mount, { ...context, source })
+    const propagation = bindPropagation(mount, { ...context, source })
     return bindMount(mount, { source, destination }, propagation)
   }
   const source = await ensureVolumeDirectory(mount, context)

@@ -3,36 +3,43 @@
  * later, and a shared bind also shows the container's mounts on the host. Both work only if the
  * host's mount passes such events on. Source: mount_namespaces(7).
  */
-import { realpath } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { findMount, isAtOrBelow, readMountTable } from '../../host/mount-table.ts'
+import { findHostMount, isAtOrBelow } from '../../host/mount-table.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 
+interface BindPaths {
+  readonly source: string
+  readonly volumesDirectory: string
+}
+
 /**
- * Returns the propagation of a bind mount. As in Docker, the default is `rprivate`, except that a
- * bind that contains the data directory, such as `/`, follows the host if it can. Otherwise it
- * would keep other containers' volumes mounted.
+ * Returns the propagation of a bind mount that requests none. As in Docker, that is `rprivate`,
+ * except that a bind that contains the data directory, such as `/`, follows the host if it can.
+ * Otherwise it would keep other containers' volumes mounted.
+ */
+export function defaultPropagation(
+  { BindOptions: options = {} }: MountSpec,
+  { source, volumesDirectory }: BindPaths,
+): 'rslave' | 'rprivate' {
+  // The host's later mounts would be writable, even below a read-only bind.
+  if (options.ReadOnlyForceRecursive === true) return 'rprivate'
+  if (!isAtOrBelow(volumesDirectory, resolve(source))) return 'rprivate'
+  const { isShared, isSlave } = findHostMount(source) ?? {}
+  return isShared === true || isSlave === true ? 'rslave' : 'rprivate'
+}
+
+/**
+ * Returns the propagation of a bind mount.
  * @throws INVALID_ARGUMENT if the host's mount cannot provide the requested propagation
  */
-export async function bindPropagation(
-  { BindOptions: options = {} }: MountSpec,
-  paths: { readonly source: string; readonly volumesDirectory: string },
-): Promise<string> {
-  const { source, volumesDirectory } = paths
-  const { Propagation: requested } = options
-  if (requested?.endsWith('private') === true) return requested
-  // The host's later mounts would be writable, even below a read-only bind.
-  const mayFollow =
-    isAtOrBelow(volumesDirectory, resolve(source)) && options.ReadOnlyForceRecursive !== true
-  if (requested === undefined && !mayFollow) return 'rprivate'
-  const {
-    point = '/',
-    isShared,
-    isSlave,
-  } = findMount(await readMountTable(), await realpath(source)) ?? {}
+export function bindPropagation(mount: MountSpec, paths: BindPaths): string {
+  const { source } = paths
+  const requested = mount.BindOptions?.Propagation
+  if (requested === undefined) return defaultPropagation(mount, paths)
+  if (requested.endsWith('private')) return requested
+  const { point = '/', isShared, isSlave } = findHostMount(source) ?? {}
   const canFollow = isShared === true || isSlave === true
-  if (requested === undefined) return canFollow ? 'rslave' : 'rprivate'
   const needsShared = requested.endsWith('shared')
   if (needsShared ? isShared === true : canFollow) return requested
   const kind = needsShared ? 'shared' : 'shared or slave'
