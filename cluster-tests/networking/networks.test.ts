@@ -106,6 +106,10 @@ kernelTest('tasks on two hosts communicate over a shared parent device', async (
     t.deepEqual(resolveSorted(one, `tasks.on-${name}`), [localAddress, remoteAddress].toSorted())
     t.regex(runInTask(one, 'ip', 'link', 'show', 'eth1'), /mtu 1300/)
     t.notRegex(runInTask(one, 'ip', 'link', 'show', 'eth0'), /mtu 1300/)
+    const [, mac] = /link\/ether (\S+)/.exec(runInTask(one, 'ip', 'link', 'show', 'eth1')) ?? []
+    t.like(await api(first.socket, 'GET', `/containers/${one?.ID}/json`), {
+      NetworkSettings: { Networks: { [name]: { MacAddress: driver === 'macvlan' ? mac : '' } } },
+    })
     await skeinOk(first, 'service', 'rm', `on-${name}`)
   }
 })

@@ -1,6 +1,7 @@
 /** Builds a container's `NetworkSettings`: its network namespace, ports and endpoints. */
 import { createHash } from 'node:crypto'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { taskMac } from '../../host/kernel-names.ts'
 import type { Endpoint, EndpointRequest } from '../../network/local/local-network.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { isOnHostNetwork, isTerminal } from '../../store/tables/tasks.ts'
@@ -155,7 +156,7 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
   if (isOnHostNetwork(task)) return predefinedEndpoint(container, 'host', true)
   const mac = components.inspector?.macAddress(task) ?? ''
   return Object.fromEntries(
-    taskNetworks(task, store).map(({ id, name, addresses }) => {
+    taskNetworks(task, store).map(({ id, name, driver, addresses }) => {
       const [ipv4 = '', ipv4Bits = '0'] = addresses[0]?.split('/') ?? []
       const [ipv6 = '', ipv6Bits = '0'] = addresses[1]?.split('/') ?? []
       const endpoint = {
@@ -163,8 +164,7 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
         IPAMConfig: { IPv4Address: ipv4 },
         NetworkID: id,
         EndpointID: deriveEndpointId(container.id, id),
-        // On a macvlan or ipvlan network, the kernel chooses the address of a separate interface.
-        MacAddress: ipv4 === task.address ? mac : '',
+        MacAddress: ipv4 === task.address ? mac : separateInterfaceMac(driver, addresses),
         IPAddress: ipv4,
         IPPrefixLen: Number(ipv4Bits),
         GlobalIPv6Address: ipv6,
@@ -174,6 +174,11 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
       return [name, endpoint]
     }),
   )
+}
+
+/** As in Docker, an ipvlan interface reports no MAC address, because it shares its parent's. */
+function separateInterfaceMac(driver: string, [cidr = '']: readonly string[]): string {
+  return driver === 'macvlan' ? taskMac(cidr) : ''
 }
 
 function dnsNames({ id, name }: NodeContainer, aliases: readonly string[] = []): string[] {
