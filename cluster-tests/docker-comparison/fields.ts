@@ -18,6 +18,7 @@ const DESCRIBERS: readonly (readonly [RegExp, (value: unknown) => unknown])[] = 
     (value) => (typeof value === 'number' ? value > 0 : value),
   ],
   [/\.MacAddress$/, (value) => String(value).replace(/^02(?::[0-9a-f]{2}){5}$/, '<mac>')],
+  [/\.Aliases$/, (value) => (Array.isArray(value) ? value.map(maskShortId) : value)],
   [/\.Status$/, (value) => String(value).replace(/(?:Less than a|\d+) seconds?/, '<duration>')],
   [/\.(?:Masked|Readonly)Paths$/, (value) => Array.isArray(value) && value.length > 0],
 ]
@@ -75,6 +76,11 @@ function sorted(list: readonly unknown[]): unknown[] {
     }),
   )
   return encoded.toSorted().map((text) => JSON.parse(text) as unknown)
+}
+
+/** The short ID of a service container is not hexadecimal. */
+function maskShortId(name: unknown): string {
+  return String(name).replace(/^[0-9a-z]{12}$/, '<short id>')
 }
 
 function describePaths(value: unknown): string {

@@ -66,9 +66,9 @@ compare(
     ),
     ...differing(['network'], { EnableIPv4: true }, NEWER_FIELDS),
     ...differing(
-      ['running', 'exited'],
-      { [`${BACK}.Aliases`]: ['api'] },
-      'As in current Docker, the short ID is in DNSNames.',
+      ['created'],
+      { [`${BACK}.Aliases`]: ['api', '<short id>'] },
+      'As in current Docker, the short ID is an alias even before the first start.',
     ),
     ...differing(
       STATES.map((name) => `ps ${name}`),
@@ -226,11 +226,6 @@ compare(
       TASK,
       { [`${MESH}.GwPriority`]: 0, [`${MESH}.DNSNames`]: /^\["web\.1\.<swarm id>"/ },
       NEWER_FIELDS,
-    ),
-    ...differing(
-      ['task'],
-      { [`${MESH}.Aliases`]: null },
-      'As in current Docker, these names are in DNSNames.',
     ),
     ...differing(
       TASK.map((name) => `${name}.${MESH}`),

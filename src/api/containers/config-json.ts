@@ -10,9 +10,9 @@ import { exposedPorts } from './port-json.ts'
 export function configJson(
   container: NodeContainer,
   image: ImageDetails | undefined,
-  { settings }: ContainerDetails,
+  details: ContainerDetails,
 ): object {
-  const { id, task, local } = container
+  const { task, local } = container
   const { ContainerSpec: spec } = task.spec
   const defaults = imageDefaults(container, image)
   const ports = exposedPorts(container, image)
@@ -24,16 +24,20 @@ export function configJson(
     StdinOnce: false,
     OnBuild: null,
     ...local?.asked.config,
-    Hostname: settings?.hostname ?? spec.Hostname ?? id.slice(0, 12),
+    Hostname: hostnameOf(container, details),
     Tty: spec.TTY === true,
     OpenStdin: spec.OpenStdin === true,
-    Env: environment(settings?.env ?? spec.Env ?? [], defaults.Env ?? []),
+    Env: environment(details.settings?.env ?? spec.Env ?? [], defaults.Env ?? []),
     Image: spec.Image,
     Volumes: merged(defaults.Volumes, local?.asked.config['Volumes']) ?? null,
     Labels: containerLabels(task, image),
     ExposedPorts: merged(Object.fromEntries(ports.map((port) => [port, {}]))),
     ...processJson(spec, defaults),
   }
+}
+
+export function hostnameOf({ id, task }: NodeContainer, { settings }: ContainerDetails): string {
+  return settings?.hostname ?? task.spec.ContainerSpec.Hostname ?? id.slice(0, 12)
 }
 
 function processJson(spec: ContainerSpec, defaults: ImageSettings): object {

@@ -4,7 +4,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import { fieldsUntil } from '../http/version.ts'
 import { layerDirectories } from '../images/image-json.ts'
 import type { ApiComponents } from '../ports.ts'
-import { commandOf, configJson } from './config-json.ts'
+import { commandOf, configJson, hostnameOf } from './config-json.ts'
 import { exitCodeOf, isUp, stateOf } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { hostConfigJson } from './host-config-json.ts'
@@ -62,6 +62,8 @@ export function containerInspectJson(
     NetworkSettings: networkSettingsJson(components, container, {
       ports: portsOf(container, image),
       namespace: details.networkNamespace,
+      hostname: hostnameOf(container, details),
+      apiVersion,
     }),
   }
 }

@@ -5,6 +5,7 @@ import { taskMac } from '../../host/kernel-names.ts'
 import type { Endpoint, EndpointRequest } from '../../network/local/local-network.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { isOnHostNetwork, isTerminal } from '../../store/tables/tasks.ts'
+import { compareVersions } from '../http/version.ts'
 import { deriveEndpointId } from '../networks/local-network-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { taskNetworks } from '../services/task-json.ts'
@@ -35,15 +36,23 @@ const EMPTY_ENDPOINT = {
 type EndpointJson = typeof EMPTY_ENDPOINT
 type Endpoints = Readonly<Record<string, EndpointJson>>
 
+interface SettingsContext {
+  readonly ports: readonly PortJson[]
+  readonly namespace: string | undefined
+  readonly hostname: string
+  readonly apiVersion: string
+}
+
 export function networkSettingsJson(
   components: ApiComponents,
   container: NodeContainer,
-  {
-    ports,
-    namespace,
-  }: { readonly ports: readonly PortJson[]; readonly namespace: string | undefined },
+  { ports, namespace, hostname, apiVersion }: SettingsContext,
 ): object {
-  const networks = networksJson(components, container)
+  const current = networksJson(components, container)
+  const isLegacy = compareVersions(apiVersion, '1.45') < 0
+  const networks = isLegacy
+    ? withLegacyAliases(current, [container.id.slice(0, 12), hostname])
+    : current
   // Docker fills in these older fields only for the default bridge network. Scripts read them
   // regardless, so they describe the first network of a standalone container.
   const [first = EMPTY_ENDPOINT] = container.local === undefined ? [] : Object.values(networks)
@@ -69,6 +78,15 @@ export function networkSettingsJson(
     MacAddress,
     Networks: networks,
   }
+}
+
+/** Before API 1.45, the short ID and the hostname were aliases on every network with DNS. */
+function withLegacyAliases(networks: Endpoints, names: readonly string[]): Endpoints {
+  const entries = Object.entries(networks).map(([network, endpoint]) => {
+    const Aliases = [...new Set([...(endpoint.Aliases ?? []), ...names])]
+    return [network, endpoint.DNSNames === null ? endpoint : { ...endpoint, Aliases }] as const
+  })
+  return Object.fromEntries(entries)
 }
 
 /** Each run of a container has a new network namespace, and so a new ID. */
