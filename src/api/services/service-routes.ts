@@ -14,7 +14,7 @@ import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
 import { serviceMode } from '../../control/orchestrator/service-mode.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
-import { toStoredForm } from './service-spec-json.ts'
+import { toStoredForm, withSwapSettings } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
@@ -113,7 +113,9 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const service = findService(store, parameter(request, 'id'))
   const version = versionParameter(request, 'service')
-  const submitted = toStoredForm(decodeServiceSpec(await jsonBody(request)), service.spec)
+  const decoded = decodeServiceSpec(await jsonBody(request))
+  const completed = request.isSkeinClient ? decoded : withSwapSettings(decoded, service.spec)
+  const submitted = toStoredForm(completed, service.spec)
   const rollback = request.query.get('rollback') === 'previous'
   const requested = rollback
     ? submitted

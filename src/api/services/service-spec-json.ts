@@ -70,6 +70,23 @@ export function toStoredForm(requested: ServiceSpec, stored: ServiceSpec): Servi
   return isSameSize ? restored : { ...restored, Mode: requested.Mode ?? {} }
 }
 
+/**
+ * Keeps the swap settings that an update omits. Clients older than Docker 29 do not know these
+ * fields, so even `docker service scale` would remove them and replace every task.
+ */
+export function withSwapSettings(requested: ServiceSpec, stored: ServiceSpec): ServiceSpec {
+  const { Resources: resources } = requested.TaskTemplate
+  const { SwapBytes, MemorySwappiness } = stored.TaskTemplate.Resources ?? {}
+  const hasMemoryLimit = (resources?.Limits?.MemoryBytes ?? 0) > 0
+  const kept = {
+    ...(SwapBytes !== undefined && hasMemoryLimit && { SwapBytes }),
+    ...(MemorySwappiness !== undefined && { MemorySwappiness }),
+  }
+  if (Object.keys(kept).length === 0) return requested
+  const Resources = { ...kept, ...resources }
+  return { ...requested, TaskTemplate: { ...requested.TaskTemplate, Resources } }
+}
+
 function restoreUnchanged(requested: unknown, shown: unknown, stored: unknown): unknown {
   if (isDeepStrictEqual(requested, shown)) return stored
   if (!isRecord(requested) || !isRecord(shown)) return requested

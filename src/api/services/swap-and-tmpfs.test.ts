@@ -4,6 +4,7 @@ import { isSameTemplate } from '../../control/orchestrator/task-template.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { decodeServiceSpec } from './service-schema.ts'
+import { withSwapSettings } from './service-spec-json.ts'
 
 const Limits = { MemoryBytes: 2 ** 26 }
 
@@ -38,4 +39,12 @@ test('swap settings and most tmpfs options require every node to be upgraded', a
   t.throws(create(current, tmpfs(['fast'])), { message: /at \/run: invalid tmpfs option "fast"/ })
   const image = decodeSpec({}, { Type: 'image', Source: 'tools:1', Target: '/tools' })
   t.throws(create(current, image), { message: /mounts of images are not supported/ })
+})
+
+test('an update from a client that does not know the swap settings keeps them', (t) => {
+  const stored = decodeSpec({ Limits, SwapBytes: 0, MemorySwappiness: 5 })
+  const update = (resources: object): ServiceSpec => withSwapSettings(decodeSpec(resources), stored)
+  t.deepEqual(update({ Limits }), stored)
+  t.is(update({ Limits, SwapBytes: -1 }).TaskTemplate.Resources?.SwapBytes, -1)
+  t.deepEqual(update({}), decodeSpec({ MemorySwappiness: 5 }))
 })
