@@ -94,9 +94,14 @@ export class NodeContainerInspector implements ContainerInspector {
     })
   }
 
-  macAddress({ address }: Task): string | undefined {
+  macAddress(
+    { address }: Task,
+    { driver, addresses: [cidr] }: Parameters<ContainerInspector['macAddress']>[1],
+  ): string | undefined {
+    // An ipvlan interface shares its parent's address.
+    if (!this.#components.executor.hasNetwork || driver === 'ipvlan') return undefined
+    if (driver === 'macvlan') return cidr && taskMac(cidr)
     const prefixLength = this.#components.subnet()?.split('/')[1]
-    if (!this.#components.executor.hasNetwork) return undefined
     return address && prefixLength && taskMac(`${address}/${prefixLength}`)
   }
 

@@ -74,8 +74,11 @@ export interface ContainerInspector {
   addExecSource(source: (containerId: string) => readonly string[]): void
   /** Returns the container's mounts, with templates expanded and default propagation filled in. */
   mounts(container: NodeContainer): readonly MountSpec[]
-  /** Returns the MAC address of a task's interface on the swarm's networks, if it has one. */
-  macAddress(task: NodeContainer['task']): string | undefined
+  /** Returns the MAC address of a task's interface on a network, if it has its own. */
+  macAddress(
+    task: NodeContainer['task'],
+    network: { readonly driver: string; readonly addresses: readonly string[] },
+  ): string | undefined
   /**
    * Measures the files that the container has written. If its root is a copy of the image, that is
    * all of its files, and `includesImage` is true.

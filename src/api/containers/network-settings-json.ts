@@ -1,7 +1,6 @@
 /** Builds a container's `NetworkSettings`: its network namespace, ports and endpoints. */
 import { createHash } from 'node:crypto'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { taskMac } from '../../host/kernel-names.ts'
 import type { Endpoint, EndpointRequest } from '../../network/local/local-network.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { isOnHostNetwork, isTerminal } from '../../store/tables/tasks.ts'
@@ -172,7 +171,6 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
   const store = components.context()?.store
   if (store === undefined || isTerminal(task.status.state)) return {}
   if (isOnHostNetwork(task)) return predefinedEndpoint(container, 'host', true)
-  const mac = components.inspector?.macAddress(task) ?? ''
   return Object.fromEntries(
     taskNetworks(task, store).map(({ id, name, driver, addresses }) => {
       const [ipv4 = '', ipv4Bits = '0'] = addresses[0]?.split('/') ?? []
@@ -182,7 +180,7 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
         IPAMConfig: { IPv4Address: ipv4 },
         NetworkID: id,
         EndpointID: deriveEndpointId(container.id, id),
-        MacAddress: ipv4 === task.address ? mac : separateInterfaceMac(driver, addresses),
+        MacAddress: components.inspector?.macAddress(task, { driver, addresses }) ?? '',
         IPAddress: ipv4,
         IPPrefixLen: Number(ipv4Bits),
         GlobalIPv6Address: ipv6,
@@ -192,11 +190,6 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
       return [name, endpoint]
     }),
   )
-}
-
-/** As in Docker, an ipvlan interface reports no MAC address, because it shares its parent's. */
-function separateInterfaceMac(driver: string, [cidr = '']: readonly string[]): string {
-  return driver === 'macvlan' ? taskMac(cidr) : ''
 }
 
 function dnsNames({ id, name }: NodeContainer, aliases: readonly string[] = []): string[] {
