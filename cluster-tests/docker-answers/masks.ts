@@ -10,7 +10,7 @@ const MASKS: readonly (readonly [RegExp, string])[] = [
   [/\bSWMKEY-1-[\w+/]{43}/g, '<key>'],
   [/\bsha256:[0-9a-f]{64}\b/g, '<digest>'],
   [/\b[0-9a-f]{64}\b/g, '<id>'],
-  [/\b(?=[a-z]*\d)[0-9a-z]{25}\b/g, '<id>'],
+  [/\b[0-9a-z]{25}\b/g, '<id>'],
   [/\b\d{1,3}(?:\.\d{1,3}){3}\b/g, '<address>'],
   [/\b[0-9a-f]{2}(?::[0-9a-f]{2}){5}\b/g, '<mac>'],
   [/^Up .*(?:second|minute)s?$/, 'Up <time>'],
@@ -80,7 +80,7 @@ export function isVolatile(at: string): boolean {
 }
 
 /** Matches object IDs and swarm unlock keys. */
-export const ID = /\b(?:[0-9a-f]{64}|(?=[a-z]*\d)[0-9a-z]{25}|SWMKEY-1-[\w+/]{43})\b/g
+export const ID = /\b(?:[0-9a-f]{64}|[0-9a-z]{25}|SWMKEY-1-[\w+/]{43})\b/g
 
 /** Returns the IDs in a text, in order. */
 export function findIds(text: string): readonly string[] {

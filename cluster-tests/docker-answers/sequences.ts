@@ -92,10 +92,11 @@ const DAEMON_INDEXES: ReadonlyMap<number, number> = new Map([
 /**
  * Recordings whose task data is unreliable. The recorded nodes shared one kernel, where stack
  * networks sometimes failed, and commands 261 and 509 ran in the middle of an update. Their task
- * states say nothing about dockerd's behaviour.
+ * states say nothing about dockerd's behaviour. Command 257 lists the tasks of one node, which
+ * depend on how the scheduler breaks a tie.
  */
 const UNRELIABLE: ReadonlySet<number> = new Set([
-  261, 402, 403, 405, 406, 408, 409, 410, 415, 416, 509,
+  257, 261, 402, 403, 405, 406, 408, 409, 410, 415, 416, 509,
 ])
 
 /** Returns whether this field holds task data from one of the `UNRELIABLE` recordings. */
