@@ -328,8 +328,8 @@ test.serial('inspecting a service with several containers as a container gives 4
   const inspected = await send(fixture.socketPath, { path: '/containers/web/json' })
   t.is(inspected.status, 404)
   t.regex(inspected.text, /use one of web\.\d, web\.\d/)
-  const removed = await send(fixture.socketPath, { method: 'DELETE', path: '/containers/web' })
-  t.is(removed.status, 400)
+  const killed = await send(fixture.socketPath, { method: 'POST', path: '/containers/web/kill' })
+  t.is(killed.status, 400)
 })
 
 test.serial('a node that lacks a route is reported as too old', async (t) => {
