@@ -197,3 +197,13 @@ test('a background process does not keep the session open', async (t) => {
   t.true(process.kill(Number(stdout), 'SIGKILL'))
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 0 })
 })
+
+test('an attached exec gets its response headers before its process starts', async (t) => {
+  const headersReceived = Promise.withResolvers<void>()
+  await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
+    run: (_container, request) => headersReceived.promise.then(() => daemon.host.run(request)),
+  })
+  const session = await daemon.start(await daemon.shell('echo quick'))
+  headersReceived.resolve()
+  t.deepEqual(await readOutputs(session), { stdout: 'quick\n', stderr: '' })
+})

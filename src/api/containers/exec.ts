@@ -134,23 +134,29 @@ class ExecSessions {
     session.isStarted = true
     this.#emit(session, execAction('exec_start', session.config.Cmd ?? []))
     session.size = toTerminalSize(body.ConsoleSize) ?? session.size
-    const { config, container } = session
+    if (client.isDetached) {
+      return this.#run(session, request, true).then(() => empty(), detachedFailureReply)
+    }
+    // As in Docker, the process starts after the response headers have been sent. docker-py loses
+    // any output that arrives together with them.
+    return sessionReply(client, (connection) => this.#runAttached(session, client, connection))
+  }
+
+  async #runAttached(session: ExecSession, client: ExecClient, connection: Duplex): Promise<void> {
+    const { config } = session
     const hasStreams = Boolean(config.AttachStdin || config.AttachStdout || config.AttachStderr)
     let exec: ExecProcess
     try {
-      exec = await this.#run(session, buildExecRequest(session, client.isDetached || !hasStreams))
+      exec = await this.#run(session, client.request, !hasStreams)
     } catch (error) {
-      return startFailureReply(session, client, error)
+      if (!isSwarmError(error)) throw error
+      const stream = config.AttachStderr === true ? 'stderr' : 'stdout'
+      writeMessage(connection, client, stream, errorText(error))
+      return
     }
-    const { user, command } = request.requester
-    const { log } = this.#components
-    log.info({ container: container.name, program: config.Cmd?.[0], user, command }, 'exec')
-    if (client.isDetached) return empty()
     const onDetach = (): void => this.#emit(session, 'exec_detach')
-    return sessionReply(client, async (connection) => {
-      if (hasStreams) await proxyExec({ session, exec, onDetach }, client, connection)
-      else connection.resume()
-    })
+    if (hasStreams) await proxyExec({ session, exec, onDetach }, client, connection)
+    else connection.resume()
   }
 
   async resize(request: ApiRequest): Promise<Reply> {
@@ -182,12 +188,16 @@ class ExecSessions {
     }
   }
 
-  async #run(session: ExecSession, request: ExecProcessRequest): Promise<ExecProcess> {
+  async #run(session: ExecSession, { requester }: ApiRequest, isDetached: boolean): Promise<ExecProcess> {
+    const request = buildExecRequest(session, isDetached)
     const exec = await this.#operations.run(session.container, request).catch((error: unknown) => {
       session.exitCode = startFailureExitCode(errorText(error)) ?? EXIT_CODE_NOT_RUNNABLE
       throw error
     })
     session.exec = exec
+    const { user, command } = requester
+    const [program] = request.argv
+    this.#components.log.info({ container: session.container.name, program, user, command }, 'exec')
     // The client may have resized the terminal while the process was starting.
     if (session.size !== undefined && session.size !== request.terminal) exec.resize(session.size)
     const onExit = (code: number): void => {
@@ -255,28 +265,29 @@ function sessionReply(
 function alreadyStartedReply({ id, exitCode }: ExecSession, client: ExecClient): Reply {
   const state = exitCode === undefined ? 'is already running' : 'has already run'
   const message = `exec command ${id} ${state}`
-  return client.isDetached ? errorJson(409, message) : messageReply(client, 'stdout', message)
+  if (client.isDetached) return errorJson(409, message)
+  return sessionReply(client, (connection) => {
+    writeMessage(connection, client, 'stdout', message)
+    return Promise.resolve()
+  })
 }
 
 /** @throws `error` if its code determines the response */
-function startFailureReply({ config }: ExecSession, client: ExecClient, error: unknown): Reply {
-  if (!isSwarmError(error)) throw error
-  const message = errorText(error)
-  if (!client.isDetached) {
-    return messageReply(client, config.AttachStderr === true ? 'stderr' : 'stdout', message)
-  }
-  if (startFailureExitCode(message) === undefined) throw error
-  return errorJson(400, message)
+function detachedFailureReply(error: unknown): Reply {
+  if (!isSwarmError(error) || startFailureExitCode(errorText(error)) === undefined) throw error
+  return errorJson(400, errorText(error))
 }
 
 /** Reports a problem as output, because clients do not show the body of a failed upgrade. */
-function messageReply(client: ExecClient, stream: 'stdout' | 'stderr', message: string): Reply {
+function writeMessage(
+  connection: Duplex,
+  { isRaw }: ExecClient,
+  stream: 'stdout' | 'stderr',
+  message: string,
+): void {
   const line = Buffer.from(`${message}\r\n`)
-  return sessionReply(client, (connection) => {
-    // Unread input would keep the connection from closing.
-    connection.resume().write(client.isRaw ? line : frame(FRAME_STREAMS[stream], line))
-    return Promise.resolve()
-  })
+  // Unread input would keep the connection from closing.
+  connection.resume().write(isRaw ? line : frame(FRAME_STREAMS[stream], line))
 }
 
 interface RunningExec {
