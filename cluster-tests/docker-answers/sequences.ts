@@ -57,7 +57,12 @@ export const SEQUENCES: readonly Sequence[] = [
       [415, 416],
     ],
   },
-  { name: 'versions', nodes: 2, requires: ['alone', 'events', 'objects', 'stacks'], recordings: [[500, 532]] },
+  {
+    name: 'versions',
+    nodes: 2,
+    requires: ['alone', 'events', 'objects', 'stacks'],
+    recordings: [[500, 532]],
+  },
   { name: 'raw', nodes: 2, requires: ['events'], service: 'rw', recordings: [[600, 629]] },
   { name: 'joins', nodes: 2, recordings: [[630, 634]] },
   // This one runs last because it changes the swarm's keys and settings.

@@ -14,6 +14,7 @@ import { buildTestImage, makeRootfs, singleImageStore } from '../runtime/testing
 import type { PlanOptions } from '../runtime/testing/test-plans.ts'
 import type { NodeContainer } from '../api/containers/container-ports.ts'
 import { systemClock } from '../base/clock.ts'
+import { EventLog } from '../base/event-log.ts'
 import { silentLogger } from '../base/log.ts'
 import { firstMissing, testUnless } from '../base/testing/needs.ts'
 import { timeoutSignal } from '../base/testing/until.ts'
@@ -50,12 +51,12 @@ function operationsFor(
     executor,
     pauses,
     clock: systemClock,
+    events: new EventLog(systemClock),
     containers: new AllContainers([() => list]),
     images: singleImageStore(buildTestImage(rootfs)),
     lifecycle: {
       openRoot: () => Promise.resolve(undefined),
       onChange: () => () => {},
-      onEvent: () => () => {},
       onSignal: () => {},
       ...lifecycle,
     },

@@ -33,7 +33,7 @@ import type {
 } from '../runtime/operations/process-session.ts'
 import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { EventAttributes, EventSink } from '../base/event-log.ts'
+import type { EventAttributes, EventLog } from '../base/event-log.ts'
 import type { Images } from '../image/ports.ts'
 import { toLogRecord } from '../logs/log-reader.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
@@ -50,11 +50,10 @@ export interface ContainerOperationsComponents {
   readonly executor: Executor
   readonly clock: Clock
   readonly containers: NodeContainers
-  readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onEvent' | 'onSignal'>
+  readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onSignal'>
   readonly images: Pick<Images, 'ensure'>
   readonly pauses: ContainerPauses
-  /** If omitted, no events are emitted. */
-  readonly events?: EventSink | undefined
+  readonly events: Pick<EventLog, 'emit' | 'subscribe'>
 }
 
 export class NodeContainerOperations implements ContainerOperations {
@@ -89,9 +88,9 @@ export class NodeContainerOperations implements ContainerOperations {
     container: NodeContainer,
     options: Parameters<ContainerOperations['waitForExit']>[1],
   ): Promise<number> {
-    const { containers, lifecycle, executor, clock } = this.#components
+    const { containers, lifecycle, events, executor, clock } = this.#components
     if (container.local !== undefined) {
-      return waitForStandalone({ containers, lifecycle }, container, options)
+      return waitForStandalone({ containers, lifecycle, events }, container, options)
     }
     const exit = () => executor.wait(this.#directory(container), options)
     return waitForTask({ containers, clock, exit }, container, options)
@@ -242,7 +241,7 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   #emit(container: NodeContainer, action: string, extra?: EventAttributes): void {
-    this.#components.events?.emit(containerEvent(container, action, extra))
+    this.#components.events.emit(containerEvent(container, action, extra))
   }
 
   #pauseListener(container: NodeContainer): PauseListener {

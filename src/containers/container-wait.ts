@@ -11,6 +11,7 @@ import type {
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
+import type { EventLog } from '../base/event-log.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 
@@ -26,7 +27,8 @@ type WaitOptions = Parameters<ContainerOperations['waitForExit']>[1]
 
 interface StandaloneWaitComponents {
   readonly containers: NodeContainers
-  readonly lifecycle: Pick<StandaloneContainers, 'onChange' | 'onEvent'>
+  readonly lifecycle: Pick<StandaloneContainers, 'onChange'>
+  readonly events: Pick<EventLog, 'subscribe'>
 }
 
 /**
@@ -34,7 +36,7 @@ interface StandaloneWaitComponents {
  * start it again, or it may be removed as soon as it exits.
  */
 export function waitForStandalone(
-  { containers, lifecycle }: StandaloneWaitComponents,
+  { containers, lifecycle, events }: StandaloneWaitComponents,
   container: NodeContainer,
   { condition, signal }: WaitOptions,
 ): Promise<number> {
@@ -49,7 +51,7 @@ export function waitForStandalone(
     if (isOver) resolve(exitCode ?? exitCodeOf(current ?? container) ?? 0)
   }
   const unwatch = lifecycle.onChange((id) => id === container.id && check())
-  const unsubscribe = lifecycle.onEvent(({ id, action, attributes }) => {
+  const unsubscribe = events.subscribe(({ id, action, attributes }) => {
     if (id === container.id && action === 'die') exitCode = Number(attributes['exitCode'])
   })
   const onAbort = (): void => reject(signal.reason)

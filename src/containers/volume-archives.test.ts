@@ -9,6 +9,7 @@ import { COMPONENTS } from '../runtime/testing/executors.ts'
 import { buildTestImage, singleImageStore } from '../runtime/testing/rootfs.ts'
 import { TestCluster } from '../agent/testing/test-cluster.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
+import { EventLog } from '../base/event-log.ts'
 import { at } from '../base/assert.ts'
 import { testUnless } from '../base/testing/needs.ts'
 import { stream } from '../image/testing/image-fixtures.ts'
@@ -37,6 +38,7 @@ async function setUp(t: ExecutionContext) {
     executor: at(suite.executors, 0),
     containers: new AllContainers([taskContainers(() => fixture.agent.tasks())]),
     images: singleImageStore(buildTestImage(suite.rootfs)),
+    events: new EventLog(COMPONENTS.clock),
     // `lifecycle` is used only for standalone containers, so a stub is enough.
     lifecycle: {} as StandaloneContainers,
     seal: createOptionsCipher(COMPONENTS, directory),

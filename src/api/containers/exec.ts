@@ -188,7 +188,11 @@ class ExecSessions {
     }
   }
 
-  async #run(session: ExecSession, { requester }: ApiRequest, isDetached: boolean): Promise<ExecProcess> {
+  async #run(
+    session: ExecSession,
+    { requester }: ApiRequest,
+    isDetached: boolean,
+  ): Promise<ExecProcess> {
     const request = buildExecRequest(session, isDetached)
     const exec = await this.#operations.run(session.container, request).catch((error: unknown) => {
       session.exitCode = startFailureExitCode(errorText(error)) ?? EXIT_CODE_NOT_RUNNABLE

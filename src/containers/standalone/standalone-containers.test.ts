@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
 import { decodeContainerCreate } from '../../api/containers/schemas/container-create.ts'
 import { at } from '../../base/assert.ts'
+import { EventLog } from '../../base/event-log.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
 import { until } from '../../base/testing/until.ts'
 import type { Images, ImageSummary } from '../../image/ports.ts'
@@ -45,9 +46,11 @@ async function startNode(t: ExecutionContext) {
     find: (id) => Promise.resolve({ id } as ImageSummary),
   }
   const executor = at(suite.executors, 0)
-  const components = { ...COMPONENTS, executor, images, volumes, networks: NETWORK_NAMES }
+  const events = new EventLog(COMPONENTS.clock)
+  const components = { ...COMPONENTS, events, executor, images, volumes, networks: NETWORK_NAMES }
   const node = {
     directory,
+    events,
     volumes,
     containers: await StandaloneContainers.open(components, directory),
     /** Replaces the daemon. `whileDown` runs while no daemon is running. */
@@ -164,7 +167,7 @@ test('a pending restart survives a daemon crash just as the container exits', as
   const id = await node.create('app', script, { RestartPolicy: { Name: 'always' } })
   const path = join(node.containers.directoryOf(id), 'state.json')
   const atExit = new Promise<string>((resolve) => {
-    node.containers.onEvent(({ action }) => action === 'die' && resolve(readFileSync(path, 'utf8')))
+    node.events.subscribe(({ action }) => action === 'die' && resolve(readFileSync(path, 'utf8')))
   })
   await node.containers.start(id)
   const state = await atExit
@@ -216,7 +219,7 @@ test('--rm removes the container and its anonymous volumes, but no named ones', 
   const id = await node.create('app', 'true', { AutoRemove: true, Mounts })
   t.is((await node.volumes.list()).length, 2)
   const destroyed = new Promise<void>((resolve) => {
-    node.containers.onEvent(({ action }) => action === 'destroy' && resolve())
+    node.events.subscribe(({ action }) => action === 'destroy' && resolve())
   })
   await node.containers.start(id)
   await destroyed

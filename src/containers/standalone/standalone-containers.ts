@@ -17,7 +17,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { ReadWriteLock } from '../../base/read-write-lock.ts'
 import { Semaphore } from '../../base/semaphore.ts'
-import type { EventSink, NodeEvent } from '../../base/event-log.ts'
+import type { EventSink } from '../../base/event-log.ts'
 import type { Images, ReadyImage } from '../../image/ports.ts'
 import type {
   ContainerChanges,
@@ -68,8 +68,7 @@ interface StandaloneContainersComponents {
   readonly overlays?: AttachableNetworks | undefined
   readonly clock: Clock
   readonly random: Random
-  /** If omitted, no events are emitted. */
-  readonly events?: EventSink | undefined
+  readonly events: EventSink
   readonly log: Logger
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
@@ -98,7 +97,6 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   readonly #reservedNames = new Set<string>()
   readonly #creationLock = new ReadWriteLock()
   readonly #listeners = new Set<(id: string) => void>()
-  readonly #eventListeners = new Set<(event: NodeEvent) => void>()
   readonly #stopping = new AbortController()
   readonly #containerComponents: ContainerComponents
 
@@ -137,12 +135,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       plan: (definition, record, stopped) => this.#plan(definition, record, stopped),
       onChange: (id) => this.#notifyChange(id),
       random: components.random,
-      events: {
-        emit: (event) => {
-          components.events?.emit(event)
-          for (const listener of this.#eventListeners) listener(event)
-        },
-      },
+      events: components.events,
       onAutoRemove: (id) => this.#autoRemove(id),
     }
   }
@@ -321,11 +314,6 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   onChange(listener: (id: string) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
-  }
-
-  onEvent(listener: (event: NodeEvent) => void): () => void {
-    this.#eventListeners.add(listener)
-    return () => this.#eventListeners.delete(listener)
   }
 
   async #resume(): Promise<void> {
