@@ -119,10 +119,10 @@ compare(
     await checkStatus(engine, 'POST', '/containers/chosen/start', { Privileged: true })
     for (const [name, path] of Object.entries({ first: 'stop?t=0', second: 'kill' })) {
       await runScript(engine, name, `trap "echo ignored" TERM; ${IDLE}`)
-      const patient = engine.request('POST', `/containers/${name}/stop?t=600`)
+      const slowStop = engine.request('POST', `/containers/${name}/stop?t=600`)
       await untilLogged(engine, name, 'ignored')
       await checkEffect(engine, name, path)
-      engine.record(`a stop that is overtaken by ${path}`, (await patient).status)
+      engine.record(`a stop that is overtaken by ${path}`, (await slowStop).status)
     }
   },
   {

@@ -231,8 +231,8 @@ compare(
 /** Records the service that each case produces, or that the files are rejected. */
 async function recordCases(engine: Engine, tool: 'compose' | 'stack'): Promise<void> {
   for (const [name, text] of Object.entries(SHARED_FILES)) write(engine, name, text)
-  for (const [label, texts] of Object.entries(CASES)) {
-    const files = stackFiles(texts).map((text, index) => write(engine, `${index}.yml`, text))
+  for (const [label, contents] of Object.entries(CASES)) {
+    const files = stackFiles(contents).map((text, index) => write(engine, `${index}.yml`, text))
     const output = engine.name === 'skein' ? skeinConfig(files) : await dockerConfig(tool, files)
     engine.record(label, output === undefined ? 'rejected' : webService(output))
   }

@@ -205,7 +205,7 @@ function assertLines(t: ExecutionContext, lines: readonly string[], patterns: Re
   for (const [index, pattern] of patterns.entries()) t.regex(lines[index] ?? '', pattern)
 }
 
-test('every problem of a stack is reported at once, and nothing is changed', async (t) => {
+test('all problems of a stack are reported together, and nothing is changed', async (t) => {
   const stack = await setUp(t)
   const { run, write } = stack
   await run(deploy, '-d', '-c', await write('services: {a: {image: a, ports: ["81:80"]}}'), 'other')

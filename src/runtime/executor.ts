@@ -148,14 +148,14 @@ export interface TaskSecurity {
   readonly readonlyPaths: readonly string[]
 }
 
-/** How to wait for a task's exit. */
+/** Options for waiting until a task exits. */
 export interface WaitOptions {
   readonly signal: AbortSignal
   /** Called when the kernel first kills one of the task's processes for lack of memory. */
   readonly onOutOfMemory?: (() => void) | undefined
 }
 
-/** How to stop a task. */
+/** Options for stopping a task. */
 export interface StopRequest {
   readonly signalName: string
   readonly graceMs: number

@@ -12,7 +12,7 @@ import { fetchNotice } from './task-fetches.ts'
 import type { FetchJson } from './task-fetches.ts'
 import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
 
-/** How to present a task to one client. */
+/** Options for presenting a task to one client. */
 interface TaskView {
   /** The slot number that the client expects (`task-slots.ts`). Defaults to the stored one. */
   readonly slot?: number

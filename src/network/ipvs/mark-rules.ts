@@ -65,7 +65,7 @@ function buildChains(delaysFin: boolean): string {
     ['leaving', 'output', -99, [...optional(ON_REPLY), ...mark]],
     ['not_taken', 'output', -97, [UNMARK, ...optional(AFTER_IPVS)]],
   ] as const
-  const texts = baseChains
+  const definitions = baseChains
     .filter(([, , , rules]) => rules.length > 0)
     .map(([name, hook, priority, rules]) => {
       return `  chain ${name} {
@@ -73,7 +73,7 @@ function buildChains(delaysFin: boolean): string {
     ${rules.join('\n    ')}
   }`
     })
-  return [ASSIGN_CHAIN, ...optional(HALF_CLOSE_CHAINS), ...texts].join('\n')
+  return [ASSIGN_CHAIN, ...optional(HALF_CLOSE_CHAINS), ...definitions].join('\n')
 }
 
 /** Returns the rules for a table. `delaysFin` adds those of `half-close-rules.ts`. */

@@ -61,7 +61,7 @@ test('configured pools replace the defaults of their IP version', (t) => {
 
 test('invalid and overlapping subnets are refused with the reason', (t) => {
   const subnet = '172.19.4.0/24'
-  const refusals: readonly (readonly [readonly SubnetRequest[], RegExp])[] = [
+  const rejected: readonly (readonly [readonly SubnetRequest[], RegExp])[] = [
     [[{ subnet: '10.1.2.0/24' }], /overlaps with 10.1.0.0\/16 \(route via wg0\)/],
     [[{ subnet }, { subnet: '172.19.0.0/16' }], /another subnet of this network/],
     [[{ subnet: '10.0.0.1' }], /is not an IPv4 subnet/],
@@ -72,7 +72,7 @@ test('invalid and overlapping subnets are refused with the reason', (t) => {
     [[{ subnet, auxAddresses: { a: '::1' } }], /auxiliary address ::1 is not in/],
     [[{ subnet, gateway: '172.19.4.9', auxAddresses: { a: '172.19.4.9' } }], /also an auxiliary/],
   ]
-  for (const [subnets, message] of refusals) {
+  for (const [subnets, message] of rejected) {
     t.throws(() => chooseSubnets({ ...REQUEST, subnets }, taken('10.1.0.0/16')), { message })
   }
 })
@@ -106,7 +106,7 @@ test('a container gets the requested address, or else the lowest free one', (t) 
 })
 
 test('bridge options with invalid values are refused', (t) => {
-  const refusals = {
+  const rejected = {
     'bridge.enable_icc=no': /must be true or false/,
     'bridge.name=a"b': /must start with a letter/,
     'bridge.gateway_mode_ipv6=routed': /use nat or nat-unprotected/,
@@ -114,7 +114,7 @@ test('bridge options with invalid values are refused', (t) => {
     'driver.mtu=1000': /IPv6 needs an MTU of at least 1280/,
     'bridge.stp=on': /unknown bridge option/,
   }
-  for (const [text, message] of Object.entries(refusals)) {
+  for (const [text, message] of Object.entries(rejected)) {
     const [key = '', value = ''] = `com.docker.network.${text}`.split('=')
     const request = { ...REQUEST, hasIpv6: true, options: { [key]: value } }
     t.throws(() => assertBridgeOptions(request), { message })

@@ -101,8 +101,8 @@ export function assertFree(name: string, subnet: string, taken: readonly TakenRa
 }
 
 /**
- * Returns the requested address, or else the lowest free one in the first subnet that has room. A
- * requested address may lie outside the subnet's IP range.
+ * Returns the requested address, or else the lowest free one in the first subnet that is not full.
+ * A requested address may lie outside the subnet's IP range.
  * @throws INVALID_ARGUMENT, FAILED_PRECONDITION if it is taken, RESOURCE_EXHAUSTED if none is free
  */
 export function chooseAddress(

@@ -38,9 +38,9 @@ export async function connectToBridge(
   const derived = taskMac(toCidr(ipv4))
   const isTaken = members.some((member) => member.mac === derived)
   const mac = request.mac ?? (isTaken ? taskMac(`${container.id} ${network.id}`) : derived)
-  const twin = members.find((member) => member.mac === mac)
-  if (twin !== undefined) {
-    const message = `network ${network.name}: MAC address ${mac} is already used by ${twin.address}`
+  const user = members.find((member) => member.mac === mac)
+  if (user !== undefined) {
+    const message = `network ${network.name}: MAC address ${mac} is already used by ${user.address}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   await kernel.links.connect(container.id, {

@@ -110,8 +110,8 @@ test('a half-closed connection waits for a slow response, but not for a dead cli
       .on('end', () => waiting.push(socket))
   }
   const { port, balancer } = await publishReplica(t, onClient, clock)
-  const [patient, dead] = [await connectClient(port), await connectClient(port)]
-  for (const [index, socket] of [patient, dead].entries()) {
+  const [alive, dead] = [await connectClient(port), await connectClient(port)]
+  for (const [index, socket] of [alive, dead].entries()) {
     await once(socket.end('request'), 'finish')
     await until(() => waiting.length > index, 'the replica has seen the half-close')
   }
@@ -119,7 +119,7 @@ test('a half-closed connection waits for a slow response, but not for a dead cli
   await clock.advance(2 * 3_600_000)
   await until(() => balancer.connections === 1, 'the dead client is dropped')
   waiting[0]?.end('zz')
-  t.deepEqual(await readAll(patient, 'z'.charCodeAt(0)), [2, 0])
+  t.deepEqual(await readAll(alive, 'z'.charCodeAt(0)), [2, 0])
   await until(() => balancer.connections === 0, 'the connection is closed')
   t.is(clock.pendingTimers, 0)
 })
