@@ -79,7 +79,9 @@ async function fetchActions(container: string): Promise<readonly string[]> {
   )
   const path = `/events?since=1&until=${Date.now() / 1000}&filters=${filters}`
   const lines = (await send(node.socket, { path })).text.split('\n').filter(Boolean)
-  return lines.map((line) => field(JSON.parse(line), 'Action'))
+  const actions = lines.map((line) => field(JSON.parse(line), 'Action'))
+  // The tests share containers, and run commands in them.
+  return actions.filter((action) => !action.startsWith('exec_'))
 }
 
 test.before(async () => {

@@ -21,6 +21,8 @@ const DESCRIBERS: readonly (readonly [RegExp, (value: unknown) => unknown])[] = 
   [/\.Aliases$/, (value) => (Array.isArray(value) ? value.map(maskShortId) : value)],
   [/\.Status$/, (value) => String(value).replace(/(?:Less than a|\d+) seconds?/, '<duration>')],
   [/\.(?:Masked|Readonly)Paths$/, (value) => Array.isArray(value) && value.length > 0],
+  // The number of checks that have run so far depends on timing.
+  [/\.Health\.Log$/, (value) => (Array.isArray(value) ? value.slice(0, 1) : value)],
 ]
 
 /** Records each field of `value` under the label `NAME.PATH`. */

@@ -51,7 +51,7 @@ compare(
     await engine.ok('start', 'app')
     await checkContainer(engine, 'running', 'app')
     const files =
-      'cat $(docker inspect -f "{{.HostnamePath}}" app); grep db $(docker inspect -f "{{.HostsPath}}" app)'
+      'cat $(docker inspect -f "{{.HostnamePath}}" app); grep -w db $(docker inspect -f "{{.HostsPath}}" app)'
     engine.record('the paths lead to the container’s files', await engine.shell(files))
     await checkFields(engine, 'network', '/networks/back')
     await checkFields(engine, 'volume', '/volumes/data')

@@ -70,7 +70,13 @@ compare(
     await checkWait(engine, `create --name job ${job}`, 'echo $SLOT')
     await checkTasks(engine, 'job')
     await checkLines(engine, 'ps', '--format', '{{.Name}} {{.DesiredState}}', 'job')
-    await checkLines(engine, 'ps', '--format', '{{.Name}}', '--filter', 'name=job.2', 'job')
+    // The task in slot 0 is named after its node's ID, which may also start with a 2.
+    const args = ['service', 'ps', '--format', '{{.Name}}', '--filter', 'name=job.2', 'job']
+    const matches = (await engine.ok(...args)).split('\n')
+    engine.record(
+      `docker ${args.join(' ')}`,
+      matches.filter((name) => !/\.2[0-9a-z]{24}$/.test(name)),
+    )
     await checkLines(engine, 'logs', '--raw', 'job')
     const names = await engine.ok(
       'service',

@@ -1,7 +1,7 @@
 /**
  * Compares stacks: the objects that a deployment creates, what a second deployment does, and how
  * files are merged and interpolated. Unless a label names a tool, dockerd is driven by `docker
- * stack` and Skein by `skein stack`. Recording needs Compose 5 as `docker-compose`.
+ * stack` and Skein by `skein stack`. A live run needs Compose 5 as `docker-compose`.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
