@@ -37,6 +37,7 @@ import {
   startUpstream,
   rcode,
   createStore,
+  openSocket,
 } from './testing/fixture.ts'
 import { FLAGS, Upstream, edns } from './upstream.ts'
 
@@ -47,6 +48,7 @@ interface Fixture {
   readonly servers: string[]
   /** Advances the clock so that cached responses age. */
   readonly advance: (durationMs: number) => void
+  readonly close: () => Promise<void>
 }
 
 async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): Promise<Fixture> {
@@ -71,9 +73,11 @@ async function start(t: ExecutionContext, options: { virtual?: boolean } = {}): 
     ipv6Of: (address: string) => toIpv6Address('fd00::', address),
   }
   const resolver = await listen(components)
-  t.teardown(() => resolver.close())
+  let closed: Promise<void> | undefined
+  const close = (): Promise<void> => (closed ??= resolver.close())
+  t.teardown(close)
   const advance = (durationMs: number): void => void (nowMs += durationMs)
-  return { store, port: resolver.port, servers, advance }
+  return { store, port: resolver.port, servers, advance, close }
 }
 
 /**
@@ -244,10 +248,7 @@ test('a long response is truncated over UDP and complete over TCP', async (t) =>
 
 test('a server that gives no valid response is skipped', async (t) => {
   const fixture = await start(t)
-  const spoofer = createSocket('udp4')
-  spoofer.bind({ address: '127.0.0.1', port: 0 })
-  await once(spoofer, 'listening')
-  t.teardown(() => spoofer.close())
+  const spoofer = await openSocket(t, '127.0.0.1')
   spoofer.on('message', (bytes, from) => {
     const query = decode(bytes)
     const wrong = { ...query, type: 'response' as const, id: ((query.id ?? 0) + 1) % 65_536 }
@@ -256,6 +257,21 @@ test('a server that gives no valid response is skipped', async (t) => {
   const server = await startUpstream(t, (name) => [{ type: 'A', name, ttl: 1, data: '192.0.2.7' }])
   fixture.servers.push(`127.0.0.1#${spoofer.address().port}`, server.address)
   t.deepEqual(data(await sendQuery(fixture, FRONT, { name: 'example.org' })), ['192.0.2.7'])
+})
+
+test('closing the resolver drops the queries that are waiting for upstream', async (t) => {
+  const fixture = await start(t)
+  const silent = await openSocket(t, '127.0.0.1')
+  fixture.servers.push(`127.0.0.1#${silent.address().port}`)
+  const client = await openSocket(t, FRONT)
+  const query = encode({ type: 'query', id: 9, questions: [{ name: 'example.org', type: 'A' }] })
+  client.send(query, fixture.port, '127.0.0.1')
+  await once(silent, 'message')
+  await fixture.close()
+  // A response from the resolver would arrive before this marker.
+  silent.send('marker', client.address().port, FRONT)
+  const [first] = (await once(client, 'message')) as [Buffer]
+  t.is(first.toString(), 'marker')
 })
 
 test('failing servers are skipped, and a stale response is preferred to a failure', async (t) => {
@@ -329,10 +345,7 @@ test('the addresses of 30 tasks fit in a 512-byte datagram', (t) => {
 
 test('the resolver survives arbitrary input', async (t) => {
   const fixture = await start(t)
-  const socket = createSocket('udp4')
-  socket.bind({ address: FRONT })
-  await once(socket, 'listening')
-  t.teardown(() => socket.close())
+  const socket = await openSocket(t, FRONT)
   const valid = encode({ type: 'query', id: 1, questions: [{ name: 'web', type: 'A' }] })
   const junk = fc.oneof(
     fc.uint8Array({ maxLength: 300 }),

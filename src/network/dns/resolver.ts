@@ -47,6 +47,7 @@ export class Resolver {
   readonly #datagrams: DatagramSocket
   readonly #streams: Server
   readonly #connections = new Set<Socket>()
+  #closed = false
 
   private constructor(components: ResolverComponents, datagrams: DatagramSocket, streams: Server) {
     this.#log = components.log
@@ -91,7 +92,9 @@ export class Resolver {
     return (this.#streams.address() as AddressInfo).port
   }
 
+  /** Stops listening. Pending queries get no response, so their clients send them again. */
   async close(): Promise<void> {
+    this.#closed = true
     this.#responder.close()
     for (const socket of this.#connections) socket.destroy()
     const closed = [once(this.#datagrams, 'close'), once(this.#streams, 'close')]
@@ -102,7 +105,7 @@ export class Resolver {
 
   async #onDatagram(bytes: Buffer, from: RemoteInfo): Promise<void> {
     const message = await this.#respond(bytes, from.address, maxUdpResponseBytes)
-    if (message === undefined) return
+    if (message === undefined || this.#closed) return
     sendDatagram(this.#datagrams, message, from, (error) => {
       if (error !== null)
         this.#log.debug({ err: error, to: from.address }, 'could not send DNS response')

@@ -81,6 +81,15 @@ export function createStore(): Store {
   return store
 }
 
+/** Opens a UDP socket on a free port, and closes it when the test ends. */
+export async function openSocket(t: ExecutionContext, address: string): Promise<DatagramSocket> {
+  const socket = createSocket('udp4')
+  socket.bind({ address, port: 0 })
+  await once(socket, 'listening')
+  t.teardown(() => socket.close())
+  return socket
+}
+
 /** Sends a UDP query from the given address, or from any address if it is undefined. */
 export async function sendQuery(
   { port, host = '127.0.0.1' }: { readonly port: number; readonly host?: string },
