@@ -494,6 +494,8 @@ NAPI_MODULE_INIT() {
       {"replaceMount", NULL, js_replace_mount, NULL, NULL, NULL, napi_enumerable, NULL},
       {"peer", NULL, js_peer, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openTerminal", NULL, js_open_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"openConsoleSocket", NULL, js_open_console_socket, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"receiveTerminal", NULL, js_receive_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openPipe", NULL, js_open_pipe, NULL, NULL, NULL, napi_enumerable, NULL},
       {"resizeTerminal", NULL, js_resize_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
       {"tcpSocket", NULL, js_tcp_socket, NULL, NULL, NULL, napi_enumerable, NULL},

@@ -11,19 +11,28 @@
 /* The keeper never does anything slow. */
 #define REPLY_TIMEOUT_S 5
 
-static int read_reply(int fd) {
-  char text[32] = "", space[CMSG_SPACE(sizeof(int))];
-  struct iovec part = {.iov_base = text, .iov_len = sizeof text - 1};
+/*
+ * Reads a message from a Unix socket into `text` and returns the descriptor that is attached to it,
+ * or a negative errno: -ENOMSG if there is none.
+ */
+int receive_descriptor(int fd, char *text, size_t bytes_max) {
+  char space[CMSG_SPACE(sizeof(int))];
+  struct iovec part = {.iov_base = text, .iov_len = bytes_max};
   struct msghdr message = {
       .msg_iov = &part, .msg_iovlen = 1, .msg_control = space, .msg_controllen = sizeof space};
   ssize_t bytes = recvmsg(fd, &message, MSG_CMSG_CLOEXEC);
   if (bytes <= 0) return bytes < 0 ? -errno : -EPIPE;
   struct cmsghdr *header = CMSG_FIRSTHDR(&message);
-  if (header != NULL && header->cmsg_type == SCM_RIGHTS) {
-    int borrowed;
-    memcpy(&borrowed, CMSG_DATA(header), sizeof borrowed);
-    return borrowed;
-  }
+  if (header == NULL || header->cmsg_type != SCM_RIGHTS) return -ENOMSG;
+  int received;
+  memcpy(&received, CMSG_DATA(header), sizeof received);
+  return received;
+}
+
+static int read_reply(int fd) {
+  char text[32] = "";
+  int result = receive_descriptor(fd, text, sizeof text - 1);
+  if (result != -ENOMSG) return result;
   int error = 0;
   for (const char *digit = text; *digit != 0; digit++)
     if (*digit >= '0' && *digit <= '9') error = error * 10 + *digit - '0';

@@ -107,6 +107,8 @@ int attach_open(const char *path);
 ssize_t attach_write(int fd, const uint8_t *data, size_t bytes);
 read_function attach_read;
 napi_value js_open_terminal(napi_env env, napi_callback_info info);
+napi_value js_open_console_socket(napi_env env, napi_callback_info info);
+napi_value js_receive_terminal(napi_env env, napi_callback_info info);
 napi_value js_open_pipe(napi_env env, napi_callback_info info);
 napi_value js_resize_terminal(napi_env env, napi_callback_info info);
 
@@ -138,6 +140,7 @@ int file_read(const char *netns, const char *path, uint8_t **data, size_t *bytes
 int file_write(const char *netns, const char *path, const uint8_t *data, size_t bytes);
 
 /* borrow.c */
+int receive_descriptor(int fd, char *text, size_t bytes_max);
 int borrow(const char *path, const uint8_t *request, size_t bytes);
 
 /* job.c: runs work off the JavaScript thread and settles a promise */

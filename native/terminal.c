@@ -71,17 +71,21 @@ ssize_t attach_write(int fd, const uint8_t *data, size_t bytes) {
  * closes ----
  */
 
-static int open_terminal(int sides[2]) {
+/* Makes our side non-blocking and opens the program's side. Closes our side on failure. */
+static int open_program_side(int sides[2]) {
   int unlocked = 0;
-  sides[0] = open("/dev/ptmx", O_RDWR | O_NOCTTY | O_CLOEXEC | O_NONBLOCK);
-  if (sides[0] < 0) return errno;
-  if (ioctl(sides[0], TIOCSPTLCK, &unlocked) == 0) {
+  if (ioctl(sides[0], TIOCSPTLCK, &unlocked) == 0 && fcntl(sides[0], F_SETFL, O_NONBLOCK) == 0) {
     sides[1] = ioctl(sides[0], TIOCGPTPEER, O_RDWR | O_NOCTTY | O_CLOEXEC);
     if (sides[1] >= 0) return 0;
   }
   int error = errno;
   close(sides[0]);
   return error;
+}
+
+static int open_terminal(int sides[2]) {
+  sides[0] = open("/dev/ptmx", O_RDWR | O_NOCTTY | O_CLOEXEC);
+  return sides[0] < 0 ? errno : open_program_side(sides);
 }
 
 static napi_value descriptor_pair(napi_env env, const int sides[2]) {
@@ -98,6 +102,56 @@ napi_value js_open_terminal(napi_env env, napi_callback_info info) {
   int sides[2];
   int error = open_terminal(sides);
   return error == 0 ? descriptor_pair(env, sides) : throw_errno(env, error, "openTerminal");
+}
+
+/* ---- openConsoleSocket(path): returns a listening socket's descriptor, which the caller closes ---- */
+
+static int open_console_socket(const char *path) {
+  struct sockaddr_un address = {.sun_family = AF_UNIX};
+  if (strlen(path) >= sizeof address.sun_path) return -ENAMETOOLONG;
+  strcpy(address.sun_path, path);
+  int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+  if (fd < 0) return -errno;
+  if (bind(fd, (struct sockaddr *)&address, sizeof address) == 0 && listen(fd, 1) == 0) return fd;
+  int error = errno;
+  close(fd);
+  return -error;
+}
+
+napi_value js_open_console_socket(napi_env env, napi_callback_info info) {
+  napi_value argument, result;
+  int error;
+  if (!read_arguments(env, info, 1, &argument)) return NULL;
+  char *path = read_text(env, argument, &error);
+  int fd = path == NULL ? -EINVAL : open_console_socket(path);
+  free(path);
+  if (fd < 0) return throw_errno(env, -fd, "openConsoleSocket");
+  return napi_create_int32(env, fd, &result) == napi_ok ? result : NULL;
+}
+
+/*
+ * ---- receiveTerminal(socket): like openTerminal, but for the terminal that was sent to a console
+ * socket. It does not wait, and returns undefined if none was sent. ----
+ */
+
+static int receive_terminal(int listener, int sides[2]) {
+  int connection = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
+  if (connection < 0) return errno;
+  char ignored;
+  sides[0] = receive_descriptor(connection, &ignored, sizeof ignored);
+  close(connection);
+  return sides[0] < 0 ? -sides[0] : open_program_side(sides);
+}
+
+napi_value js_receive_terminal(napi_env env, napi_callback_info info) {
+  napi_value argument;
+  int32_t listener;
+  int sides[2];
+  if (!read_arguments(env, info, 1, &argument)) return NULL;
+  if (napi_get_value_int32(env, argument, &listener) != napi_ok) return throw_errno(env, EINVAL, "receiveTerminal");
+  int error = receive_terminal(listener, sides);
+  if (error == EAGAIN || error == EPIPE) return NULL;
+  return error == 0 ? descriptor_pair(env, sides) : throw_errno(env, error, "receiveTerminal");
 }
 
 /* ---- openPipe(): returns the descriptors [read end, write end], which the caller closes ---- */

@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { stripVTControlCharacters } from 'node:util'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -15,7 +16,9 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
 import { hasErrno, readJsonFile, readTextFile } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import { startExecProcess } from '../operations/exec-process.ts'
+import { connectTerminal, startExecProcess } from '../operations/exec-process.ts'
+import { ConsoleSocket } from '../operations/terminal.ts'
+import type { Terminal } from '../operations/terminal.ts'
 import { containerCapabilities } from './security/capabilities.ts'
 import type { HostLimits } from './host-limits.ts'
 import { runtimeJson } from './host-limits.ts'
@@ -56,28 +59,48 @@ export async function runInContainer(
   const parent = `${runtime.stateRoot}-execs`
   await mkdir(parent, { recursive: true, mode: 0o700 })
   const stateDirectory = await mkdtemp(join(parent, `${container.files.id}-`))
-  const pidFile = join(stateDirectory, 'pid')
   const processFile = join(stateDirectory, 'process.json')
-  const logFile = join(stateDirectory, 'log.json')
-  const logOptions = [`--log=${logFile}`, '--log-format=json']
-  const args = ['--process', processFile, '--pid-file', pidFile, container.files.id]
   try {
     await writeFile(processFile, runtimeJson({ ...section, capabilities }), { mode: 0o600 })
-    const execProcess = await startExecProcess(clock, {
-      argv: runtimeCommand(runtime, ...logOptions, 'exec', ...args),
-      env: toolEnvironment(),
-      streams: request.streams,
-      terminal: request.terminal,
-      pid: pidReader(pidFile),
-    })
-    if (await hasStarted(clock, execProcess)) return execProcess
-    execProcess.hangUp()
-    const reason = (await readLastError(logFile)) ?? `${runtime.name} gave no reason`
-    throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${toDockerWording(reason)}`)
+    const args = ['--process', processFile, container.files.id]
+    return await runExec({ clock, runtime }, { stateDirectory, args }, request)
   } finally {
     // Do not wait for the process to exit: it may outlive the daemon.
     await rm(stateDirectory, { recursive: true, force: true })
   }
+}
+
+/**
+ * Runs the runtime's `exec`. A terminal is taken from crun through a console socket, because crun's
+ * own relay misses the last output of a process that exits quickly. runc relays all of it, and
+ * accepts a console socket only if it does not have to report the exit code.
+ */
+async function runExec(
+  { clock, runtime }: Pick<ExecComponents, 'clock' | 'runtime'>,
+  { stateDirectory, args }: { readonly stateDirectory: string; readonly args: readonly string[] },
+  { streams, terminal: size }: ExecProcessRequest,
+): Promise<ExecProcess> {
+  const pidFile = join(stateDirectory, 'pid')
+  const logFile = join(stateDirectory, 'log.json')
+  const usesSocket = size !== undefined && runtime.name === 'crun'
+  using socket = usesSocket ? new ConsoleSocket(join(stateDirectory, 'console')) : undefined
+  const logOptions = [`--log=${logFile}`, '--log-format=json']
+  const options = ['--pid-file', pidFile, ...(socket ? ['--console-socket', socket.path] : [])]
+  const exec = await startExecProcess(clock, {
+    argv: runtimeCommand(runtime, ...logOptions, 'exec', ...options, ...args),
+    env: toolEnvironment(),
+    pid: pidReader(pidFile),
+    ...(usesSocket ? { streams: 'none' } : { streams, terminal: size }),
+  })
+  const isRunning = await hasStarted(clock, exec)
+  // crun sends the terminal before it writes the PID file.
+  const terminal = socket?.receive()
+  if (isRunning && !usesSocket) return exec
+  if (isRunning && terminal !== undefined) return connectTerminal(clock, terminal, exec)
+  exec.hangUp()
+  const printed = terminal && readErrorAndClose(terminal)
+  const reason = printed || (await readLastError(logFile)) || `${runtime.name} gave no reason`
+  throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${toDockerWording(reason)}`)
 }
 
 /** Waits until the runtime has started the command, or has exited without starting it. */
@@ -87,6 +110,13 @@ async function hasStarted(clock: Clock, exec: ExecProcess): Promise<boolean> {
     hasExited = await Promise.race([exited, delay(clock, START_POLL_MS).then(() => false)])
   }
   return exec.pid() !== undefined
+}
+
+/** Returns the error that crun printed, in colour, on the terminal of a process that failed. */
+function readErrorAndClose(terminal: Terminal): string {
+  const printed = Buffer.concat([...terminal.readRemaining()]).toString()
+  terminal.output.destroy()
+  return stripVTControlCharacters(printed).trim()
 }
 
 /** Returns the message of the last entry in a runtime's log, which has one JSON object per line. */

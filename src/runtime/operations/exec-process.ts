@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { Readable, Writable } from 'node:stream'
 import { finished } from 'node:stream/promises'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest, TerminalSize } from './process-session.ts'
 import { findTool } from '../../host/find-tool.ts'
@@ -21,9 +21,6 @@ import { Terminal, resizeProcessTerminal } from './terminal.ts'
 const SIGNAL_EXIT_BASE = 128
 /** Signal numbers by name. Node reports only the name. */
 const { signals } = process.getBuiltinModule('node:os').constants
-
-/** How long the output stays open after the process has exited, the same as in Docker. */
-const LINGER_MS = 2_000
 
 interface ExecCommand extends Pick<ExecProcessRequest, 'streams' | 'terminal'> {
   readonly argv: readonly string[]
@@ -87,14 +84,9 @@ async function startWithPipes(clock: Clock, command: ExecCommand): Promise<ExecP
   }
 }
 
-/**
- * Collects a process's output until its pipes close. A background process that it leaves behind may
- * keep them open, so the output also ends `LINGER_MS` after the exit.
- */
+/** Collects a process's output until its pipes close, or until shortly after it has exited. */
 function pipedOutput(clock: Clock, { child, stdout, stderr }: PipedProcess): ProcessOutput {
   const pipes = [stdout, stderr]
-  let isClosed = false
-  let linger: Timer | undefined
   const streams = new ProcessOutput(clock, {
     hasTerminal: false,
     mayDropLateOutput: true,
@@ -103,8 +95,6 @@ function pipedOutput(clock: Clock, { child, stdout, stderr }: PipedProcess): Pro
     },
     hasExited: () => child.exitCode !== null || child.signalCode !== null,
     close: () => {
-      isClosed = true
-      linger?.cancel()
       // Discard the rest, because closing the pipes would kill the remaining writers with SIGPIPE.
       for (const pipe of pipes) pipe.resume().unref()
     },
@@ -115,11 +105,7 @@ function pipedOutput(clock: Clock, { child, stdout, stderr }: PipedProcess): Pro
     () => streams.end(),
     (error: Error) => streams.end(error),
   )
-  child.once('exit', () => {
-    streams.onExit()
-    // If the event loop stalls, the timer fires before the pipes are read, so yield once more.
-    if (!isClosed) linger = clock.after(LINGER_MS, () => setImmediate(() => streams.end()))
-  })
+  child.once('exit', () => streams.endAfterLinger())
   return streams
 }
 
@@ -129,7 +115,7 @@ async function startWithTerminal(
   size: TerminalSize,
 ): Promise<ExecProcess> {
   const terminal = Terminal.open(size)
-  const { descriptor, input, output } = terminal
+  const { descriptor } = terminal
   // setsid makes this the controlling terminal, which is required for signals such as Ctrl-C. Its
   // path is resolved here because `spawn` would search the host with the container's PATH.
   const child = spawn(findTool('setsid') ?? '/usr/bin/setsid', ['-c', ...argv], {
@@ -141,21 +127,31 @@ async function startWithTerminal(
   try {
     await untilStarted(child)
   } catch (error) {
-    output.destroy()
+    terminal.output.destroy()
     throw error
-  } finally {
-    terminal.closeChildSide()
   }
-  const streams = terminalOutput(clock, terminal, pid)
   return {
-    input,
-    output: streams.output,
-    errors: undefined,
+    ...connectTerminal(clock, terminal, { pid, exitCode }),
     resize: (next) => {
       terminal.resize(next)
       const execPid = pid()
       if (execPid !== undefined && child.exitCode === null) resizeProcessTerminal(execPid, next)
     },
+  }
+}
+
+/** Makes `terminal` the streams of a process that has started. */
+export function connectTerminal(
+  clock: Clock,
+  terminal: Terminal,
+  { pid, exitCode }: Pick<ExecProcess, 'pid' | 'exitCode'>,
+): ExecProcess {
+  const streams = terminalOutput(clock, terminal, { pid, exitCode })
+  return {
+    input: terminal.input,
+    output: streams.output,
+    errors: undefined,
+    resize: (size) => terminal.resize(size),
     hangUp: () => streams.end(),
     pid,
     exitCode,
@@ -165,11 +161,12 @@ async function startWithTerminal(
 function terminalOutput(
   clock: Clock,
   terminal: Terminal,
-  pid: () => number | undefined,
+  { pid, exitCode }: Pick<ExecProcess, 'pid' | 'exitCode'>,
 ): ProcessOutput {
   const { output } = terminal
   const streams = new ProcessOutput(clock, {
     hasTerminal: true,
+    mayDropLateOutput: true,
     setPaused: (isPaused) => void (isPaused ? output.pause() : output.resume()),
     hasExited: () => {
       const execPid = pid()
@@ -184,6 +181,10 @@ function terminalOutput(
   })
   // A terminal reports the program's exit as EIO.
   output.on('error', (error) => streams.end(hasErrno(error, 'EIO') ? undefined : error))
+  void exitCode.finally(() => {
+    terminal.closeChildSide()
+    streams.endAfterLinger()
+  })
   return streams
 }
 

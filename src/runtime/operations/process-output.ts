@@ -1,7 +1,7 @@
 /**
  * Buffers a program's output for a client, and slows the program down when the client is slow.
  *
- * The output passes through a helper (conmon, or `crun exec` with a terminal) that blocks while we
+ * The output passes through a helper (conmon, or `runc exec` with a terminal) that blocks while we
  * do not read, and a blocked helper does not reap the program. `kill`, `stop` and `rm -f` would
  * then wait for the client. To avoid that, back-pressure is released when the program exits, and
  * the output that is still in the kernel's buffers is read into memory.
@@ -18,6 +18,9 @@ const BUFFER_BYTES_MAX = 16 * 1024 * 1024
 
 /** How often to check whether a blocked program has exited. */
 const EXIT_POLL_MS = 50
+
+/** How long an exec process's output stays open after it has exited, the same as in Docker. */
+const LINGER_MS = 2_000
 
 /** The socket or terminal that delivers the output. */
 export interface OutputSource {
@@ -38,7 +41,9 @@ export class ProcessOutput {
   readonly #source: OutputSource
   /** Set while the source is paused. */
   #exitPoll: Timer | undefined
+  #linger: Timer | undefined
   #hasExited = false
+  #hasEnded = false
 
   constructor(clock: Clock, source: OutputSource) {
     this.#clock = clock
@@ -67,8 +72,21 @@ export class ProcessOutput {
     this.#resume()
   }
 
+  /**
+   * Like {@link onExit}, but also ends the output after `LINGER_MS`, because a background process
+   * that the program leaves behind may keep the source open.
+   */
+  endAfterLinger(): void {
+    if (this.#hasEnded) return
+    this.onExit()
+    // If the event loop stalls, the timer fires before the source is read, so yield once more.
+    this.#linger = this.#clock.after(LINGER_MS, () => setImmediate(() => this.end()))
+  }
+
   /** Closes the source. Without an error, the client can still read what is buffered. */
   end(error?: Error): void {
+    this.#hasEnded = true
+    this.#linger?.cancel()
     this.#exitPoll?.cancel()
     this.#exitPoll = undefined
     this.#source.close()

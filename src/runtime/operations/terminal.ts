@@ -13,16 +13,22 @@ const END_OF_INPUT = Uint8Array.of(4)
 
 const READ_BYTES = 4096
 
+/** The descriptors of our side and of the process's side. */
+type TerminalSides = readonly [number, number]
+
 interface TerminalAddon {
-  /** Returns the descriptors of our side and of the process's side. */
-  openTerminal(): readonly [number, number]
+  openTerminal(): TerminalSides
+  /** Returns the descriptor of a new listening socket. */
+  openConsoleSocket(path: string): number
+  /** Returns the terminal that was sent to a console socket, if any. */
+  receiveTerminal(socket: number): TerminalSides | undefined
   /** Returns 0, or the `errno` on failure. */
   resizeTerminal(descriptor: number, rows: number, columns: number): number
 }
 
 /** A pseudo-terminal for a child process. */
 export class Terminal {
-  /** The process's side. Pass it to the child, then close it with {@link closeChildSide}. */
+  /** The process's side. See {@link closeChildSide}. */
   readonly descriptor: number
   /**
    * The process's output. It fails with EIO once the process has exited. Destroying this stream
@@ -32,36 +38,35 @@ export class Terminal {
   readonly input: Writable
   readonly #addon: TerminalAddon
   readonly #master: number
+  #isChildSideOpen = true
 
-  private constructor(addon: TerminalAddon, size: TerminalSize) {
+  constructor(addon: TerminalAddon, [master, descriptor]: TerminalSides) {
     this.#addon = addon
-    const [master, descriptor] = addon.openTerminal()
     this.#master = master
     this.descriptor = descriptor
-    this.output = new ReadStream(master)
+    this.output = new ReadStream(master).once('close', () => this.closeChildSide())
     // The stream's own `write` would block the whole daemon while the process is not reading.
     this.input = nonBlockingWriter({
       write: (bytes) => this.#write(bytes),
       // A terminal cannot be half-closed, so send Ctrl-D, which makes a shell exit.
       end: () => void this.#write(END_OF_INPUT),
     })
-    this.resize(size)
   }
 
   /** @throws UNAVAILABLE with the reason if terminals are not available */
   static open(size: TerminalSize): Terminal {
-    try {
-      return new Terminal(loadAddon(ADDON_PATH) as TerminalAddon, size)
-    } catch (cause) {
-      const [reason] = errorText(cause).split('\n')
-      const message = `this node cannot allocate a terminal: ${reason}; run the command without one`
-      throw new SwarmError('UNAVAILABLE', message)
-    }
+    const terminal = withAddon((addon) => new Terminal(addon, addon.openTerminal()))
+    terminal.resize(size)
+    return terminal
   }
 
-  /** Closes our copy of the process's side once the child has inherited it. */
+  /**
+   * Closes our copy of the process's side, so that the output can end. Wait until the process has
+   * exited, or one that redirects all its streams would be hung up.
+   */
   closeChildSide(): void {
-    closeSync(this.descriptor)
+    if (this.#isChildSideOpen) closeSync(this.descriptor)
+    this.#isChildSideOpen = false
   }
 
   resize({ rows, columns }: TerminalSize): void {
@@ -95,6 +100,43 @@ export class Terminal {
       if (hasErrno(error, 'EAGAIN')) return 0
       throw error
     }
+  }
+}
+
+/** The socket to which an OCI runtime sends the terminal that it creates (`--console-socket`). */
+export class ConsoleSocket implements Disposable {
+  readonly path: string
+  readonly #descriptor: number
+
+  /** @throws UNAVAILABLE with the reason if terminals are not available */
+  constructor(path: string) {
+    this.path = path
+    this.#descriptor = withAddon((addon) => addon.openConsoleSocket(path))
+  }
+
+  /**
+   * Returns the terminal, or undefined if the runtime has not sent it.
+   * @throws UNAVAILABLE
+   */
+  receive(): Terminal | undefined {
+    return withAddon((addon) => {
+      const sides = addon.receiveTerminal(this.#descriptor)
+      return sides && new Terminal(addon, sides)
+    })
+  }
+
+  [Symbol.dispose](): void {
+    closeSync(this.#descriptor)
+  }
+}
+
+function withAddon<T>(allocate: (addon: TerminalAddon) => T): T {
+  try {
+    return allocate(loadAddon(ADDON_PATH) as TerminalAddon)
+  } catch (cause) {
+    const [reason] = errorText(cause).split('\n')
+    const message = `this node cannot allocate a terminal: ${reason}; run the command without one`
+    throw new SwarmError('UNAVAILABLE', message)
   }
 }
 

@@ -10,6 +10,8 @@ import { outputConformance } from './output-conformance.ts'
 
 const DEFAULT_REQUEST = { env: [], isPrivileged: false, streams: 'all' } as const
 const SIZE = { rows: 31, columns: 97 }
+/** Enough concurrent commands for some to exit before their output has been read. */
+const QUICK_COMMANDS = 30
 
 function shell(script: string, overrides: Partial<ExecProcessRequest> = {}): ExecProcessRequest {
   return { ...DEFAULT_REQUEST, argv: ['sh', '-c', script], ...overrides }
@@ -107,5 +109,26 @@ function terminalConformance(
     exec.input.write("echo an'swers'\n")
     t.regex(await untilPrinted(exec, 'answers'), /answers/)
     exec.hangUp()
+  })
+
+  test(`${name}: a terminal delivers the output of commands that exit immediately`, async (t) => {
+    const { operations } = fixture().executor
+    const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
+    const outputs = Array.from({ length: QUICK_COMMANDS }, async () => {
+      const { output } = await operations.exec(directory, shell('echo hi', { terminal: SIZE }))
+      return (await text(output)).trim()
+    })
+    t.deepEqual(new Set(await Promise.all(outputs)), new Set(['hi']))
+  })
+
+  test(`${name}: a terminal stays open exactly as long as its exec process runs`, async (t) => {
+    const { operations } = fixture().executor
+    const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
+    const closesStreams = 'exec <&- >&- 2>&-; sleep 0.2'
+    const leavesReader = 'trap "" HUP; cat <&1 & true'
+    for (const script of [closesStreams, leavesReader]) {
+      const exec = await operations.exec(directory, shell(`${script}; exit 5`, { terminal: SIZE }))
+      t.deepEqual([await text(exec.output), await exec.exitCode], ['', 5], script)
+    }
   })
 }
