@@ -92,6 +92,14 @@ test('a detached command runs without a session', async (t) => {
   t.like(daemon.host.requests, [{ streams: 'none' }])
 })
 
+test('a detached command is not blocked by its unread terminal', async (t) => {
+  await using daemon = await startDaemon()
+  const id = await daemon.shell('head -c 1000000 /dev/zero; exit 3', { Tty: true })
+  await daemon.client.call('POST', `/exec/${id}/start`, { body: { Detach: true } })
+  await until(async () => !(await daemon.inspect(id)).Running)
+  t.is((await daemon.inspect(id)).ExitCode, 3)
+})
+
 test('invalid requests are rejected before anything runs', async (t) => {
   let isFrozen = false
   await using daemon = await startDaemon({ isFrozen: () => Promise.resolve(isFrozen) })

@@ -199,6 +199,8 @@ class ExecSessions {
       throw error
     })
     session.exec = exec
+    // A detached process can have a terminal, which would block it once its buffer is full.
+    if (isDetached) exec.output.resume()
     const { user, command } = requester
     const [program] = request.argv
     this.#components.log.info({ container: session.container.name, program, user, command }, 'exec')

@@ -73,7 +73,7 @@ export async function runInContainer(
 /**
  * Runs the runtime's `exec`. A terminal is taken from crun through a console socket, because crun's
  * own relay misses the last output of a process that exits quickly. runc relays all of it, and
- * accepts a console socket only if it does not have to report the exit code.
+ * accepts a console socket only with `--detach`, which loses the exit code.
  */
 async function runExec(
   { clock, runtime }: Pick<ExecComponents, 'clock' | 'runtime'>,

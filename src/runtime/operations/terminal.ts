@@ -31,8 +31,8 @@ export class Terminal {
   /** The process's side. See {@link closeChildSide}. */
   readonly descriptor: number
   /**
-   * The process's output. It fails with EIO once the process has exited. Destroying this stream
-   * hangs up the terminal.
+   * The process's output. It fails with EIO once every copy of the process's side is closed.
+   * Destroying this stream hangs up the terminal.
    */
   readonly output: ReadStream
   readonly input: Writable

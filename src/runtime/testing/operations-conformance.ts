@@ -121,7 +121,7 @@ function terminalConformance(
     t.deepEqual(new Set(await Promise.all(outputs)), new Set(['hi']))
   })
 
-  test(`${name}: a terminal stays open exactly as long as its exec process runs`, async (t) => {
+  test(`${name}: a terminal session follows its process, not its descriptors`, async (t) => {
     const { operations } = fixture().executor
     const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
     const closesStreams = 'exec <&- >&- 2>&-; sleep 0.2'
