@@ -3,7 +3,7 @@ import { until } from '../../scripts/daemon-process.ts'
 import { comparison } from './comparison.ts'
 import type { Difference } from './comparison.ts'
 import type { Engine } from './engine.ts'
-import { openSession, readSession, runScript } from './sessions.ts'
+import { openSession, readSession, runScript, untilLogged } from './sessions.ts'
 import type { Session } from './sessions.ts'
 
 const compare = comparison('exec')
@@ -105,6 +105,17 @@ compare(
     },
   },
 )
+
+compare('an exec that attaches only to stdin ends with its input', async (engine) => {
+  const config = { AttachStdin: true, AttachStdout: false, AttachStderr: false }
+  await runScript(engine, 'box', IDLE)
+  const script = 'wc -c >/proc/1/fd/1; echo counted >/proc/1/fd/1; exec sleep 600'
+  const session = await (await Exec.create(engine, script, config)).start()
+  session.connection?.end(Buffer.alloc(1_000_000))
+  engine.record('input ends first', await readSession(session))
+  await untilLogged(engine, 'box', 'counted')
+  await engine.check('logs', 'box')
+})
 
 compare('an exec and a health check can open their streams by path', async (engine) => {
   const Test = ['CMD-SHELL', 'cat /dev/stdin && echo out >/dev/stdout && echo err >/dev/stderr']

@@ -210,6 +210,13 @@ compare('attach delivers the streams that the client selects', async (engine) =>
   engine.record('attached before the start', await readSession(early))
 })
 
+compare('a client that attaches only to stdin delivers all of its input', async (engine) => {
+  const run = `docker run -i -a stdin --name sink --network none ${IMAGE} wc -c`
+  engine.record('run', await engine.shell(`seq 100000 | ${run}`))
+  await engine.check('wait', 'sink')
+  await engine.check('logs', 'sink')
+})
+
 compare(
   'a terminal can be resized, left with the detach keys and attached again',
   async (engine) => {

@@ -30,6 +30,10 @@ import type { ContainerServer } from './container-relay.ts'
 
 const FILE = { name: 'f', sizeBytes: 0, mode: 0o100644, modifiedMs: 0, linkTarget: '' }
 const BLOCK = Buffer.alloc(64 * 1024, 'x')
+const HEAD =
+  'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n' +
+  'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
+const WITHOUT_OUTPUT = { AttachStdout: false, AttachStderr: false }
 
 type RelayFixture = Awaited<ReturnType<typeof startRelayFixture>>
 
@@ -220,6 +224,7 @@ for (const [name, inject] of Object.entries(FAULTS)) {
     const { client, socketPath } = fixture
     const quiet = await exec(fixture, 'exec sleep 300')
     const withoutInput = (await exec(fixture, 'exec sleep 300')).end()
+    const withoutOutput = await exec(fixture, 'exec sleep 300', WITHOUT_OUTPUT)
     const busy = await exec(fixture, 'exec yes')
     const terminal = await exec(fixture, 'exec sleep 300', { Tty: true })
     const attached = await client.openSession('/containers/web.1/attach', {
@@ -235,7 +240,7 @@ for (const [name, inject] of Object.entries(FAULTS)) {
 
     await inject(fixture)
     const lost = new RegExp(`lost the connection to node ${fixture.net.id(1)}`)
-    for (const session of [quiet, withoutInput, busy, attached]) {
+    for (const session of [quiet, withoutInput, withoutOutput, busy, attached]) {
       await t.throwsAsync(readOutput(session), { message: lost })
     }
     t.regex(await text(terminal), lost)
@@ -246,7 +251,7 @@ for (const [name, inject] of Object.entries(FAULTS)) {
     t.is((await response).statusCode, 503)
     t.regex(await text(await response), lost)
     await fixture.idle()
-    await until(() => seen.ended === 3 && fixture.host.hangUps === 5)
+    await until(() => seen.ended === 3 && fixture.host.hangUps === 6)
   })
 }
 
@@ -265,7 +270,7 @@ test.serial('a client that disconnects cancels its request on the worker', async
   await until(() => seen.ended === 3 && fixture.host.hangUps === 1)
 })
 
-test.serial('input still arrives after the output of a session has ended', async (t) => {
+test.serial('a session without output delivers all of its input', async (t) => {
   const received = Promise.withResolvers<Buffer>()
   await using fixture: RelayFixture = await startRelayFixture({
     async run(_container, request) {
@@ -274,11 +279,22 @@ test.serial('input still arrives after the output of a session has ended', async
       return child
     },
   })
-  const session = await exec(fixture, 'wc -c', { AttachStdout: false, AttachStderr: false })
+  const session = await exec(fixture, 'wc -c', WITHOUT_OUTPUT)
+  t.is(await readOutput(session.end(Buffer.alloc(3_000_000))), '')
+  t.is(String(await received.promise).trim(), '3000000')
+  await fixture.idle()
+})
+
+test.serial('input still arrives after an older node has ended the output', async (t) => {
+  await using fixture = await startRelayFixture()
+  const received = Promise.withResolvers<Buffer>()
+  fixture.worker.server = { accept: (connection) => received.resolve(buffer(connection.end(HEAD))) }
+  const session = await fixture.client.openSession('/containers/web.1/attach')
   session.allowHalfOpen = true
   await once(session.resume(), 'end')
-  session.end(Buffer.alloc(3_000_000))
-  t.is(String(await received.promise).trim(), '3000000')
+  const input = Buffer.alloc(3_000_000, 'x')
+  session.end(input)
+  t.true((await received.promise).subarray(-input.length).equals(input))
   await fixture.idle()
 })
 
@@ -286,14 +302,11 @@ test.serial(
   'a truncated frame is dropped, so that the error frame can still be parsed',
   async (t) => {
     await using fixture = await startRelayFixture()
-    const head =
-      'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n' +
-      'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
     const completeFrame = frame(FRAME_STREAMS.stdout, Buffer.from('whole'))
     const partialFrame = frame(FRAME_STREAMS.stdout, BLOCK).subarray(0, 100)
     fixture.worker.server = {
       accept: (connection) =>
-        connection.write(Buffer.concat([Buffer.from(head), completeFrame, partialFrame])),
+        connection.write(Buffer.concat([Buffer.from(HEAD), completeFrame, partialFrame])),
     }
     const frames = readFrames(await fixture.client.openSession('/containers/web.1/attach'))
     t.like(await frames.next(), { value: { bytes: Buffer.from('whole') } })

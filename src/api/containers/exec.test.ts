@@ -12,6 +12,7 @@ import { readFrames } from '../../cli/client/log-stream.ts'
 import { runSkein } from '../../cli/testing/skein.ts'
 import { AllContainers } from '../../containers/all-containers.ts'
 import { HostOperations } from '../../containers/testing/host-operations.ts'
+import type { ExecProcess } from '../../runtime/operations/process-session.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
@@ -69,6 +70,35 @@ test('a command gets its input and options, and reports its output and exit code
   t.deepEqual(await readOutputs(session.end('typed')), { stdout: 'typed', stderr: 'oops\n' })
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 7 })
   t.like(daemon.host.requests, [{ env: ['A=b'], cwd: '/tmp', user: '5:6', streams: 'all' }])
+})
+
+test('a session without output stays open until its input has been delivered', async (t) => {
+  const started = Promise.withResolvers<ExecProcess>()
+  await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
+    run(_container, request) {
+      started.resolve(daemon.host.run(request))
+      return started.promise
+    },
+  })
+  const id = await daemon.create({ Cmd: ['wc', '-c'], AttachStdin: true })
+  const socket = connect({ path: daemon.fixture.socketPath, allowHalfOpen: true })
+  const headers = 'Host: a\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 2'
+  socket.write(`POST /exec/${id}/start HTTP/1.1\r\n${headers}\r\n\r\n`)
+  // Send the body separately, as Python's clients and the relay do.
+  await daemon.inspect(id)
+  socket.write('{}')
+  const child = await started.promise
+  const count = text(child.output)
+  await text(socket.end(Buffer.alloc(3_000_000)))
+  t.true(child.input.writableFinished)
+  t.is((await count).trim(), '3000000')
+})
+
+test('a session without output ends when its process exits', async (t) => {
+  await using daemon = await startDaemon()
+  const id = await daemon.create({ Cmd: ['sh', '-c', 'exit 3'], AttachStdin: true })
+  t.is(await text(await daemon.start(id)), '')
+  t.like(await daemon.inspect(id), { Running: false, ExitCode: 3 })
 })
 
 test('a second start reports that the command has started, and does not run it again', async (t) => {

@@ -24,7 +24,8 @@ interface ProxyOptions {
 }
 
 /**
- * Resolves when all output has been written to the connection, or the client has left.
+ * Resolves when all output has been written to the connection, or the client has left. A session
+ * without output lasts until its input has been delivered or the process has exited.
  * @throws the error of an output stream that is incomplete
  */
 export async function proxySession(
@@ -49,6 +50,7 @@ export async function proxySession(
   } else connection.resume()
   const target = { connection, stopSignal: AbortSignal.any([signal, detached.signal]) }
   const { output, errors } = session
+  const isInputOnly = options.hasInput && !options.hasOutput && !options.hasErrors
   const createEncoder = (stream: number) => (chunk: Uint8Array) =>
     options.isFramed ? frame(stream, chunk) : chunk
   try {
@@ -59,6 +61,7 @@ export async function proxySession(
       options.hasErrors && errors !== undefined
         ? copyStream(errors, target, createEncoder(FRAME_STREAMS.stderr))
         : errors?.resume(),
+      isInputOnly && waitForInput(session, target),
     ])
     await waitForFlush(target)
   } catch (error) {
@@ -77,6 +80,20 @@ export async function proxySession(
 interface Target {
   readonly connection: Duplex
   readonly stopSignal: AbortSignal
+}
+
+/** Resolves when the process has received all input or has exited, or when `stopSignal` aborts. */
+function waitForInput({ input, output }: ProcessSession, { stopSignal }: Target): Promise<void> {
+  if (stopSignal.aborted || output.destroyed) return Promise.resolve()
+  return new Promise((resolve) => {
+    const stop = (): void => {
+      stopSignal.removeEventListener('abort', stop)
+      resolve()
+    }
+    input.once('finish', stop)
+    output.once('close', stop)
+    stopSignal.addEventListener('abort', stop, { once: true })
+  })
 }
 
 /** Resolves when the connection has flushed all written data, or when `stopSignal` aborts. */

@@ -129,6 +129,8 @@ export class HttpServer implements AsyncDisposable {
         ...(reply.isFramed && { [FRAMED_HEADER]: '1' }),
       }
       connection.write(formatUpgradeResponse({ ...headers, ...format }))
+      // A session must read the input that it needs before it returns. If the request body arrived
+      // after the headers, Node drops unread input as soon as both sides have ended.
       await runSession(reply, connection, this.#replyContext(disconnect))
       connection.end()
       return
