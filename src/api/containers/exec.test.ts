@@ -21,6 +21,7 @@ import { startFixture } from '../testing/fixture.ts'
 interface ExecJson {
   readonly Running: boolean
   readonly ExitCode: number | null
+  readonly Pid: number
 }
 
 function container(name: string, state: Task['status']['state']): NodeContainer {
@@ -94,11 +95,21 @@ test('a session without output stays open until its input has been delivered', a
   t.is((await count).trim(), '3000000')
 })
 
-test('a session without output ends when its process exits', async (t) => {
+test('a session without output and with open input ends when its process exits', async (t) => {
   await using daemon = await startDaemon()
-  const id = await daemon.create({ Cmd: ['sh', '-c', 'exit 3'], AttachStdin: true })
-  t.is(await text(await daemon.start(id)), '')
-  t.like(await daemon.inspect(id), { Running: false, ExitCode: 3 })
+  // A terminal has no separate stderr, so attaching to it selects no output.
+  for (const options of [{}, { Tty: true, AttachStderr: true }]) {
+    const Cmd = ['sh', '-c', 'read -r code; exit $code']
+    const id = await daemon.create({ Cmd, AttachStdin: true, ...options })
+    const session = await daemon.start(id)
+    const output = text(session)
+    await until(async () => (await daemon.inspect(id)).Pid !== 0)
+    await daemon.inspect(id)
+    t.false(session.readableEnded)
+    session.write('3\n')
+    t.is(await output, '')
+    t.like(await daemon.inspect(id), { Running: false, ExitCode: 3 })
+  }
 })
 
 test('a second start reports that the command has started, and does not run it again', async (t) => {

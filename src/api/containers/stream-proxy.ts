@@ -1,7 +1,8 @@
 /**
  * Connects a client to the streams of a process in a container. When the client closes its input,
- * the process gets EOF; when the process's output ends, the connection is closed. Detach keys leave
- * the process running, whereas a plain disconnect sends it a hang-up.
+ * the process gets EOF. The session ends with the process's output or, if the client reads none of
+ * it, with the input. Detach keys leave the process running, whereas a plain disconnect sends it a
+ * hang-up.
  */
 import type { Duplex, Readable } from 'node:stream'
 import type { ProcessSession } from '../../runtime/operations/process-session.ts'
@@ -25,7 +26,7 @@ interface ProxyOptions {
 
 /**
  * Resolves when all output has been written to the connection, or the client has left. A session
- * without output lasts until its input has been delivered or the process has exited.
+ * without output lasts until its input has been written or the process's output has ended.
  * @throws the error of an output stream that is incomplete
  */
 export async function proxySession(
@@ -50,7 +51,8 @@ export async function proxySession(
   } else connection.resume()
   const target = { connection, stopSignal: AbortSignal.any([signal, detached.signal]) }
   const { output, errors } = session
-  const isInputOnly = options.hasInput && !options.hasOutput && !options.hasErrors
+  const hasErrors = options.hasErrors && errors !== undefined
+  const isInputOnly = options.hasInput && !options.hasOutput && !hasErrors
   const createEncoder = (stream: number) => (chunk: Uint8Array) =>
     options.isFramed ? frame(stream, chunk) : chunk
   try {
@@ -58,7 +60,7 @@ export async function proxySession(
       options.hasOutput
         ? copyStream(output, target, createEncoder(FRAME_STREAMS.stdout))
         : output.resume(),
-      options.hasErrors && errors !== undefined
+      hasErrors
         ? copyStream(errors, target, createEncoder(FRAME_STREAMS.stderr))
         : errors?.resume(),
       isInputOnly && waitForInput(session, target),
@@ -82,7 +84,10 @@ interface Target {
   readonly stopSignal: AbortSignal
 }
 
-/** Resolves when the process has received all input or has exited, or when `stopSignal` aborts. */
+/**
+ * Resolves when all input has been written, when the output closes (normally because the process
+ * has exited), or when `stopSignal` aborts.
+ */
 function waitForInput({ input, output }: ProcessSession, { stopSignal }: Target): Promise<void> {
   if (stopSignal.aborted || output.destroyed) return Promise.resolve()
   return new Promise((resolve) => {
