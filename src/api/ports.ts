@@ -5,6 +5,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
 import type { Builder } from './build/ports.ts'
+import type { FailureCounts } from '../control/observations.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
@@ -247,6 +248,11 @@ export interface SwarmContext {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer
+  /**
+   * Fetches the recent task failures that the scheduler takes into account. The result is undefined
+   * if the leader cannot be asked.
+   */
+  readonly leaderFailures?: { fetch(signal: AbortSignal): Promise<FailureCounts | undefined> }
 }
 
 /** Selects the logs to read: those of all tasks of a service, or those of one task. */

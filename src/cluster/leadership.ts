@@ -10,6 +10,7 @@ import type { Random } from '../base/random.ts'
 import { ControlPlane } from '../control/control-plane.ts'
 import { CopyLoop } from '../control/image-copies/copy-loop.ts'
 import type { Reachability } from '../control/node-planner.ts'
+import type { FailureCounts } from '../control/observations.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import type { Origin } from '../store/audit/audit-event.ts'
 import { formatOf } from '../store/format.ts'
@@ -84,6 +85,11 @@ export class Leadership {
     if (this.#loops === undefined)
       throw new SwarmError('NOT_LEADER', 'this node is not ready to act as the leader yet')
     await this.#loops.format.raise(format, origin)
+  }
+
+  /** Returns the recent task failures, or undefined if this node is not acting as the leader. */
+  failureCounts(): FailureCounts | undefined {
+    return this.#loops?.control.failureCounts()
   }
 
   async #onRoleChange(isLeader: boolean): Promise<void> {

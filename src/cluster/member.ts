@@ -52,6 +52,7 @@ import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './keys/key-lock.ts'
 import type { NodeKeyFileState } from './keys/key-lock.ts'
 import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
+import { LeaderFailures } from './leader-failures.ts'
 import { Leadership } from './leadership.ts'
 import { SelfReport } from './self-report.ts'
 import type { OnHostChange } from './self-report.ts'
@@ -154,12 +155,13 @@ export class SwarmMember {
     const { proposer } = this
     const { sealedSpecs } = this
     const decrypted = new DecryptedStore(store, sealedSpecs)
-    this.#context = { nodeId, store: decrypted, proposer: this.proposer }
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
+    const leaderFailures = new LeaderFailures({ ...shared, leadership: this.#leadership }, nodeId)
+    this.#context = { nodeId, store: decrypted, proposer, leaderFailures }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }

@@ -22,7 +22,7 @@ import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Plan, type TaskDecryptor } from './plan.ts'
 import { planPass } from './planner.ts'
 import { isAllocated } from './allocator/endpoints.ts'
-import { Observations } from './observations.ts'
+import { Observations, type FailureCounts } from './observations.ts'
 
 /** Debounce delay before a pass. It batches commits, because agents report in bursts. */
 const DEBOUNCE_MS = 1
@@ -102,6 +102,10 @@ export class ControlLoop {
         throw error
       })
     })
+  }
+
+  failureCounts(): FailureCounts {
+    return this.#observations.failureCounts(this.#components.clock.monotonicMs())
   }
 
   async stop(): Promise<void> {

@@ -18,6 +18,9 @@ export const FAILURE_WINDOW_MS = 5 * 60 * 1000
  */
 const FAILURES_KEPT_MAX = 50
 
+/** The number of recent failures for each `<node>/<service>/<spec version>` that has any. */
+export type FailureCounts = readonly (readonly [key: string, count: number])[]
+
 /** Times and counts observed during one leadership term. */
 export class Observations {
   readonly startedMs: number
@@ -104,6 +107,25 @@ export class Observations {
     if (this.#failures.size === 0) return 0
     const times = this.#failures.get(failureKey(nodeId, task)) ?? []
     return times.filter((time) => nowMs - time < FAILURE_WINDOW_MS).length
+  }
+
+  failureCounts(nowMs: number): FailureCounts {
+    this.#forgetOldFailures(nowMs)
+    return [...this.#failures].map(([key, times]) => [
+      key,
+      times.filter((time) => nowMs - time < FAILURE_WINDOW_MS).length,
+    ])
+  }
+
+  /** Copies the leader's failure counts, in order to predict its decisions at `nowMs`. */
+  adoptFailures(counts: FailureCounts, nowMs: number): void {
+    for (const [key, count] of counts) {
+      const length = Math.min(count, FAILURES_KEPT_MAX)
+      this.#failures.set(
+        key,
+        Array.from({ length }, () => nowMs),
+      )
+    }
   }
 
   lastAddress(nodeId: string): string | undefined {
