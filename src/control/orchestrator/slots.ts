@@ -17,6 +17,7 @@ import {
 import type { StoreView } from '../../store/view.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { isJob, iterationOf } from './service-mode.ts'
+import { newTaskContract } from './task-contract.ts'
 
 /** The tasks of one slot. */
 export interface Slot {
@@ -148,8 +149,9 @@ export function maybeCreateTask(
   seed: TaskSeed,
   extraActions = 0,
 ): boolean {
+  const id = plan.newId()
   const draft = {
-    id: plan.newId(),
+    id,
     serviceId: service.id,
     slot: seed.number,
     nodeId: seed.nodeId,
@@ -165,6 +167,7 @@ export function maybeCreateTask(
       predecessor: seed.predecessor?.id,
       ...restartCounters(plan, service, seed),
       logDriver: defaultLogDriver(plan, service),
+      partition: newTaskContract(plan.store, service.spec, id),
     }),
   }
   return plan.maybeCreateTask(draft, extraActions)

@@ -2,6 +2,7 @@
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
+import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
 /**
@@ -70,6 +71,14 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     {
       accepts: (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
       expected: '"signal:" followed by a signal name, such as "signal:HUP"',
+    },
+  ],
+  [
+    PARTITION_LABEL,
+    {
+      accepts: isPartitionValue,
+      expected: PARTITION_VALUES,
+      since: requiredFormat('partitionContracts'),
     },
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],

@@ -56,6 +56,11 @@ export interface NodeDescription {
    * Whether tasks on encrypted networks can run here. Absent if they cannot, as on older daemons.
    */
   readonly encrypts?: boolean
+  /**
+   * Whether the node stops a task when its lease runs out, even if the daemon is dead or frozen.
+   * Absent if it cannot, as on older daemons.
+   */
+  readonly enforcesLeases?: boolean
 }
 
 /** A member of the swarm. Its `id` is derived from its key and never changes. */

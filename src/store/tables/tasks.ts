@@ -2,6 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { genericResources } from '../specs/reserved-resources.ts'
 import type { GenericResource } from '../specs/generic-resources.ts'
+import type { TaskContract } from '../specs/partition-contract.ts'
 import {
   fields,
   identifier,
@@ -148,6 +149,11 @@ export interface Task extends StoredObject {
   readonly jobIteration?: number
   /** Nanoseconds to wait before `ready` may become `running`; set by the restart policy. */
   readonly restartDelay?: number
+  /**
+   * What the task does when its node cannot reach a leader. If absent, it keeps running. Requires
+   * the `partitionContracts` feature.
+   */
+  readonly partition?: TaskContract
 }
 
 /** Returns the IDs of the secrets that a task references but has no key for yet. */
@@ -213,6 +219,9 @@ export const tasks: TableDefinition<Task, 'serviceId' | 'nodeId' | 'slot'> = {
     optionsKey: maybe(text),
     secretKeys: maybe(record),
     reload: maybe(fields({ specVersion: natural, signal: text })),
+    partition: maybe(
+      fields({ mode: oneOf(['stop', 'single']), durationMs: natural, leaseId: identifier }),
+    ),
   }),
   complete: enforceStateOrder,
 }
