@@ -2,7 +2,7 @@
  * Injectable randomness, so that a seed reproduces a run. Only the composition root should refer to
  * `systemRandom`; simulations and tests use `seededRandom`.
  */
-import { randomBytes, randomInt } from 'node:crypto'
+import { randomFillSync, randomInt } from 'node:crypto'
 
 /** A source of random numbers. */
 export interface Random {
@@ -12,10 +12,32 @@ export interface Random {
   bytes(length: number): Uint8Array
 }
 
+/** Random bytes are fetched in batches, because each call costs as much as a dozen identifiers. */
+const POOL_BYTES = 4_096
+
+/** Returns a source of secure random bytes that keeps no copy of the bytes it has returned. */
+function pooledBytes(): Random['bytes'] {
+  const pool = new Uint8Array(POOL_BYTES)
+  let position = POOL_BYTES
+  return (length) => {
+    const bytes = new Uint8Array(length)
+    if (length > POOL_BYTES) return randomFillSync(bytes)
+    if (position + length > POOL_BYTES) {
+      randomFillSync(pool)
+      position = 0
+    }
+    for (let offset = 0; offset < length; offset += 1, position += 1) {
+      bytes[offset] = pool[position] ?? 0
+      pool[position] = 0
+    }
+    return bytes
+  }
+}
+
 /** The operating system's generator, suitable for keys, secrets and identifiers. */
 export const systemRandom: Random = {
   integer: (bound) => randomInt(bound),
-  bytes: (length) => new Uint8Array(randomBytes(length)),
+  bytes: pooledBytes(),
 }
 
 /**
@@ -48,7 +70,11 @@ export function seededRandom(seed: number): Random {
   }
   return {
     integer: (bound) => Math.floor((next() / 2 ** 32) * bound),
-    bytes: (length) => Uint8Array.from({ length }, () => next() & 0xff),
+    bytes: (length) => {
+      const bytes = new Uint8Array(length)
+      for (let offset = 0; offset < length; offset += 1) bytes[offset] = next() & 0xff
+      return bytes
+    },
   }
 }
 
