@@ -32,7 +32,7 @@ export function toPlain(value: unknown, depth = 0): unknown {
     if (Number.isFinite(value)) return value
     throw invalidValue('a number is not finite')
   }
-  if (value instanceof Uint8Array) return Uint8Array.from(value)
+  if (value instanceof Uint8Array) return new Uint8Array(value)
   if (Array.isArray(value)) return Object.freeze(value.map((item) => toPlain(item, depth + 1)))
   if (isRecord(value)) return plainRecord(value, depth)
   throw invalidValue(`a ${typeof value} cannot be stored`)
@@ -43,7 +43,8 @@ function plainRecord(value: PlainRecord, depth: number): PlainRecord {
   if (prototype !== Object.prototype && prototype !== null)
     throw invalidValue('an object has a class')
   const copy: Record<string, unknown> = {}
-  for (const [key, field] of Object.entries(value)) {
+  for (const key in value) {
+    const field = value[key]
     if (key === '__proto__') throw invalidValue('a field is named __proto__')
     if (field !== undefined) copy[key] = toPlain(field, depth + 1)
   }

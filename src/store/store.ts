@@ -54,7 +54,7 @@ interface Waiter {
 export class Store implements StoreView {
   #index = 0
   readonly tables: TableDefinitions
-  readonly #tables: ReadonlyMap<TableName, Table<AnyObject>>
+  #tables: ReadonlyMap<TableName, Table<AnyObject>>
   /** Results by request ID, oldest first. Holds at most REQUEST_HISTORY_MAX. */
   #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
   /** The audit events, oldest first. Holds at most AUDIT_EVENTS_MAX. */
@@ -64,9 +64,7 @@ export class Store implements StoreView {
 
   constructor(tables: TableDefinitions = TABLES) {
     this.tables = tables
-    this.#tables = new Map(
-      tableNames(tables).map((name) => [name, new Table(definitionOf(tables, name).indexes)]),
-    )
+    this.#tables = emptyTables(tables)
   }
 
   get index(): number {
@@ -193,8 +191,8 @@ export class Store implements StoreView {
 
   /** Replaces the whole state with `image`. */
   load(image: StoreImage): void {
+    this.#tables = emptyTables(this.tables)
     for (const [name, table] of this.#tables) {
-      table.clear()
       for (const object of image.tables.get(name) ?? []) table.put(object)
     }
     this.#requests = new BoundedMap(REQUEST_HISTORY_MAX, image.requests)
@@ -205,7 +203,7 @@ export class Store implements StoreView {
   }
 
   #table<T extends TableName>(name: T): Table<Tables[T]> {
-    return defined(this.#tables.get(name), `table ${name}`) as unknown as Table<Tables[T]>
+    return defined(this.#tables.get(name), 'table') as unknown as Table<Tables[T]>
   }
 
   #stage(
@@ -257,6 +255,12 @@ export class Store implements StoreView {
   #notify(commit: Commit): void {
     for (const listener of this.#listeners) listener(commit)
   }
+}
+
+function emptyTables(tables: TableDefinitions): ReadonlyMap<TableName, Table<AnyObject>> {
+  return new Map(
+    tableNames(tables).map((name) => [name, new Table(definitionOf(tables, name).indexes)]),
+  )
 }
 
 /** Builds the result of a rejected transaction. */

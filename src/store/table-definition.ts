@@ -22,8 +22,8 @@ export interface StoredObject {
   readonly meta: Meta
 }
 
-/** Returns an object's key in one index. */
-export type KeyOf<T> = (object: T) => string
+/** Returns an object's key in one index, or a list if it can have any number of keys. */
+export type KeyOf<T> = (object: T) => string | readonly string[]
 
 /** One transaction's writes to a table, and access to the committed objects. */
 export interface TableWrites<T> {

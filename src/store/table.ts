@@ -2,6 +2,8 @@
  * One table of the store: frozen objects by ID, with secondary indexes. Lists are sorted by ID on
  * every replica, regardless of write order.
  */
+import { defined } from '../base/assert.ts'
+import { SecondaryIndex } from './secondary-index.ts'
 import type { KeyOf, StoredObject } from './table-definition.ts'
 
 /**
@@ -11,10 +13,8 @@ import type { KeyOf, StoredObject } from './table-definition.ts'
 const PATCHED_FRACTION_MAX = 1 / 32
 
 export class Table<T extends StoredObject> {
-  #objects = new Map<string, T>()
-  readonly #indexKeyFunctions: Readonly<Record<string, KeyOf<T>>>
-  /** Index name → key → IDs. */
-  readonly #indexes = new Map<string, Map<string, Set<string>>>()
+  readonly #objects = new Map<string, T>()
+  readonly #indexes: ReadonlyMap<string, SecondaryIndex<T>>
   /** `#objects` sorted by ID, apart from those in `#stale`. Undefined if it must be rebuilt. */
   #sorted: readonly T[] | undefined
   /**
@@ -23,8 +23,9 @@ export class Table<T extends StoredObject> {
   readonly #stale = new Set<string>()
 
   constructor(keys: Readonly<Record<string, KeyOf<T>>>) {
-    this.#indexKeyFunctions = keys
-    for (const name of Object.keys(keys)) this.#indexes.set(name, new Map())
+    this.#indexes = new Map(
+      Object.entries(keys).map(([name, keyOf]) => [name, new SecondaryIndex(keyOf)]),
+    )
   }
 
   get(id: string): T | undefined {
@@ -39,45 +40,26 @@ export class Table<T extends StoredObject> {
     return this.#sorted
   }
 
-  /** Returns the objects whose key in `index` is `key`, sorted by ID. */
+  /** Returns the objects that have `key` in `index`, sorted by ID. */
   find(index: string, key: string): T[] {
-    const ids = this.#indexes.get(index)?.get(key)
-    if (ids === undefined) return []
-    const found: T[] = []
-    for (const id of ids) {
-      const object = this.#objects.get(id)
-      if (object !== undefined) found.push(object)
-    }
-    return found.toSorted(byId)
+    const ids = this.#indexes.get(index)?.find(key) ?? []
+    return ids.map((id) => defined(this.#objects.get(id), 'indexed object'))
   }
 
   put(object: T): void {
-    const before = this.#objects.get(object.id)
-    if (before !== undefined) this.#unindex(before)
-    this.#objects.set(object.id, object)
-    for (const [name, keyOf] of Object.entries(this.#indexKeyFunctions)) {
-      const index = this.#indexes.get(name)
-      const key = keyOf(object)
-      const ids = index?.get(key)
-      if (ids === undefined) index?.set(key, new Set([object.id]))
-      else ids.add(object.id)
-    }
-    this.#markStale(object.id)
+    const { id } = object
+    const before = this.#objects.get(id)
+    this.#objects.set(id, object)
+    for (const index of this.#indexes.values()) index.update(id, before, object)
+    this.#markStale(id)
   }
 
   remove(id: string): void {
     const before = this.#objects.get(id)
     if (before === undefined) return
-    this.#unindex(before)
     this.#objects.delete(id)
+    for (const index of this.#indexes.values()) index.update(id, before, undefined)
     this.#markStale(id)
-  }
-
-  clear(): void {
-    this.#objects = new Map()
-    for (const index of this.#indexes.values()) index.clear()
-    this.#sorted = undefined
-    this.#stale.clear()
   }
 
   #markStale(id: string): void {
@@ -101,16 +83,6 @@ export class Table<T extends StoredObject> {
       list.splice(position, exists ? 1 : 0, ...(object === undefined ? [] : [object]))
     }
     return list
-  }
-
-  #unindex(object: T): void {
-    for (const [name, keyOf] of Object.entries(this.#indexKeyFunctions)) {
-      const index = this.#indexes.get(name)
-      const key = keyOf(object)
-      const ids = index?.get(key)
-      ids?.delete(object.id)
-      if (ids?.size === 0) index?.delete(key)
-    }
   }
 }
 

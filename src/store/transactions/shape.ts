@@ -52,10 +52,10 @@ export function maybe(rule: Rule): Rule {
 
 /** Accepts a record with at least these fields. */
 export function fields(rules: Readonly<Record<string, Rule>>): Rule {
-  const entries = Object.entries(rules)
+  const entries = Object.entries(rules).map(([name, rule]) => ({ name, rule }))
   return (value) => {
     if (!isRecord(value)) return 'is not a record'
-    for (const [name, rule] of entries) {
+    for (const { name, rule } of entries) {
       const problem = rule(value[name])
       if (problem !== undefined) return `field ${name} ${problem}`
     }

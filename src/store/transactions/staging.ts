@@ -4,7 +4,6 @@
  * thrown and the store is left unchanged.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { withoutUndefined } from '../../base/without-undefined.ts'
 import { Overlay } from './overlay.ts'
 import type { Meta } from '../table-definition.ts'
 import { definitionOf, tableNames } from '../tables.ts'
@@ -35,10 +34,14 @@ export class Staging {
   readonly #source: StagingSource
   readonly stamp: EntryStamp
   readonly #staged = new Overlay()
+  /** Shared by all the objects that the transaction creates. */
+  readonly #createdMeta: Meta
 
   constructor(source: StagingSource, stamp: EntryStamp) {
     this.#source = source
     this.stamp = stamp
+    const { index, at } = stamp
+    this.#createdMeta = { version: index, createdVersion: index, createdAt: at, updatedAt: at }
   }
 
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
@@ -52,9 +55,7 @@ export class Staging {
     if (this.get(table, id) !== undefined) {
       throw new SwarmError('ALREADY_EXISTS', `${table} ${id}: the object exists`)
     }
-    const { index, at } = this.stamp
-    const meta = { version: index, createdVersion: index, createdAt: at, updatedAt: at }
-    this.#put(table, draft, meta)
+    this.#put(table, draft, this.#createdMeta, undefined)
   }
 
   /** @throws NOT_FOUND, OUT_OF_SEQUENCE, FAILED_PRECONDITION */
@@ -66,7 +67,7 @@ export class Staging {
   /** Writes `draft` over the object that `meta` came from, without a version check. */
   write<T extends TableName>(table: T, draft: Draft<Tables[T]>, meta: Meta): void {
     const { index, at } = this.stamp
-    this.#put(table, draft, { ...meta, version: index, updatedAt: at })
+    this.#put(table, draft, { ...meta, version: index, updatedAt: at }, this.get(table, draft.id))
   }
 
   /**
@@ -119,8 +120,7 @@ export class Staging {
     return names.flatMap((table) => this.#changesOf(table))
   }
 
-  #put<T extends TableName>(table: T, draft: Draft<Tables[T]>, meta: Meta): void {
-    const before = this.get(table, draft.id)
+  #put<T extends TableName>(table: T, draft: Draft<Tables[T]>, meta: Meta, before: Tables[T] | undefined): void {
     // This is the only place where a draft is converted to a stored object.
     const object = { ...draft, meta: Object.freeze(meta) } as unknown as Tables[T]
     const { complete } = definitionOf(this.#source.tables, table)
@@ -133,8 +133,7 @@ export class Staging {
     for (const [id, after] of this.#staged.of(table)) {
       const before = this.#source.get(table, id)
       if (before === undefined && after === undefined) continue
-      const beforeAndAfter = withoutUndefined({ before, after })
-      changes.push(Object.freeze({ table, id, ...beforeAndAfter }) as Change)
+      changes.push(Object.freeze(buildChange(table, id, before, after)) as Change)
     }
     return changes
   }
@@ -161,7 +160,7 @@ export class Staging {
     const holders = new Map<string, string>()
     for (const [id, object] of staged) {
       if (object === undefined) continue
-      const key = keyOf(object)
+      const key = String(keyOf(object))
       const stored = this.#source.find(table, unique.index, key)[0]?.id
       const holder = holders.get(key) ?? (stored !== undefined && staged.has(stored) ? id : stored)
       if (holder !== undefined && holder !== id) {
@@ -170,4 +169,9 @@ export class Staging {
       holders.set(key, id)
     }
   }
+}
+
+function buildChange(table: TableName, id: string, before: unknown, after: unknown): object {
+  if (before === undefined) return { table, id, after }
+  return after === undefined ? { table, id, before } : { table, id, before, after }
 }

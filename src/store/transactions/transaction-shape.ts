@@ -6,8 +6,8 @@ import { FIRST_FORMAT } from '../format.ts'
 import type { PlainRecord } from '../plain-value.ts'
 import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from './shape.ts'
 import type { Rule } from './shape.ts'
-import { TABLES, definitionOf, tableNames } from '../tables.ts'
-import type { TableDefinitions } from '../tables.ts'
+import { TABLES, definitionOf } from '../tables.ts'
+import type { TableDefinitions, TableName } from '../tables.ts'
 import { ENDPOINT_FIELDS } from '../tables/attachments.ts'
 import { COPY_STATES } from '../tables/image-copies.ts'
 import { nodeDescription } from '../tables/nodes.ts'
@@ -118,8 +118,8 @@ function actionProblem(action: PlainRecord, tables: TableDefinitions): string | 
   const shapeProblem = rule(action)
   if (shapeProblem !== undefined) return shapeProblem
   if (type !== 'create' && type !== 'update' && type !== 'remove') return undefined
-  const name = tableNames(tables).find((candidate) => candidate === table)
-  if (name === undefined) return `has an unknown table "${String(table)}"`
+  const name = table as TableName
+  if (!Object.hasOwn(tables, name)) return `has an unknown table "${String(table)}"`
   const problem = type === 'remove' ? undefined : definitionOf(tables, name).shape(object)
   return problem === undefined ? undefined : `object ${problem}`
 }
