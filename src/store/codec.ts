@@ -3,37 +3,16 @@
  * decoding enforce the same limits, so an entry that one node accepted can be decoded on every
  * node. Every replica rejects a corrupt entry in the same way.
  */
-import { Packr } from 'msgpackr'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { featuresAt } from './features.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, newerFormatError } from './format.ts'
-import { isRecord, toPlain } from './plain-value.ts'
+import { pack, unpack } from './message-pack.ts'
+import { isRecord } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
+import { compactTaskRuns, expandTaskRuns } from './task-runs.ts'
 import { asTransaction } from './transactions/transaction-shape.ts'
 import type { TransactionRules } from './transactions/transaction-shape.ts'
 import { TRANSACTION_BYTES_MAX, type Transaction } from './transactions/transaction.ts'
-
-const packr = new Packr({ useRecords: false, mapsAsObjects: true, variableMapSize: true })
-
-/** Encodes a plain value as MessagePack. */
-export function pack(value: unknown): Uint8Array {
-  return Uint8Array.from(packr.pack(toPlain(value)))
-}
-
-/** Returns the size of a plain value as MessagePack, without keeping the bytes. */
-export function packedLength(value: unknown): number {
-  return packr.pack(value).length
-}
-
-/** Decodes `bytes` into a frozen plain value. @throws INVALID_ARGUMENT */
-export function unpack(bytes: Uint8Array): unknown {
-  let value: unknown
-  try {
-    value = packr.unpack(bytes)
-  } catch (error) {
-    throw new SwarmError('INVALID_ARGUMENT', `stored value: ${errorText(error)}`)
-  }
-  return toPlain(value)
-}
 
 /**
  * Encodes `transaction` as a Raft entry in the given format, which defaults to 1.
@@ -44,9 +23,15 @@ export function encodeTransaction(
   transaction: Transaction,
   rules: TransactionRules = {},
 ): Uint8Array {
-  const body = pack(asTransaction(toPlain(transaction), rules))
+  const format = rules.format ?? FIRST_FORMAT
+  const { actions } = asTransaction(transaction, rules)
+  const body = pack(
+    featuresAt(format).taskRuns
+      ? { ...transaction, actions: compactTaskRuns(actions) }
+      : transaction,
+  )
   const bytes = new Uint8Array(body.length + 1)
-  bytes[0] = rules.format ?? FIRST_FORMAT
+  bytes[0] = format
   bytes.set(body, 1)
   assertSize(bytes)
   return bytes
@@ -65,7 +50,11 @@ export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions):
   assertSize(bytes)
   const format = readFormatByte(bytes)
   if (format < FIRST_FORMAT || format > LATEST_FORMAT) throw unknownFormatError(bytes)
-  return asTransaction(unpack(bytes.subarray(1)), { format, tables })
+  const body = unpack(bytes.subarray(1))
+  return asTransaction(featuresAt(format).taskRuns ? expandTaskRuns(body) : body, {
+    format,
+    tables,
+  })
 }
 
 /**

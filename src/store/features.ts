@@ -90,6 +90,8 @@ const FIRST_FORMATS = {
   slotVolumes: 3,
   /** Services can set their swap limit and swappiness. Older nodes allow no swap. */
   swapLimits: 3,
+  /** A log entry holds the fields that consecutive tasks have in common only once. */
+  taskRuns: 3,
   /** A tmpfs can have mount options other than `exec` and `noexec`. Older nodes reject them. */
   tmpfsOptions: 3,
 } as const

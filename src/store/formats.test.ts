@@ -2,9 +2,10 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
-import { decodeTransaction, encodeTransaction, pack } from './codec.ts'
+import { decodeTransaction, encodeTransaction } from './codec.ts'
 import { featuresAt } from './features.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from './format.ts'
+import { pack } from './message-pack.ts'
 import { fields, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { Store } from './store.ts'
@@ -35,6 +36,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'restoreHold',
     'slotVolumes',
     'swapLimits',
+    'taskRuns',
     'tmpfsOptions',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])

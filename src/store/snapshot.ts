@@ -7,7 +7,7 @@
 import { SwarmError } from '../base/errors.ts'
 import { auditEventShape } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
-import { pack, unpack } from './codec.ts'
+import { pack, unpack } from './message-pack.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, formatOf, newerFormatError, releaseOf } from './format.ts'
 import { isRecord } from './plain-value.ts'
 import type { StoreImage } from './store.ts'

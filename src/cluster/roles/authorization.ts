@@ -7,7 +7,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
-import { packedLength } from '../../store/codec.ts'
+import { packedLength } from '../../store/message-pack.ts'
 import { features } from '../../store/features.ts'
 import {
   NODE_REPORT_BYTES_MAX,

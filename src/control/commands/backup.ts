@@ -11,7 +11,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { pack, unpack } from '../../store/codec.ts'
+import { pack, unpack } from '../../store/message-pack.ts'
 import { features } from '../../store/features.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'

@@ -6,7 +6,8 @@
  * {@link SPEC_BYTES_MAX} lets these three copies fit in one entry.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { packedLength } from '../../store/codec.ts'
+import { packedLength } from '../../store/message-pack.ts'
+import type { PlainRecord } from '../../store/plain-value.ts'
 import type { TableName, Tables } from '../../store/tables.ts'
 import { secretsWithoutKeys } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -55,9 +56,10 @@ const ENCODED_LENGTHS = new WeakMap<object, number>()
 /** Returns a close upper bound on the size of an action that writes `object`. */
 export function estimateBytes(object: Tables[TableName]): number {
   let sizeBytes = ACTION_BYTES + ('desiredState' in object ? keyBytes(object) : 0)
-  for (const name of Object.keys(object)) {
+  const fields: object = object
+  for (const name in fields) {
     if (name === 'meta' || name === 'previousSpec') continue
-    sizeBytes += HEADER_BYTES + name.length + encodedLength(Reflect.get(object, name))
+    sizeBytes += HEADER_BYTES + name.length + encodedLength((fields as PlainRecord)[name])
   }
   return sizeBytes
 }

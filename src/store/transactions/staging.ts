@@ -120,7 +120,12 @@ export class Staging {
     return names.flatMap((table) => this.#changesOf(table))
   }
 
-  #put<T extends TableName>(table: T, draft: Draft<Tables[T]>, meta: Meta, before: Tables[T] | undefined): void {
+  #put<T extends TableName>(
+    table: T,
+    draft: Draft<Tables[T]>,
+    meta: Meta,
+    before: Tables[T] | undefined,
+  ): void {
     // This is the only place where a draft is converted to a stored object.
     const object = { ...draft, meta: Object.freeze(meta) } as unknown as Tables[T]
     const { complete } = definitionOf(this.#source.tables, table)
