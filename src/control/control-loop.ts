@@ -5,24 +5,18 @@
  *
  * At most one proposal is in flight, so each plan builds on the result of the previous one. A plan
  * that loses a race with another write (OUT_OF_SEQUENCE, for example) is dropped and recomputed
- * from the newer store. Only the observations and the dirty sets survive between passes. An idle
- * cluster reads the store twice a second and never writes to it.
+ * from the newer store. An idle cluster only checks its nodes' liveness and never writes to the
+ * store.
  */
-import { isDeepStrictEqual } from 'node:util'
 import { backoffMs } from '../base/backoff.ts'
-import { wallTimeText, type Clock, type Timer } from '../base/clock.ts'
+import type { Clock, Timer } from '../base/clock.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { newIdentifier } from '../base/identifiers.ts'
-import type { Task } from '../store/tables/tasks.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
-import type { Change, Commit, StoreView } from '../store/view.ts'
-import { NodePlanner, type Reachability } from './node-planner.ts'
-import { Plan, type TaskDecryptor } from './plan.ts'
-import { planPass } from './planner.ts'
-import { isAllocated } from './allocator/endpoints.ts'
-import { Observations, type FailureCounts } from './observations.ts'
+import type { Commit } from '../store/view.ts'
+import type { FailureCounts } from './observations.ts'
+import { Planner, type PlannerComponents, type PlannerOptions } from './planner.ts'
 
 /** Debounce delay before a pass. It batches commits, because agents report in bursts. */
 const DEBOUNCE_MS = 1
@@ -35,46 +29,23 @@ const RETRY_MIN_MS = 5
 const RETRY_MAX_MS = 1_000
 
 /** Dependencies of the control plane. */
-export interface ControlComponents {
-  readonly store: StoreView
+export interface ControlComponents extends PlannerComponents {
   readonly proposer: Proposer
   readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
-  readonly reachability: Reachability
-  /** Decrypts sealed task specs. Undefined if nothing is sealed. */
-  readonly sealedSpecs?: TaskDecryptor
 }
 
-export interface ControlOptions {
-  /** ID of this node. */
-  readonly nodeId: string
-}
-
-/** The result of one planning pass. */
-interface Pass {
-  readonly actions: readonly Action[]
-  /** Whether some work did not fit in the transaction. */
-  readonly truncated: boolean
-  /** Marks the services and nodes of this pass dirty again. */
-  readonly restore: () => void
-}
+export type ControlOptions = PlannerOptions
 
 /** Plans and proposes changes from construction until `stop` is called. */
 export class ControlLoop {
   readonly #components: ControlComponents
-  readonly #observations: Observations
-  readonly #nodes: NodePlanner
+  readonly #planner: Planner
   readonly #abort = new AbortController()
   readonly #unsubscribe: () => void
   readonly #done: Promise<void>
-  readonly #dirtyServices = new Set<string>()
-  readonly #dirtyNodes = new Set<string>()
-  /** Service ID → time at which to plan the service again. */
-  readonly #wakeTimes = new Map<string, number>()
   /** Service, node or network ID → the last logged reason why it cannot be stored. */
   readonly #unstorable = new Map<string, string>()
-  #dirty = true
   /** Whether anything was committed since the last pass. */
   #hasNewCommits = true
   /**
@@ -88,12 +59,8 @@ export class ControlLoop {
 
   constructor(components: ControlComponents, options: ControlOptions) {
     this.#components = components
-    this.#observations = new Observations(components.clock.monotonicMs())
-    this.#nodes = new NodePlanner(components.reachability, {
-      selfId: options.nodeId,
-    })
+    this.#planner = new Planner(components, options)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
-    this.#markAll()
     this.#done = this.#run()
     // A bug in a planner must crash the process instead of leaving a leader that does nothing.
     this.#done.catch((error: unknown) => {
@@ -105,11 +72,12 @@ export class ControlLoop {
   }
 
   failureCounts(): FailureCounts {
-    return this.#observations.failureCounts(this.#components.clock.monotonicMs())
+    return this.#planner.observations.failureCounts(this.#components.clock.monotonicMs())
   }
 
   async stop(): Promise<void> {
     this.#unsubscribe()
+    this.#planner.close()
     this.#abort.abort(new Error('leadership ended'))
     this.#wakeUp?.()
     await this.#done
@@ -120,13 +88,13 @@ export class ControlLoop {
     for (;;) {
       await this.#waitForWork()
       if (signal.aborted) return
-      this.#markExpiredTimers()
-      const pass = this.#plan()
+      const pass = this.#planner.plan()
+      for (const [id, reason] of pass.unstorable) this.#logUnstorable(id, reason)
       const applied = pass.actions.length === 0 || (await this.#propose(pass.actions))
       this.#isQuiet = !this.#hasNewCommits && pass.actions.length === 0
       this.#hasNewCommits = false
       if (applied) this.#failures = 0
-      if (!applied || pass.truncated) pass.restore()
+      else pass.reject()
     }
   }
 
@@ -135,18 +103,17 @@ export class ControlLoop {
    * last case it waits slightly longer to batch related changes.
    */
   async #waitForWork(): Promise<void> {
-    if (!this.#dirty) await this.#sleep(this.#idleMs(), true)
-    if (this.#abort.signal.aborted || !this.#dirty) return
+    if (!this.#planner.hasWork) await this.#sleep(this.#idleMs(), true)
+    if (this.#abort.signal.aborted || !this.#planner.hasWork) return
     await this.#sleep(this.#failures === 0 ? DEBOUNCE_MS : this.#retryMs(), false)
   }
 
   #idleMs(): number {
     const nowMs = this.#components.clock.monotonicMs()
-    const nextMs = Math.min(...this.#wakeTimes.values())
     const checkMs = this.#isQuiet
-      ? Math.max(NODE_CHECK_MS, this.#nodes.checkIntervalMs)
+      ? Math.max(NODE_CHECK_MS, this.#planner.nodeCheckIntervalMs)
       : NODE_CHECK_MS
-    return Math.max(0, Math.min(checkMs, nextMs - nowMs))
+    return Math.max(0, Math.min(checkMs, this.#planner.nextWakeMs - nowMs))
   }
 
   #retryMs(): number {
@@ -166,26 +133,6 @@ export class ControlLoop {
         if (wakeable || this.#abort.signal.aborted) done()
       }
     })
-  }
-
-  #plan(): Pass {
-    const { store, clock, random } = this.#components
-    const services = new Set(this.#dirtyServices)
-    const nodes = new Set(this.#dirtyNodes)
-    this.#dirtyServices.clear()
-    this.#dirtyNodes.clear()
-    this.#dirty = false
-    const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
-    const plan = new Plan(store, context, this.#components.sealedSpecs)
-    planPass(plan, { services, nodes }, { nodes: this.#nodes, observations: this.#observations })
-    for (const [serviceId, atMs] of plan.wakeTimes) this.#wakeTimes.set(serviceId, atMs)
-    for (const [id, reason] of plan.unstorable) this.#logUnstorable(id, reason)
-    const restore = (): void => {
-      for (const id of services) this.#dirtyServices.add(id)
-      for (const id of nodes) this.#dirtyNodes.add(id)
-      this.#dirty = true
-    }
-    return { actions: plan.actions(), truncated: plan.truncated, restore }
   }
 
   /** Logs, once per reason, that an object is blocked until its spec changes. */
@@ -215,100 +162,13 @@ export class ControlLoop {
   }
 
   #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') this.#markAll()
-    else for (const change of commit.changes) this.#onChange(change)
-    const shouldWake = this.#dirty || this.#isQuiet
+    if (commit.type === 'changes' && this.#unstorable.size > 0) {
+      for (const { id, after } of commit.changes)
+        if (after === undefined) this.#unstorable.delete(id)
+    }
+    const shouldWake = this.#planner.hasWork || this.#isQuiet
     this.#hasNewCommits = true
     this.#isQuiet = false
     if (shouldWake) this.#wakeUp?.()
-  }
-
-  #onChange(change: Change): void {
-    const nowMs = this.#components.clock.monotonicMs()
-    if (change.after === undefined) {
-      this.#unstorable.delete(change.id)
-      this.#wakeTimes.delete(change.id)
-    }
-    switch (change.table) {
-      case 'tasks':
-        this.#observations.onTask(change.before, change.after, nowMs)
-        this.#markService((change.after ?? change.before)?.serviceId)
-        if (change.after === undefined) this.#onTaskRemoved(change.before)
-        return
-      case 'services':
-        this.#markService(change.id)
-        if (!isDeepStrictEqual(change.before?.endpoint, change.after?.endpoint))
-          this.#markUnallocatedServices()
-        return
-      case 'nodes':
-        this.#dirtyNodes.add(change.id)
-        if (change.after === undefined) this.#observations.forgetNode(change.id)
-        this.#markAllServices()
-        // This includes services that have been removed but still have tasks on the node.
-        this.#markOwningServices(this.#components.store.find('tasks', 'nodeId', change.id))
-        return
-      case 'cluster':
-      case 'networks':
-        this.#markAllServices()
-        return
-      case 'attachments':
-        // A task may be waiting for the attachment's address.
-        this.#markAllServices()
-        return
-      default:
-      // No planner reads the other tables.
-    }
-  }
-
-  /** Delays reuse of the task's address, unless its node has been removed too. */
-  #onTaskRemoved(task: Task | undefined): void {
-    if (task === undefined || this.#components.store.get('nodes', task.nodeId) === undefined) return
-    this.#observations.delayAddressReuse(task)
-  }
-
-  #markService(serviceId: string | undefined): void {
-    if (serviceId === undefined) return
-    this.#dirtyServices.add(serviceId)
-    this.#dirty = true
-  }
-
-  #markOwningServices(objects: readonly { readonly serviceId: string }[]): void {
-    for (const { serviceId } of objects) if (serviceId !== '') this.#dirtyServices.add(serviceId)
-  }
-
-  /**
-   * Marks services that are waiting for ports or addresses, which another service may have
-   * released.
-   */
-  #markUnallocatedServices(): void {
-    for (const service of this.#components.store.list('services')) {
-      if (!isAllocated(service)) this.#markService(service.id)
-    }
-  }
-
-  #markAllServices(): void {
-    this.#dirty = true
-    for (const service of this.#components.store.list('services')) {
-      this.#dirtyServices.add(service.id)
-    }
-  }
-
-  /** Marks everything dirty, including removed services that tasks or volumes still refer to. */
-  #markAll(): void {
-    const { store } = this.#components
-    this.#observations.syncWithStore(store)
-    this.#markAllServices()
-    this.#markOwningServices(store.list('tasks'))
-    this.#markOwningServices(store.list('slotVolumes'))
-    for (const node of store.list('nodes')) this.#dirtyNodes.add(node.id)
-  }
-
-  #markExpiredTimers(): void {
-    const nowMs = this.#components.clock.monotonicMs()
-    for (const [serviceId, atMs] of this.#wakeTimes) {
-      if (atMs > nowMs) continue
-      this.#wakeTimes.delete(serviceId)
-      this.#dirtyServices.add(serviceId)
-    }
   }
 }

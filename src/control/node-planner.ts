@@ -8,7 +8,8 @@ import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
-import { isUnassigned, type Plan } from './plan.ts'
+import type { Plan } from './plan.ts'
+import { isUnassigned } from './task-state.ts'
 import { lowestFreeSubnet } from './allocator/subnets.ts'
 
 /**

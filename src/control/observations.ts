@@ -8,7 +8,7 @@ import { parseIpv4 } from '../base/ipv4.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
-import { isUnassigned } from './plan.ts'
+import { isUnassigned } from './task-state.ts'
 
 /** How long a failure counts against a node: 5 minutes (swarmkit `nodeinfo.go`). */
 export const FAILURE_WINDOW_MS = 5 * 60 * 1000

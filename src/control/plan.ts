@@ -20,6 +20,7 @@ import {
 } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from './commands/entry-size.ts'
+import { isUnassigned } from './task-state.ts'
 
 /** Upper bound on the size of an action that only sets a desired state or removes an object. */
 const SMALL_ACTION_BYTES = 128
@@ -258,11 +259,6 @@ export class Plan {
     }
     return merged
   }
-}
-
-/** Whether the task has not been assigned to a node, so that only the leader can end it. */
-export function isUnassigned(task: Task): boolean {
-  return compareTaskStates(task.status.state, 'assigned') < 0
 }
 
 function createAction(table: TableName, object: object): Action {

@@ -1,99 +1,192 @@
 /**
- * Runs all planners once over the dirty objects, in order: nodes, constraints, each service
- * (volumes, ports, tasks, update, history), and finally the scheduler for all pending tasks. A pass
- * is synchronous and deterministic: its actions depend only on the store, the leader's in-memory
- * observed state (`Observations`) and the plan's context.
+ * The planner follows a store, tracks what each commit affects, and plans one pass at a time. It is
+ * synchronous and starts no timers, so it can run against the real store (`control-loop.ts`) or
+ * against a copy with a virtual clock.
  */
-import type { Service } from '../store/tables/services.ts'
-import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
-import { allocateEndpoint } from './allocator/endpoints.ts'
-import { planGlobal } from './orchestrator/global.ts'
-import { planJob } from './orchestrator/jobs.ts'
-import { reapNetworks } from './commands/network-commands.ts'
-import { allocateNetworks } from './allocator/networks.ts'
-import type { NodePlanner } from './node-planner.ts'
-import type { Plan } from './plan.ts'
-import { planReplicated } from './orchestrator/replicated.ts'
-import { scheduleTasks } from './scheduler/scheduler.ts'
-import { serviceMode } from './orchestrator/service-mode.ts'
-import type { Observations } from './observations.ts'
-import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
-import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
+import { isDeepStrictEqual } from 'node:util'
+import { wallTimeText, type Clock } from '../base/clock.ts'
+import type { Random } from '../base/random.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import type { Action } from '../store/transactions/transaction.ts'
+import type { Change, Commit, StoreView } from '../store/view.ts'
+import { isAllocated } from './allocator/endpoints.ts'
+import { NodePlanner, type Reachability } from './node-planner.ts'
+import { Observations } from './observations.ts'
+import { planPass } from './pass.ts'
+import { Plan, type TaskDecryptor } from './plan.ts'
 
-/** The objects that may need reconciling. */
-interface Dirty {
-  readonly services: ReadonlySet<string>
-  /** Nodes whose record changed. */
-  readonly nodes: ReadonlySet<string>
+/** Dependencies of the planner. */
+export interface PlannerComponents {
+  readonly store: StoreView
+  readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>
+  readonly random: Random
+  readonly reachability: Reachability
+  /** Decrypts sealed task specs. Undefined if nothing is sealed. */
+  readonly sealedSpecs?: TaskDecryptor
 }
 
-/** Adds the changes for all dirty objects to `plan`. */
-export function planPass(
-  plan: Plan,
-  dirty: Dirty,
-  components: { readonly nodes: NodePlanner; readonly observations: Observations },
-): void {
-  components.nodes.plan(plan)
-  allocateNetworks(plan)
-  reapNetworks(plan)
-  for (const nodeId of [...dirty.nodes].toSorted()) planNode(plan, nodeId)
-  const blocked = new Map<string, string>()
-  for (const serviceId of oldestFirst(plan, dirty.services)) {
-    const reason = planService(plan, serviceId, components.observations)
-    if (reason !== undefined) blocked.set(serviceId, reason)
+export interface PlannerOptions {
+  /** ID of the leader. */
+  readonly nodeId: string
+}
+
+/** The result of one planning pass. */
+export interface Pass {
+  /** One transaction, which must be applied or rejected before the next pass. May be empty. */
+  readonly actions: readonly Action[]
+  /** Service, node or network ID → the reason why it, or one of its objects, cannot be stored. */
+  readonly unstorable: ReadonlyMap<string, string>
+  /** Call if the transaction was not applied, so that its work is planned again. */
+  readonly reject: () => void
+}
+
+/** Follows the store from construction until `close` is called. */
+export class Planner {
+  readonly observations: Observations
+  readonly #components: PlannerComponents
+  readonly #nodes: NodePlanner
+  readonly #unsubscribe: () => void
+  readonly #dirtyServices = new Set<string>()
+  readonly #dirtyNodes = new Set<string>()
+  /** Service ID → time at which to plan the service again. */
+  readonly #wakeTimes = new Map<string, number>()
+  #dirty = true
+
+  constructor(components: PlannerComponents, options: PlannerOptions) {
+    this.#components = components
+    this.observations = new Observations(components.clock.monotonicMs())
+    this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
+    this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
+    this.#markAll()
   }
-  // A pending task can only become schedulable through a change, and every change marks something
-  // dirty, so the scheduler is skipped when nothing is dirty.
-  if (dirty.services.size > 0 || dirty.nodes.size > 0) {
-    scheduleTasks(plan, components.observations, blocked)
+
+  /** Whether another pass is needed right away. */
+  get hasWork(): boolean {
+    return this.#dirty
   }
-}
 
-/** Sorts services oldest first, so that the older one wins when two request the same port. */
-function oldestFirst(plan: Plan, serviceIds: ReadonlySet<string>): string[] {
-  const createdVersion = (id: string): number => plan.get('services', id)?.meta.createdVersion ?? 0
-  return [...serviceIds].toSorted(
-    (a, b) => createdVersion(a) - createdVersion(b) || (a < b ? -1 : 1),
-  )
-}
-
-function planNode(plan: Plan, nodeId: string): void {
-  const node = plan.get('nodes', nodeId)
-  if (node !== undefined) enforceConstraints(plan, node)
-}
-
-/** Plans the changes for one service. Returns the reason if its endpoint cannot be allocated. */
-function planService(
-  plan: Plan,
-  serviceId: string,
-  observations: Observations,
-): string | undefined {
-  const service = plan.get('services', serviceId)
-  if (service === undefined) {
-    reapOrphans(plan, serviceId)
-    releaseVolumes(plan, serviceId)
-    return undefined
+  /** The monotonic time at which a pass is needed even if nothing changes, or infinity. */
+  get nextWakeMs(): number {
+    return Math.min(...this.#wakeTimes.values())
   }
-  // No task may be replaced or reaped until the location of its data has been recorded.
-  if (!recordVolumes(plan, service)) return undefined
-  const blocked = allocateEndpoint(plan, service)
-  const current = plan.get('services', serviceId) ?? service
-  if (current.awaitedVolumes === undefined) orchestrate(plan, current, observations)
-  reapTasks(plan, current)
-  return blocked
-}
 
-function orchestrate(plan: Plan, service: Service, observations: Observations): void {
-  switch (serviceMode(service.spec)) {
-    case 'replicated':
-      planReplicated({ plan, service, observations })
-      return
-    case 'global':
-      planGlobal({ plan, service, observations })
-      return
-    case 'replicated-job':
-    case 'global-job':
-      planJob({ plan, service, observations })
-      return
+  /** How long the next check of the nodes' liveness can be delayed. */
+  get nodeCheckIntervalMs(): number {
+    return this.#nodes.checkIntervalMs
+  }
+
+  plan(): Pass {
+    const { store, clock, random, sealedSpecs } = this.#components
+    const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
+    this.#markExpiredTimers(context.nowMs)
+    const services = new Set(this.#dirtyServices)
+    const nodes = new Set(this.#dirtyNodes)
+    this.#dirtyServices.clear()
+    this.#dirtyNodes.clear()
+    this.#dirty = false
+    const plan = new Plan(store, context, sealedSpecs)
+    planPass(plan, { services, nodes }, { nodes: this.#nodes, observations: this.observations })
+    for (const [serviceId, atMs] of plan.wakeTimes) this.#wakeTimes.set(serviceId, atMs)
+    const reject = (): void => {
+      for (const id of services) this.#dirtyServices.add(id)
+      for (const id of nodes) this.#dirtyNodes.add(id)
+      this.#dirty = true
+    }
+    if (plan.truncated) reject()
+    return { actions: plan.actions(), unstorable: plan.unstorable, reject }
+  }
+
+  close(): void {
+    this.#unsubscribe()
+  }
+
+  #onCommit(commit: Commit): void {
+    if (commit.type === 'restored') this.#markAll()
+    else for (const change of commit.changes) this.#onChange(change)
+  }
+
+  #onChange(change: Change): void {
+    const nowMs = this.#components.clock.monotonicMs()
+    if (change.after === undefined) this.#wakeTimes.delete(change.id)
+    switch (change.table) {
+      case 'tasks':
+        this.observations.onTask(change.before, change.after, nowMs)
+        this.#markService((change.after ?? change.before)?.serviceId)
+        if (change.after === undefined) this.#onTaskRemoved(change.before)
+        return
+      case 'services':
+        this.#markService(change.id)
+        if (!isDeepStrictEqual(change.before?.endpoint, change.after?.endpoint))
+          this.#markUnallocatedServices()
+        return
+      case 'nodes':
+        this.#dirtyNodes.add(change.id)
+        if (change.after === undefined) this.observations.forgetNode(change.id)
+        this.#markAllServices()
+        // This includes services that have been removed but still have tasks on the node.
+        this.#markOwningServices(this.#components.store.find('tasks', 'nodeId', change.id))
+        return
+      case 'cluster':
+      case 'networks':
+        this.#markAllServices()
+        return
+      case 'attachments':
+        // A task may be waiting for the attachment's address.
+        this.#markAllServices()
+        return
+      default:
+      // No planner reads the other tables.
+    }
+  }
+
+  /** Delays reuse of the task's address, unless its node has been removed too. */
+  #onTaskRemoved(task: Task | undefined): void {
+    if (task === undefined || this.#components.store.get('nodes', task.nodeId) === undefined) return
+    this.observations.delayAddressReuse(task)
+  }
+
+  #markService(serviceId: string | undefined): void {
+    if (serviceId === undefined) return
+    this.#dirtyServices.add(serviceId)
+    this.#dirty = true
+  }
+
+  #markOwningServices(objects: readonly { readonly serviceId: string }[]): void {
+    for (const { serviceId } of objects) if (serviceId !== '') this.#dirtyServices.add(serviceId)
+  }
+
+  /**
+   * Marks services that are waiting for ports or addresses, which another service may have
+   * released.
+   */
+  #markUnallocatedServices(): void {
+    for (const service of this.#components.store.list('services')) {
+      if (!isAllocated(service)) this.#markService(service.id)
+    }
+  }
+
+  #markAllServices(): void {
+    this.#dirty = true
+    for (const service of this.#components.store.list('services')) {
+      this.#dirtyServices.add(service.id)
+    }
+  }
+
+  /** Marks everything dirty, including removed services that tasks or volumes still refer to. */
+  #markAll(): void {
+    const { store } = this.#components
+    this.observations.syncWithStore(store)
+    this.#markAllServices()
+    this.#markOwningServices(store.list('tasks'))
+    this.#markOwningServices(store.list('slotVolumes'))
+    for (const node of store.list('nodes')) this.#dirtyNodes.add(node.id)
+  }
+
+  #markExpiredTimers(nowMs: number): void {
+    for (const [serviceId, atMs] of this.#wakeTimes) {
+      if (atMs > nowMs) continue
+      this.#wakeTimes.delete(serviceId)
+      this.#dirtyServices.add(serviceId)
+    }
   }
 }

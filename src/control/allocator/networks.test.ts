@@ -14,10 +14,8 @@ import { removeDefaultIngress } from './ingress.ts'
 import { createNetwork, removeNetwork, unusedNetworks } from '../commands/network-commands.ts'
 import { networkWarnings } from '../commands/network-warnings.ts'
 import { activeNetworks } from './networks.ts'
-import { NodePlanner } from '../node-planner.ts'
-import { Plan } from '../plan.ts'
-import { planPass } from '../planner.ts'
-import { Observations } from '../observations.ts'
+import { Planner } from '../planner.ts'
+import { ManualClock } from '../testing/manual-clock.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 
 const AT = '2026-01-01T00:00:00Z'
@@ -28,8 +26,15 @@ const CLUSTER = clusterDraft({ addressPools: ['10.0.0.0/16'], format: 2 })
 class Fixture {
   readonly store = new Store()
   readonly #random = seededRandom(1)
-  readonly #observations = new Observations(0)
-  readonly #nodes = new NodePlanner({ lastReachableMs: () => 0 }, { selfId: 'n1' })
+  readonly #planner = new Planner(
+    {
+      store: this.store,
+      clock: new ManualClock(),
+      random: this.#random,
+      reachability: { lastReachableMs: () => 0 },
+    },
+    { nodeId: 'n1' },
+  )
 
   constructor() {
     this.write(
@@ -44,11 +49,7 @@ class Fixture {
   }
 
   plan(): void {
-    const plan = new Plan(this.store, { nowMs: 0, at: AT, random: this.#random })
-    const services = new Set(this.store.list('services').map((service) => service.id))
-    const dirty = { services, nodes: new Set(['n1']) }
-    planPass(plan, dirty, { nodes: this.#nodes, observations: this.#observations })
-    const actions = plan.actions()
+    const { actions } = this.#planner.plan()
     if (actions.length > 0) this.write(...actions)
   }
 

@@ -22,7 +22,8 @@ import {
   isPredefined,
 } from '../allocator/networks.ts'
 import type { Plan } from '../plan.ts'
-import { hasStopped, shouldRun } from '../orchestrator/slots.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
+import { shouldRun } from '../task-state.ts'
 import { unfinishedUpdates, describeUpdate } from '../orchestrator/unfinished-updates.ts'
 
 /**

@@ -24,19 +24,12 @@ import type { TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { isUnassigned, type Plan } from '../plan.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { ServiceContext } from './restarts.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
-import {
-  finishedTask,
-  hasStopped,
-  isLost,
-  shouldRun,
-  maybeCreateTask,
-  listSlots,
-  type Slot,
-} from './slots.ts'
+import { finishedTask, hasStopped, isLost, maybeCreateTask, listSlots, type Slot } from './slots.ts'
 import { isSameTemplate } from './task-template.ts'
 import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
 

@@ -6,7 +6,7 @@
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
 import {
@@ -15,7 +15,8 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isUnassigned, type Plan } from '../plan.ts'
+import type { Plan } from '../plan.ts'
+import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
 
@@ -60,18 +61,6 @@ function buildSlot(key: string, tasks: Task[]): Slot {
     tasks: sorted,
     live: sorted.filter(shouldRun),
   }
-}
-
-/** Orders tasks oldest first. */
-export function byAge(a: Task, b: Task): number {
-  return (
-    a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt || (a.id < b.id ? -1 : 1)
-  )
-}
-
-/** Whether the task should be running, now or after a delay. */
-export function shouldRun(task: Task): boolean {
-  return compareTaskStates(task.desiredState, 'running') <= 0
 }
 
 /** Whether the task ended on its own and will not be restarted. */

@@ -7,9 +7,10 @@
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { isUnassigned, type Plan } from '../plan.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 import { orphanTask } from '../node-planner.ts'
-import { finishedTask, hasStopped, shouldRun, listSlots } from './slots.ts'
+import { finishedTask, hasStopped, listSlots } from './slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5

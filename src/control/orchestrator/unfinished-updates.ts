@@ -13,7 +13,8 @@ import type { StoreView } from '../../store/view.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { isDirty } from './rolling-update.ts'
 import { isJob } from './service-mode.ts'
-import { isLost, shouldRun } from './slots.ts'
+import { isLost } from './slots.ts'
+import { shouldRun } from '../task-state.ts'
 import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
 
 /** A service whose update or rollback has not finished. */

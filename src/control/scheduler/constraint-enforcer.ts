@@ -11,8 +11,8 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
-import { isUnassigned, type Plan } from '../plan.ts'
-import { shouldRun } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {

@@ -8,8 +8,8 @@ import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { isUnassigned, type Plan } from '../plan.ts'
-import { shouldRun } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 import { hostCount, nextAddress } from '../allocator/subnets.ts'
 
 /** One node and its load. */

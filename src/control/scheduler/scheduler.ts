@@ -22,7 +22,8 @@ import {
   type TaskRequirements,
 } from './filters.ts'
 import { measureNodes, type NodeUsage } from './node-usage.ts'
-import { isUnassigned, type Plan } from '../plan.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'

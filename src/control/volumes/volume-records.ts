@@ -14,7 +14,8 @@ import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
-import { byAge, isLost, shouldRun } from '../orchestrator/slots.ts'
+import { isLost } from '../orchestrator/slots.ts'
+import { byAge, shouldRun } from '../task-state.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
 /**

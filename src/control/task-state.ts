@@ -1,0 +1,20 @@
+/** Questions about a task that need nothing but the task itself. */
+import { compareTaskStates } from '../store/tables/tasks.ts'
+import type { Task } from '../store/tables/tasks.ts'
+
+/** Whether the task has not been assigned to a node, so that only the leader can end it. */
+export function isUnassigned(task: Task): boolean {
+  return compareTaskStates(task.status.state, 'assigned') < 0
+}
+
+/** Whether the task should be running, now or after a delay. */
+export function shouldRun(task: Task): boolean {
+  return compareTaskStates(task.desiredState, 'running') <= 0
+}
+
+/** Orders tasks oldest first. */
+export function byAge(a: Task, b: Task): number {
+  return (
+    a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt || (a.id < b.id ? -1 : 1)
+  )
+}
