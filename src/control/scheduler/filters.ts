@@ -108,6 +108,14 @@ const encryption: Filter = {
     `${nodeCount(nodes)} cannot be on encrypted networks (run 'skein doctor' there to see why)`,
 }
 
+/** Keeps `single` tasks off nodes on which they could outlive their lease. */
+const leases: Filter = {
+  accepts: ({ task }, { node }) =>
+    task.partition?.mode !== 'single' || node.description.enforcesLeases === true,
+  explain: (nodes) =>
+    `${nodeCount(nodes)} cannot enforce skein.partition=single (run 'skein doctor' there to see why)`,
+}
+
 const resources: Filter = {
   accepts({ task, resources: generic }, usage) {
     const requested = task.spec.Resources?.Reservations
@@ -191,6 +199,7 @@ export const STATIC_FILTERS: readonly Filter[] = [
   constraints,
   platform,
   encryption,
+  leases,
 ]
 
 /** Filters whose result changes as tasks are assigned to the node. */
@@ -205,6 +214,7 @@ const ALL_FILTERS: readonly Filter[] = [
   constraints,
   platform,
   encryption,
+  leases,
   hostPort,
   maxReplicas,
   address,
