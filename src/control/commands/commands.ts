@@ -20,6 +20,7 @@ import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
+import { assertValidContract } from './partition-contracts.ts'
 import { assertSwapSupported } from './swap.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
@@ -284,6 +285,7 @@ function listManagers(store: StoreView): Node[] {
 function assertValidSpec(spec: ServiceSpec): void {
   assertValidHealthcheck(spec.TaskTemplate.ContainerSpec.Healthcheck)
   parseConstraints(spec.TaskTemplate.Placement?.Constraints ?? [])
+  assertValidContract(spec)
   const replicas = replicasOf(spec)
   if (!Number.isSafeInteger(replicas) || replicas < 0) {
     throw new SwarmError(
