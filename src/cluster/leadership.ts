@@ -9,6 +9,7 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { ControlPlane } from '../control/control-plane.ts'
 import { CopyLoop } from '../control/image-copies/copy-loop.ts'
+import type { LeaseGranter } from '../control/leases/lease-granter.ts'
 import type { Reachability } from '../control/node-planner.ts'
 import type { FailureCounts } from '../control/observations.ts'
 import type { Mesh } from '../mesh/ports.ts'
@@ -90,6 +91,13 @@ export class Leadership {
   /** Returns the recent task failures, or undefined if this node is not acting as the leader. */
   failureCounts(): FailureCounts | undefined {
     return this.#loops?.control.failureCounts()
+  }
+
+  /** Returns the granter of the current term, or undefined if this node is not its leader. */
+  leaseGranter(): LeaseGranter | undefined {
+    const { raft } = this.#components
+    const isCurrent = raft.role === 'leader' && raft.term === this.#loops?.term
+    return isCurrent ? this.#loops?.control.leases : undefined
   }
 
   async #onRoleChange(isLeader: boolean): Promise<void> {

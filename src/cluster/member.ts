@@ -54,6 +54,7 @@ import type { NodeKeyFileState } from './keys/key-lock.ts'
 import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
 import { LeaderFailures } from './leader-failures.ts'
 import { Leadership } from './leadership.ts'
+import { MeshLeases } from './mesh-leases.ts'
 import { SelfReport } from './self-report.ts'
 import type { OnHostChange } from './self-report.ts'
 import { ManagerProofs } from './roles/manager-proofs.ts'
@@ -116,6 +117,7 @@ export class SwarmMember {
   readonly formats: MemberFormats
   readonly sealedSpecs: SealedSpecs
   readonly duplicates: DuplicateNotices
+  readonly leases: MeshLeases
   readonly #context: SwarmContext
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
@@ -160,6 +162,7 @@ export class SwarmMember {
     this.duplicates = new DuplicateNotices(shared)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
+    this.leases = new MeshLeases({ raft, mesh, leadership: this.#leadership }, nodeId)
     const leaderFailures = new LeaderFailures({ ...shared, leadership: this.#leadership }, nodeId)
     this.#context = { nodeId, store: decrypted, proposer, leaderFailures }
     const reachedAt = (node: Node) =>

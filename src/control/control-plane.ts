@@ -1,5 +1,6 @@
 import { ControlLoop } from './control-loop.ts'
 import type { ControlComponents, ControlOptions } from './control-loop.ts'
+import { LeaseGranter } from './leases/lease-granter.ts'
 import type { FailureCounts } from './observations.ts'
 
 /** Runs the control loop while this node is the leader. */
@@ -7,6 +8,7 @@ export class ControlPlane {
   readonly #components: ControlComponents
   readonly #options: ControlOptions
   #loop: ControlLoop | undefined
+  #leases: LeaseGranter | undefined
 
   constructor(components: ControlComponents, options: ControlOptions) {
     this.#components = components
@@ -15,7 +17,13 @@ export class ControlPlane {
 
   /** Call when this node becomes the leader. Does nothing if the loop is already running. */
   start(): void {
+    this.#leases ??= new LeaseGranter(this.#components)
     this.#loop ??= new ControlLoop(this.#components, this.#options)
+  }
+
+  /** The granter of this term, or undefined if the loop is not running. */
+  get leases(): LeaseGranter | undefined {
+    return this.#leases
   }
 
   /** Returns the recent task failures, or undefined if the loop is not running. */
@@ -27,6 +35,8 @@ export class ControlPlane {
   async stop(): Promise<void> {
     const loop = this.#loop
     this.#loop = undefined
+    this.#leases?.close()
+    this.#leases = undefined
     await loop?.stop()
   }
 
