@@ -227,7 +227,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   linkState(nodeId: string): PeerState | undefined {
-    const peer = this.member?.mesh.peers().find((candidate) => candidate.nodeId === nodeId)
+    const peer = this.member?.mesh.peer(nodeId)
     return (
       peer && {
         ...peer,

@@ -32,6 +32,7 @@ import {
   REQUEST_TIMEOUT_MS,
   type RequestOptions,
 } from './ports.ts'
+import type { RaftLane, RaftReceiver } from './raft/raft-lane.ts'
 import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from './links/session.ts'
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { readTcpStats, type TcpStats } from './transport/tcp-options.ts'
@@ -76,27 +77,6 @@ export interface MeshOptions {
   readonly format?: number
   /** The mesh protocol version to advertise. Only tests override it. */
   readonly version?: number
-}
-
-/** Receives Raft frames and notifications of lost peers. */
-interface RaftReceiver {
-  onFrame(nodeId: string, body: Uint8Array): void
-  onLost(nodeId: string, reason: LossReason): void
-}
-
-/** The mesh's dedicated stream for Raft. Only `RaftTransport` uses it. */
-export interface RaftLane {
-  setReceiver(receiver: RaftReceiver | undefined): void
-  /** Returns false if the frame was dropped because there is no link or the queue is full. */
-  send(nodeId: string, body: Uint8Array): boolean
-  /** Like `send`, but replaces a queued frame with the same `key`. */
-  sendLatest(nodeId: string, key: string, body: Uint8Array): boolean
-  /** Returns the link's timing, for choosing timeouts, or undefined for a non-member. */
-  lineOf(nodeId: string): Link['line'] | undefined
-  /** Returns the newest log format that the member can read, or undefined if there is no link. */
-  formatOf(nodeId: string): number | undefined
-  /** Whether frames to the member are worth compressing and it can decompress them. */
-  shouldCompress(nodeId: string): boolean
 }
 
 /** A running mesh, including the methods that only the daemon's wiring code needs. */
@@ -247,6 +227,10 @@ class NodeMesh implements MeshHost {
 
   peers(): readonly PeerState[] {
     return [...this.#links.values()].map((link) => link.state)
+  }
+
+  peer(nodeId: string): PeerState | undefined {
+    return this.#links.get(nodeId)?.state
   }
 
   onPeer(listener: (peer: PeerState) => void): () => void {

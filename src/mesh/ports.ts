@@ -87,6 +87,8 @@ export interface Mesh {
   setMembers(members: readonly Member[]): void
   /** Returns the state of every member except this node. */
   peers(): readonly PeerState[]
+  /** Returns the state of one member, or undefined for this node and for non-members. */
+  peer(nodeId: string): PeerState | undefined
   /**
    * Calls `listener` when a member becomes reachable or unreachable, or its path changes. Returns a
    * function that unsubscribes.

@@ -25,7 +25,7 @@ test('a node that finds its leader before catching up still drops links to remov
   }
   let linked: readonly string[] = []
   const mesh = {
-    peers: () => [],
+    peer: () => undefined,
     onPeer: () => () => {},
     setMembers: (members: readonly Member[]) => (linked = members.map(({ nodeId }) => nodeId)),
   }

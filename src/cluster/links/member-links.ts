@@ -24,7 +24,7 @@ interface Components {
     SwarmRaft,
     'leader' | 'appliedIndex' | 'commitIndex' | 'onLeadership' | 'waitApplied'
   >
-  readonly mesh: Pick<Mesh, 'peers' | 'onPeer' | 'setMembers'>
+  readonly mesh: Pick<Mesh, 'peer' | 'onPeer' | 'setMembers'>
   readonly log: Logger
 }
 
@@ -93,8 +93,8 @@ export class MemberLinks {
 
   /** Whether there is a direct link to the member. */
   hasDirectLink(nodeId: string | undefined): boolean {
-    const { mesh } = this.#components
-    return mesh.peers().some((peer) => peer.nodeId === nodeId && peer.reachable && !peer.via)
+    const peer = nodeId === undefined ? undefined : this.#components.mesh.peer(nodeId)
+    return peer?.reachable === true && peer.via === undefined
   }
 
   /** Whether `address` has already been discovered for the member. */

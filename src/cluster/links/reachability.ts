@@ -7,7 +7,7 @@ import type { MemberFormats } from '../upgrade/member-formats.ts'
 import type { OutageNotices } from './outage-notices.ts'
 
 interface Components {
-  readonly mesh: Pick<Mesh, 'peers'>
+  readonly mesh: Pick<Mesh, 'peer'>
   readonly formats: MemberFormats
   readonly histories: HistoryWatch
   readonly notices: OutageNotices
@@ -26,7 +26,7 @@ export function buildReachability(
     lastReachableMs: (id) => {
       if (id === self) return clock.monotonicMs()
       if (formats.isBehind(id) || !histories.follows(id)) return undefined
-      const peer = mesh.peers().find(({ nodeId }) => nodeId === id)
+      const peer = mesh.peer(id)
       return peer?.reachable === true ? clock.monotonicMs() : peer?.sinceMs
     },
     outageOf: (id) => {

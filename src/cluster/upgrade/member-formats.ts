@@ -3,7 +3,7 @@
  * when a link is established. A node that cannot read the swarm's format is *behind*: it does not
  * participate, and counts as unreachable, until it is upgraded.
  */
-import type { RaftLane } from '../../mesh/mesh.ts'
+import type { RaftLane } from '../../mesh/raft/raft-lane.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -33,7 +33,7 @@ const PROBE_TIMEOUT_MS = 10_000
 const HEADER_BYTES = { ipv4: 28, ipv6: 48 } as const
 const PORT_MAX = 65_535
 
-type ProbeMesh = Pick<MeshHost, 'handle' | 'peers' | 'request' | 'measure'>
+type ProbeMesh = Pick<MeshHost, 'handle' | 'peer' | 'request' | 'measure'>
 
 /** Registers the handler that sends probe packets to members on request. */
 export function servePathProbes(mesh: ProbeMesh): void {
@@ -112,7 +112,7 @@ async function findLargest(
 }
 
 function addressOf(mesh: ProbeMesh, nodeId: string): string | undefined {
-  const { address } = mesh.peers().find((peer) => peer.nodeId === nodeId) ?? {}
+  const { address } = mesh.peer(nodeId) ?? {}
   return address?.replace(/^::ffff:(?=\d+\.)/, '')
 }
 

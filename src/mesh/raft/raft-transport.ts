@@ -19,7 +19,7 @@ import {
 } from '../../raft/runtime/wire/codec.ts'
 import type { Line, SnapshotTransfer, Transport } from '../../raft/runtime/ports.ts'
 import type { TransportHandler } from '../../raft/runtime/ports.ts'
-import type { RaftLane } from '../mesh.ts'
+import type { RaftLane } from './raft-lane.ts'
 import type { Duplex, Mesh } from '../ports.ts'
 import { RAFT_FRAME_BYTES_MAX } from '../links/session.ts'
 import { RELAY_FIRST_BYTE, type SiteRelay } from './site-relay.ts'

@@ -103,7 +103,8 @@ test('the most specific network applies, and a relayed link uses the relay’s a
     return Promise.resolve({ nodeId, source: [] as never, write: end, end, abort() {}, closed })
   }
   const peers = new MeshImagePeers(rates)
-  peers.attach({ peers: () => states, openStream } as Partial<Mesh> as Mesh)
+  const peer = (id: string) => states.find(({ nodeId }) => nodeId === id)
+  peers.attach({ peers: () => states, peer, openStream } as Partial<Mesh> as Mesh)
   const { signal } = new AbortController()
   await countBytes(peers.download('far', 'blob', { offset: 7 }, { signal }))
   t.deepEqual(headers, [{ offset: 7, bytesPerSecond: 3_000 }])

@@ -126,7 +126,7 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   #peer(nodeId: string): PeerState | undefined {
-    return this.#mesh?.peers().find((peer) => peer.nodeId === nodeId)
+    return this.#mesh?.peer(nodeId)
   }
 
   #requireMesh(): Mesh {

@@ -7,9 +7,9 @@ import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { featuresAt } from '../../../store/features.ts'
 
 export class MeshPeerLinks implements PathLinks, DrainPeers {
-  readonly #mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>
+  readonly #mesh: Pick<Mesh, 'peers' | 'peer' | 'onPeer' | 'request'>
 
-  constructor(mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>) {
+  constructor(mesh: Pick<Mesh, 'peers' | 'peer' | 'onPeer' | 'request'>) {
     this.#mesh = mesh
   }
 
@@ -23,21 +23,21 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
 
   /** Returns `none` for non-members, and as soon as a link is considered dead. */
   linkTo(nodeId: string): LinkState {
-    const peer = this.#mesh.peers().find((state) => state.nodeId === nodeId)
+    const peer = this.#mesh.peer(nodeId)
     if (peer?.reachable !== true) return 'none'
     return peer.via === undefined ? 'direct' : 'relayed'
   }
 
   relayTo(nodeId: string): string | undefined {
-    return this.#mesh.peers().find((state) => state.nodeId === nodeId)?.via
+    return this.#mesh.peer(nodeId)?.via
   }
 
   meteredMs(nodeId: string): number {
-    return this.#mesh.peers().find((state) => state.nodeId === nodeId)?.meteredMs ?? 0
+    return this.#mesh.peer(nodeId)?.meteredMs ?? 0
   }
 
   answersEcho(nodeId: string): boolean {
-    const format = this.#mesh.peers().find((state) => state.nodeId === nodeId)?.format
+    const format = this.#mesh.peer(nodeId)?.format
     return format !== undefined && featuresAt(format).meshPackets
   }
 
