@@ -64,13 +64,16 @@ interface Rejection {
 }
 
 /** One reason to reject a node. */
-interface Filter {
+export interface Filter {
+  /** Identifies the filter in the output of `skein explain`. */
+  readonly name: string
   accepts(requirements: TaskRequirements, usage: NodeUsage): boolean
   /** Returns the explanation to show when this filter has rejected `nodes` nodes. */
   explain(nodes: number, rejection: Rejection): string
 }
 
 const ready: Filter = {
+  name: 'availability',
   accepts: (_requirements, { node }) =>
     node.status.state === 'ready' && node.spec.Availability === 'active',
   explain: (nodes) => `${nodeCount(nodes)} not available for new tasks`,
@@ -78,6 +81,7 @@ const ready: Filter = {
 
 /** Rejects a node that cannot give tasks their own filesystem. */
 const executor: Filter = {
+  name: 'runtime',
   accepts: (_requirements, { node: { description } }) =>
     description.executor.name !== 'none' || description.executor.needs !== undefined,
   explain: (nodes) => `${nodeCount(nodes)} cannot run tasks (run 'skein info' there to see why)`,
@@ -88,6 +92,7 @@ const executor: Filter = {
  * isolation. Services that predate the upgrade are exempt.
  */
 const [allowsChroot, allowsCopy] = (['chroot', 'copy'] as const).map((level): Filter => ({
+  name: 'isolation',
   accepts({ predatesUpgrade }, { node }) {
     const { name, needs } = node.description.executor
     return needs !== level || (predatesUpgrade && name !== 'none')
@@ -102,6 +107,7 @@ const [allowsChroot, allowsCopy] = (['chroot', 'copy'] as const).map((level): Fi
  * text.
  */
 const encryption: Filter = {
+  name: 'encryption',
   accepts: (requirements, { node }) =>
     !requirements.isEncrypted || node.description.encrypts === true,
   explain: (nodes) =>
@@ -117,6 +123,7 @@ const leases: Filter = {
 }
 
 const resources: Filter = {
+  name: 'resources',
   accepts({ task, resources: generic }, usage) {
     const requested = task.spec.Resources?.Reservations
     const total = usage.node.description.resources
@@ -160,24 +167,28 @@ function fits(reserved: number, requested: number | undefined, total: number): b
 }
 
 const constraints: Filter = {
+  name: 'constraint',
   accepts: (requirements, { node }) =>
     requirements.constraints !== undefined && meetsConstraints(requirements.constraints, node),
   explain: (nodes) => `scheduling constraints not satisfied on ${nodeCount(nodes)}`,
 }
 
 const platform: Filter = {
+  name: 'platform',
   accepts: (requirements, { node }) =>
     meetsPlatforms(requirements.task, node, requirements.features),
   explain: (nodes) => `unsupported platform on ${nodeCount(nodes)}`,
 }
 
 const hostPort: Filter = {
+  name: 'host-port',
   accepts: (requirements, usage) =>
     requirements.hostPorts.every((key) => !usage.hostPorts.has(key)),
   explain: (nodes) => `host-mode port already in use on ${nodeCount(nodes)}`,
 }
 
 const maxReplicas: Filter = {
+  name: 'max-replicas',
   accepts({ task }, usage) {
     const limit = task.spec.Placement?.MaxReplicas ?? 0
     return limit === 0 || usage.replicaCount(task.serviceId) < limit
@@ -186,6 +197,7 @@ const maxReplicas: Filter = {
 }
 
 const address: Filter = {
+  name: 'address',
   accepts: (_requirements, usage) => usage.hasFreeAddress,
   explain: (nodes) => `no free container address on ${nodeCount(nodes)}`,
 }
@@ -232,6 +244,11 @@ export function rejectionReason(
   return ALL_FILTERS.find(
     (filter) => filter !== ready && !filter.accepts(requirements, usage),
   )?.explain(1, { requirements, usages: [usage] })
+}
+
+/** Returns every filter that rejects the node, in order. */
+export function rejectingFilters(requirements: TaskRequirements, usage: NodeUsage): Filter[] {
+  return ALL_FILTERS.filter((filter) => !filter.accepts(requirements, usage))
 }
 
 /** Whether all of `filters` accept the node. */
