@@ -18,7 +18,7 @@ export class ControlPlane {
   /** Call when this node becomes the leader. Does nothing if the loop is already running. */
   start(): void {
     this.#leases ??= new LeaseGranter(this.#components)
-    this.#loop ??= new ControlLoop(this.#components, this.#options)
+    this.#loop ??= new ControlLoop({ ...this.#components, leases: this.#leases }, this.#options)
   }
 
   /** The granter of this term, or undefined if the loop is not running. */

@@ -32,6 +32,13 @@ interface PlanContext {
   /** Wall-clock time in RFC 3339 format, for display only. */
   readonly at: string
   readonly random: Random
+  readonly leases?: LeaseDeadlines | undefined
+}
+
+/** The leases that nodes may be holding (`leases/lease-granter.ts`). */
+export interface LeaseDeadlines {
+  /** Returns the time until which the task may be running under a lease, or 0 if it has none. */
+  heldUntilMs(task: Task): number
 }
 
 /** Decrypts the sealed parts of a task's spec, if this node has the key. */

@@ -13,7 +13,7 @@ import { isAllocated } from './allocator/endpoints.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Observations } from './observations.ts'
 import { planPass } from './pass.ts'
-import { Plan, type TaskDecryptor } from './plan.ts'
+import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
 
 /** Dependencies of the planner. */
 export interface PlannerComponents {
@@ -23,6 +23,8 @@ export interface PlannerComponents {
   readonly reachability: Reachability
   /** Decrypts sealed task specs. Undefined if nothing is sealed. */
   readonly sealedSpecs?: TaskDecryptor
+  /** If omitted, as in a dry run, the planner does not wait for leases to run out. */
+  readonly leases?: LeaseDeadlines
 }
 
 export interface PlannerOptions {
@@ -76,8 +78,8 @@ export class Planner {
   }
 
   plan(): Pass {
-    const { store, clock, random, sealedSpecs } = this.#components
-    const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
+    const { store, clock, random, sealedSpecs, leases } = this.#components
+    const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random, leases }
     this.#markExpiredTimers(context.nowMs)
     const services = new Set(this.#dirtyServices)
     const nodes = new Set(this.#dirtyNodes)

@@ -20,7 +20,6 @@ import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
-import { assertValidContract } from './partition-contracts.ts'
 import { assertSwapSupported } from './swap.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
@@ -29,6 +28,7 @@ import { assertNotOnHold } from '../volumes/restored-volumes.ts'
 import { isJob, iterationOf, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { completedCount, jobSize } from '../orchestrator/jobs.ts'
+import { contractProblem } from '../orchestrator/task-contract.ts'
 
 /**
  * Creates a service.
@@ -285,7 +285,6 @@ function listManagers(store: StoreView): Node[] {
 function assertValidSpec(spec: ServiceSpec): void {
   assertValidHealthcheck(spec.TaskTemplate.ContainerSpec.Healthcheck)
   parseConstraints(spec.TaskTemplate.Placement?.Constraints ?? [])
-  assertValidContract(spec)
   const replicas = replicasOf(spec)
   if (!Number.isSafeInteger(replicas) || replicas < 0) {
     throw new SwarmError(
@@ -333,7 +332,7 @@ function assertValidJob(store: StoreView, spec: ServiceSpec): void {
 
 /** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
 function assertValidLabels(spec: ServiceSpec): void {
-  const problem = labelProblem(spec.Labels ?? {})
+  const problem = labelProblem(spec.Labels ?? {}) ?? contractProblem(spec)
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }

@@ -10,8 +10,7 @@ import type { TaskContract } from '../../store/specs/partition-contract.ts'
 import { isTerminal, slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
-import { isUnassigned } from '../plan.ts'
-import { shouldRun } from '../orchestrator/slots.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 
 /** The leader waits longer than a lease lasts, in case its clock is faster than the holder's. */
 const DRIFT_FRACTION = 0.02

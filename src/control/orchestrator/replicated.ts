@@ -7,6 +7,7 @@
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { maybeTrimRivals } from '../leases/handover.ts'
 import type { Plan } from '../plan.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { isDirty, planUpdate } from './rolling-update.ts'
@@ -108,6 +109,7 @@ export function removeSlot(plan: Plan, slot: Slot): void {
  * a lost node are not counted.
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
+  if (maybeTrimRivals(plan, slot)) return
   const present = slot.live.filter((task) => !isLost(plan, task))
   const upToDate = present.filter((task) => !isDirty(plan, service, task))
   if (upToDate.length < 2) return

@@ -6,7 +6,8 @@
  * - If a healthy node has not created the successor within a grace period, the leader creates it.
  *
  * This module also starts a replacement once its predecessor has stopped. A task on a down node
- * keeps its desired state until its successor runs, because the node may return first.
+ * keeps its desired state until its successor runs or its lease runs out, because the node may
+ * return first.
  */
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -19,6 +20,7 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import type { Plan } from '../plan.ts'
+import { hasLeaseExpired } from '../leases/handover.ts'
 import type { Observations } from '../observations.ts'
 import {
   hasStopped,
@@ -58,7 +60,9 @@ function onLost(context: ServiceContext, slot: Slot, task: Task): void {
   if (maySurviveOutage(plan, task)) {
     const later = slot.live.slice(slot.live.indexOf(task) + 1)
     if (later.length === 0) createSuccessor(context, slot, task)
-    else if (later.some((other) => isServing(plan, other))) shutDown(context, task)
+    else if (later.some((other) => isServing(plan, other)) || hasLeaseExpired(plan, task)) {
+      shutDown(context, task)
+    }
     return
   }
   const ended = isTerminal(task.status.state)

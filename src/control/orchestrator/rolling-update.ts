@@ -17,6 +17,7 @@
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -30,6 +31,7 @@ import { isAllocated } from '../allocator/endpoints.ts'
 import type { ServiceContext } from './restarts.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { finishedTask, hasStopped, isLost, maybeCreateTask, listSlots, type Slot } from './slots.ts'
+import { hasSameContract, newTaskContract } from './task-contract.ts'
 import { isSameTemplate } from './task-template.ts'
 import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
 
@@ -186,7 +188,9 @@ function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotPr
   const last = outdated.findLast((task) => !isLost(plan, task))
   if (last === undefined) return true
   const { specVersion, spec } = service
-  const next = { ...last, specVersion, spec: spec.TaskTemplate }
+  const { partition: _partition, ...rest } = last
+  const contract = withoutUndefined({ partition: newTaskContract(plan.store, spec, last.id) })
+  const next = { ...rest, ...contract, specVersion, spec: spec.TaskTemplate }
   const isGlobal = last.slot === 0
   return wouldFit(plan, service, isGlobal ? next : { ...next, nodeId: '' }, outdated)
 }
@@ -195,6 +199,7 @@ function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotPr
 export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   if (isAllocated(service) && !hasSameEndpoint(task, service)) return true
+  if (!hasSameContract(task, service.spec)) return true
   const template = service.spec.TaskTemplate
   if (isSameTemplate(task.spec, template)) return isPullingWithOldCredentials(task, template)
   if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true

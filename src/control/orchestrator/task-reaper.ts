@@ -9,6 +9,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { mayHoldLease } from '../leases/handover.ts'
 import { orphanTask } from '../node-planner.ts'
 import { finishedTask, hasStopped, listSlots } from './slots.ts'
 
@@ -26,7 +27,7 @@ export function reapTasks(plan: Plan, service: Service): void {
       (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id,
     )
     const surplus = ended.slice(0, Math.max(0, ended.length - limit))
-    for (const task of surplus) if (plan.hasCapacity()) plan.remove('tasks', task.id)
+    for (const task of surplus) maybeDelete(plan, task)
   }
 }
 
@@ -47,7 +48,8 @@ function maybeReap(plan: Plan, task: Task): void {
 }
 
 function maybeDelete(plan: Plan, task: Task): void {
-  if (hasStopped(plan, task) && plan.hasCapacity()) plan.remove('tasks', task.id)
+  if (!hasStopped(plan, task) || mayHoldLease(plan, task)) return
+  if (plan.hasCapacity()) plan.remove('tasks', task.id)
 }
 
 function isAbandoned(plan: Plan, task: Task): boolean {

@@ -10,6 +10,7 @@ import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { isSingle } from '../leases/lease-granter.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
@@ -56,11 +57,13 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
 
 /**
  * Marks the task as rejected and shuts it down. A task that has already ended and is waiting to
- * restart keeps its status, but gets no successor on this node.
+ * restart keeps its status, but gets no successor on this node. A `single` task keeps its status
+ * too, because a terminal state would release its lease while it is still running.
  */
 function reject(plan: Plan, task: Task, reason: string): void {
-  const status = isTerminal(task.status.state)
-    ? task.status
-    : plan.status('rejected', reason, reason)
+  const status =
+    isTerminal(task.status.state) || isSingle(task)
+      ? task.status
+      : plan.status('rejected', reason, reason)
   plan.maybePut('tasks', { ...task, status, desiredState: 'shutdown' })
 }
