@@ -116,6 +116,7 @@ const encryption: Filter = {
 
 /** Keeps `single` tasks off nodes on which they could outlive their lease. */
 const leases: Filter = {
+  name: 'keeper',
   accepts: ({ task }, { node }) =>
     task.partition?.mode !== 'single' || node.description.enforcesLeases === true,
   explain: (nodes) =>
