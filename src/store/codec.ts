@@ -9,8 +9,8 @@ import { FIRST_FORMAT, LATEST_FORMAT, newerFormatError } from './format.ts'
 import { pack, unpack } from './message-pack.ts'
 import { isRecord } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
-import { compactTaskRuns, expandTaskRuns } from './task-runs.ts'
-import { asTransaction } from './transactions/transaction-shape.ts'
+import { compactTaskRuns, expandTaskRuns } from './transactions/task-runs.ts'
+import { asEncodedTransaction } from './transactions/transaction-shape.ts'
 import type { TransactionRules } from './transactions/transaction-shape.ts'
 import { TRANSACTION_BYTES_MAX, type Transaction } from './transactions/transaction.ts'
 
@@ -24,12 +24,9 @@ export function encodeTransaction(
   rules: TransactionRules = {},
 ): Uint8Array {
   const format = rules.format ?? FIRST_FORMAT
-  const { actions } = asTransaction(transaction, rules)
-  const body = pack(
-    featuresAt(format).taskRuns
-      ? { ...transaction, actions: compactTaskRuns(actions) }
-      : transaction,
-  )
+  const { actions } = transaction
+  const encoded = featuresAt(format).taskRuns ? compactTaskRuns(actions) : actions
+  const body = pack(asEncodedTransaction({ ...transaction, actions: encoded }, rules))
   const bytes = new Uint8Array(body.length + 1)
   bytes[0] = format
   bytes.set(body, 1)
@@ -43,18 +40,15 @@ export function readFormatByte(bytes: Uint8Array): number {
 }
 
 /**
- * Decodes `bytes` into a frozen transaction.
+ * Decodes `bytes` into a transaction. The values that its actions would store are deeply frozen.
  * @throws INVALID_ARGUMENT; NEWER_FORMAT if it raises the format beyond what this release knows
  */
 export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions): Transaction {
   assertSize(bytes)
   const format = readFormatByte(bytes)
   if (format < FIRST_FORMAT || format > LATEST_FORMAT) throw unknownFormatError(bytes)
-  const body = unpack(bytes.subarray(1))
-  return asTransaction(featuresAt(format).taskRuns ? expandTaskRuns(body) : body, {
-    format,
-    tables,
-  })
+  const encoded = asEncodedTransaction(unpack(bytes.subarray(1)), { format, tables })
+  return { ...encoded, actions: expandTaskRuns(encoded.actions) }
 }
 
 /**

@@ -12,7 +12,10 @@ import { ENDPOINT_FIELDS } from '../tables/attachments.ts'
 import { COPY_STATES } from '../tables/image-copies.ts'
 import { nodeDescription } from '../tables/nodes.ts'
 import { TASK_STATES, taskStatus } from '../tables/tasks.ts'
-import { TRANSACTION_ACTIONS_MAX, type Action, type Transaction } from './transaction.ts'
+import { repeatedBytes, taskRun } from './task-runs.ts'
+import type { EncodedAction } from './task-runs.ts'
+import { TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX } from './transaction.ts'
+import type { Action, Transaction } from './transaction.ts'
 
 const ACTIONS: { readonly [T in Action['type']]: Rule } = {
   create: fields({ table: text, object: record }),
@@ -69,12 +72,19 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
 
 const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))
 
+const UNKNOWN_TYPE = 'has an unknown type'
+
 const header = fields({ requestId: identifier, at: text, actions: listOf(record) })
 
 /** The format and tables with which a transaction is encoded and decoded. */
 export interface TransactionRules {
   readonly format?: number | undefined
   readonly tables?: TableDefinitions | undefined
+}
+
+/** A transaction as an entry holds it. */
+interface EncodedTransaction extends Omit<Transaction, 'actions'> {
+  readonly actions: readonly EncodedAction[]
 }
 
 /** Returns the oldest format that supports `action`. */
@@ -87,13 +97,13 @@ export function minimumFormatFor(action: Action, tables: TableDefinitions = TABL
  * Checks that `value` is a valid transaction in the given format.
  * @throws INVALID_ARGUMENT naming the first problem
  */
-export function asTransaction(
+export function asEncodedTransaction(
   value: unknown,
   { format = FIRST_FORMAT, tables = TABLES }: TransactionRules = {},
-): Transaction {
+): EncodedTransaction {
   const shapeProblem = header(value)
   if (shapeProblem !== undefined) throw invalidTransaction(shapeProblem)
-  const transaction = value as Transaction
+  const transaction = value as EncodedTransaction
   const originProblem = featuresAt(format).auditEvents
     ? maybe(origin)(transaction.origin)
     : undefined
@@ -102,19 +112,43 @@ export function asTransaction(
     throw invalidTransaction(`more than ${TRANSACTION_ACTIONS_MAX} actions`)
   }
   for (const [position, action] of transaction.actions.entries()) {
-    const problem = actionProblem(action as unknown as PlainRecord, tables)
+    const problem = encodedActionProblem(action, format, tables)
     if (problem !== undefined) throw invalidTransaction(`action ${position} ${problem}`)
-    if (minimumFormatFor(action, tables) > format) {
-      throw invalidTransaction(`action ${position} is unknown to format ${format}`)
-    }
   }
+  assertExpansionLimits(transaction.actions)
   return transaction
+}
+
+/** Limits what runs expand to, so that a small entry cannot cause an unbounded amount of work. */
+function assertExpansionLimits(actions: readonly EncodedAction[]): void {
+  const runs = actions.filter((action) => action.type === 'taskRun')
+  const count = runs.reduce((sum, { columns }) => sum + columns.id.length - 1, actions.length)
+  if (count > TRANSACTION_ACTIONS_MAX) {
+    throw invalidTransaction(`more than ${TRANSACTION_ACTIONS_MAX} actions`)
+  }
+  const bytes = runs.reduce((sum, run) => sum + repeatedBytes(run), 0)
+  if (bytes > TRANSACTION_BYTES_MAX) {
+    throw invalidTransaction(`${bytes} bytes of tasks are more than ${TRANSACTION_BYTES_MAX}`)
+  }
+}
+
+function encodedActionProblem(
+  action: EncodedAction,
+  format: number,
+  tables: TableDefinitions,
+): string | undefined {
+  if (action.type === 'taskRun') {
+    return featuresAt(format).taskRuns ? taskRun(action) : UNKNOWN_TYPE
+  }
+  const problem = actionProblem(action as unknown as PlainRecord, tables)
+  if (problem !== undefined) return problem
+  return minimumFormatFor(action, tables) > format ? `is unknown to format ${format}` : undefined
 }
 
 function actionProblem(action: PlainRecord, tables: TableDefinitions): string | undefined {
   const { type, table, object } = action
   const rule = RULES.get(type)
-  if (rule === undefined) return 'has an unknown type'
+  if (rule === undefined) return UNKNOWN_TYPE
   const shapeProblem = rule(action)
   if (shapeProblem !== undefined) return shapeProblem
   if (type !== 'create' && type !== 'update' && type !== 'remove') return undefined

@@ -1,13 +1,14 @@
 /** Tests that the compact encoding of tasks is invisible outside the codec. */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { decodeTransaction, encodeTransaction } from './codec.ts'
-import { requiredFormat } from './features.ts'
-import { pack } from './message-pack.ts'
-import type { Task } from './tables/tasks.ts'
-import { taskDraft, taskSpec, transactionOf } from './testing/fixtures.ts'
-import { AT, create, status } from './testing/replica.ts'
-import type { Action, Draft } from './transactions/transaction.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { decodeTransaction, encodeTransaction } from '../codec.ts'
+import { requiredFormat } from '../features.ts'
+import { pack } from '../message-pack.ts'
+import type { Task } from '../tables/tasks.ts'
+import { taskDraft, taskSpec, transactionOf } from '../testing/fixtures.ts'
+import { AT, create, status } from '../testing/replica.ts'
+import type { Action, Draft } from './transaction.ts'
 
 const FORMAT = requiredFormat('taskRuns')
 
@@ -67,9 +68,12 @@ test('a transaction decodes, or is refused, exactly as it would be without runs'
   const outcome = (actions: readonly Action[], format: number): unknown => {
     try {
       const decoded = decodeTransaction(encode(actions, format))
-      return { bytes: Buffer.from(pack(decoded)).toString('hex'), frozen: isDeeplyFrozen(decoded) }
+      const drafts = decoded.actions.flatMap((action) => ('object' in action ? action.object : []))
+      t.true(drafts.flatMap((draft): unknown[] => Object.values(draft)).every(isDeeplyFrozen))
+      return Buffer.from(pack(decoded)).toString('hex')
     } catch (error) {
-      return String(error)
+      if (!isSwarmError(error)) throw error
+      return error.code
     }
   }
   fc.assert(
@@ -90,7 +94,7 @@ test("a service's tasks are encoded with one template, and share it once decoded
   t.deepEqual([...new Set(specs)], [spec])
 })
 
-const RUN = { type: 'taskRun', common: taskDraft('a'), fields: ['id'], rows: [['a'], ['b']] }
+const RUN = { type: 'taskRun', common: taskDraft('a'), columns: { id: ['a', 'b'] } }
 
 test('earlier formats reject a run as an unknown action', (t) => {
   t.is(decodeTransaction(rawEntry([RUN])).actions.length, 2)
@@ -105,12 +109,14 @@ test('a malformed run is rejected', (t) => {
   const cases: readonly (readonly [object, RegExp])[] = [
     [{ common: [] }, /common is not a record/],
     [{ common: { id: 'a' } }, /action 0 object field serviceId/],
-    [{ fields: [1] }, /fields has an item that is not a string/],
-    [{ fields: ['__proto__'] }, /unknown field/],
-    [{ rows: ['a'] }, /rows has an item that is not a list/],
-    [{ rows: [['a'], []] }, /different lengths/],
-    [{ rows: [['a'], [7]] }, /action 1 object field id is not an identifier/],
-    [{ versions: [1] }, /different lengths/],
+    [{ columns: {} }, /columns field id is not a list/],
+    [{ columns: { id: [] } }, /object field id is not an identifier/],
+    [{ columns: { id: ['a', 7] } }, /id has an item that is not an identifier/],
+    [{ columns: { id: ['a'], constructor: [1] } }, /unknown field constructor/],
+    [{ columns: { id: ['a'], slot: 'a' } }, /slot does not have one value for each task/],
+    [{ columns: { id: ['a'], slot: [1, 2] } }, /slot does not have one value for each task/],
+    [{ columns: { id: ['a', 'b'], slot: [1, -1] } }, /column slot has an item that is not/],
+    [{ versions: [1] }, /one version for each task/],
     [{ versions: [1, -1] }, /versions has an item/],
   ]
   for (const [fault, message] of cases) {
@@ -120,14 +126,13 @@ test('a malformed run is rejected', (t) => {
 })
 
 test('the limits of a transaction apply to what its runs expand to', (t) => {
-  const rows = Array.from({ length: 100 }, (_, slot) => [`t${slot}`])
-  const run = { ...RUN, rows }
+  const run = { ...RUN, columns: { id: Array.from({ length: 100 }, (_, slot) => `t${slot}`) } }
   t.is(decodeTransaction(rawEntry([run, run])).actions.length, 200)
   for (const extra of [RUN, { type: 'useTask', id: 'a' }]) {
     t.throws(() => decodeTransaction(rawEntry([run, run, extra])), { message: /200 actions/ })
   }
   const spec = taskSpec({ ContainerSpec: { Image: 'x'.repeat(16_000) } })
-  const tooLarge = { code: 'INVALID_ARGUMENT', message: /expands to more than \d+ bytes/ }
+  const tooLarge = { code: 'INVALID_ARGUMENT', message: /bytes of tasks are more than/ }
   t.throws(() => encode(replicas(100, spec)), tooLarge)
   const entry = rawEntry([{ ...run, common: taskDraft('a', { spec }) }])
   t.throws(() => decodeTransaction(entry), tooLarge)
