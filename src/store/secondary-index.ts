@@ -12,7 +12,8 @@ export class SecondaryIndex<T extends StoredObject> {
 
   /** Returns the IDs of the objects that have `key`, sorted. */
   find(key: string): string[] {
-    const ids = this.#ids.get(key)
+    // Even an empty map would hash the key, and every new task's address is looked up in one.
+    const ids = this.#ids.size === 0 ? undefined : this.#ids.get(key)
     if (ids === undefined) return []
     return typeof ids === 'string' ? [ids] : [...ids].toSorted()
   }
@@ -22,10 +23,10 @@ export class SecondaryIndex<T extends StoredObject> {
     const oldKeys = before && this.#keyOf(before)
     const newKeys = after && this.#keyOf(after)
     if (oldKeys === newKeys) return
-    if (typeof oldKeys === 'string') this.#delete(oldKeys, id)
-    else oldKeys?.forEach((key) => this.#delete(key, id))
-    if (typeof newKeys === 'string') this.#add(newKeys, id)
-    else newKeys?.forEach((key) => this.#add(key, id))
+    if (isList(oldKeys)) for (const key of oldKeys) this.#delete(key, id)
+    else if (oldKeys !== undefined) this.#delete(oldKeys, id)
+    if (isList(newKeys)) for (const key of newKeys) this.#add(key, id)
+    else if (newKeys !== undefined) this.#add(newKeys, id)
   }
 
   #add(key: string, id: string): void {
@@ -41,4 +42,9 @@ export class SecondaryIndex<T extends StoredObject> {
     const isEmpty = typeof ids === 'object' ? ids.size === 0 : ids === id
     if (isEmpty) this.#ids.delete(key)
   }
+}
+
+/** A key that is not a list need not be a string, because shapes do not check every field. */
+function isList(keys: unknown): keys is readonly string[] {
+  return Array.isArray(keys)
 }

@@ -50,6 +50,15 @@ test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
   t.is(replica.store.index, bad.length)
 })
 
+test('a field that is indexed but not validated may hold any value', (t) => {
+  const replica = new Replica()
+  for (const value of [7, null, true, ['a', {}], { toString: 1 }] as never[]) {
+    const spec = { Role: 'worker', Availability: 'active', Name: value } as const
+    t.true(replica.apply([create.node(nodeDraft('n', { spec }))]).ok)
+    t.true(replica.apply([{ type: 'remove', table: 'nodes', id: 'n' }]).ok)
+  }
+})
+
 test('random bytes never crash the state machine', (t) => {
   const replica = new Replica()
   fc.assert(
