@@ -6,8 +6,18 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { decodeTransaction, encodeTransaction } from './codec.ts'
 import { FIRST_FORMAT } from './format.ts'
-import { clusterDraft, nodeDraft, taskDraft, taskSpec, transactionOf } from './testing/fixtures.ts'
+import {
+  clusterDraft,
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  taskSpec,
+  transactionOf,
+} from './testing/fixtures.ts'
 import type { Network } from './tables/networks.ts'
+import type { PortConfig } from './specs/spec.ts'
+import type { Service } from './tables/services.ts'
 import type { Task } from './tables/tasks.ts'
 import { Store } from './store.ts'
 import { Table } from './table.ts'
@@ -16,6 +26,7 @@ import {
   TRANSACTION_ACTIONS_MAX,
   TRANSACTION_BYTES_MAX,
 } from './transactions/transaction.ts'
+import type { Draft } from './transactions/transaction.ts'
 import type { Commit } from './view.ts'
 import {
   AT,
@@ -56,7 +67,31 @@ test('a field that is indexed but not validated may hold any value', (t) => {
     const spec = { Role: 'worker', Availability: 'active', Name: value } as const
     t.true(replica.apply([create.node(nodeDraft('n', { spec }))]).ok)
     t.true(replica.apply([{ type: 'remove', table: 'nodes', id: 'n' }]).ok)
+    const object = publishing('s', { TargetPort: 80, Protocol: value, PublishedPort: value })
+    t.true(replica.apply([{ type: 'create', table: 'services', object }]).ok)
+    t.true(replica.apply([{ type: 'remove', table: 'services', id: 's' }]).ok)
   }
+})
+
+function publishing(id: string, ...Ports: PortConfig[]): Draft<Service> {
+  return serviceDraft(id, serviceSpec(id, 1, { EndpointSpec: { Ports } }))
+}
+
+test('services are found by the ports that they request or hold', (t) => {
+  const replica = new Replica()
+  const users = (key: string): string[] =>
+    replica.store.find('services', 'port', key).map(({ id }) => id)
+  const http = { TargetPort: 80, PublishedPort: 80 }
+  const held = { protocol: 'tcp', targetPort: 80, publishedPort: 80, publishMode: 'host' } as const
+  const endpoint = { ports: [held, { ...held, publishedPort: 30_000 }], allocatedFor: 1 }
+  replica.apply([
+    { type: 'create', table: 'services', object: { ...publishing('b', http), endpoint } },
+    { type: 'create', table: 'services', object: publishing('a', http, { TargetPort: 81 }) },
+  ])
+  t.deepEqual(['tcp/80', 'tcp/30000', 'udp/80', 'tcp/0'].map(users), [['a', 'b'], ['b'], [], []])
+  const object = publishing('b', { ...http, Protocol: 'udp' })
+  replica.apply([{ type: 'update', table: 'services', object, version: 1 }])
+  t.deepEqual(['tcp/80', 'tcp/30000', 'udp/80'].map(users), [['a'], [], ['b']])
 })
 
 test('random bytes never crash the state machine', (t) => {

@@ -9,6 +9,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
+import { portKey } from '../../store/tables/services.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -46,9 +47,13 @@ const TUNNEL_PORT = 4_789
 export function assertPortsFree(store: StoreView, spec: ServiceSpec, serviceId?: string): void {
   assertNoDuplicates(spec)
   assertNotSwarmPort(store, spec)
-  const others = store.list('services').filter((service) => service.id !== serviceId)
-  const conflict = findConflict(requestedPorts(spec), others)
-  if (conflict !== undefined) throw new SwarmError('INVALID_ARGUMENT', conflict)
+  for (const port of requestedPorts(spec)) {
+    const others = store
+      .find('services', 'port', portKey(port))
+      .filter(({ id }) => id !== serviceId)
+    const conflict = findConflict([port], others)
+    if (conflict !== undefined) throw new SwarmError('INVALID_ARGUMENT', conflict)
+  }
 }
 
 /**
@@ -61,14 +66,9 @@ function assertNotSwarmPort(store: StoreView, spec: ServiceSpec): void {
     [`udp/${RESOLVER_PORT}`, "the containers' DNS resolver"],
     [`tcp/${RESOLVER_PORT}`, "the containers' DNS resolver"],
   ])
-  for (const node of store.list('nodes')) {
-    for (const address of node.addresses) {
-      const port = /\/tcp\/(\d+)$/.exec(address)?.[1]
-      if (port !== undefined) swarmPorts.set(`tcp/${port}`, `node ${node.description.hostname}`)
-    }
-  }
   for (const port of requestedPorts(spec)) {
-    const owner = swarmPorts.get(portKey(port))
+    const node = store.find('nodes', 'port', portKey(port)).at(-1)
+    const owner = node ? `node ${node.description.hostname}` : swarmPorts.get(portKey(port))
     if (owner === undefined) continue
     const problem = `port '${port.publishedPort}' is already in use by the swarm itself`
     throw new SwarmError('INVALID_ARGUMENT', `${problem}, for ${owner}`)
@@ -118,10 +118,6 @@ function conflictMode(port: RequestedPort, used: readonly AllocatedPort[]): stri
 function portsOf(service: Service): AllocatedPort[] {
   const requested = requestedPorts(service.spec).filter((port) => port.publishedPort !== 0)
   return [...(service.endpoint?.ports ?? []), ...requested]
-}
-
-function portKey(port: AllocatedPort): string {
-  return `${port.protocol}/${port.publishedPort}`
 }
 
 /**

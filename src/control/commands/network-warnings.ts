@@ -20,6 +20,7 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
     const network = findNetwork(store, networkId)
     return network !== undefined && isOverlay(network) ? [network] : []
   })
+  if (networks.length === 0) return []
   const encrypted = networks.filter(isEncrypted)
   const names = (encrypted.length > 0 ? encrypted : networks).map(({ spec: { Name } }) => Name)
   const constraints = maybeParseConstraints(spec.TaskTemplate.Placement?.Constraints ?? []) ?? []
@@ -28,7 +29,7 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
     const isUnsupported = encrypted.length > 0 ? encrypts !== true : balancer.name === 'userspace'
     return isUnsupported && meetsConstraints(constraints, node)
   })
-  if (names.length === 0 || unsupported.length === 0) return []
+  if (unsupported.length === 0) return []
   const hosts = unsupported.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
   const more = unsupported.length > NAMES_MAX ? ` and ${unsupported.length - NAMES_MAX} more` : ''
   const nodeList = `${hosts.join(', ')}${more}`

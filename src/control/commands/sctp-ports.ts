@@ -16,6 +16,7 @@ const NAMES_MAX = 5
  */
 export function sctpWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const ports = (spec.EndpointSpec?.Ports ?? []).filter(({ Protocol }) => Protocol === 'sctp')
+  if (ports.length === 0) return []
   const nodes = store.list('nodes')
   const userspaceNodes = nodes.filter(
     ({ description }) => description.balancer.name === 'userspace',

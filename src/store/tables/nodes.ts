@@ -100,10 +100,12 @@ export const nodeDescription = fields({
   addresses: maybe(listOf(text)),
 })
 
-export const nodes: TableDefinition<Node, 'name' | 'peerId'> = {
+export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {
   indexes: {
     name: (node) => node.spec.Name ?? node.description.hostname,
     peerId: (node) => node.peerId,
+    /** The ports that the node's daemon listens on, such as `tcp/2377`. */
+    port: (node) => node.addresses.flatMap((address) => /\/(tcp\/\d+)$/.exec(address)?.[1] ?? []),
   },
   unique: {
     index: 'peerId',

@@ -102,8 +102,8 @@ export const taskTemplate = fields({
   Placement: maybe(fields({ Constraints: maybe(listOf(text)) })),
 })
 
-export const services: TableDefinition<Service, 'name'> = {
-  indexes: { name: (service) => service.spec.Name },
+export const services: TableDefinition<Service, 'name' | 'port'> = {
+  indexes: { name: (service) => service.spec.Name, port: portKeys },
   unique: {
     index: 'name',
     conflictMessage: (service) => `service "${service.spec.Name}": name is taken`,
@@ -129,6 +129,22 @@ export const services: TableDefinition<Service, 'name'> = {
     updateStatus: maybe(fields({ state: text, startedAt: text, message: text })),
   }),
   complete: completeService,
+}
+
+/** Key of the `port` index of services and nodes, such as `tcp/8080`. */
+export function portKey(port: Pick<AllocatedPort, 'protocol' | 'publishedPort'>): string {
+  return `${port.protocol}/${port.publishedPort}`
+}
+
+/** Returns the keys of the ports that a service holds or requests by number. */
+function portKeys({ spec, endpoint }: Service): readonly string[] {
+  const requested = (spec.EndpointSpec?.Ports ?? []).flatMap((port) => {
+    const [protocol, publishedPort] = [port.Protocol ?? 'tcp', port.PublishedPort]
+    // The table's shape does not check these fields.
+    const isValid = typeof protocol === 'string' && typeof publishedPort === 'number'
+    return isValid && publishedPort !== 0 ? [{ protocol, publishedPort }] : []
+  })
+  return [...(endpoint?.ports ?? []), ...requested].map(portKey)
 }
 
 /**
