@@ -9,6 +9,7 @@ import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { isUnassigned } from './task-state.ts'
+import { NodeStability } from './rebalancing/node-stability.ts'
 
 /** How long a failure counts against a node: 5 minutes (swarmkit `nodeinfo.go`). */
 export const FAILURE_WINDOW_MS = 5 * 60 * 1000
@@ -24,6 +25,7 @@ export type FailureCounts = readonly (readonly [key: string, count: number])[]
 /** Times and counts observed during one leadership term. */
 export class Observations {
   readonly startedMs: number
+  readonly nodeStability: NodeStability
   /** Task ID → when the task was first seen in a terminal state. */
   readonly #endedAtMs = new Map<string, number>()
   /** Task ID → when the task was first seen running. Reset when its configs are reloaded. */
@@ -44,6 +46,7 @@ export class Observations {
 
   constructor(startedMs: number) {
     this.startedMs = startedMs
+    this.nodeStability = new NodeStability(startedMs)
   }
 
   /** Total number of entries. */
@@ -88,6 +91,11 @@ export class Observations {
 
   firstSeenMs(taskId: string): number {
     return this.#firstSeenAtMs.get(taskId) ?? this.startedMs
+  }
+
+  /** Treats the task as first seen now, which restarts its wait for its predecessor to stop. */
+  restartWait(taskId: string, nowMs: number): void {
+    this.#firstSeenAtMs.set(taskId, nowMs)
   }
 
   runningSinceMs(taskId: string): number | undefined {

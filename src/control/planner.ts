@@ -123,6 +123,7 @@ export class Planner {
         return
       case 'nodes':
         this.#dirtyNodes.add(change.id)
+        this.observations.nodeStability.onNode(change.before, change.after, nowMs)
         if (change.after === undefined) this.observations.forgetNode(change.id)
         this.#markAllServices()
         // This includes services that have been removed but still have tasks on the node.

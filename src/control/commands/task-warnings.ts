@@ -5,6 +5,7 @@ import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import { rebalanceWarnings } from '../rebalancing/eligibility.ts'
 import { pinWarnings } from '../volumes/volume-notices.ts'
 
 /** Docker's log drivers that `service logs` can read, plus `none`. */
@@ -30,6 +31,7 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
   return [
     ...labelWarnings(spec),
     ...pinWarnings(spec),
+    ...rebalanceWarnings(spec),
     ...logWarnings(task.LogDriver),
     ...warnIf(
       resources.length > 0 && !available.genericResources,

@@ -9,6 +9,8 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { maybeTrimRivals } from '../leases/handover.ts'
 import type { Plan } from '../plan.ts'
+import { isHeldByMove } from '../rebalancing/moves.ts'
+import { planRebalance } from '../rebalancing/rebalance.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { isDirty, planUpdate } from './rolling-update.ts'
 import { replicasOf } from './service-mode.ts'
@@ -26,7 +28,8 @@ import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 /** Reconciles one replicated service with its spec. */
 export function planReplicated(context: ServiceContext): void {
   const { plan, service } = context
-  for (const slot of listSlots(plan, service)) restartInSlot(context, slot)
+  const freeSlots = () => listSlots(plan, service).filter((s) => !isHeldByMove(plan, service, s))
+  for (const slot of freeSlots()) restartInSlot(context, slot)
   const occupied = listSlots(plan, service).filter(isOccupied)
   const replicas = replicasOf(service.spec)
   if (occupied.length > replicas) {
@@ -34,8 +37,9 @@ export function planReplicated(context: ServiceContext): void {
   } else if (occupied.length < replicas) {
     fillSlots(plan, service, occupied, replicas)
   }
-  for (const slot of listSlots(plan, service)) trimSlot(plan, service, slot)
+  for (const slot of freeSlots()) trimSlot(plan, service, slot)
   planUpdate(context)
+  planRebalance(context)
 }
 
 function fillSlots(

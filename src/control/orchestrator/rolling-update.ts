@@ -41,7 +41,7 @@ const UPDATE_MONITOR_DEFAULT_MS = 5_000
 const NANOSECONDS_PER_MS = 1_000_000
 
 /** An update configuration with Docker's defaults filled in. */
-interface UpdateSettings {
+export interface UpdateSettings {
   readonly parallelism: number
   readonly delayMs: number
   readonly monitorMs: number
@@ -96,7 +96,12 @@ function isSkipped(plan: Plan, slot: Slot): boolean {
 function updateSettings(service: Service): UpdateSettings {
   const { UpdateConfig: update, RollbackConfig: rollback } = service.spec
   const rollingBack = service.updateStatus?.state.startsWith('rollback') === true
-  const config: UpdateConfig = (rollingBack ? rollback : update) ?? { Parallelism: 1 }
+  return settingsOf(rollingBack ? rollback : update)
+}
+
+/** Fills in the defaults of an update or rollback configuration. */
+export function settingsOf(specified: UpdateConfig | undefined): UpdateSettings {
+  const config = specified ?? { Parallelism: 1 }
   const monitorNs = config.Monitor ?? 0
   return {
     parallelism: config.Parallelism ?? 0,

@@ -121,6 +121,8 @@ export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
 
 /** The fields of a new task that do not come from its service. */
 interface TaskSeed {
+  /** By default, a new ID is generated. */
+  readonly id?: string
   readonly number: number
   readonly nodeId: string
   readonly desiredState: 'ready' | 'running'
@@ -138,7 +140,7 @@ export function maybeCreateTask(
   seed: TaskSeed,
   extraActions = 0,
 ): boolean {
-  const id = plan.newId()
+  const id = seed.id ?? plan.newId()
   const draft = {
     id,
     serviceId: service.id,

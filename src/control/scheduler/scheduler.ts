@@ -66,6 +66,16 @@ export function scheduleTasks(
   for (const [service, tasks] of withoutHome) scheduler.place(service, tasks)
 }
 
+/** Returns the scheduler's choice among `available`, which are the `eligible` nodes with room. */
+export function chooseNode(
+  { plan, observations }: { readonly plan: Plan; readonly observations: Observations },
+  task: Task,
+  nodes: { readonly eligible: readonly NodeUsage[]; readonly available: readonly NodeUsage[] },
+): NodeUsage | undefined {
+  const scheduler = new GroupScheduler(plan, observations, new Map())
+  return scheduler.best(task, nodes.eligible, nodes.available)
+}
+
 /** Groups the pending tasks by service and spec version, in creation order. */
 function pendingGroups(plan: Plan, observations: Observations): Map<string, Task[]> {
   const ids = new Set(observations.pendingIds())
@@ -177,6 +187,14 @@ class GroupScheduler {
     const preassigned =
       task.nodeId === '' ? eligible : eligible.filter((usage) => usage.node.id === task.nodeId)
     const available = preassigned.filter((usage) => passes(LOAD_FILTERS, requirements, usage))
+    return this.best(task, eligible, available)
+  }
+
+  best(
+    task: Task,
+    eligible: readonly NodeUsage[],
+    available: readonly NodeUsage[],
+  ): NodeUsage | undefined {
     const branch = this.#leastLoadedBranch(task, eligible, this.#withoutOldData(task, available))
     let best: NodeUsage | undefined
     for (const usage of branch) {

@@ -25,6 +25,9 @@ export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
  */
 export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 
+/** With the value `on`, replicas move to nodes that join or return. */
+export const REBALANCE_LABEL = 'skein.rebalance'
+
 /** With the value {@link PIN}, a task waits for the node that has its volumes and never moves. */
 export const VOLUMES_LABEL = 'skein.volumes'
 export const PIN = 'pin'
@@ -82,6 +85,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     },
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
+  [REBALANCE_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('rebalancing') }],
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
   [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])
@@ -127,6 +131,11 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
 /** Whether a service's tasks wait for the node that has their volumes. */
 export function isPinned(labels: Labels | undefined): boolean {
   return labels?.[VOLUMES_LABEL] === PIN
+}
+
+/** Whether a service's replicas move to nodes that join or return. */
+export function rebalancesAutomatically(labels: Labels | undefined): boolean {
+  return labels?.[REBALANCE_LABEL] === 'on'
 }
 
 /** Returns the signal to send after a config change, or undefined if tasks are replaced instead. */

@@ -15,6 +15,8 @@ import type { ServiceSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment, VirtualAddress } from './networks.ts'
+import { rebalanceStatus } from './rebalance-status.ts'
+import type { RebalanceStatus } from './rebalance-status.ts'
 
 /** A port as the allocator assigned it. */
 export interface AllocatedPort {
@@ -72,6 +74,12 @@ export interface Service extends StoredObject {
    * Present while a restored service waits for its data (`control/volumes/restored-volumes.ts`).
    */
   readonly awaitedVolumes?: readonly SavedVolumes[]
+  /**
+   * When a user requested a rebalance (RFC 3339). The leader removes it when that rebalance ends.
+   * Requires the `rebalancing` feature, as does `rebalanceStatus`.
+   */
+  readonly rebalanceRequest?: string
+  readonly rebalanceStatus?: RebalanceStatus
   readonly updateStatus?: {
     readonly state:
       | 'updating'
@@ -126,6 +134,8 @@ export const services: TableDefinition<Service, 'name' | 'port'> = {
     ),
     jobStatus: maybe(fields({ iteration: natural, lastExecution: text })),
     awaitedVolumes: maybe(listOf(fields({ slot: natural, hostname: text, volumes: listOf(text) }))),
+    rebalanceRequest: maybe(text),
+    rebalanceStatus,
     updateStatus: maybe(fields({ state: text, startedAt: text, message: text })),
   }),
   complete: completeService,
@@ -149,7 +159,7 @@ function portKeys({ spec, endpoint }: Service): readonly string[] {
 
 /**
  * Sets the service's spec version and previous spec. A new spec clears the previous update's
- * status.
+ * status, and that of a rebalance that has ended.
  */
 function completeService(service: Service, before: Service | undefined): Service {
   const rest = without(service, ['previousSpec', 'previousSpecVersion', 'updateStatus'])
@@ -158,7 +168,9 @@ function completeService(service: Service, before: Service | undefined): Service
   const changed = !isDeepStrictEqual(service.spec, before.spec)
   const stale = changed && isDeepStrictEqual(updateStatus, before.updateStatus)
   return {
-    ...rest,
+    ...(changed && rest.rebalanceStatus?.state !== 'running'
+      ? without(rest, ['rebalanceStatus'])
+      : rest),
     ...withoutUndefined({ updateStatus: stale ? undefined : updateStatus }),
     ...(changed
       ? { previousSpec: before.spec, previousSpecVersion: before.specVersion }

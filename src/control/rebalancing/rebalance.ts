@@ -1,0 +1,267 @@
+/**
+ * Rebalances a replicated service that has the label `skein.rebalance=on` or a pending request.
+ * Replicas move in batches of the update parallelism (`move-chooser.ts`, `moves.ts`). A batch
+ * starts only when the previous one has passed its monitoring period, no update is under way and
+ * every replica is running.
+ *
+ *   (none) ─uneven or requested─► running ─no move left─► completed ─uneven again─► running
+ *                                    ├─request withdrawn─► cancelled
+ *                                    └─too many failures─► paused ─request or update─► (none)
+ *
+ * The label alone writes nothing while the service is balanced.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { RebalanceStatus, ReplicaMove } from '../../store/tables/rebalance-status.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { isAllocated } from '../allocator/endpoints.ts'
+import { FAILURE_WINDOW_MS } from '../observations.ts'
+import type { ServiceContext } from '../orchestrator/restarts.ts'
+import { isDirty, settingsOf } from '../orchestrator/rolling-update.ts'
+import { replicasOf } from '../orchestrator/service-mode.ts'
+import { isServing, listSlots, type Slot } from '../orchestrator/slots.ts'
+import { wouldFit } from '../scheduler/fit-check.ts'
+import { localDataReason } from './eligibility.ts'
+import { MoveChooser, type ChosenMove } from './move-chooser.ts'
+import { advanceMove, isInProgress, maybeStartMove, type MoveContext } from './moves.ts'
+import { isAvailable } from './node-stability.ts'
+
+/**
+ * Maximum number of moves in a batch, whatever the parallelism, and in the status. It limits the
+ * size of the service's record, which is written with every batch.
+ */
+export const MOVES_MAX = 100
+
+/** Maximum number of nodes that a message names. */
+const NAMED_NODES_MAX = 3
+
+/** Whether {@link planRebalance} has anything to consider for the service. */
+export function needsRebalancePlan(service: Service): boolean {
+  return isWanted(service) || service.rebalanceStatus?.state === 'running'
+}
+
+function isWanted({ spec, rebalanceRequest }: Service): boolean {
+  return rebalanceRequest !== undefined || rebalancesAutomatically(spec.Labels)
+}
+
+/** Advances the rebalancing of a replicated service by one step, after the update's step. */
+export function planRebalance({ plan, service: { id }, observations }: ServiceContext): void {
+  const service = plan.get('services', id)
+  if (service === undefined || !needsRebalancePlan(service)) return
+  if (service.rebalanceStatus?.state === 'paused') return
+  const settings = settingsOf(service.spec.UpdateConfig)
+  const context = { plan, service, observations, settings }
+  const slots = listSlots(plan, service)
+  const run = currentRun(context)
+  if (run.moves.some(isInProgress)) {
+    // The next batch is left to the pass that follows this write, which sees its changes.
+    write(context, advanceMoves(context, run, slots))
+  } else if (hasTooManyFailures(context, run)) {
+    const taskId = run.moves.findLast(({ state }) => state === 'failed')?.newTaskId
+    const culprit = taskId === undefined ? 'moved tasks' : `task ${taskId}`
+    finish(context, run, 'paused', `paused due to failure or early termination of ${culprit}`)
+  } else if (!isWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
+  else if (isUpdating(context, slots)) wait(context, run, 'waiting for the update to complete')
+  else planBatch(context, run, slots)
+}
+
+/** Returns the status of the run in progress, or that of a run that would start now. */
+function currentRun({ plan, service: { rebalanceStatus: last } }: MoveContext): RebalanceStatus {
+  if (last?.state === 'running') return last
+  const failedNodeIds = last?.failedNodeIds ?? []
+  const startedAt = plan.context.at
+  return { state: 'running', startedAt, message: '', moves: [], moved: 0, failed: 0, failedNodeIds }
+}
+
+function advanceMoves(
+  context: MoveContext,
+  run: RebalanceStatus,
+  slots: readonly Slot[],
+): RebalanceStatus {
+  const shouldDrop = !isWanted(context.service) || isUpdating(context, slots)
+  const byNumber = new Map(slots.map((slot) => [slot.number, slot]))
+  const moves: ReplicaMove[] = []
+  const failedNodeIds = new Set(run.failedNodeIds)
+  let { moved, failed } = run
+  for (const move of run.moves) {
+    if (!isInProgress(move)) {
+      moves.push(move)
+      continue
+    }
+    const slot = byNumber.get(move.slot)
+    const state = slot && advanceMove(context, move, { slot, shouldDrop })
+    if (state === undefined) continue
+    moves.push({ ...move, state })
+    if (state === 'moved') moved += 1
+    if (move.state === 'moving' && (state === 'returning' || state === 'failed')) {
+      failed += 1
+      failedNodeIds.add(move.toNodeId)
+    }
+  }
+  return { ...run, moves, moved, failed, failedNodeIds: [...failedNodeIds] }
+}
+
+/** The failure action `rollback` also pauses, because each failed move has already been undone. */
+function hasTooManyFailures({ service, settings }: MoveContext, run: RebalanceStatus): boolean {
+  if (settings.failureAction === 'continue') return false
+  return run.failed / replicasOf(service.spec) > settings.maxFailureRatio
+}
+
+function isUpdating({ plan, service }: MoveContext, slots: readonly Slot[]): boolean {
+  const state = service.updateStatus?.state
+  if (!isAllocated(service) || state === 'updating' || state === 'rollback_started') return true
+  return slots.some(({ live }) => live.some((task) => isDirty(plan, service, task)))
+}
+
+/** Starts the next batch, or ends the run if there is none. */
+function planBatch(context: MoveContext, run: RebalanceStatus, slots: readonly Slot[]): void {
+  const { plan } = context
+  const replicas = slots.flatMap(({ live }) => live.at(-1) ?? [])
+  const replacement = replicas[0] && replacementOf(context, replicas[0])
+  const dataReason = replacement && localDataReason(plan.decrypted(replacement).spec)
+  if (replacement === undefined) finish(context, run, 'completed', 'balanced')
+  else if (dataReason === undefined) planMoves(context, run, { slots, replicas, replacement })
+  else finish(context, run, 'cancelled', dataReason)
+}
+
+function planMoves(
+  context: MoveContext,
+  run: RebalanceStatus,
+  tasks: {
+    readonly slots: readonly Slot[]
+    readonly replicas: readonly Task[]
+    readonly replacement: Task
+  },
+): void {
+  const { plan, service } = context
+  const { slots, replicas, replacement } = tasks
+  const isHealthy = checkHealth(context, slots)
+  if (!isHealthy && !isUnderWay(service)) return
+  const objection = (node: Node) => objectionTo(context, run, { node, replacement })
+  const chooser = new MoveChooser(context, { replicas, replacement, objection })
+  const first = chooser.next()
+  if (first === undefined) finish(context, run, 'completed', resultMessage(chooser.obstacles))
+  else if (!isHealthy) wait(context, run, 'waiting for all replicas to be running and stable')
+  else if (wouldFit(plan, service, { ...replacement, nodeId: first.nodeId })) {
+    startBatch(context, run, chooseBatch(context, first, chooser))
+  } else finish(context, run, 'cancelled', 'one of its networks has no address for another task')
+}
+
+/** Returns a task like the ones that the service creates at present. */
+function replacementOf({ plan, service }: MoveContext, task: Task): Task {
+  const { address: _address, ...rest } = task
+  return {
+    ...rest,
+    spec: service.spec.TaskTemplate,
+    specVersion: service.specVersion,
+    desiredState: 'running',
+    status: plan.status('pending', ''),
+  }
+}
+
+/**
+ * Whether each slot has at most one live task, which has been running for the monitoring period.
+ * If it is only a matter of time, the service is planned again then.
+ */
+function checkHealth(context: MoveContext, slots: readonly Slot[]): boolean {
+  const { plan, service, observations, settings } = context
+  let healthyAtMs = 0
+  for (const { live } of slots) {
+    const [task] = live
+    if (task === undefined) continue
+    if (live.length > 1 || !isServing(plan, task) || task.status.health === 'unhealthy')
+      return false
+    const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
+    healthyAtMs = Math.max(healthyAtMs, runningMs + settings.monitorMs)
+  }
+  if (healthyAtMs <= plan.context.nowMs) return true
+  plan.requeueAt(service.id, healthyAtMs)
+  return false
+}
+
+/**
+ * Returns why a node that the scheduler accepts must not receive replicas. Someone who requests a
+ * rebalance has decided that the nodes are ready for it, so only the label waits for them.
+ */
+function objectionTo(
+  { plan, service, observations }: MoveContext,
+  run: RebalanceStatus,
+  { node, replacement }: { readonly node: Node; readonly replacement: Task },
+): string | undefined {
+  if (run.failedNodeIds.includes(node.id)) return 'a moved replica failed there'
+  if (service.rebalanceRequest !== undefined) return undefined
+  const { nowMs } = plan.context
+  if (observations.recentFailures(node.id, replacement, nowMs) > 0) {
+    plan.requeueAt(service.id, nowMs + FAILURE_WINDOW_MS)
+    return 'tasks failed there recently'
+  }
+  // A node that becomes ready in this plan has not been observed yet.
+  const isNew = !isAvailable(plan.store.get('nodes', node.id))
+  const stableAtMs = observations.nodeStability.stableAtMs(node.id)
+  if (stableAtMs > nowMs) plan.requeueAt(service.id, stableAtMs)
+  return isNew || stableAtMs > nowMs ? 'not yet stable' : undefined
+}
+
+function resultMessage(obstacles: ReadonlyMap<Node, string>): string {
+  if (obstacles.size === 0) return 'balanced'
+  const reasons = [...obstacles]
+    .slice(0, NAMED_NODES_MAX)
+    .map(([node, reason]) => `${node.description.hostname}: ${reason.replace(' on 1 node', '')}`)
+  const others = obstacles.size - reasons.length
+  if (others > 0) reasons.push(`and ${others} more`)
+  return `as balanced as the nodes allow (${reasons.join('; ')})`
+}
+
+function chooseBatch(
+  { plan, settings }: MoveContext,
+  first: ChosenMove,
+  chooser: MoveChooser,
+): ReplicaMove[] {
+  const size = Math.min(settings.parallelism || MOVES_MAX, MOVES_MAX)
+  const batch: ReplicaMove[] = []
+  for (let next: ChosenMove | undefined = first; next !== undefined;) {
+    const { task, nodeId: toNodeId } = next
+    const tasks = { oldTaskId: task.id, newTaskId: plan.newId() }
+    batch.push({ slot: task.slot, fromNodeId: task.nodeId, toNodeId, ...tasks, state: 'moving' })
+    next = batch.length < size ? chooser.next() : undefined
+  }
+  return batch
+}
+
+/** Records the moves before it creates their tasks, so that no task is left without its move. */
+function startBatch(context: MoveContext, run: RebalanceStatus, batch: readonly ReplicaMove[]) {
+  const moves = [...run.moves, ...batch].slice(-MOVES_MAX)
+  if (!write(context, { ...run, message: 'moving replicas', moves })) return
+  // A move whose task does not fit in the plan is dropped by the next pass.
+  for (const move of batch) if (!maybeStartMove(context, move)) return
+}
+
+/** Whether a run has started or been requested, and so has a status to keep up to date. */
+function isUnderWay({ rebalanceRequest, rebalanceStatus }: Service): boolean {
+  return rebalanceRequest !== undefined || rebalanceStatus?.state === 'running'
+}
+
+function wait(context: MoveContext, run: RebalanceStatus, message: string): void {
+  if (isUnderWay(context.service)) write(context, { ...run, message })
+}
+
+/** Ends the run, which also answers the request. */
+function finish(
+  { plan, service }: MoveContext,
+  run: RebalanceStatus,
+  state: Exclude<RebalanceStatus['state'], 'running'>,
+  message: string,
+): void {
+  if (!isUnderWay(service)) return
+  const { rebalanceRequest: _request, ...rest } = service
+  const rebalanceStatus = { ...run, state, message, completedAt: plan.context.at }
+  plan.maybePut('services', { ...rest, rebalanceStatus })
+}
+
+/** Stores the status if it has changed. Returns false if it does not fit in the plan. */
+function write({ plan, service }: MoveContext, rebalanceStatus: RebalanceStatus): boolean {
+  if (isDeepStrictEqual(rebalanceStatus, service.rebalanceStatus)) return true
+  return plan.maybePut('services', { ...service, rebalanceStatus })
+}
