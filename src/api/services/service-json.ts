@@ -13,6 +13,7 @@ import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { StoreView } from '../../store/view.ts'
+import { rebalanceJson } from './rebalance-routes.ts'
 import { specJson } from './service-spec-json.ts'
 
 const IPV4_BITS = 32
@@ -41,6 +42,7 @@ export function serviceJson(
     JobStatus: jobStatusJson(service),
     ServiceStatus: countsJson(options.counts),
     SkeinHold: holdJson(service),
+    SkeinRebalance: rebalanceJson(service),
   }
 }
 

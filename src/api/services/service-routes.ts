@@ -35,6 +35,7 @@ import {
   withUpdateCredentials,
   withRequestCredentials,
 } from './registry-credentials.ts'
+import { rebalanceRoutes } from './rebalance-routes.ts'
 import { generateServiceName } from './service-name.ts'
 import { isUnchangedJob } from './unchanged-job.ts'
 
@@ -54,6 +55,7 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
     route('POST', '/skein/services/{id}/accept-volumes', 'change', (request) =>
       acceptVolumes(components, request),
     ),
+    ...rebalanceRoutes(components),
   ]
 }
 

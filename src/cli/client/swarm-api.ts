@@ -11,6 +11,7 @@ import type {
   ServiceSpec,
   TemplatingSpec,
 } from '../../store/specs/spec.ts'
+import type { RebalanceJson } from './rebalance-json.ts'
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 
@@ -72,6 +73,8 @@ export interface ServiceJson extends ObjectJson {
   readonly JobStatus?: { readonly JobIteration: { readonly Index?: number } }
   /** Present while a restored service waits for its volumes. */
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string }
+  /** Present if a rebalance has been requested, or one has run since the last update. */
+  readonly SkeinRebalance?: RebalanceJson
 }
 
 export interface TaskJson extends ObjectJson {

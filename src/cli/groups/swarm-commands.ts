@@ -123,6 +123,10 @@ export const service: Group = {
       short: 'List the tasks of one or more services',
       load: async () => (await import('../commands/service/tasks.ts')).serviceTasks,
     },
+    rebalance: {
+      short: 'Move replicas to spread them evenly across the nodes',
+      load: async () => (await import('../commands/service/service-rebalance.ts')).rebalance,
+    },
     resume: {
       short: 'Start restored services that are waiting for their volumes',
       load: async () => (await import('../commands/swarm/swarm-backup.ts')).resume,

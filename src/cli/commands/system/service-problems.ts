@@ -1,6 +1,6 @@
 /** Finds what is wrong with a service, and suggests a fix, for `skein status`. */
 import { meetsConstraintExpressions } from '../../../control/scheduler/constraints.ts'
-import { isPinned } from '../../../store/specs/service-labels.ts'
+import { isPinned, rebalancesAutomatically } from '../../../store/specs/service-labels.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { currentTasks, finalTasks, hasExitedEarly, hasFailed, isJob } from '../../task-slots.ts'
 import { previousTask, slotKey, taskError, taskNotice, taskReason } from '../../task-slots.ts'
@@ -35,8 +35,16 @@ export function serviceProblem(service: ServiceJson, state: ServiceState): Probl
   const finished = finalTasks(state.tasks).filter((task) => !hasFailed(task))
   // The desired count of a job is its concurrency, which it need not reach.
   const lacksTasks = !isJob(service) && running + finished.length < desired
-  const problem = taskProblem(service, state, { lacksTasks })
+  const problem = taskProblem(service, state, { lacksTasks }) ?? rebalanceProblem(service)
   return problem && { ...subject, ...problem }
+}
+
+/** A paused request has already been reported to its user, but the label has nobody watching. */
+function rebalanceProblem(service: ServiceJson): Pick<Problem, 'Reason' | 'Advice'> | undefined {
+  const { SkeinRebalance: rebalance, Spec } = service
+  if (rebalance?.State !== 'paused' || !rebalancesAutomatically(Spec.Labels)) return undefined
+  const Advice = `${listTasks(service)}, fix the cause, then: skein service rebalance ${Spec.Name}`
+  return { Reason: `rebalancing ${rebalance.Message}`, Advice }
 }
 
 /** Explains the first task that is in trouble, looking at those that are not running first. */
