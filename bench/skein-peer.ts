@@ -10,12 +10,16 @@ import type { Peer } from './peer.ts'
 const SKEIN = join(import.meta.dirname, '..', 'skein')
 
 /** Starts a daemon in a directory under `parent` and makes it a manager. */
-export async function startSkein(parent: string): Promise<Peer> {
+export async function startSkein(
+  parent: string,
+  env: Readonly<Record<string, string>> = {},
+): Promise<Peer> {
   const directory = mkdtempSync(join(parent, 'skein-'))
   const socketPath = join(directory, 'skein.sock')
   const listenAddress = `127.0.0.1:${await freePort()}`
   const daemon = new Daemon(directory, socketPath, {
     file: SKEIN,
+    env,
     args: [
       'daemon',
       '--data-dir',

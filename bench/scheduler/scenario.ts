@@ -1,11 +1,16 @@
 /**
- * Runs one scenario in this process and prints a JSON line for each round. Every round uses a new
- * swarm. The first runs on code that V8 has not optimised yet.
+ * Runs one scenario and prints a JSON line for each round. Every round uses a new swarm. The first
+ * runs on code that V8 has not optimised yet.
  */
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import type { Cost } from './cost.ts'
-import { createOne, leavePending, place, type Size } from './scenarios.ts'
-import { CONSTRAINED, PLAIN } from './workloads.ts'
+import { placeWithSkein } from './manager.ts'
+import { placeWithNomad } from './nomad.ts'
+import { createOne, leavePending, place } from './scenarios.ts'
+import { CONSTRAINED, PLAIN, type Size } from './workloads.ts'
 
 const USAGE = `Usage: node bench/scheduler/scenario.ts SCENARIO [--tasks N] [--nodes N] [--rounds N]
 
@@ -13,7 +18,11 @@ const USAGE = `Usage: node bench/scheduler/scenario.ts SCENARIO [--tasks N] [--n
   spread    Place tasks with constraints, reservations and a spread preference
   pending   Create tasks that fit on no node
   create    Create one service in an empty swarm, beside --services N others, and beside
-            --tasks N pending tasks, --samples N times each`
+            --tasks N pending tasks, --samples N times each
+  skein     Place tasks with a real daemon, which has Raft on disk
+  nomad     Place tasks with a Nomad server
+
+The last two start a new server for each round. Run them as root, in a new network namespace.`
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -34,8 +43,15 @@ function count(name: keyof typeof values): number {
 
 const size: Size = { tasks: count('tasks'), nodes: count('nodes') }
 
-function withRate(cost: Cost): object {
+function withRate(cost: Pick<Cost, 'cpuMs'>): object {
   return { tasksPerCpuSecond: Math.round((size.tasks / cost.cpuMs) * 1_000), ...cost }
+}
+
+async function placeOnDisk(
+  placeWith: (directory: string, size: Size) => Promise<Pick<Cost, 'cpuMs'>>,
+): Promise<object> {
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'skein-bench-'))
+  return withRate(await placeWith(directory.path, size))
 }
 
 const SCENARIOS: Readonly<Record<string, () => Promise<object>>> = {
@@ -43,6 +59,8 @@ const SCENARIOS: Readonly<Record<string, () => Promise<object>>> = {
   spread: async () => withRate(await place(size, CONSTRAINED)),
   pending: async () => withRate(await leavePending(size)),
   create: () => createOne({ ...size, services: count('services'), samples: count('samples') }),
+  skein: () => placeOnDisk(placeWithSkein),
+  nomad: () => placeOnDisk(placeWithNomad),
 }
 
 function rounded(_key: string, value: unknown): unknown {

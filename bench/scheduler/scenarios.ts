@@ -6,12 +6,7 @@ import { summarise } from '../statistics.ts'
 import { measure, processCpuMs, type Cost } from './cost.ts'
 import { MemorySwarm } from './memory-swarm.ts'
 import { OVERSIZED, hasPendingReason, isAssigned, servicesFor } from './workloads.ts'
-import { untilTasks, verifyPlacement } from './workloads.ts'
-
-export interface Size {
-  readonly tasks: number
-  readonly nodes: number
-}
+import { untilTasks, verifyPlacement, type Size } from './workloads.ts'
 
 /** Creates services with `size.tasks` replicas in a new swarm, and waits for their assignment. */
 export async function place(size: Size, template: TaskSpec): Promise<Cost> {

@@ -10,6 +10,11 @@ import { nodeDraft, serviceSpec, taskSpec } from '../../src/store/testing/fixtur
 import type { Draft } from '../../src/store/transactions/transaction.ts'
 import type { StoreView } from '../../src/store/view.ts'
 
+export interface Size {
+  readonly tasks: number
+  readonly nodes: number
+}
+
 /** Skein's limit for one service. Larger workloads consist of several services. */
 const SERVICE_REPLICAS_MAX = 10_000
 const ZONES = 7
@@ -20,6 +25,9 @@ export const ADDRESS_POOL = '10.0.0.0/8'
 
 /** Each node has 4 CPUs and 4 GiB, which is enough for 40 tasks of this size. */
 export const RESERVATIONS = { NanoCPUs: 100e6, MemoryBytes: 64 * MIB }
+
+/** Skein encrypts a service's environment, and encrypts its key for each node that runs a task. */
+export const ENVIRONMENT = { DATABASE_URL: 'postgres://web:password@database/web' }
 
 export const PLAIN = taskSpec()
 

@@ -78,8 +78,8 @@ export class EngineClient {
   }
 
   /** Creates a service whose tasks sleep and are restarted without delay. Returns its ID. */
-  async createService(service: ServiceRequest): Promise<string> {
-    const body = {
+  createService(service: ServiceRequest): Promise<string> {
+    return this.createFromSpec({
       Name: service.name,
       TaskTemplate: {
         ContainerSpec: {
@@ -90,8 +90,12 @@ export class EngineClient {
         RestartPolicy: { Condition: 'any', Delay: 0, MaxAttempts: 0 },
       },
       Mode: { Replicated: { Replicas: service.replicas } },
-    }
-    const response = await this.#send('POST', '/services/create', JSON.stringify(body))
+    })
+  }
+
+  /** Returns the ID of the new service. */
+  async createFromSpec(spec: object): Promise<string> {
+    const response = await this.#send('POST', '/services/create', JSON.stringify(spec))
     return z.object({ ID: z.string() }).parse(JSON.parse(response)).ID
   }
 
