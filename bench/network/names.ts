@@ -10,7 +10,7 @@ import { parseArgs } from 'node:util'
 import { at } from '../../src/base/assert.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { Names } from '../../src/network/dns/names.ts'
-import { TimeSlices } from '../../src/network/time-slices.ts'
+import { TimeSlices } from '../../src/base/time-slices.ts'
 import { Store } from '../../src/store/store.ts'
 import {
   nodeDraft,

@@ -7,7 +7,7 @@ import { IpvsBalancer } from '../../src/network/ipvs/ipvs-balancer.ts'
 import type { IpvsOptions } from '../../src/network/ipvs/ipvs-balancer.ts'
 import { KernelTable } from '../../src/network/ipvs/kernel-table.ts'
 import type { PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
-import { TimeSlices } from '../../src/network/time-slices.ts'
+import { TimeSlices } from '../../src/base/time-slices.ts'
 
 export interface CaseContext {
   readonly native: Native

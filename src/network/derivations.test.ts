@@ -31,7 +31,7 @@ import {
 } from './testing/changing-cluster.ts'
 import { anyEventBatch } from './testing/changing-cluster.ts'
 import type { EventBatch } from './testing/changing-cluster.ts'
-import { TimeSlices } from './time-slices.ts'
+import { TimeSlices } from '../base/time-slices.ts'
 import { desiredServers } from './servers/desired-servers.ts'
 import type { LinkState } from './servers/desired-servers.ts'
 

@@ -11,7 +11,7 @@ import type { BalancerFailure, LoadBalancer, ServerChange } from './ports.ts'
 import type { OwnTasks } from './own-tasks.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
-import { TimeSlices } from './time-slices.ts'
+import { TimeSlices } from '../base/time-slices.ts'
 import type { TunnelReachability } from './paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 

@@ -22,7 +22,7 @@ import { Names } from './names.ts'
 import { ResolvConf } from './resolv-conf.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
-import { TimeSlices } from '../time-slices.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 import { Resolver } from './resolver.ts'
 import type { ResolverComponents } from './resolver.ts'
 import {

@@ -13,7 +13,7 @@ import {
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { Indexes } from '../../store/tables.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { TimeSlices } from '../time-slices.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 import { Names } from './names.ts'
 import type { NamesSources } from './names.ts'
 

@@ -30,7 +30,7 @@ import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from 
 import type { Scheduler } from '../ports.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { nativeSettings } from '../setting-access.ts'
-import { TimeSlices } from '../time-slices.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 import { AppliedMarks } from './applied-marks.ts'
 import { KernelTable } from './kernel-table.ts'
 import { setNamespaceSettings } from './namespace-settings.ts'

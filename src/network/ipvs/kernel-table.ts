@@ -31,7 +31,7 @@ import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkError } from '../netlink/netlink-error.ts'
 import { tableService } from './table.ts'
 import type { TableDestination, TableOperation, TableService } from './table.ts'
-import type { TimeSlices } from '../time-slices.ts'
+import type { TimeSlices } from '../../base/time-slices.ts'
 
 /** Operations per batch. Preparing or sending a batch takes about a millisecond. */
 const OPERATIONS_PER_BATCH = 96

@@ -14,7 +14,7 @@ import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { KernelTable, ListedService, OperationFailure } from './kernel-table.ts'
 import { serviceDifference } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
-import type { TimeSlices } from '../time-slices.ts'
+import type { TimeSlices } from '../../base/time-slices.ts'
 import type { DesiredPlacements } from './desired-placements.ts'
 
 /** Maximum attempts per call. A failure that happens three times is not transient. */

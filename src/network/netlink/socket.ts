@@ -44,7 +44,7 @@ import type { NetlinkMessage, Outcome } from './message.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
 import { beginBatch, endBatch } from './netfilter/nfnetlink.ts'
-import { StepSlices } from '../time-slices.ts'
+import { StepSlices } from '../../base/time-slices.ts'
 
 /** The kernel's numbers for the protocols that Skein uses. */
 export const PROTOCOLS = { route: 0, diag: 4, netfilter: 12, generic: 16 } as const

@@ -33,7 +33,7 @@ import type {
   VirtualServer,
 } from '../ports.ts'
 import { diffServers } from '../servers/server-change.ts'
-import { TimeSlices } from '../time-slices.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 import { diffPlacements, remainingFlush } from './difference.ts'
 import type { Change, FlushTarget } from './difference.ts'
 import { flushFlows } from './flows.ts'

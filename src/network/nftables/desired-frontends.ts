@@ -7,7 +7,7 @@
  */
 import type { BalancerFailure, ServerChange, VirtualServer } from '../ports.ts'
 import { applyChange } from '../servers/server-change.ts'
-import type { TimeSlices } from '../time-slices.ts'
+import type { TimeSlices } from '../../base/time-slices.ts'
 import { compileServer, frontendFamily, isSameServer } from './placement.ts'
 import type { CompiledServer, Placement } from './placement.ts'
 

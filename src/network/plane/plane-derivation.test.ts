@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, taskDraft, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { TimeSlices } from '../time-slices.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 import { DataPlaneDerivation } from './plane-derivation.ts'
 
 const HERE = 'n0'

@@ -12,7 +12,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit } from '../../store/view.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
-import type { TimeSlices } from '../time-slices.ts'
+import type { TimeSlices } from '../../base/time-slices.ts'
 import {
   ENCRYPTED_NETWORK_ID,
   toPlacedTask,

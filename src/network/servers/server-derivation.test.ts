@@ -5,7 +5,7 @@ import { Store } from '../../store/store.ts'
 import { nodeDraft, serviceDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { ServerDerivation } from './server-derivation.ts'
-import { TimeSlices } from '../time-slices.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 
 const OPTIONS = { nodeId: 'n0', listenAddress: '0.0.0.0', routed: true, hasVirtualAddresses: true }
 

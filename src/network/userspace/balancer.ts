@@ -22,7 +22,7 @@ import type {
   VirtualServer,
 } from '../ports.ts'
 import { diffServers, applyChange } from '../servers/server-change.ts'
-import { StepSlices } from '../time-slices.ts'
+import { StepSlices } from '../../base/time-slices.ts'
 import type { Scheduling } from './backend-set.ts'
 import { READ_BYTES_MAX } from './direct-socket.ts'
 import type { Frontend, FrontendContext } from './frontend.ts'

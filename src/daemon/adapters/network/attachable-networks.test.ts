@@ -9,7 +9,7 @@ import { until } from '../../../base/testing/until.ts'
 import { authorize } from '../../../cluster/roles/authorization.ts'
 import { removeNetwork } from '../../../control/commands/network-commands.ts'
 import { Names } from '../../../network/dns/names.ts'
-import { TimeSlices } from '../../../network/time-slices.ts'
+import { TimeSlices } from '../../../base/time-slices.ts'
 import { Store } from '../../../store/store.ts'
 import type { ContainerEndpoint } from '../../../store/tables/attachments.ts'
 import {

@@ -12,7 +12,7 @@
  * other programs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { StepSlices } from '../../time-slices.ts'
+import { StepSlices } from '../../../base/time-slices.ts'
 import { NetlinkError } from '../netlink-error.ts'
 import type { NetlinkMessage } from '../message.ts'
 import { decodeElements, dumpElements } from './nft-element.ts'

@@ -1,6 +1,6 @@
 /** Splits long-running work into time slices, so that the event loop can run between them. */
 import { setImmediate } from 'node:timers/promises'
-import type { Clock } from '../base/clock.ts'
+import type { Clock } from './clock.ts'
 
 /** Length of a slice. It is far too short to delay a heartbeat or request noticeably. */
 const SLICE_MS = 4
