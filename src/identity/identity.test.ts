@@ -18,7 +18,7 @@ import {
   type JoinExchange,
 } from './join-proof.ts'
 import { formatJoinToken, newJoinSecret, parseJoinToken } from './join-token.ts'
-import { unsealForNode, sealForNode } from './node-encryption.ts'
+import { NodeSealer, unsealForNode, sealForNode } from './node-encryption.ts'
 import { loadOrCreateNodeKey, nodeKey, storeNodeKey } from './node-key.ts'
 import {
   isUsedBy,
@@ -337,6 +337,25 @@ test('data sealed for a node decrypts only on that node, for the same purpose an
       }
     }),
     { numRuns: 50 },
+  )
+})
+
+test('one sealer encrypts for many nodes, and none of them can read the messages for another', (t) => {
+  const sealer = new NodeSealer(components)
+  const other = nodeKey(systemRandom.bytes(32))
+  fc.assert(
+    fc.property(bytes32, bytes32, (seed, plain) => {
+      const { peerId } = nodeKey(seed)
+      const [first, second] = [sealer.seal(peerId, 'a', plain), sealer.seal(peerId, 'a', plain)]
+      t.notDeepEqual(first, second)
+      t.deepEqual(unsealForNode(seed, 'a', second), plain)
+      const forOther = sealer.seal(other.peerId, 'a', plain)
+      t.is(
+        errorCodeOf(() => unsealForNode(seed, 'a', forOther)),
+        'STORAGE_CORRUPT',
+      )
+    }),
+    { numRuns: 20 },
   )
 })
 

@@ -10,6 +10,7 @@
 import { createPrivateKey, createPublicKey, diffieHellman, hkdfSync } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { ed25519 } from '@noble/curves/ed25519.js'
+import { bytesToNumberLE } from '@noble/curves/utils.js'
 import { SwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
 import { signingKey } from './ed25519.ts'
@@ -20,23 +21,56 @@ const KEY_BYTES = 32
 const PRIVATE_KEY_PREFIX = Buffer.from('302e020100300506032b656e04220420', 'hex')
 const PUBLIC_KEY_PREFIX = Buffer.from('302a300506032b656e032100', 'hex')
 
-/** Encrypts `plaintext` for the node `peerId`. */
+/** Maximum number of cached shared keys. A full cache is cleared and refilled on demand. */
+const SHARED_KEYS_MAX = 10_000
+
+/**
+ * Encrypts for any number of nodes with one ephemeral key pair, so that each node costs only one
+ * key agreement. The derived key depends on both public keys, and each message has a random nonce.
+ */
+export class NodeSealer {
+  readonly #components: { readonly random: Random }
+  readonly #privateKey: KeyObject
+  readonly #sender: Uint8Array
+  /** Peer ID → the key that is shared with that node. */
+  readonly #sharedKeys = new Map<string, Uint8Array>()
+
+  constructor(components: { readonly random: Random }) {
+    this.#components = components
+    this.#privateKey = privateKeyObject(components.random.bytes(KEY_BYTES))
+    const der = createPublicKey(this.#privateKey).export({ format: 'der', type: 'spki' })
+    this.#sender = der.subarray(PUBLIC_KEY_PREFIX.length)
+  }
+
+  /** Encrypts `plaintext` for the node `peerId`. */
+  seal(peerId: string, purpose: string, plaintext: Uint8Array): Uint8Array {
+    const sealed = seal(this.#components, this.#keyFor(peerId), purpose, plaintext)
+    return new Uint8Array(Buffer.concat([this.#sender, sealed]))
+  }
+
+  #keyFor(peerId: string): Uint8Array {
+    const cached = this.#sharedKeys.get(peerId)
+    if (cached !== undefined) return cached
+    const receiver = toX25519(publicKeyOf(peerId))
+    const key = sharedKey(this.#privateKey, { other: receiver, sender: this.#sender, receiver })
+    if (this.#sharedKeys.size >= SHARED_KEYS_MAX) this.#sharedKeys.clear()
+    this.#sharedKeys.set(peerId, key)
+    return key
+  }
+}
+
+/** Encrypts `plaintext` for the node `peerId`, with a new ephemeral key pair. */
 export function sealForNode(
   components: { readonly random: Random },
   peerId: string,
   purpose: string,
   plaintext: Uint8Array,
 ): Uint8Array {
-  const receiver = ed25519.utils.toMontgomery(publicKeyOf(peerId))
-  const privateKey = privateKeyObject(components.random.bytes(KEY_BYTES))
-  const der = createPublicKey(privateKey).export({ format: 'der', type: 'spki' })
-  const sender = der.subarray(PUBLIC_KEY_PREFIX.length)
-  const key = sharedKey(privateKey, { other: receiver, sender, receiver })
-  return new Uint8Array(Buffer.concat([sender, seal(components, key, purpose, plaintext)]))
+  return new NodeSealer(components).seal(peerId, purpose, plaintext)
 }
 
 /**
- * Decrypts the output of {@link sealForNode} with the node's private key, `seed`.
+ * Decrypts the output of a {@link NodeSealer} with the node's private key, `seed`.
  * @throws STORAGE_CORRUPT if it was sealed for another node or purpose, or was modified
  */
 export function unsealForNode(
@@ -52,6 +86,18 @@ export function unsealForNode(
   const receiver = ed25519.utils.toMontgomery(signingKey(seed).publicKey)
   const key = sharedKey(privateKey, { other: sender, sender, receiver })
   return unseal(key, purpose, ciphertext.subarray(KEY_BYTES))
+}
+
+/**
+ * Converts an Ed25519 public key with u = (1 + y) / (1 - y) (RFC 7748, 4.1). The library's
+ * conversion takes four times as long, because it also recovers x to validate the point. A member's
+ * key needs no validation: the member signed with it to join, and X25519 is safe for any input.
+ */
+function toX25519(publicKey: Uint8Array): Uint8Array {
+  const { Fp: field } = ed25519.Point
+  // The top bit holds the sign of x.
+  const y = BigInt.asUintN(255, bytesToNumberLE(publicKey))
+  return field.toBytes(field.div(field.add(1n, y), field.sub(1n, y)))
 }
 
 function sharedKey(

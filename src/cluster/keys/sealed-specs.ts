@@ -18,7 +18,7 @@ import { deflateRawSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
-import { sealForNode } from '../../identity/node-encryption.ts'
+import { NodeSealer } from '../../identity/node-encryption.ts'
 import { newDataKey, unseal, seal } from '../../identity/sealing.ts'
 import { features } from '../../store/features.ts'
 import {
@@ -70,6 +70,9 @@ export class SealedSpecs {
   readonly #grants = new Map<string, string>()
   /** Cache of decrypted templates. It stays valid because objects in the store are immutable. */
   readonly #decrypted = new WeakMap<TaskSpec, TaskSpec>()
+  /** The key of the most recent grant. Consecutive grants are usually for the same key. */
+  #grantedKey: NewKey | undefined
+  #nodeSealer: NodeSealer | undefined
 
   constructor(components: Components) {
     this.#components = components
@@ -83,7 +86,10 @@ export class SealedSpecs {
     if (!features(this.#components.store).sealedSpecs) return actions
     return actions.flatMap((action): readonly Action[] => {
       if (action.type !== 'create' && action.type !== 'update') return [action]
-      if (action.table === 'tasks') return [{ ...action, object: this.#withKeys(action.object) }]
+      if (action.table === 'tasks') {
+        const object = this.#withKeys(action.object)
+        return [object === action.object ? action : { ...action, object }]
+      }
       if (action.table === 'secrets') {
         const { object, added } = this.#sealSecret(action.object)
         return [{ ...action, object }, ...added]
@@ -308,6 +314,7 @@ export class SealedSpecs {
       return grant === undefined ? [] : [[taskKey, grant] as const]
     })
     const secretKeys = this.#missingSecretKeys(task)
+    if (grants.length === 0 && secretKeys.length === 0) return task
     return {
       ...task,
       ...Object.fromEntries(grants),
@@ -330,8 +337,10 @@ export class SealedSpecs {
     const name = `${keyId} ${nodeId}`
     const existing = this.#grants.get(name)
     if (existing !== undefined) return existing
-    const key = this.#findKey(keyId)
-    const grant = key === undefined ? undefined : this.#keyForNode({ id: keyId, key }, nodeId)
+    const key = this.#grantedKey?.id === keyId ? this.#grantedKey.key : this.#findKey(keyId)
+    if (key === undefined) return undefined
+    this.#grantedKey = { id: keyId, key }
+    const grant = this.#keyForNode(this.#grantedKey, nodeId)
     if (grant === undefined) return undefined
     if (this.#grants.size >= GRANTS_MAX) this.#grants.clear()
     this.#grants.set(name, grant)
@@ -341,7 +350,8 @@ export class SealedSpecs {
   #keyForNode({ key }: NewKey, nodeId: string): string | undefined {
     const node = this.#components.store.get('nodes', nodeId)
     if (node === undefined) return undefined
-    const box = sealForNode(this.#components, node.peerId, TASK_PURPOSE, key)
+    this.#nodeSealer ??= new NodeSealer(this.#components)
+    const box = this.#nodeSealer.seal(node.peerId, TASK_PURPOSE, key)
     return Buffer.from(box).toString('base64')
   }
 }
