@@ -109,7 +109,11 @@ async function call<T>(path: string, schema: z.ZodType<T>, body?: object): Promi
 
 /** Uses blocking queries, so that waiting costs the server nothing. */
 async function untilEvaluated(id: string): Promise<void> {
-  const schema = z.object({ Status: z.string(), ModifyIndex: z.number(), FailedTGAllocs: z.unknown().optional() })
+  const schema = z.object({
+    Status: z.string(),
+    ModifyIndex: z.number(),
+    FailedTGAllocs: z.unknown().optional(),
+  })
   let evaluation = await call(`/evaluation/${id}`, schema)
   while (evaluation.Status === 'pending') {
     evaluation = await call(`/evaluation/${id}?index=${evaluation.ModifyIndex}&wait=1m`, schema)

@@ -61,7 +61,10 @@ async function addWorkers({ mesh, nodeId, proposer, store }: SwarmMember, count:
     const { platform } = manager.description
     return { ...node, id, peerId, description: { ...node.description, platform } }
   })
-  simulateLinks(mesh, workers.map(({ id }) => id))
+  simulateLinks(
+    mesh,
+    workers.map(({ id }) => id),
+  )
   for (let start = 0; start < count; start += NODES_PER_TRANSACTION) {
     const batch = workers.slice(start, start + NODES_PER_TRANSACTION)
     await proposer.propose(batch.map((object) => ({ type: 'create', table: 'nodes', object })))

@@ -13,6 +13,7 @@ import type { ErrorCode } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { deadline } from '../base/deadline.ts'
+import { TimeSlices } from '../base/time-slices.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { decodeTransaction, encodeTransaction } from '../store/codec.ts'
 import type {
@@ -81,7 +82,7 @@ export class RaftProposer implements Proposer {
     const at = wallTimeText(clock.wallMs())
     const format = proposalFormat(this.#components, actions, options.minimumFormat)
     const origin = featuresAt(format).auditEvents ? options.origin : undefined
-    const sealed = this.#components.sealed?.(actions) ?? actions
+    const sealed = await this.#seal(actions)
     const transaction = {
       requestId,
       at,
@@ -102,6 +103,24 @@ export class RaftProposer implements Proposer {
   /** Fails all pending and future proposals with `reason`. */
   fail(reason: SwarmError): void {
     this.#closed.abort(reason)
+  }
+
+  /**
+   * Lets the event loop run now and then, because encrypting a key for each of several hundred
+   * nodes takes a tenth of a second.
+   */
+  async #seal(actions: readonly Action[]): Promise<readonly Action[]> {
+    const { sealed, clock } = this.#components
+    if (sealed === undefined) return actions
+    const slices = new TimeSlices(clock)
+    const result: Action[] = []
+    for (const action of actions) {
+      const replacement = sealed([action])
+      result.push(...replacement)
+      const pause = replacement[0] === action ? undefined : slices.maybeYield()
+      if (pause !== undefined) await pause
+    }
+    return result
   }
 
   #combinedSignal(caller: AbortSignal | undefined): AbortSignal {
