@@ -1,0 +1,125 @@
+/**
+ * Runs the real planner on a copy of the store, with a virtual clock and ideal nodes: a node that
+ * is ready starts and stops its tasks as soon as it is told to, and any other node stays silent.
+ * Time passes only when nothing else can happen, so delays and monitoring periods cost nothing.
+ */
+import type { Clock } from '../../base/clock.ts'
+import type { Random } from '../../base/random.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { Change } from '../../store/view.ts'
+import type { FailureCounts } from '../observations.ts'
+import { isReloading } from '../orchestrator/config-reload.ts'
+import { isJob, iterationOf } from '../orchestrator/service-mode.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
+import { Planner } from '../planner.ts'
+import type { ForkedStore } from './forked-store.ts'
+
+interface Components {
+  readonly store: ForkedStore
+  readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>
+  readonly random: Random
+}
+
+export class Simulation {
+  readonly store: ForkedStore
+  /** The IDs of the services whose record or tasks have changed. */
+  readonly changedServices = new Set<string>()
+  readonly #planner: Planner
+  /** The IDs of the tasks on which their node may have to act. */
+  readonly #unreported = new Set<string>()
+  /**
+   * The IDs of the jobs that started a run during the simulation. Only their tasks complete,
+   * because nothing says when a task that is already running will end.
+   */
+  readonly #startedJobs = new Set<string>()
+  #nowMs: number
+
+  constructor({ store, clock, random }: Components, failures: FailureCounts) {
+    this.store = store
+    this.#nowMs = clock.monotonicMs()
+    const virtualClock = { monotonicMs: () => this.#nowMs, wallMs: () => clock.wallMs() }
+    const reachability = {
+      lastReachableMs: (nodeId: string) => (this.#isReady(nodeId) ? this.#nowMs : undefined),
+    }
+    const components = { store, clock: virtualClock, random, reachability }
+    this.#planner = new Planner(components, { nodeId: '' })
+    this.#planner.observations.adoptFailures(failures, this.#nowMs)
+    for (const task of store.list('tasks')) this.#noteTask(task)
+    store.onCommit((commit) => {
+      if (commit.type === 'changes') for (const change of commit.changes) this.#onChange(change)
+    })
+  }
+
+  /** Applies one planning pass. Returns false if the planner had nothing to do. */
+  maybePlan(): boolean {
+    if (!this.#planner.hasWork) return false
+    this.#plan()
+    return true
+  }
+
+  /** Takes one step of the leader, the nodes or the clock. Returns false once all are at rest. */
+  maybeAdvance(): boolean {
+    if (this.maybePlan() || this.#maybeReport()) return true
+    const { nextWakeMs } = this.#planner
+    if (nextWakeMs === Infinity) return false
+    this.#nowMs = Math.max(this.#nowMs, nextWakeMs)
+    this.#plan()
+    return true
+  }
+
+  #plan(): void {
+    const { actions } = this.#planner.plan()
+    if (actions.length > 0) this.store.write(actions)
+  }
+
+  #maybeReport(): boolean {
+    const actions: Action[] = []
+    for (const id of this.#unreported) {
+      if (actions.length === TRANSACTION_ACTIONS_MAX) break
+      this.#unreported.delete(id)
+      const task = this.store.get('tasks', id)
+      const status = task && this.#nextStatus(task)
+      if (task && status) actions.push({ type: 'observeTask', id, nodeId: task.nodeId, status })
+    }
+    if (actions.length > 0) this.store.write(actions)
+    return actions.length > 0
+  }
+
+  /** Returns the status that the task's node reports next, if any. */
+  #nextStatus(task: Task): TaskStatus | undefined {
+    const { status, desiredState, reload } = task
+    if (isUnassigned(task) || isTerminal(status.state) || !this.#isReady(task.nodeId))
+      return undefined
+    const report = (state: TaskState): TaskStatus => ({ ...status, state, message: state })
+    if (!shouldRun(task)) return report('shutdown')
+    if (desiredState !== 'running') return undefined
+    if (status.state !== 'running') return report('running')
+    if (reload && isReloading(task))
+      return { ...status, reload: { specVersion: reload.specVersion } }
+    return this.#startedJobs.has(task.serviceId) ? report('complete') : undefined
+  }
+
+  #onChange(change: Change): void {
+    if (change.table === 'tasks') {
+      this.changedServices.add((change.after ?? change.before)?.serviceId ?? '')
+      if (change.after !== undefined) this.#noteTask(change.after)
+    } else if (change.table === 'services') {
+      const { id, before, after } = change
+      this.changedServices.add(id)
+      if (after === undefined || !isJob(after.spec)) return
+      if (before === undefined || iterationOf(before) !== iterationOf(after))
+        this.#startedJobs.add(id)
+    }
+  }
+
+  #noteTask(task: Task): void {
+    if (this.#nextStatus(task) !== undefined) this.#unreported.add(task.id)
+  }
+
+  #isReady(nodeId: string): boolean {
+    return this.store.get('nodes', nodeId)?.status.state === 'ready'
+  }
+}

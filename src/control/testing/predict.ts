@@ -1,0 +1,127 @@
+/** Predicts the effect of requests on a fake swarm, and checks that the predictions come true. */
+import { deepStrictEqual } from 'node:assert'
+import { seededRandom } from '../../base/random.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { ForkedStore } from '../prediction/forked-store.ts'
+import { Prediction } from '../prediction/prediction.ts'
+import type { Outcome } from '../prediction/prediction.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
+import { FakeSwarm } from './fake-swarm.ts'
+import { applyEvent } from './world-events.ts'
+import type { Event } from './world-events.ts'
+
+/** Long enough for a node to be marked down, and for the leader to restart a task. */
+const OUTAGE_MS = 21_000
+/** Longer than any pause in the course of an update. */
+const QUIET_MS = 300
+
+/** A prediction has its own randomness, so that it cannot disturb the swarm. */
+function startPrediction(swarm: FakeSwarm): Prediction {
+  const components = { clock: swarm.clock, random: seededRandom(0) }
+  const failures = swarm.control.failureCounts() ?? []
+  return new Prediction(swarm.store, components, { failures, signal: new AbortController().signal })
+}
+
+export function predict(swarm: FakeSwarm, actions: readonly Action[]): Promise<Outcome> {
+  const prediction = startPrediction(swarm)
+  prediction.store.write(actions)
+  return prediction.finish()
+}
+
+/** A swarm that can repeat its users' transactions on a copy of its store. */
+class MirroredSwarm extends FakeSwarm {
+  mirror: ForkedStore | undefined
+
+  override write(actions: readonly Action[]): void {
+    super.write(actions)
+    this.mirror?.write(actions)
+  }
+}
+
+/**
+ * Builds a world from `history`. Then predicts each of the `requests`, carries it out, and checks
+ * that exactly the predicted slots have changed, in the predicted way.
+ */
+export async function checkPredictions(
+  history: readonly Event[],
+  requests: readonly Event[],
+  seed: number,
+): Promise<void> {
+  const swarm = new MirroredSwarm(seed, 27, LATEST_FORMAT)
+  await swarm.start(3)
+  for (const event of history) {
+    await applyEvent(swarm, event)
+    await swarm.settle(20)
+  }
+  await swarm.settle(OUTAGE_MS)
+  for (const request of requests) {
+    await settleFully(swarm)
+    const before = observe(swarm)
+    const prediction = startPrediction(swarm)
+    swarm.mirror = prediction.store
+    await applyEvent(swarm, request)
+    swarm.mirror = undefined
+    const outcome = await prediction.finish()
+    await settleFully(swarm)
+    deepStrictEqual(predictedChanges(outcome), actualChanges(before, observe(swarm)))
+  }
+  await swarm.depose()
+}
+
+async function settleFully(swarm: FakeSwarm): Promise<void> {
+  for (let index = -1; index !== swarm.store.index;) {
+    index = swarm.store.index
+    await swarm.settle(QUIET_MS)
+  }
+}
+
+/** What a user sees of the slots, each named `<service>.<slot or node>`. */
+interface Slots {
+  readonly placed: ReadonlyMap<string, { readonly id: string; readonly nodeId: string }>
+  readonly pending: ReadonlyMap<string, string | undefined>
+  /** The node that has the slot's data. */
+  readonly data: ReadonlyMap<string, string>
+}
+
+function observe({ store }: FakeSwarm): Slots {
+  const tasks = store
+    .list('tasks')
+    .filter(shouldRun)
+    .map((task) => [`${task.serviceId}.${task.slot || task.nodeId}`, task] as const)
+  const pending = tasks.filter(([, task]) => isUnassigned(task))
+  const records = store.list('slotVolumes').filter(({ serviceId }) => serviceId !== '')
+  return {
+    placed: new Map(tasks.filter(([, task]) => !isUnassigned(task))),
+    pending: new Map(pending.map(([name, { status }]) => [name, status.err])),
+    data: new Map(
+      records.map(({ serviceId, slot, current }) => [`${serviceId}.${slot}`, current.nodeId]),
+    ),
+  }
+}
+
+function actualChanges(before: Slots, after: Slots): string[] {
+  const lines: string[] = []
+  for (const name of new Set([...before.placed.keys(), ...after.placed.keys()])) {
+    const [old, next] = [before.placed.get(name), after.placed.get(name)]
+    if (old?.id !== next?.id) lines.push(`${name}: ${old?.nodeId} → ${next?.nodeId}`)
+  }
+  for (const [name, reason] of after.pending) {
+    if (!before.pending.has(name)) lines.push(`${name}: ${reason}`)
+  }
+  for (const [name, nodeId] of before.data) {
+    if ((after.data.get(name) ?? nodeId) !== nodeId) lines.push(`${name}: data left on ${nodeId}`)
+  }
+  return lines.toSorted()
+}
+
+function predictedChanges({ services }: Outcome): string[] {
+  const lines = services.flatMap(({ serviceId, changes }) =>
+    changes.flatMap(({ slot, from, to, reason, leftBehind }) => {
+      const name = `${serviceId}.${slot || (from ?? to)}`
+      const change = `${name}: ${reason ?? `${from} → ${to}`}`
+      return leftBehind ? [change, `${name}: data left on ${leftBehind.nodeId}`] : [change]
+    }),
+  )
+  return lines.toSorted()
+}
