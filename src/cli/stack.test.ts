@@ -355,14 +355,14 @@ test('a redeploy runs a job again only if it has changed or failed', async (t) =
   t.is(iteration(), 2)
 })
 
-test('a stack is deployed with a warning if the daemon has no dry run', async (t) => {
+test('a stack is deployed with a warning if the daemon cannot validate it', async (t) => {
   const { fixture, write } = await setUp(t)
   const paths: string[] = []
   // Release 0.2.0 answers 404 for every path that it does not know.
   const server = createServer((request, response) => {
     const { method, url: path = '', headers } = request
     if (method !== 'GET') paths.push(path.replace(/^\/v[\d.]+/, ''))
-    if (path.endsWith('/skein/dry-run')) {
+    if (path.endsWith('/skein/validate')) {
       request.resume()
       response.writeHead(404).end('{"message":"page not found"}')
       return
@@ -382,5 +382,5 @@ test('a stack is deployed with a warning if the daemon has no dry run', async (t
   const { exitCode, err } = await runSkein({ args })
   t.is(exitCode, 0)
   t.regex(err, /^This daemon is too old to validate the whole stack/)
-  t.deepEqual(paths, ['/skein/dry-run', '/networks/create', '/services/create'])
+  t.deepEqual(paths, ['/skein/validate', '/networks/create', '/services/create'])
 })

@@ -1,5 +1,5 @@
-/** Finds the problems that would stop a deployment, by asking the daemon for a dry run. */
-import type { DryRunProblem } from '../../api/stacks/dry-run.ts'
+/** Finds the problems that would stop a deployment, by asking the daemon to validate it. */
+import type { DryRunProblem, Step as ApiStep } from '../../api/dry-run/steps.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -7,7 +7,7 @@ import { ApiError } from '../client/connection.ts'
 import type { ApiClient } from '../client/connection.ts'
 import type { StackPlan, Step } from './plan.ts'
 
-const NO_DRY_RUN =
+const NO_VALIDATION =
   'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
   'changes before that one stay in place.'
 
@@ -49,7 +49,7 @@ function adviceFor({ step, status }: Rejection): string {
 }
 
 async function findRejections(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
-  const rejections = await dryRun(client, plan)
+  const rejections = await askDaemon(client, plan)
   let hasFailedCreation = false
   for (const { step } of rejections) {
     if (step.type === 'network') plan.unusable.networks.add(step.spec.Name)
@@ -59,13 +59,13 @@ async function findRejections(client: ApiClient, plan: StackPlan): Promise<Rejec
     hasFailedCreation = true
   }
   // A service fails if an object that it uses is missing, which hides the service's own problems.
-  return hasFailedCreation ? await dryRun(client, plan) : rejections
+  return hasFailedCreation ? await askDaemon(client, plan) : rejections
 }
 
-async function dryRun(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
+async function askDaemon(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
   const body = { Steps: plan.steps.map((step) => stepJson(step, plan)) }
   try {
-    const response = await client.call('POST', '/skein/dry-run', { body })
+    const response = await client.call('POST', '/skein/validate', { body })
     const { Problems } = response as { readonly Problems: readonly DryRunProblem[] }
     return Problems.flatMap(({ Step: index, Status: status, Message: message }) => {
       const step = plan.steps[index]
@@ -73,22 +73,20 @@ async function dryRun(client: ApiClient, plan: StackPlan): Promise<Rejection[]> 
     })
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error
-    plan.warnings.add(NO_DRY_RUN)
+    plan.warnings.add(NO_VALIDATION)
     return []
   }
 }
 
-function stepJson(step: Step, plan: StackPlan): object {
-  if (step.type === 'prune') return { Action: 'remove', Kind: 'services', ID: step.current.ID }
-  if (step.type === 'network') return { Action: 'create', Kind: 'networks', Spec: step.spec }
-  const change =
-    step.type === 'service' || step.type === 'release'
-      ? { Kind: 'services', Spec: withoutUnusable(step.spec, plan) }
-      : { Kind: step.type, Spec: step.spec }
+function stepJson(step: Step, plan: StackPlan): ApiStep {
+  if (step.type === 'prune') return { Method: 'DELETE', Path: `/services/${step.current.ID}` }
+  if (step.type === 'network') return { Method: 'POST', Path: '/networks/create', Body: step.spec }
+  const isService = step.type === 'service' || step.type === 'release'
+  const action = step.current === undefined ? 'create' : `${step.current.ID}/update`
   return {
-    Action: step.current === undefined ? 'create' : 'update',
-    ID: step.current?.ID,
-    ...change,
+    Method: 'POST',
+    Path: `/${isService ? 'services' : step.type}/${action}`,
+    Body: isService ? withoutUnusable(step.spec, plan) : step.spec,
   }
 }
 

@@ -1,34 +1,37 @@
-/** A private copy of the swarm's state, on which route handlers can run without any effect. */
+/** The node's components around a copy of the store, so that route handlers have no effect. */
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { allocateEndpoint } from '../../control/allocator/endpoints.ts'
 import { allocateNetworks } from '../../control/allocator/networks.ts'
 import { Plan } from '../../control/plan.ts'
+import type { ForkedStore } from '../../control/prediction/forked-store.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
-import { formatOf, releaseOf } from '../../store/format.ts'
-import { Store } from '../../store/store.ts'
-import { TABLES, tableNames } from '../../store/tables.ts'
-import { minimumFormatFor } from '../../store/transactions/transaction-shape.ts'
-import type { Action } from '../../store/transactions/transaction.ts'
+import type { TableName } from '../../store/tables.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents, SwarmContext } from '../ports.ts'
 
 export class ScratchSwarm {
-  readonly store = new Store()
+  readonly store: ForkedStore
   /** The node's components, with the replica and the node-local networks write-protected. */
   readonly components: ApiComponents
+  /** ID → table of each object that handlers have written, in order. */
+  readonly written = new Map<string, TableName>()
 
   /** @throws NOT_MANAGER */
-  constructor(real: ApiComponents) {
-    const { store, nodeId } = requireManager(real)
-    const tables = new Map(tableNames(TABLES).map((table) => [table, store.list(table)]))
-    this.store.load({ index: store.index, tables, requests: [], audit: [] })
+  constructor(real: ApiComponents, store: ForkedStore) {
+    this.store = store
     const context: SwarmContext = {
-      nodeId,
-      store: this.store,
+      nodeId: requireManager(real).nodeId,
+      store,
       proposer: {
-        propose: (actions, options) =>
-          Promise.resolve({ index: this.#apply(actions, options?.minimumFormat) }),
+        propose: (actions, options) => {
+          const index = store.write(actions, options?.minimumFormat)
+          for (const action of actions) {
+            if (!('table' in action)) continue
+            this.written.set('id' in action ? action.id : action.object.id, action.table)
+          }
+          return Promise.resolve({ index })
+        },
       },
     }
     const localNetworks = real.localNetworks && withoutWrites(real.localNetworks)
@@ -36,8 +39,8 @@ export class ScratchSwarm {
   }
 
   /**
-   * Does the part of the leader's work on which later requests depend: it allocates subnets, and
-   * allocates the ports of the changed service or stops the tasks of the removed one.
+   * Does only the part of the leader's work on which later requests depend: it allocates subnets,
+   * and allocates the ports of the changed service or stops the tasks of the removed one.
    */
   reconcile(serviceId = ''): void {
     const { clock, random } = this.components
@@ -49,26 +52,7 @@ export class ScratchSwarm {
     if (service !== undefined) allocateEndpoint(plan, service)
     const orphans = service === undefined ? this.store.find('tasks', 'serviceId', serviceId) : []
     for (const { id } of orphans) plan.remove('tasks', id)
-    this.#apply(plan.actions())
-  }
-
-  /** Applies a transaction and returns its index. @throws SwarmError if it is rejected */
-  #apply(actions: readonly Action[], minimumFormat = 0): number {
-    const format = formatOf(this.store)
-    const needed = Math.max(minimumFormat, ...actions.map((action) => minimumFormatFor(action)))
-    if (needed > format) {
-      throw new SwarmError(
-        'FAILED_PRECONDITION',
-        `this needs Skein ${releaseOf(needed)} or later on every node; upgrade the older nodes, ` +
-          'or continue without them: skein swarm upgrade --force',
-      )
-    }
-    const index = this.store.index + 1
-    const at = wallTimeText(this.components.clock.wallMs())
-    const transaction = { requestId: String(index), at, actions }
-    const result = this.store.applyTransaction(transaction, index, format)
-    if (!result.ok) throw new SwarmError(result.code, result.message)
-    return index
+    this.store.write(plan.actions())
   }
 }
 

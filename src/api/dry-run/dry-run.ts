@@ -1,0 +1,56 @@
+/**
+ * `POST /skein/dry-run` predicts the effect of a series of requests. It looks up image digests as
+ * the real requests would, because a tag that has moved replaces every task.
+ */
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { PREDICTION_LIMIT_MS, Prediction } from '../../control/prediction/prediction.ts'
+import { requireManager } from '../access/manager.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { toHttpError } from '../http/status.ts'
+import type { ApiComponents } from '../ports.ts'
+import { predictionJson } from './prediction-json.ts'
+import type { PredictionJson } from './prediction-json.ts'
+import { ScratchSwarm } from './scratch-swarm.ts'
+import { StepRunner, readSteps } from './steps.ts'
+import type { DryRunProblem } from './steps.ts'
+
+/** A rejected step is not an HTTP error, so a 404 always means that the daemon lacks this route. */
+export type DryRunJson = PredictionJson | { readonly Problem: DryRunProblem }
+
+const NO_FAILURE_COUNTS =
+  'The leader did not report its recent task failures, so it may choose other nodes for a ' +
+  'service whose tasks keep failing.'
+
+const INCOMPLETE =
+  `The simulation was stopped after ${PREDICTION_LIMIT_MS / 1000} seconds. ` +
+  'More tasks would change than are listed.'
+
+/** @throws NOT_MANAGER, NO_LEADER, INVALID_ARGUMENT */
+export async function dryRun(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const steps = await readSteps(request)
+  const { store, leaderFailures } = requireManager(components)
+  // The real request would fail, and this replica may be out of date.
+  if (components.swarm.leaderId() === undefined) throw new SwarmError('NO_LEADER', 'no leader')
+  const { signal } = request
+  const failures = leaderFailures === undefined ? [] : await leaderFailures.fetch(signal)
+  const prediction = new Prediction(store, components, { failures: failures ?? [], signal })
+  const swarm = new ScratchSwarm(components, prediction.store)
+  const runner = new StepRunner(swarm, request)
+  const warnings: string[] = []
+  for (const [index, step] of steps.entries()) {
+    try {
+      warnings.push(...(await runner.run(step, index)).warnings)
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      const { status: Status, message: Message } = toHttpError(error)
+      return json({ Problem: { Step: index, Status, Message } } satisfies DryRunJson)
+    }
+    await prediction.plan()
+  }
+  const outcome = await prediction.finish()
+  if (failures === undefined) warnings.push(NO_FAILURE_COUNTS)
+  if (!outcome.isComplete) warnings.push(INCOMPLETE)
+  return json(predictionJson(swarm, outcome, warnings))
+}

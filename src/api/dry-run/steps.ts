@@ -1,0 +1,158 @@
+/**
+ * The steps of a dry run are ordinary API requests. Each runs through the handler of its real
+ * route, against a copy of the store, so it sees the effects of the steps before it.
+ */
+import { z } from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import { identifierFrom } from '../../base/identifiers.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { TABLES, tableNames } from '../../store/tables.ts'
+import type { StoreView } from '../../store/view.ts'
+import { parseJson } from '../http/go-json.ts'
+import { readBody } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { Router } from '../http/router.ts'
+import type { Match } from '../http/router.ts'
+import { networkRoutes } from '../networks/network-routes.ts'
+import { nodeRoutes } from '../nodes/node-routes.ts'
+import { secretAndConfigRoutes } from '../secrets/secret-routes.ts'
+import { serviceRoutes } from '../services/service-routes.ts'
+import { decodeServiceSpec } from '../services/service-schema.ts'
+import type { ScratchSwarm } from './scratch-swarm.ts'
+
+/** Limits of one request, which holds all secrets and configs of a stack. Larger ones get a 400. */
+const BODY_BYTES_MAX = 64 * 1024 * 1024
+const STEPS_MAX = 5000
+
+const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes]
+
+/** The routes that a step may use. Their handlers must have no effect outside a `ScratchSwarm`. */
+const SUPPORTED_ROUTES: ReadonlySet<string> = new Set([
+  'POST /services/create',
+  'POST /services/{id}/update',
+  'DELETE /services/{id}',
+  'POST /nodes/{id}/update',
+  'POST /networks/create',
+  'POST /secrets/create',
+  'POST /secrets/{id}/update',
+  'POST /configs/create',
+  'POST /configs/{id}/update',
+])
+
+const stepSchema = z.object({
+  Method: z.string(),
+  Path: z.string(),
+  Query: z.record(z.string(), z.string()).optional(),
+  Body: z.unknown().optional(),
+  /** The value of the `X-Registry-Auth` header. */
+  RegistryAuth: z.string().optional(),
+})
+const bodySchema = z.object({ Steps: z.array(stepSchema).max(STEPS_MAX) })
+
+const replySchema = z.object({
+  ID: z.string().optional(),
+  Warnings: z.array(z.string()).nullish(),
+})
+
+/** One request. A service refers to a secret or config from an earlier step with an empty ID. */
+export type Step = z.output<typeof stepSchema>
+
+/** A reason why a step would be rejected. */
+export interface DryRunProblem {
+  /** The step's position in the request, starting at 0. */
+  readonly Step: number
+  /** The status and message with which the real request would fail. */
+  readonly Status: number
+  readonly Message: string
+}
+
+/** @throws INVALID_ARGUMENT */
+export async function readSteps(request: ApiRequest): Promise<readonly Step[]> {
+  const bytes = await readBody(request.body, BODY_BYTES_MAX)
+  try {
+    return bodySchema.parse(parseJson(Buffer.from(bytes).toString('utf8'))).Steps
+  } catch (cause) {
+    const message = `request body: expected {"Steps": […]} with at most ${STEPS_MAX} valid steps`
+    throw new SwarmError('INVALID_ARGUMENT', message, { cause })
+  }
+}
+
+export class StepRunner {
+  readonly #store: StoreView
+  readonly #router: Router
+  readonly #request: ApiRequest
+
+  constructor({ store, components }: ScratchSwarm, request: ApiRequest) {
+    this.#store = store
+    this.#request = request
+    const routes = ROUTE_GROUPS.flatMap((group) => group(components))
+    this.#router = new Router(
+      routes.filter(({ method, pattern }) => SUPPORTED_ROUTES.has(`${method} ${pattern}`)),
+    )
+  }
+
+  /**
+   * Resolves to the ID of the step's object and the handler's warnings.
+   * @throws the error with which the real request would fail
+   */
+  async run(
+    step: Step,
+    index: number,
+  ): Promise<{ readonly id: string | undefined; readonly warnings: readonly string[] }> {
+    const { handler, parameters } = this.#match(step)
+    // The client cannot know the version that an earlier step gives to an object.
+    const table = tableNames(TABLES).find((name) => step.Path.startsWith(`/${name}/`))
+    const current = table && this.#store.get(table, parameters['id'] ?? '')
+    const version = String(current === undefined ? 0 : versionOfSpec(current))
+    const body = this.serviceOf(step)?.spec ?? step.Body ?? {}
+    const reply = await handler({
+      ...this.#request,
+      method: step.Method,
+      path: step.Path,
+      parameters,
+      query: new URLSearchParams({ ...step.Query, version }),
+      body: ReadableStream.from([Buffer.from(JSON.stringify(body))]),
+      registryAuth: step.RegistryAuth ?? '',
+      requestId: identifierFrom('dry run', `${this.#request.requestId} ${index}`),
+    })
+    const { ID, Warnings } = replySchema.parse(reply.type === 'json' ? reply.body : {})
+    return { id: ID ?? parameters['id'], warnings: Warnings ?? [] }
+  }
+
+  /**
+   * If the step creates or updates a service, returns the new spec and the ID to update.
+   * @throws INVALID_ARGUMENT
+   */
+  serviceOf(
+    step: Step,
+  ): { readonly id: string | undefined; readonly spec: ServiceSpec } | undefined {
+    const { method, pattern, parameters } = this.#match(step)
+    if (method !== 'POST' || !pattern.startsWith('/services/')) return undefined
+    const spec = withFileIds(this.#store, decodeServiceSpec(step.Body ?? {}))
+    return { id: parameters['id'], spec }
+  }
+
+  #match({ Method: method, Path: path }: Step): Match {
+    const match = this.#router.match(method, path)
+    if (match !== undefined) return match
+    throw new SwarmError('UNIMPLEMENTED', `${method} ${path}: not supported in a dry run`)
+  }
+}
+
+/** Fills in the IDs of the secrets and configs that earlier steps have created. */
+function withFileIds(store: StoreView, spec: ServiceSpec): ServiceSpec {
+  const idOf = (table: 'secrets' | 'configs', name: string): string =>
+    store.find(table, 'name', name)[0]?.id ?? 'missing'
+  const container = spec.TaskTemplate.ContainerSpec
+  const Secrets = container.Secrets?.map((item) => ({
+    ...item,
+    SecretID: item.SecretID || idOf('secrets', item.SecretName),
+  }))
+  const Configs = container.Configs?.map((item) => ({
+    ...item,
+    ConfigID: item.ConfigID || idOf('configs', item.ConfigName),
+  }))
+  const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
+}

@@ -1,0 +1,85 @@
+/**
+ * `POST /skein/validate` reports which of a series of requests the daemon would reject. A rejected
+ * step does not end the run. Images are not resolved, because a missing image is not an error.
+ */
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { isSwarmError } from '../../base/errors.ts'
+import { assertPortsFree } from '../../control/allocator/published-ports.ts'
+import { assertValidMounts } from '../../control/commands/mounts.ts'
+import { ForkedStore, imageOf } from '../../control/prediction/forked-store.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireManager } from '../access/manager.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { toHttpError } from '../http/status.ts'
+import type { ApiComponents } from '../ports.ts'
+import { ScratchSwarm } from './scratch-swarm.ts'
+import { StepRunner, readSteps } from './steps.ts'
+import type { DryRunProblem, Step } from './steps.ts'
+
+/** @throws NOT_MANAGER, INVALID_ARGUMENT */
+export async function validate(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const steps = await readSteps(request)
+  const validator = new Validator(components, request)
+  const Problems: DryRunProblem[] = []
+  for (const [index, step] of steps.entries()) {
+    // No step waits for I/O, so a large stack would otherwise hold up Raft's heartbeats.
+    await nextTurn()
+    request.signal.throwIfAborted()
+    Problems.push(...(await validator.problemsOf(step, index)))
+  }
+  return json({ Problems })
+}
+
+class Validator {
+  readonly #real: StoreView
+  readonly #swarm: ScratchSwarm
+  readonly #runner: StepRunner
+
+  constructor(components: ApiComponents, request: ApiRequest) {
+    this.#real = requireManager(components).store
+    const store = new ForkedStore(imageOf(this.#real), components.clock)
+    this.#swarm = new ScratchSwarm(components, store)
+    this.#runner = new StepRunner(this.#swarm, request)
+  }
+
+  async problemsOf(step: Step, index: number): Promise<DryRunProblem[]> {
+    const errors = new Map<string, number>()
+    const attempt = async (action: () => unknown): Promise<void> => {
+      try {
+        await action()
+      } catch (error) {
+        if (!isSwarmError(error)) throw error
+        const { status, message } = toHttpError(error)
+        errors.set(this.#withoutScratchIds(message), status)
+      }
+    }
+    await attempt(async () => {
+      const service = this.#runner.serviceOf(step)
+      await attempt(() => this.#perform(step, index))
+      if (errors.size === 0 || service === undefined) return
+      // A handler stops at its first error, so look for the service's other common problems.
+      const { store } = this.#swarm
+      const current = store.get('services', service.id ?? '')
+      await attempt(() => assertValidMounts(store, service.spec, current?.spec))
+      await attempt(() => assertPortsFree(store, service.spec, current?.id))
+    })
+    return [...errors].map(([Message, Status]) => ({ Step: index, Status, Message }))
+  }
+
+  async #perform(step: Step, index: number): Promise<void> {
+    const Query = { ...step.Query, noResolveImage: '1' }
+    const { id } = await this.#runner.run({ ...step, Query }, index)
+    if (step.Path.startsWith('/networks/')) this.#swarm.reconcile()
+    if (step.Path.startsWith('/services/')) this.#swarm.reconcile(id)
+  }
+
+  /** Removes the IDs of services that exist only in this run, which would mislead the user. */
+  #withoutScratchIds(message: string): string {
+    return message.replaceAll(/ \((\w+)\)/g, (text, id: string) => {
+      const isScratch = this.#swarm.store.get('services', id) && !this.#real.get('services', id)
+      return isScratch ? '' : text
+    })
+  }
+}
