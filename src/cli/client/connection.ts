@@ -55,12 +55,12 @@ export class ApiClient {
   readonly host: string
   readonly socketPath: string
   /** The CLI command, such as `service update`, which the daemon records in the audit log. */
-  readonly #command: string
+  readonly command: string
 
   /** @param socketPath the local end of the tunnel, if the host is not a local socket */
   constructor(host: string, command: string, socketPath = host.replace(/^unix:\/\//, '')) {
     this.host = host
-    this.#command = command
+    this.command = command
     this.socketPath = socketPath
   }
 
@@ -146,7 +146,7 @@ export class ApiClient {
     const headers = { ...(await requestHeaders('POST', { body })), ...upgrade }
     const { promise, resolve, reject } = Promise.withResolvers<Duplex>()
     const request = httpRequest(
-      this.#requestOptions('POST', path, options, { ...headers, 'Skein-Command': this.#command }),
+      this.#requestOptions('POST', path, options, { ...headers, 'Skein-Command': this.command }),
     )
     request.once('upgrade', (_response, connection, head) => {
       if (head.length > 0) connection.unshift(head)
@@ -170,7 +170,7 @@ export class ApiClient {
     const headers = {
       ...(await requestHeaders(method, options)),
       ...options.headers,
-      'Skein-Command': this.#command,
+      'Skein-Command': this.command,
     }
     const message = await new Promise<IncomingMessage>((resolve, reject) => {
       const request = httpRequest(

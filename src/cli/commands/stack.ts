@@ -28,6 +28,7 @@ import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
 import { TASK_FLAGS, printTasks } from './service/tasks.ts'
+import { withDryRun } from '../dry-run/command.ts'
 
 const FILE_FLAG: Flag = {
   name: 'compose-file',
@@ -61,7 +62,7 @@ export const config: Command = {
   },
 }
 
-export const deploy: Command = {
+export const deploy: Command = withDryRun({
   usage: '[OPTIONS] STACK',
   short: 'Deploy a new stack or update an existing stack',
   minimum: 1,
@@ -106,7 +107,7 @@ export const deploy: Command = {
       timeoutMs: progressTimeoutMs(args),
     })
   },
-}
+})
 
 async function prepareBuilds(
   context: CommandContext,
@@ -134,6 +135,7 @@ function parseDeployOptions(args: Arguments): DeployOptions {
     resolveImage,
     withRegistryAuth: args.flag('with-registry-auth'),
     detach: args.flag('detach'),
+    isDryRun: args.flag('dry-run'),
   }
 }
 

@@ -20,6 +20,11 @@ export class Arguments {
     return this.#values.get(name)?.at(-1) === 'true'
   }
 
+  /** Returns a copy in which a boolean flag is set. */
+  withFlag(name: string): Arguments {
+    return new Arguments(new Map([...this.#values, [name, ['true']]]), this.positionals)
+  }
+
   /** The last value of a flag. */
   text(name: string): string | undefined {
     return this.#values.get(name)?.at(-1)

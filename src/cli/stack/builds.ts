@@ -61,9 +61,16 @@ export class StackBuilds {
     }
   }
 
-  /** Whether this deployment has built an image with this name. */
-  hasBuilt(image: string): boolean {
-    return this.#digests.has(image)
+  /** Says what a dry run assumes instead of building. */
+  skip(): void {
+    const names = this.#jobs.flatMap(({ services }) => services.map(({ service }) => service))
+    if (names.length === 0) return
+    this.#warn(`A dry run builds nothing. It assumes new images for ${names.join(', ')}.`)
+  }
+
+  /** Whether this deployment builds an image with this name. */
+  includes(image: string): boolean {
+    return this.#jobs.some(({ services }) => services.flatMap(imageNames).includes(image))
   }
 
   /**
@@ -72,7 +79,7 @@ export class StackBuilds {
    * @throws CommandError
    */
   async checkUnchanged(image: string): Promise<void> {
-    if (!this.hasBuilt(image)) return
+    if (!this.#digests.has(image)) return
     const digest = await new BuildApi(this.#context.client).resolveDigest(image)
     if (this.#digests.get(image)?.includes(digest) === true) return
     throw new CommandError(

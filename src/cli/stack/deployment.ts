@@ -36,6 +36,8 @@ export interface DeployOptions {
   readonly withRegistryAuth: boolean
   /** Whether to skip waiting for dependencies. */
   readonly detach: boolean
+  /** Whether the client only records the changes, so that there is nothing to wait for. */
+  readonly isDryRun: boolean
   /** The images to build first. They are deployed whatever `resolveImage` says. */
   readonly builds?: StackBuilds | undefined
 }
@@ -71,7 +73,8 @@ export class Deployment {
    */
   async run(): Promise<string[]> {
     let plan = await this.#validatedPlan()
-    if (this.#options.builds !== undefined) {
+    if (this.#options.isDryRun) this.#options.builds?.skip()
+    else if (this.#options.builds !== undefined) {
       await this.#options.builds.run()
       // The swarm may have changed during a long build.
       plan = await this.#validatedPlan()
@@ -124,7 +127,11 @@ export class Deployment {
       case 'release': {
         const ports = step.ports.map(portName).join(', ')
         this.#print(`Releasing port ${ports} from service ${step.spec.Name}`)
-        return await this.#update(step.current, (current) => withoutPorts(current, step.ports))
+        // A dry run cannot read the result of an earlier release, so those ports are named again.
+        const released = portsOf(step.current.Spec).filter(
+          (port) => !portsOf(step.spec).includes(port),
+        )
+        return await this.#update(step.current, (current) => withoutPorts(current, released))
       }
       case 'service':
         return this.#serviceIds.set(step.name, await this.#deployService(step, plan))
@@ -161,6 +168,7 @@ export class Deployment {
    * too long, the deployment continues and the daemon reports the conflict.
    */
   async #waitForPorts(step: ServiceStep, services: readonly ServiceStep[]): Promise<void> {
+    if (this.#options.isDryRun) return
     const isHolding = ({ Endpoint }: ServiceJson): boolean =>
       (Endpoint.Ports ?? []).some((port) => conflictsWith(port, portsOf(step.spec)))
     const deadlineMs = this.#context.now() + PORT_TIMEOUT_MS
@@ -223,7 +231,7 @@ export class Deployment {
   #withPreservedFields(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
     const template = { ...spec.TaskTemplate, ForceUpdate: current.TaskTemplate.ForceUpdate ?? 0 }
     const isSameImage = spec.Labels?.[IMAGE_LABEL] === current.Labels?.[IMAGE_LABEL]
-    const isBuilt = this.#options.builds?.hasBuilt(template.ContainerSpec.Image) === true
+    const isBuilt = this.#options.builds?.includes(template.ContainerSpec.Image) === true
     if (this.#options.resolveImage === 'always' || !isSameImage || isBuilt)
       return { ...spec, TaskTemplate: template }
     const { ContainerSpec: container, Placement: placement } = current.TaskTemplate
@@ -243,9 +251,11 @@ export class Deployment {
 
   /** The daemon pins every new image to its digest unless the request says otherwise. */
   #pinQuery(spec: ServiceSpec): Readonly<Record<string, string>> {
-    const { resolveImage, builds } = this.#options
-    const isBuilt = builds?.hasBuilt(spec.TaskTemplate.ContainerSpec.Image) === true
-    return resolveImage === 'never' && !isBuilt ? { noResolveImage: '1' } : {}
+    const { resolveImage, builds, isDryRun } = this.#options
+    const isBuilt = builds?.includes(spec.TaskTemplate.ContainerSpec.Image) === true
+    // An image that a dry run has not built stays unpinned, and so differs from the running one.
+    const isUnpinned = isBuilt ? isDryRun : resolveImage === 'never'
+    return isUnpinned ? { noResolveImage: '1' } : {}
   }
 
   #authHeader(spec: ServiceSpec): Readonly<Record<string, string>> {

@@ -4,6 +4,7 @@ import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
+import { withDryRun } from '../../dry-run/command.ts'
 
 export const promote: Command = {
   usage: 'NODE [NODE...]',
@@ -31,7 +32,7 @@ export const demote: Command = {
     }),
 }
 
-export const update: Command = {
+export const update: Command = withDryRun({
   usage: '[OPTIONS] NODE',
   short: 'Update a node',
   minimum: 1,
@@ -72,7 +73,7 @@ export const update: Command = {
     context.console.write(`${reference}\n`)
     return 0
   },
-}
+})
 
 export const remove: Command = {
   usage: '[OPTIONS] NODE [NODE...]',

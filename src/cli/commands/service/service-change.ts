@@ -8,6 +8,7 @@ import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
+import { withDryRun } from '../../dry-run/command.ts'
 
 export const remove: Command = {
   usage: 'SERVICE [SERVICE...]',
@@ -34,7 +35,7 @@ export const acceptVolumes: Command = {
     }),
 }
 
-export const scale: Command = {
+export const scale: Command = withDryRun({
   usage: 'SERVICE=REPLICAS [SERVICE=REPLICAS...]',
   short: 'Scale one or multiple replicated services',
   minimum: 1,
@@ -68,7 +69,7 @@ export const scale: Command = {
     for (const id of ids) exitCode = Math.max(exitCode, await waitForService(context, id, args))
     return exitCode
   },
-}
+})
 
 async function scaleService(
   context: CommandContext,

@@ -7,8 +7,9 @@ import { waitForService } from '../../progress.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
 import { buildServiceSpec } from '../../flags/service-spec.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
+import { withDryRun } from '../../dry-run/command.ts'
 
-export const create: Command = {
+export const create: Command = withDryRun({
   usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
   short: 'Create a new service',
   minimum: 1,
@@ -27,4 +28,4 @@ export const create: Command = {
     if (args.flag('detach')) return 0
     return waitForService(context, created.ID, args)
   },
-}
+})

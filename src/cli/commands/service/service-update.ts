@@ -15,6 +15,7 @@ import { waitForService } from '../../progress.ts'
 import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { ServiceJson } from '../../client/swarm-api.ts'
+import { withDryRun } from '../../dry-run/command.ts'
 
 /** Flags that control how the command waits. */
 const WAIT_FLAGS: ReadonlySet<string> = new Set(['detach', 'quiet', 'timeout'])
@@ -22,7 +23,7 @@ const WAIT_FLAGS: ReadonlySet<string> = new Set(['detach', 'quiet', 'timeout'])
 /** Flags that control the command itself and do not change the service. */
 const COMMAND_FLAGS: ReadonlySet<string> = new Set(['rollback', ...WAIT_FLAGS])
 
-export const update: Command = {
+export const update: Command = withDryRun({
   usage: '[OPTIONS] SERVICE',
   short: 'Update a service',
   minimum: 1,
@@ -37,9 +38,9 @@ export const update: Command = {
     else await applyUpdate(context, { api, args, service })
     return printNameAndWait(context, args, service, { isRollback })
   },
-}
+})
 
-export const rollback: Command = {
+export const rollback: Command = withDryRun({
   usage: '[OPTIONS] SERVICE',
   short: "Revert changes to a service's configuration",
   minimum: 1,
@@ -51,7 +52,7 @@ export const rollback: Command = {
     await api.rollBackService(service)
     return printNameAndWait(context, args, service, { isRollback: true })
   },
-}
+})
 
 /**
  * Checks that no flag would change the spec, because a rollback restores the previous spec

@@ -1,0 +1,50 @@
+/** A client that reads from the daemon, but records its writes instead of sending them. */
+import type { Step } from '../../api/dry-run/steps.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import { ApiClient, ApiError } from '../client/connection.ts'
+import type { CallOptions } from '../client/connection.ts'
+import { CommandError } from '../parser/command.ts'
+
+/** These routes use POST, but change nothing. */
+const DRY_RUN_PATHS: ReadonlySet<string> = new Set(['/skein/validate', '/skein/dry-run'])
+
+export class RecordingClient extends ApiClient {
+  readonly steps: Step[] = []
+
+  constructor({ host, command, socketPath }: ApiClient) {
+    super(host, command, socketPath)
+  }
+
+  /** A recorded request resolves to an empty ID, which the daemon replaces in later steps. */
+  override async call(method: string, path: string, options: CallOptions = {}): Promise<unknown> {
+    if (method === 'GET') return await super.call(method, path, options)
+    if (DRY_RUN_PATHS.has(path)) return await this.#ask(path, options)
+    const { query = {}, body: Body, headers = {} } = options
+    const Query = Object.fromEntries(
+      Object.entries(query).flatMap(([name, value]) =>
+        value === undefined ? [] : [[name, String(value)]],
+      ),
+    )
+    const RegistryAuth = headers['X-Registry-Auth']
+    this.steps.push({
+      Method: method,
+      Path: path,
+      Query,
+      Body,
+      ...withoutUndefined({ RegistryAuth }),
+    })
+    return { ID: '' }
+  }
+
+  async #ask(path: string, options: CallOptions): Promise<unknown> {
+    try {
+      return await super.call('POST', path, options)
+    } catch (error) {
+      if (!(error instanceof ApiError) || error.status !== 404) throw error
+      throw new CommandError(
+        `The daemon at ${this.host} is too old for --dry-run, so nothing was checked or changed. ` +
+          'Upgrade it, or connect to a manager that runs a newer release.',
+      )
+    }
+  }
+}
