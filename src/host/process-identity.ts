@@ -19,6 +19,7 @@ const BOOT_ID_FILE = '/proc/sys/kernel/random/boot_id'
  * Index of `starttime` among the fields after the command name (field 22; the state is field 3).
  */
 const START_TIME_INDEX = 19
+const THREADS_INDEX = 17
 
 /** Identifies the current owner of `pid`. Returns undefined if it is a zombie or does not exist. */
 export function identifyProcess(pid: number): ProcessIdentity | undefined {
@@ -116,7 +117,9 @@ function readStartTime(pid: number): string | undefined {
     throw error
   }
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-  return fields[0] === 'Z' || fields[0] === 'X' ? undefined : fields[START_TIME_INDEX]
+  // A process whose first thread has exited looks like a zombie while the others keep running.
+  const hasExited = (fields[0] === 'Z' || fields[0] === 'X') && Number(fields[THREADS_INDEX]) <= 1
+  return hasExited ? undefined : fields[START_TIME_INDEX]
 }
 
 /** Returns the kernel's boot ID, which changes with every boot. */
