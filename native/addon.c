@@ -492,6 +492,7 @@ NAPI_MODULE_INIT() {
       {"borrow", NULL, js_borrow, NULL, NULL, NULL, napi_enumerable, NULL},
       {"run", NULL, js_run, NULL, NULL, NULL, napi_enumerable, NULL},
       {"replaceMount", NULL, js_replace_mount, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"bootTimeMs", NULL, js_boot_time_ms, NULL, NULL, NULL, napi_enumerable, NULL},
       {"peer", NULL, js_peer, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openTerminal", NULL, js_open_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openConsoleSocket", NULL, js_open_console_socket, NULL, NULL, NULL, napi_enumerable, NULL},

@@ -34,6 +34,7 @@ export function fakeKernel(): Native {
     removeNetns: () => Promise.resolve(),
     borrow: () => Promise.reject(new Error('not supported by the fake kernel')),
     peer: () => [],
+    bootTimeMs: () => 0,
     async exchange(_socket, request, lastSequence) {
       const { type, flags } = parseHeader(Uint8Array.from(request))
       await nextTurn()

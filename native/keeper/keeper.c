@@ -29,7 +29,7 @@
 
 /* The API socket, and two DNS sockets for each of about a thousand networks. */
 #define HELD_MAX 2048
-/* The number of slots in each pool. The daemon's pool has the link, inotify and its connections. */
+/* The number of slots in each pool. The daemon's has the link, its connections, inotify and a timer. */
 #define DAEMON_WATCHES 32
 #define CLIENT_WATCHES 32
 #define STREAM_WATCHES 64
@@ -217,6 +217,7 @@ int hold(const char *spec) {
 }
 
 void end(void) {
+  deadlines_expire();
   for (struct held *slot = held; slot < held + HELD_MAX; slot++)
     if (slot->spec != NULL) release_held(slot);
   unlink(link_path);
@@ -229,7 +230,7 @@ static const char *number_after(const char *text, const char *name) {
   return at == NULL ? "" : at + strlen(name) + strspn(at + strlen(name), "\": ");
 }
 
-static size_t read_text(int directory, const char *path, char *text, size_t bytes) {
+size_t read_text(int directory, const char *path, char *text, size_t bytes) {
   int fd = openat(directory, path, O_RDONLY | O_CLOEXEC);
   ssize_t length = fd < 0 ? 0 : read(fd, text, bytes - 1);
   if (fd >= 0) close(fd);
@@ -242,15 +243,11 @@ static size_t read_text(int directory, const char *path, char *text, size_t byte
  * (src/host/process-identity.ts).
  */
 static bool is_alive(int tasks, const char *id) {
-  char path[NAME_MAX + 16], identity[512], stat[1024], state;
+  char path[NAME_MAX + 16], identity[512];
   snprintf(path, sizeof path, "%s/process.json", id);
   if (read_text(tasks, path, identity, sizeof identity) == 0) return false;
-  snprintf(path, sizeof path, "/proc/%d/stat", atoi(number_after(identity, "\"pid\"")));
-  if (read_text(AT_FDCWD, path, stat, sizeof stat) == 0) return false;
-  const char *at = strrchr(stat, ')'); /* followed by field 3, the state */
-  if (at == NULL || sscanf(at + 1, " %c", &state) != 1 || state == 'Z' || state == 'X') return false;
-  for (int field = 2; field < 22 && at != NULL; field++) at = strchr(at + 1, ' ');
-  return at != NULL && atoll(at) == atoll(number_after(identity, "\"startTime\""));
+  int pid = atoi(number_after(identity, "\"pid\""));
+  return process_presence(pid, atoll(number_after(identity, "\"startTime\""))) != PROCESS_GONE;
 }
 
 /* Whether any task in this folder of the data directory is running. */
@@ -268,7 +265,7 @@ static bool has_tasks(const char *folder) {
 
 static void check_tasks(void) {
   if (is_daemon_here || now_ms() < task_check_ms) return;
-  if (!has_tasks("tasks") && !has_tasks("containers")) end();
+  if (!deadlines_pending() && !has_tasks("tasks") && !has_tasks("containers")) end();
   task_check_ms = now_ms() + TASK_CHECK_MS;
 }
 
@@ -316,7 +313,10 @@ static void poll_once(void) {
     owners[count] = watch;
     polled[count++] = (struct pollfd){.fd = watch->fd, .events = watch->is_writing ? POLLOUT : POLLIN};
   }
-  if (poll(polled, count, (int)timeout_ms()) < 0 && errno != EINTR) exit(1);
+  if (poll(polled, count, (int)timeout_ms()) < 0 && errno != EINTR) {
+    deadlines_expire();
+    exit(1);
+  }
   int64_t now = now_ms();
   for (nfds_t i = 0; i < count; i++) {
     struct watch *watch = owners[i];
@@ -349,6 +349,11 @@ int main(int count, char **arguments) {
   for (int i = 2; i < count; i++) {
     if (adopt(arguments[i], FIRST_INHERITED_FD + i - 2) >= 0) continue;
     fprintf(stderr, "%s: cannot be held\n", arguments[i]);
+    return 1;
+  }
+  int error = deadlines_open();
+  if (error < 0) {
+    fprintf(stderr, "cannot create a timer: %s\n", strerror(-error));
     return 1;
   }
   int fd = link_listen(link_path);

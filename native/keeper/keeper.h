@@ -1,14 +1,15 @@
 /*
  * The keeper is a small companion process that keeps DNS and the API socket working while the
- * daemon is down.
+ * daemon is down, and kills tasks that outlive their partition contract.
  *
- *   keeper.c   the event loop, the held sockets, and exiting
- *   link.c     the protocol between the daemon and the keeper
- *   table.c    the name tables that the daemon sends
- *   queries.c  receives DNS queries and sends the responses, over UDP and TCP
- *   names.c    answers DNS queries as src/network/dns/responder.ts does
- *   forward.c  forwards queries for names outside the swarm
- *   reject.c   the error for API clients while the daemon is down
+ *   keeper.c     the event loop, the held sockets, and exiting
+ *   link.c       the protocol between the daemon and the keeper
+ *   table.c      the name tables that the daemon sends
+ *   queries.c    receives DNS queries and sends the responses, over UDP and TCP
+ *   names.c      answers DNS queries as src/network/dns/responder.ts does
+ *   forward.c    forwards queries for names outside the swarm
+ *   reject.c     the error for API clients while the daemon is down
+ *   deadlines.c  kills tasks whose deadline has passed
  */
 #ifndef SKEIN_KEEPER_H
 #define SKEIN_KEEPER_H
@@ -22,7 +23,7 @@
  * A daemon replaces a keeper with a lower version. Raise it with every fix that running keepers need, here and
  * in src/host/keeper/keeper-connection.ts. The keeper of release 0.2.0 reports none and counts as 1.
  */
-#define KEEPER_VERSION "3"
+#define KEEPER_VERSION "4"
 
 /* Size limits of a DNS message over UDP: RFC 1035's, and the customary one with RFC 6891. */
 #define DATAGRAM_BYTES 512
@@ -56,6 +57,8 @@ struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, b
 /* Closes the descriptor. */
 void watch_end(struct watch *watch);
 int64_t now_ms(void);
+/* Reads the start of a file as a string and returns its length, which is 0 on failure. */
+size_t read_text(int directory, const char *path, char *text, size_t bytes);
 
 /* Returns the descriptor of the named socket, opening it if necessary, or a negative errno. */
 int hold(const char *spec);
@@ -66,7 +69,7 @@ void drop_unlisted(void);
 void on_daemon(bool is_here);
 /* Selects which process answers the DNS queries of a scope. */
 void set_responder(enum scope scope, bool is_daemon);
-/* Removes the socket files and exits. */
+/* Kills the tasks that have a deadline, removes the socket files and exits. */
 _Noreturn void end(void);
 
 /* ---- link.c ---- */
@@ -136,5 +139,21 @@ void forward(const struct client *client, const uint8_t *query, size_t bytes, co
 
 /* Accepts an API client and responds with an error. */
 void reject_client(int listener);
+
+/* ---- deadlines.c ---- */
+
+enum presence { PROCESS_GONE, PROCESS_RUNNING, PROCESS_UNKNOWN };
+
+/* Looks up the process with this PID and start time (src/host/process-identity.ts). */
+enum presence process_presence(int pid, long long start_time);
+/* Creates the timer. Returns 0 or a negative errno. */
+int deadlines_open(void);
+/* Takes the arguments of the `deadline` command (link.c). Returns 0 or a negative errno. */
+int deadline_set(const char *arguments);
+void deadline_clear(const char *id);
+/* Whether a task that has a deadline is still running. */
+bool deadlines_pending(void);
+/* Kills every task that has a deadline. The keeper must call this before it exits. */
+void deadlines_expire(void);
 
 #endif

@@ -10,12 +10,17 @@
  *   =KEY VALUE, -KEY              sets or removes an entry (see names.c)
  *   ready                         switches to the new table
  *   names daemon | names keeper   selects which process answers DNS queries
- *   end                           stops the keeper
+ *   deadline ID PID START MS      kills a task's process at MS on CLOCK_BOOTTIME, replacing the
+ *                                 task's previous deadline; replies `ok` or `error ERRNO`
+ *   forget ID                     removes the deadline of a task that has ended
+ *   end                           kills the tasks that have a deadline, and stops the keeper
  *
  * The commands from `renew` to `names` apply to the swarm's names. Since version 3, they apply to
  * the node-local networks if they start with `local `, and a socket belongs to those networks if
  * its name ends with ` local`. `local ready` also closes the sockets that the new table does not
  * list, which a previous daemon has left behind.
+ *
+ * Deadlines exist since version 4. START is the start time of the process, in clock ticks.
  *
  * A keeper may be older than its daemon, so commands never change their meaning, and unknown ones
  * are ignored.
@@ -65,9 +70,10 @@ int link_listen(const char *path) {
   return -error;
 }
 
-static void answer(int fd, int held) {
+/* Replies with an error if `result` is negative, and otherwise attaches `held` unless it is negative. */
+static void answer(int fd, int result, int held) {
   char text[32], space[CMSG_SPACE(sizeof(int))] = {0};
-  int bytes = held < 0 ? snprintf(text, sizeof text, "error %d\n", -held) : snprintf(text, sizeof text, "ok\n");
+  int bytes = result < 0 ? snprintf(text, sizeof text, "error %d\n", -result) : snprintf(text, sizeof text, "ok\n");
   struct iovec part = {.iov_base = text, .iov_len = (size_t)bytes};
   struct msghdr message = {.msg_iov = &part, .msg_iovlen = 1};
   if (held >= 0) {
@@ -102,7 +108,11 @@ static void run_names_command(enum scope scope, char *line) {
 }
 
 static void run_command(struct watch *watch, char *line) {
-  if (strncmp(line, "listen ", 7) == 0) answer(watch->fd, hold(line + 7));
+  if (strncmp(line, "listen ", 7) == 0) {
+    int held = hold(line + 7);
+    answer(watch->fd, held, held);
+  } else if (strncmp(line, "deadline ", 9) == 0) answer(watch->fd, deadline_set(line + 9), -1);
+  else if (strncmp(line, "forget ", 7) == 0) deadline_clear(line + 7);
   else if (strncmp(line, "drop ", 5) == 0) drop(line + 5);
   else if (strcmp(line, "version") == 0) answer_version(watch->fd);
   else if (strcmp(line, "daemon") == 0) {

@@ -85,6 +85,8 @@ export interface Native {
    * another PID namespace.
    */
   peer(fd: number): readonly number[]
+  /** Reads CLOCK_BOOTTIME, which keeps counting while the machine is suspended. */
+  bootTimeMs(): number
 }
 
 /** The loaded addon, or the reason why it is unavailable. */

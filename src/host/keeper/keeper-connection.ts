@@ -4,15 +4,20 @@ import { connect } from 'node:net'
 import type { Socket } from 'node:net'
 import { constants } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { getSystemErrorName } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import { descriptorOf } from '../socket-descriptor.ts'
 import type { Native } from '../addon.ts'
 
 /** Must match `KEEPER_VERSION` in `native/keeper/keeper.h`. */
-const VERSION = 3
+const VERSION = 4
 
 /** The first version that serves node-local networks. */
 const LOCAL_NAMES_VERSION = 3
+
+/** The first version that enforces deadlines. */
+const DEADLINES_VERSION = 4
 
 /** Timeout for a keeper's first reply. */
 const REPLY_TIMEOUT_MS = 15_000
@@ -36,14 +41,19 @@ export class KeeperConnection {
   /** Whether the keeper is older than the one that this daemon would start. */
   readonly isOutdated: boolean
   readonly hasLocalNames: boolean
+  readonly hasDeadlines: boolean
   readonly #path: string
   readonly #socket: Socket
+  /** The keeper drops replies rather than wait for a reader, so requests go one at a time. */
+  readonly #requests = new SerialQueue()
+  #isClosing = false
 
   private constructor(path: string, socket: Socket, version: number) {
     this.#path = path
     this.#socket = socket
     this.isOutdated = version < VERSION
     this.hasLocalNames = version >= LOCAL_NAMES_VERSION
+    this.hasDeadlines = version >= DEADLINES_VERSION
   }
 
   /** Returns undefined if no keeper listens at `path`. @throws UNAVAILABLE */
@@ -62,6 +72,21 @@ export class KeeperConnection {
   send(command: string): void {
     const line = toLine(command)
     if (this.#socket.writable) this.#socket.write(line)
+  }
+
+  /**
+   * Sends a command that has a reply, and waits for as long as the keeper takes.
+   * @throws UNAVAILABLE if the keeper refuses the command or exits
+   */
+  request(command: string): Promise<void> {
+    return this.#requests.run(async () => {
+      this.send(command)
+      const reply = await readLine(this.#socket)
+      if (reply === 'ok') return
+      const errno = /^error (\d+)$/.exec(reply ?? '')?.[1]
+      const reason = errno === undefined ? 'it has exited' : getSystemErrorName(-Number(errno))
+      throw new SwarmError('UNAVAILABLE', `the keeper did not accept "${command}": ${reason}`)
+    })
   }
 
   /** Returns a descriptor of the keeper's socket `socketName`, which the caller must close. */
@@ -85,13 +110,15 @@ export class KeeperConnection {
 
   /** Calls `listener` if the keeper closes the connection first. */
   onLost(listener: () => void): void {
-    this.#socket.once('end', () => {
-      if (!this.#socket.writableEnded) listener()
+    // A keeper that dies with unread commands resets the connection, and there is no `end` event.
+    this.#socket.once('close', () => {
+      if (!this.#isClosing) listener()
     })
   }
 
   /** Resolves when the keeper has read all commands and closed its side. */
   async close(): Promise<void> {
+    this.#isClosing = true
     if (this.#socket.destroyed) return
     const closed = new Promise((resolve) => this.#socket.once('close', resolve))
     this.#socket.end()
@@ -99,6 +126,7 @@ export class KeeperConnection {
   }
 
   destroy(): void {
+    this.#isClosing = true
     this.#socket.destroy()
   }
 }
@@ -106,6 +134,20 @@ export class KeeperConnection {
 function toLine(command: string): string {
   if (!/[\n\0]/.test(command)) return `${command}\n`
   throw new SwarmError('INVALID_ARGUMENT', `keeper: ${JSON.stringify(command)} is not one line`)
+}
+
+/** Resolves to the next line, or to undefined if the connection closes first. */
+function readLine(socket: Socket): Promise<string | undefined> {
+  const { promise, resolve } = Promise.withResolvers<string | undefined>()
+  let line = ''
+  const onData = (text: string): void => {
+    line += text
+    if (line.endsWith('\n')) resolve(line.trimEnd())
+  }
+  const onClose = (): void => resolve(undefined)
+  if (socket.destroyed) onClose()
+  socket.on('data', onData).once('close', onClose)
+  return promise.finally(() => socket.off('data', onData).off('close', onClose))
 }
 
 function isHangUp(error: unknown): boolean {
@@ -136,11 +178,12 @@ function greet(socket: Socket, path: string): Promise<number | undefined> {
     socket.destroy()
   })
   let reply = ''
-  socket.setEncoding('latin1').on('data', (text: string) => {
+  const onData = (text: string): void => {
     reply += text
     if (/^error \d+\n/m.test(reply)) resolve(Number(/^version (\d+)/.exec(reply)?.[1] ?? 1))
-  })
+  }
+  socket.setEncoding('latin1').on('data', onData)
   socket.once('close', () => resolve(undefined))
   socket.write(GREETING)
-  return promise.finally(() => socket.setTimeout(0))
+  return promise.finally(() => socket.setTimeout(0).off('data', onData))
 }

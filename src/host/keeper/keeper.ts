@@ -10,6 +10,9 @@
  * then the old keeper may be the only process that knows the names, as on a locked manager. The new
  * keeper inherits the sockets and receives the names again. The old one is then killed, because a
  * clean exit would remove the socket file.
+ *
+ * The keeper also kills tasks at their deadlines. A new keeper receives them all before the old one
+ * is killed. If the keeper dies, another is started as soon as there is a deadline to enforce.
  */
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -17,10 +20,21 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Native, NativeLoad } from '../addon.ts'
+import { isAlive } from '../process-identity.ts'
+import type { ProcessIdentity } from '../process-identity.ts'
 import { launchKeeper } from './keeper-launch.ts'
 import { KeeperConnection } from './keeper-connection.ts'
 
 const SOCKET_FILE = 'keeper.sock'
+
+/** A keeper that takes longer than this to accept a deadline counts as unresponsive. */
+const DEADLINE_REPLY_MS = 10_000
+
+/** Delay between attempts to restart a keeper that has exited. */
+const RESTART_RETRY_MS = 5_000
+
+const OUTDATED = 'the keeper of an older release is still running'
+const UNRESPONSIVE = 'the keeper is not responding'
 
 /** Commands with this prefix apply to the node-local networks, and others to the swarm. */
 const LOCAL = 'local '
@@ -36,6 +50,12 @@ interface KeeperComponents {
   readonly log: Logger
   /** The result of {@link connectToKeeper}. */
   readonly link?: KeeperConnection | undefined
+}
+
+/** The process to kill, and when to kill it in milliseconds on CLOCK_BOOTTIME. */
+interface ProcessDeadline {
+  readonly process: ProcessIdentity
+  readonly killAtMs: number
 }
 
 /** The operations on one of the keeper's name tables and its sockets. */
@@ -72,6 +92,13 @@ export class Keeper {
    */
   #commands: Map<string, string> | undefined
   #onReplaced: (() => void) | undefined
+  /** The latest deadline of each task, to replay to a new keeper. */
+  readonly #deadlines = new Map<string, ProcessDeadline>()
+  readonly #problemListeners = new Set<() => void>()
+  #state: 'connected' | 'lost' | 'closed' = 'connected'
+  /** Why the keeper is not working, if it is unresponsive or could not be restarted. */
+  #failure: string | undefined
+  #restartTimer: NodeJS.Timeout | undefined
 
   private constructor(
     components: { native: Native; log: Logger },
@@ -163,9 +190,54 @@ export class Keeper {
     this.ready()
   }
 
+  /** Why the keeper cannot enforce deadlines at the moment, or undefined if it can. */
+  get deadlineProblem(): string | undefined {
+    if (this.#state === 'lost') return this.#failure
+    if (!this.#connection.hasDeadlines) return OUTDATED
+    if (this.#connection.pid(this.#native) === undefined)
+      return 'the keeper runs in another PID namespace'
+    return this.#failure
+  }
+
+  /** Calls `listener` when `deadlineProblem` may have changed. The result unsubscribes. */
+  onDeadlineProblem(listener: () => void): () => void {
+    this.#problemListeners.add(listener)
+    return () => this.#problemListeners.delete(listener)
+  }
+
+  /**
+   * Sets a task's deadline, and resolves once the keeper has accepted it. That takes indefinitely
+   * long if the keeper is frozen.
+   * @throws UNAVAILABLE, also if the process has exited
+   */
+  async setDeadline(taskId: string, deadline: ProcessDeadline): Promise<void> {
+    this.#deadlines.set(taskId, deadline)
+    if (this.#state === 'lost') await this.#restart()
+    if (!this.#connection.hasDeadlines)
+      throw new SwarmError('UNAVAILABLE', 'the keeper is too old to enforce deadlines')
+    const timer = setTimeout(
+      () => this.#setFailure(UNRESPONSIVE),
+      DEADLINE_REPLY_MS,
+    )
+    timer.unref()
+    try {
+      await this.#connection.request(deadlineCommand(taskId, deadline))
+    } finally {
+      clearTimeout(timer)
+      if (this.#state === 'connected') this.#setFailure(undefined)
+    }
+  }
+
+  /** Removes the deadline of a task that has ended. */
+  clearDeadline(taskId: string): void {
+    if (this.#deadlines.delete(taskId)) this.#connection.send(`forget ${taskId}`)
+  }
+
   /** Disconnects. From then on, the keeper answers in the daemon's place. */
   close(): Promise<void> {
     return this.#queue.run(() => {
+      this.#state = 'closed'
+      clearTimeout(this.#restartTimer)
       this.#commands = undefined
       return this.#connection.close()
     })
@@ -175,9 +247,60 @@ export class Keeper {
     this.#connection.send('daemon')
     // If the keeper exits, the sockets keep working until the daemon stops, because the daemon has
     // its own descriptors for them.
-    this.#connection.onLost(() => {
-      this.#log.warn({}, 'the keeper exited; a new one will start with the next daemon')
+    const connection = this.#connection
+    connection.onLost(() => {
+      if (connection !== this.#connection) return
+      this.#log.warn(
+        {},
+        'the keeper exited; restart the daemon to keep DNS available while it is down',
+      )
+      this.#state = 'lost'
+      this.#setFailure(undefined)
+      if (this.#deadlines.size > 0) void this.#restart()
     })
+  }
+
+  /** Starts a keeper that enforces the deadlines, but has no sockets or names. Never rejects. */
+  #restart(): Promise<void> {
+    return this.#queue.run(async () => {
+      if (this.#state !== 'lost') return
+      clearTimeout(this.#restartTimer)
+      try {
+        this.#connection = await launchKeeper(this.#path)
+      } catch (error) {
+        if (this.#failure === undefined)
+          this.#log.error({ err: error }, 'cannot restart the keeper')
+        this.#setFailure(errorText(error))
+        this.#restartTimer = setTimeout(() => void this.#restart(), RESTART_RETRY_MS).unref()
+        return
+      }
+      this.#commands = undefined
+      await this.#takeOver()
+      this.#log.info({ deadlines: this.#deadlines.size }, 'restarted the keeper')
+    })
+  }
+
+  /** Registers with a keeper that has just started, and sends it the deadlines. */
+  async #takeOver(): Promise<void> {
+    this.#state = 'connected'
+    this.#failure = undefined
+    this.#register()
+    const replayed = [...this.#deadlines].map(async ([task, deadline]) => {
+      try {
+        await this.#connection.request(deadlineCommand(task, deadline))
+      } catch (error) {
+        if (!isAlive(deadline.process)) return
+        this.#log.warn({ err: error, task }, 'the new keeper did not accept a deadline')
+      }
+    })
+    await Promise.all(replayed)
+    for (const listener of this.#problemListeners) listener()
+  }
+
+  #setFailure(failure: string | undefined): void {
+    if (failure === this.#failure) return
+    this.#failure = failure
+    for (const listener of this.#problemListeners) listener()
   }
 
   #renew(prefix: Prefix): void {
@@ -227,9 +350,10 @@ export class Keeper {
     }
     this.#connection = await this.#launchWith(sockets)
     this.#commands = undefined
-    this.#register()
+    const tookOver = this.#takeOver()
     for (const socketName of sockets) if (!this.#sockets.has(socketName)) this.drop(socketName)
     for (const command of commands.values()) this.#connection.send(command)
+    await tookOver
     const pid = old.pid(this.#native)
     old.destroy()
     if (pid !== undefined) process.kill(pid, 'SIGKILL')
@@ -249,6 +373,10 @@ export class Keeper {
   }
 }
 
+function deadlineCommand(taskId: string, { process, killAtMs }: ProcessDeadline): string {
+  return `deadline ${taskId} ${process.pid} ${process.startTime} ${Math.floor(killAtMs)}`
+}
+
 /** Describes the keeper's state for `skein info`. */
 export function describeKeeper(found: KeeperLookup): {
   readonly state: string
@@ -257,6 +385,19 @@ export function describeKeeper(found: KeeperLookup): {
   if (found.type === 'running') return { state: 'running' }
   const reason = `${found.reason}; containers cannot resolve names while the daemon is down`
   return { state: 'none', reason }
+}
+
+/** Returns why a data directory's running keeper cannot enforce deadlines, if it cannot. */
+export async function diagnoseKeeper(dataDirectory: string): Promise<string | undefined> {
+  try {
+    const link = await KeeperConnection.connect(resolve(dataDirectory, SOCKET_FILE))
+    link?.destroy()
+    return link?.hasDeadlines === false ? OUTDATED : undefined
+  } catch (error) {
+    // Only the daemon's user may connect, and the socket's path may be too long to exist.
+    const isUnreachable = error instanceof Error && error.cause !== undefined
+    return isUnreachable ? undefined : UNRESPONSIVE
+  }
 }
 
 /** Stops a data directory's keeper, if it has one. */
