@@ -31,7 +31,7 @@ export async function runDoctorChecks(
     ...hostChecks({ clock }),
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
-    keeperCheck,
+    keeperCheck(options.dataDirectory),
     buildCheck,
   ]
   const findings: Finding[] = []

@@ -5,6 +5,7 @@ import { delimiter, dirname, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
+import { NO_LEASES } from './keeper-check.ts'
 
 /** No build of Skein predates this, so an earlier wall clock must be wrong. */
 const EARLIEST_MS = Date.UTC(2026, 0, 1)
@@ -55,7 +56,8 @@ export function hostChecks(
 
 function checkPrivileges(): Finding {
   if (process.getuid?.() === 0) return pass('rights', 'root')
-  const message = 'not root: tasks run as plain processes, and load balancing runs in userspace'
+  const message = 
+    'not root: tasks run as plain processes, and load balancing runs in userspace; ' + NO_LEASES
   return warn(
     'rights',
     message,
@@ -176,12 +178,13 @@ async function checkRuntime(paths: HostPaths): Promise<Finding> {
   const hasConmon = await isOnPath('conmon', paths)
   const advice = 'install crun and conmon (apt install crun conmon)'
   if (found.length === 0) {
-    return warn(check, 'neither crun nor runc found: tasks run as plain processes', advice)
+    const message = 'neither crun nor runc found: tasks run as plain processes'
+    return warn(check, `${message}; ${NO_LEASES}`, advice)
   }
   if (hasConmon) return pass(check, `${found.join(', ')} with conmon`)
   return warn(
     check,
-    `${found.join(', ')} without conmon: a shell script monitors the tasks`,
+    `${found.join(', ')} without conmon: a shell script monitors the tasks; ${NO_LEASES}`,
     advice,
   )
 }

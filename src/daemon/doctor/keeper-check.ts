@@ -1,23 +1,37 @@
-/** Checks that the keeper (`host/keeper/keeper.ts`) can run here by starting and stopping one. */
+/**
+ * Checks that the keeper (`host/keeper/keeper.ts`) can run here by starting and stopping one, and
+ * that the data directory's own keeper can enforce leases.
+ */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '../../base/log.ts'
 import { loadNative } from '../../host/addon.ts'
-import { Keeper, stopKeeper } from '../../host/keeper/keeper.ts'
+import { Keeper, diagnoseKeeper, stopKeeper } from '../../host/keeper/keeper.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 
 const NAME = 'keeper'
 
-export const keeperCheck: Check = { name: NAME, run: checkKeeper }
+/** The consequence of a problem that prevents the keeper from killing tasks. */
+export const NO_LEASES = 'this node cannot run services with skein.partition=single'
 
-async function checkKeeper(): Promise<Finding> {
+export function keeperCheck(dataDirectory: string): Check {
+  return { name: NAME, run: () => checkKeeper(dataDirectory) }
+}
+
+async function checkKeeper(dataDirectory: string): Promise<Finding> {
+  const problem = await diagnoseKeeper(dataDirectory)
+  if (problem !== undefined) {
+    const advice = 'kill the skein-keeper process with SIGKILL, then restart the daemon'
+    return warn(NAME, `${problem}, so ${NO_LEASES}`, advice)
+  }
   const directory = await mkdtemp(join(tmpdir(), 'skein-doctor-'))
   try {
     const found = await Keeper.open({ load: loadNative(), log: silentLogger }, directory)
     if (found.type === 'absent') {
-      const message = `${found.reason}; containers cannot resolve names while the daemon is down`
+      const noNames = 'containers cannot resolve names while the daemon is down'
+      const message = `${found.reason}; ${noNames}, and ${NO_LEASES}`
       return warn(
         NAME,
         message,
