@@ -10,6 +10,7 @@ const UNIT_TESTS = [
   'agent/adoption',
   'agent/health/health-monitor',
   'agent/health/health',
+  'agent/partition/partition-contracts',
   'containers/standalone/standalone-containers',
   'runtime/oci/containers',
   'runtime/process/process',
@@ -20,6 +21,7 @@ const UNIT_TESTS = [
   'containers/container-operations',
   'daemon/adapters/network/drain',
   'host/keeper/keeper',
+  'host/keeper/deadlines',
   'containers/volume-archives',
   'raft/transport/group',
   // TCP and UDP on the loopback interface.

@@ -38,6 +38,8 @@ import {
 import { cannotEncryptError } from '../runtime/encryption-error.ts'
 import { hostNameservers } from './nameservers.ts'
 import type { Executor, TaskPlan } from '../runtime/executor.ts'
+import { PartitionContracts } from './partition/partition-contracts.ts'
+import type { ContractSupport } from './partition/partition-contracts.ts'
 import type { Balancers } from './quiesce.ts'
 import { StatusReporter, pause } from './status-reporter.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
@@ -65,6 +67,7 @@ interface AgentComponents {
   /** Omit this if no load balancer routes connections to tasks. */
   readonly balancers?: Balancers
   readonly volumes?: TaskVolumes | undefined
+  readonly contracts?: ContractSupport | undefined
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -112,6 +115,7 @@ export class Agent {
   readonly #directories: TaskDirectories
   readonly #reporter: StatusReporter
   readonly #restarts: RestartReporter
+  readonly #contracts: PartitionContracts
   readonly #runnerComponents: RunnerComponents
   readonly #stopping = new AbortController()
   /**
@@ -141,7 +145,14 @@ export class Agent {
       },
       { nodeId },
     )
+    this.#contracts = new PartitionContracts({
+      ...components,
+      reporter: this.#reporter,
+      signal: this.#stopping.signal,
+      records: () => [...this.#runners.values()].map(({ runner }) => runner.record),
+    })
     this.#runnerComponents = {
+      contracts: this.#contracts,
       executor,
       clock,
       log,
@@ -321,6 +332,7 @@ export class Agent {
     const finished = this.#track(
       runner.run().finally(() => {
         this.#runners.delete(runner.id)
+        this.#contracts.onTaskRemoved()
         this.#notify()
       }),
     )
@@ -347,8 +359,7 @@ export class Agent {
     const { record } = runner
     // Skip a task that is not in the store yet. Its status is first reported together with the
     // restart that created it, and after that by `#reportIfAhead`.
-    if (record.origin === 'local') return
-    this.#reporter.observe(runner.id, record.status)
+    if (record.origin === 'store') this.#contracts.report(record)
   }
 
   #reportIfAhead(runner: TaskRunner): void {
@@ -357,7 +368,7 @@ export class Agent {
     if (this.#restarts.isWaiting(successorTaskId(runner.id))) return
     // An exit that reached the store without its restart would leave the restart to the leader.
     if (runner.isEnding && restartsLocally({ task, status, ranMs: undefined })) return
-    this.#reporter.observe(runner.id, status)
+    this.#contracts.report(runner.record)
   }
 
   async #onEnded(runner: TaskRunner): Promise<TaskRecord | undefined> {

@@ -13,6 +13,9 @@
  * once it listens on them (`runtime/health/readiness.ts`). Rolling updates and load balancers can
  * therefore rely on RUNNING. Observed states only advance.
  *
+ * A task that has a partition contract stays READY until it has a lease, and ends in SHUTDOWN if
+ * the lease runs out (`partition/contract-guard.ts`).
+ *
  * A single loop performs all transitions; `update` and `remove` only change the desired state and
  * wake the loop. The loop starts from what is on disk and in the kernel, so it works the same way
  * after a crash: a running container is adopted untouched. Source: swarmkit
@@ -30,6 +33,8 @@ import { classifyUnwatchedExit } from '../runtime/shared/exit-watch.ts'
 import { logLimits } from '../runtime/output/log-limits.ts'
 import { LogRotation } from '../runtime/output/log-rotation.ts'
 import { observe, observeExit } from './observations.ts'
+import type { ContractGuard } from './partition/contract-guard.ts'
+import type { PartitionContracts } from './partition/partition-contracts.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
@@ -52,6 +57,8 @@ const NANOSECONDS_PER_MS = 1e6
 export interface RunnerComponents extends WatchComponents {
   readonly directories: Pick<TaskDirectories, 'path' | 'write' | 'delete'>
   readonly slots: Semaphore
+  /** Omit this if no task has a partition contract. */
+  readonly contracts?: Pick<PartitionContracts, 'guard'>
   /** Omit this if tasks have no volumes that need preparing. */
   readonly volumes?: TaskVolumes | undefined
   /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
@@ -105,6 +112,8 @@ export class TaskRunner {
   /** Whether the status is still the one that was read from disk. */
   #isStatusFromDisk = true
   #isEnding = false
+  /** Enforces the task's partition contract, if it has one, during the current run. */
+  #guard: ContractGuard | undefined
   #wake: (() => void) | undefined
 
   constructor(record: TaskRecord, components: RunnerComponents) {
@@ -232,14 +241,29 @@ export class TaskRunner {
 
   async #runAttempt(): Promise<RestartState | undefined> {
     if (isTerminal(this.status.state)) return this.#releaseAndReport()
-    let last: TaskStatus
+    let last: TaskStatus | undefined
+    this.#guard = this.#createGuard()
     try {
       last = await this.#runToExit()
     } catch (error) {
       this.#components.signal.throwIfAborted()
       last = await this.#failureStatus(error)
+    } finally {
+      this.#guard?.close({ hasEnded: last !== undefined })
     }
     return this.#finish(last)
+  }
+
+  #createGuard(): ContractGuard | undefined {
+    const { contracts, directories } = this.#components
+    const { partition: contract } = this.task
+    if (contract === undefined) return undefined
+    return contracts?.guard({
+      contract,
+      files: new TaskFiles(directories.path(this.id)),
+      record: () => this.#record,
+      onStopSignal: this.observer?.onStopSignal,
+    })
   }
 
   async #restart(next: RestartState): Promise<void> {
@@ -260,6 +284,7 @@ export class TaskRunner {
     const { executor, directories, signal } = this.#components
     const directory = directories.path(this.id)
     const presence = await executor.inspect(directory)
+    await this.#guard?.adopt(presence.state)
     signal.throwIfAborted()
     switch (presence.state) {
       case 'exited':
@@ -282,6 +307,7 @@ export class TaskRunner {
   async #prepareAndRun(): Promise<TaskStatus> {
     const stopping = this.#stopping.signal
     const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
+    this.#guard?.prepare()
     await this.#transition('accepted')
     await this.#components.predecessorReleased(this.task, combinedSignal)
     const { delayNs = 0, isDelayedFirst = false } = this.#record
@@ -298,9 +324,10 @@ export class TaskRunner {
     await this.#transition('ready')
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    await this.#guard?.untilGranted((err) => this.#transition('ready', { err }), combinedSignal)
     combinedSignal.throwIfAborted()
     return this.#createLogRotation().rotateWhile(async () =>
-      this.#watch(await slots.run(combinedSignal, () => this.#start(plan)), plan),
+      this.#watch(await slots.run(combinedSignal, () => this.#start(plan, combinedSignal)), plan),
     )
   }
 
@@ -341,10 +368,11 @@ export class TaskRunner {
     }
   }
 
-  async #start(plan: TaskPlan): Promise<TaskProcess> {
+  async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
     await this.#components.checkHostPorts?.(this.task)
     await this.#transition('starting')
-    const process = await this.#components.executor.start(plan)
+    const start = (): Promise<TaskProcess> => this.#components.executor.start(plan)
+    const process = await (this.#guard?.start(start, signal) ?? start())
     this.#startedMs = this.#components.clock.monotonicMs()
     return process
   }
@@ -372,14 +400,15 @@ export class TaskRunner {
   }
 
   /**
-   * Returns the final status for an exit. An exit that we requested counts as a shutdown,
-   * regardless of its exit code.
+   * Returns the final status for an exit. An exit that we requested, or that the partition contract
+   * caused, counts as a shutdown regardless of its exit code.
    */
   #exitStatus(exit: TaskExit): TaskStatus {
     this.#exit = exit
     const ended = observeExit(this.#components.clock, exit, this.status)
-    if (!this.#stopping.signal.aborted) return ended
-    return this.#buildStatus('shutdown', withoutUndefined({ container: ended.container }))
+    const err = this.#guard?.explain(exit)
+    if (!this.#stopping.signal.aborted && err === undefined) return ended
+    return this.#buildStatus('shutdown', withoutUndefined({ container: ended.container, err }))
   }
 
   async #failureStatus(error: unknown): Promise<TaskStatus> {
@@ -387,6 +416,8 @@ export class TaskRunner {
     const directory = this.#components.directories.path(this.id)
     await this.#components.executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     if (this.#stopping.signal.aborted) return this.#buildStatus('shutdown')
+    const expiry = this.#guard?.explain(undefined)
+    if (expiry !== undefined) return this.#buildStatus('shutdown', { err: expiry })
     const err = errorText(error)
     this.#components.log.warn({ err: error, task: this.id }, 'a task could not be started')
     if (isSwarmError(error, 'RUNTIME_FAILED') || this.status.state === 'starting') {

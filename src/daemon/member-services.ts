@@ -10,6 +10,7 @@ import { Agent } from '../agent/agent.ts'
 import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import type { OpenPortReader } from '../agent/health/listening.ts'
 import type { Executor } from '../runtime/executor.ts'
+import type { TaskDeadlines } from '../runtime/task-deadlines.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { EventSink } from '../base/event-log.ts'
@@ -64,6 +65,7 @@ export interface MemberServicesComponents {
   readonly events: EventSink
   readonly openPorts?: OpenPortReader | undefined
   readonly keeper?: Keeper | undefined
+  readonly deadlines: TaskDeadlines
   /** Serves the container requests that managers relay to this node. */
   readonly relayListener: RelayListener
   readonly localNetworks: NodeLocalNetworks
@@ -90,7 +92,7 @@ export class MemberServices implements AttachedServices {
     member: SwarmMember,
     options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
   ) {
-    const { clock, random, log, executor, volumes, images, openPorts } = components
+    const { clock, random, log, executor, volumes, images, openPorts, kernel, keeper } = components
     const { nodeId, store, proposer, mesh } = member
     const { dataDirectory } = options
     const shared = { store, proposer, clock, random, log }
@@ -106,6 +108,7 @@ export class MemberServices implements AttachedServices {
         volumes,
         images,
         balancers: this.#drainBarrier,
+        contracts: { leases: member.leases, deadlines: components.deadlines },
         openPorts,
         observe: (readTask) => observeTask({ ...components, store }, readTask),
         checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
@@ -129,7 +132,6 @@ export class MemberServices implements AttachedServices {
     this.#dialServer = new DialServer({ store, clock }, { nodeId })
     mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
     const networkClients = this.#registerNetworkHandlers(mesh)
-    const { kernel, keeper } = components
     this.#components = components
     const networkComponents = {
       ...shared,

@@ -180,6 +180,11 @@ export interface Executor {
    * (`memory-files.ts`).
    */
   readonly canReload: boolean
+  /**
+   * Whether the keeper can enforce a lease: a task's main process must exist before the task
+   * starts, and killing it must kill all the others.
+   */
+  readonly supportsLeases: boolean
   /** The kinds of resource limit that are enforced. Absent if there are none. */
   readonly enforcedLimits?: ReadonlySet<LimitKind> | undefined
   /** User operations on running tasks, such as exec, attach and pause. */

@@ -97,6 +97,10 @@ class RetryingExecutor implements Executor, AsyncDisposable {
     return this.#delegate.canReload
   }
 
+  get supportsLeases(): boolean {
+    return this.#delegate.supportsLeases
+  }
+
   get enforcedLimits(): Executor['enforcedLimits'] {
     return this.#delegate.enforcedLimits
   }

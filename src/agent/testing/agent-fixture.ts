@@ -14,6 +14,7 @@ import { firstMissing, testUnless } from '../../base/testing/needs.ts'
 import type { MissingPrerequisite, ConditionalTest } from '../../base/testing/needs.ts'
 import type { RestartPolicy, TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
+import type { ContractSupport } from '../partition/partition-contracts.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import {
   COMPONENTS,
@@ -106,11 +107,12 @@ export class AgentSuite {
     cluster: TestCluster,
     dataDirectory: string,
     executor = this.executors[0],
+    contracts?: ContractSupport,
   ): Promise<Agent> {
     if (executor === undefined) throw new Error('no executor')
     const images = singleImageStore(buildTestImage(this.rootfs))
     const components = { ...COMPONENTS, store: cluster.store, proposer: cluster, images, executor }
-    const agent = new Agent(components, { nodeId: this.nodeId, dataDirectory })
+    const agent = new Agent({ ...components, contracts }, { nodeId: this.nodeId, dataDirectory })
     await agent.start()
     return agent
   }

@@ -1,8 +1,10 @@
 /** The first start-up step: the data directory and the daemon's handles on the host. */
 import { loadNative } from '../../host/addon.ts'
 import type { NativeLoad } from '../../host/addon.ts'
+import { bootClock } from '../../host/boot-clock.ts'
 import { Keeper, connectToKeeper, describeKeeper } from '../../host/keeper/keeper.ts'
 import { AddressWatch } from '../../network/address-watch.ts'
+import { TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import { LatestMembership } from '../adapters/latest-membership.ts'
 import { HostKernel } from '../adapters/network/host-kernel.ts'
 import { lockDataDirectory } from '../data-directory/data-lock.ts'
@@ -20,6 +22,7 @@ export interface Host {
   readonly keeper: Keeper | undefined
   /** The keeper's status as the API reports it. */
   readonly keeperStatus: ReturnType<typeof describeKeeper>
+  readonly deadlines: TaskDeadlines
 }
 
 /** Locks and checks the data directory, probes the kernel and connects to the keeper. */
@@ -45,5 +48,8 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   const found = await Keeper.open({ load: native, log: base.log, link }, dataDirectory)
   const keeper = found.type === 'running' ? found.keeper : undefined
   if (keeper !== undefined) started.defer(() => keeper.close())
-  return { membership, kernel, native, addressWatch, keeper, keeperStatus: describeKeeper(found) }
+  const clock = bootClock(base.clock, native)
+  const deadlines = started.use(await TaskDeadlines.open({ ...base, clock, keeper }, dataDirectory))
+  const keeperStatus = describeKeeper(found)
+  return { membership, kernel, native, addressWatch, keeper, keeperStatus, deadlines }
 }

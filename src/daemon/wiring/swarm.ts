@@ -25,14 +25,14 @@ export interface Cluster {
 export async function openSwarm(startup: Startup, host: Host, engine: Engine): Promise<Cluster> {
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
-  const { membership, kernel, keeper } = host
+  const { membership, kernel, keeper, deadlines } = host
   const relayListener = new RelayListener(refs.containerServer.get)
-  const memberComponents = { ...base, ...engine, kernel, keeper, relayListener }
+  const memberComponents = { ...base, ...engine, kernel, keeper, deadlines, relayListener }
   const swarm = await Swarm.open<MemberServices>(
     {
       ...base,
       describe: nodeDescriber(options, host, engine),
-      onHostChange: (listener) => host.addressWatch.onChange(listener),
+      onHostChange: (listener) => onHostChange(host, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
       attach: (member, addresses) => {
         membership.onAttach(member)
@@ -60,6 +60,14 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
   return { swarm, relayListener }
 }
 
+/** Subscribes to the changes that affect the node's description. The result unsubscribes. */
+function onHostChange({ addressWatch, keeper }: Host, listener: () => void): () => void {
+  const subscriptions = [addressWatch.onChange(listener), keeper?.onDeadlineProblem(listener)]
+  return () => {
+    for (const unsubscribe of subscriptions) unsubscribe?.()
+  }
+}
+
 /**
  * Cleans up a node that is not in a swarm, in case it stopped halfway through joining or leaving
  * one.
@@ -77,7 +85,7 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
  */
 export function nodeDescriber(
   { hostname, genericResources }: DaemonOptions,
-  { kernel }: Host,
+  { kernel, deadlines }: Host,
   { executor }: Engine,
 ): () => NodeDescription {
   const { driver, reason } = kernel.choice
@@ -86,6 +94,7 @@ export function nodeDescriber(
   return () => ({
     ...description,
     ...(kernel.encrypts && executor.hasNetwork ? { encrypts: true } : {}),
+    ...(deadlines.leaseProblem(executor) === undefined ? { enforcesLeases: true } : {}),
     executor: describeExecutor(executor),
     addresses: hostAddresses(),
   })

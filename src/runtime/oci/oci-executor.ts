@@ -99,6 +99,7 @@ export class OciExecutor implements Executor {
   readonly isolation = 'container'
   readonly hasNetwork = true
   readonly canReload = canReplaceMounts()
+  readonly supportsLeases: boolean
   readonly enforcedLimits: Executor['enforcedLimits']
   readonly operations: OciOperations
   readonly reason: string
@@ -113,6 +114,7 @@ export class OciExecutor implements Executor {
     const { runtime, monitor } = components
     this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
+    this.supportsLeases = monitor.name === 'conmon'
     this.enforcedLimits = runtime.isNested ? undefined : components.cgroups.limits
     this.operations = new OciOperations(components)
     this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)

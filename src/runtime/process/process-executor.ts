@@ -108,6 +108,7 @@ export class ProcessExecutor implements Executor {
   readonly name: string
   readonly isolation: string
   readonly hasNetwork = false
+  readonly supportsLeases = false
   readonly operations: ProcessOperations
   readonly reason: string
   readonly needs: Executor['needs']

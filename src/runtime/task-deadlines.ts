@@ -1,0 +1,145 @@
+/**
+ * The deadlines of tasks that have a partition contract. A deadline is kept in three places: the
+ * keeper, which kills the task whatever happens to the daemon; a timer, for a node that has no
+ * keeper; and a file in the task's in-memory directory, from which the next daemon restores the
+ * other two before it does anything that could fail or wait, such as opening the swarm.
+ */
+import { existsSync } from 'node:fs'
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Clock, Timer } from '../base/clock.ts'
+import { SwarmError } from '../base/errors.ts'
+import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
+import type { Logger } from '../base/log.ts'
+import { SerialQueues } from '../base/serial-queue.ts'
+import type { Keeper } from '../host/keeper/keeper.ts'
+import { isAlive, killGroup } from '../host/process-identity.ts'
+import type { ProcessIdentity } from '../host/process-identity.ts'
+import type { Executor } from './executor.ts'
+import { memoryDirectoryOf } from './shared/memory-files.ts'
+import { TaskFiles } from './shared/task-files.ts'
+
+const DEADLINE_FILE = 'deadline.json'
+
+/** Times are readings of the boot clock (`host/boot-clock.ts`). */
+export interface TaskDeadline {
+  /** When the node sent the last lease request that was granted. */
+  readonly grantedMs: number
+  readonly killAtMs: number
+  /** Whether the contract has begun to stop the task, which explains any exit that follows. */
+  readonly isStopping: boolean
+}
+
+interface DeadlineComponents {
+  /** The boot clock. */
+  readonly clock: Clock
+  readonly log: Logger
+  readonly keeper: Pick<Keeper, 'setDeadline' | 'clearDeadline' | 'deadlineProblem'> | undefined
+}
+
+export class TaskDeadlines implements Disposable {
+  /** The boot clock. */
+  readonly clock: Clock
+  readonly #components: DeadlineComponents
+  readonly #timers = new Map<string, Timer>()
+  readonly #writes = new SerialQueues()
+
+  private constructor(components: DeadlineComponents) {
+    this.#components = components
+    this.clock = components.clock
+  }
+
+  /** Resumes enforcing the deadlines of the tasks that are running. */
+  static async open(components: DeadlineComponents, dataDirectory: string): Promise<TaskDeadlines> {
+    const deadlines = new TaskDeadlines(components)
+    const root = join(dataDirectory, 'tasks')
+    const ids = existsSync(root) ? await readdir(root) : []
+    await Promise.all(ids.map((id) => deadlines.#resume(new TaskFiles(join(root, id)))))
+    return deadlines
+  }
+
+  /** Why this node cannot guarantee that a task ends with its lease, or undefined if it can. */
+  leaseProblem({ name, supportsLeases }: Executor): string | undefined {
+    const { keeper } = this.#components
+    if (keeper === undefined) return 'it has no keeper'
+    if (!supportsLeases) return `its executor is ${name}, not crun or runc with conmon`
+    return keeper.deadlineProblem
+  }
+
+  /** Returns the deadline that was last saved for a task's current run. */
+  async read(files: TaskFiles): Promise<TaskDeadline | undefined> {
+    // The cast is safe because only this module writes the file.
+    return (await readJsonFile(await deadlinePath(files))) as TaskDeadline | undefined
+  }
+
+  /**
+   * Sets a deadline that the keeper must enforce, and resolves once it does.
+   * @throws UNAVAILABLE if the keeper cannot, or the task has no process
+   */
+  async guarantee(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
+    const { keeper } = this.#components
+    const process = await files.readProcess()
+    if (keeper === undefined) throw new SwarmError('UNAVAILABLE', 'this node has no keeper')
+    if (process === undefined) throw new SwarmError('UNAVAILABLE', 'the task has no process')
+    await keeper.setDeadline(files.id, { process, killAtMs: deadline.killAtMs })
+    this.#startTimer(files.id, process, deadline.killAtMs)
+    await this.save(files, deadline)
+  }
+
+  /** Sets a deadline that does not depend on the keeper. The task need not have a process yet. */
+  async set(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
+    await this.save(files, deadline)
+    await this.#enforce(files, deadline.killAtMs)
+  }
+
+  /** Saves a deadline for the next daemon. Without the file, that daemon stops the task early. */
+  async save(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
+    try {
+      await this.#writes.run(files.id, async () => writeJsonFile(await deadlinePath(files), deadline))
+    } catch (error) {
+      this.#components.log.warn({ err: error, task: files.id }, 'cannot save the deadline of a task')
+    }
+  }
+
+  /** Removes the deadline of a task that has ended. */
+  clear(taskId: string): void {
+    this.#timers.get(taskId)?.cancel()
+    this.#timers.delete(taskId)
+    this.#components.keeper?.clearDeadline(taskId)
+  }
+
+  /** Leaves the deadlines to the keeper. */
+  [Symbol.dispose](): void {
+    for (const timer of this.#timers.values()) timer.cancel()
+  }
+
+  async #resume(files: TaskFiles): Promise<void> {
+    const deadline = await this.read(files)
+    if (deadline !== undefined) await this.#enforce(files, deadline.killAtMs)
+  }
+
+  async #enforce(files: TaskFiles, killAtMs: number): Promise<void> {
+    const { keeper, log } = this.#components
+    const process = await files.readProcess()
+    if (process === undefined || !isAlive(process)) return
+    this.#startTimer(files.id, process, killAtMs)
+    keeper?.setDeadline(files.id, { process, killAtMs }).catch((error: unknown) => {
+      if (!isAlive(process)) return
+      log.warn({ err: error, task: files.id }, 'only the daemon enforces the deadline of a task')
+    })
+  }
+
+  #startTimer(taskId: string, process: ProcessIdentity, killAtMs: number): void {
+    this.#timers.get(taskId)?.cancel()
+    const timer = this.clock.after(killAtMs - this.clock.monotonicMs(), () => {
+      if (isAlive(process)) killGroup(process.pid)
+      else this.clear(taskId)
+    })
+    this.#timers.set(taskId, timer)
+  }
+}
+
+/** The file is rewritten at every renewal, so it goes on disk only if there is no alternative. */
+async function deadlinePath({ directory }: TaskFiles): Promise<string> {
+  return join((await memoryDirectoryOf(directory)) ?? directory, DEADLINE_FILE)
+}
