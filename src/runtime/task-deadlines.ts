@@ -95,9 +95,14 @@ export class TaskDeadlines implements Disposable {
   /** Saves a deadline for the next daemon. Without the file, that daemon stops the task early. */
   async save(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
     try {
-      await this.#writes.run(files.id, async () => writeJsonFile(await deadlinePath(files), deadline))
+      await this.#writes.run(files.id, async () =>
+        writeJsonFile(await deadlinePath(files), deadline),
+      )
     } catch (error) {
-      this.#components.log.warn({ err: error, task: files.id }, 'cannot save the deadline of a task')
+      this.#components.log.warn(
+        { err: error, task: files.id },
+        'cannot save the deadline of a task',
+      )
     }
   }
 

@@ -58,7 +58,8 @@ export class ContractGuard implements LeaseUser {
     this.#task = task
     this.#extension = new LatestTask<'extend'>(
       () => this.#extend(),
-      (error) => components.log.warn({ err: error, task: task.files.id }, 'cannot extend a deadline'),
+      (error) =>
+        components.log.warn({ err: error, task: task.files.id }, 'cannot extend a deadline'),
     )
   }
 
@@ -98,7 +99,10 @@ export class ContractGuard implements LeaseUser {
    * Resolves when the task may start. `onWaiting` is called whenever the reason to wait changes.
    * @throws the signal's reason
    */
-  async untilGranted(onWaiting: (text: string) => Promise<void>, signal: AbortSignal): Promise<void> {
+  async untilGranted(
+    onWaiting: (text: string) => Promise<void>,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { contract, record } = this.#task
     const subject = contract.mode === 'single' ? 'a lease' : 'a leader'
     this.#phase = 'waiting'
@@ -219,7 +223,10 @@ export class ContractGuard implements LeaseUser {
     if (this.#phase !== 'running' || this.#deadline === undefined) return
     this.#deadline = { ...this.#deadline, isStopping: true }
     const graceMs = Math.max(0, this.#deadline.killAtMs - this.#nowMs())
-    log.warn({ task: files.id, reason: this.#lease.refusal }, 'stopping a task whose lease is ending')
+    log.warn(
+      { task: files.id, reason: this.#lease.refusal },
+      'stopping a task whose lease is ending',
+    )
     await deadlines.save(files, this.#deadline)
     await executor.stop(files.directory, { ...stopOptions(record()), graceMs, onSignal })
   }

@@ -56,7 +56,7 @@ export function hostChecks(
 
 function checkPrivileges(): Finding {
   if (process.getuid?.() === 0) return pass('rights', 'root')
-  const message = 
+  const message =
     'not root: tasks run as plain processes, and load balancing runs in userspace; ' + NO_LEASES
   return warn(
     'rights',

@@ -215,10 +215,7 @@ export class Keeper {
     if (this.#state === 'lost') await this.#restart()
     if (!this.#connection.hasDeadlines)
       throw new SwarmError('UNAVAILABLE', 'the keeper is too old to enforce deadlines')
-    const timer = setTimeout(
-      () => this.#setFailure(UNRESPONSIVE),
-      DEADLINE_REPLY_MS,
-    )
+    const timer = setTimeout(() => this.#setFailure(UNRESPONSIVE), DEADLINE_REPLY_MS)
     timer.unref()
     try {
       await this.#connection.request(deadlineCommand(taskId, deadline))
