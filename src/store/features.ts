@@ -90,6 +90,8 @@ const FIRST_FORMATS = {
   restoreHold: 3,
   /** The store records which node has each slot's volumes, and tasks can be pinned to that node. */
   slotVolumes: 3,
+  /** A snapshot holds each distinct task template only once. */
+  snapshotTemplates: 3,
   /** Services can set their swap limit and swappiness. Older nodes allow no swap. */
   swapLimits: 3,
   /** A log entry holds the fields that consecutive tasks have in common only once. */

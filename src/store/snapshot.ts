@@ -7,13 +7,17 @@
 import { SwarmError } from '../base/errors.ts'
 import { auditEventShape } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
-import { pack, unpack } from './message-pack.ts'
+import { featuresAt } from './features.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, formatOf, newerFormatError, releaseOf } from './format.ts'
+import { byId, sortGradually } from './id-order.ts'
+import { pack, unpack } from './message-pack.ts'
 import { isRecord } from './plain-value.ts'
+import { TemplateNumbers, withTemplate } from './snapshot-templates.ts'
 import type { StoreImage } from './store.ts'
 import { TABLES, definitionOf, tableNames } from './tables.ts'
 import type { AnyObject, TableDefinitions, TableName } from './tables.ts'
 import type { Cluster } from './tables/cluster.ts'
+import type { Task } from './tables/tasks.ts'
 import type { TransactionResult } from './transactions/transaction.ts'
 
 /** Number of objects or requests per frame. The writer yields between frames. */
@@ -32,9 +36,15 @@ const LENGTH_BYTES = 4
  * @yields frames
  */
 export async function* writeSnapshot(image: StoreImage): AsyncGenerator<Uint8Array> {
-  yield frame(buildHeader(image))
-  for (const [table, objects] of image.tables) {
-    for (const items of slices<unknown>(objects)) yield frame({ type: table, items })
+  const cluster = image.tables.get('cluster')?.toSorted(byId)[0] as Cluster | undefined
+  const format = formatOf({ cluster: () => cluster })
+  yield frame(buildHeader(format, image.index))
+  const templates = new TemplateNumbers()
+  for (const [type, objects] of image.tables) {
+    const hasTemplates = type === 'tasks' && featuresAt(format).snapshotTemplates
+    for (const items of slices(await sortGradually(objects))) {
+      yield frame(hasTemplates ? { type, ...templates.encode(items as Task[]) } : { type, items })
+    }
   }
   for (const items of slices<unknown>(image.requests)) yield frame({ type: 'requests', items })
   for (const items of slices<unknown>(image.audit)) yield frame({ type: 'audit', items })
@@ -45,9 +55,7 @@ export async function* writeSnapshot(image: StoreImage): AsyncGenerator<Uint8Arr
  * Builds the header frame. From format 2 on, it names the oldest release that can read the
  * snapshot.
  */
-function buildHeader({ index, tables }: StoreImage): object {
-  const cluster = tables.get('cluster')?.[0] as Cluster | undefined
-  const format = formatOf({ cluster: () => cluster })
+function buildHeader(format: number, index: number): object {
   const release = format === FIRST_FORMAT ? {} : { release: releaseOf(format) }
   return { type: 'skein store', format, ...release, index }
 }
@@ -66,6 +74,8 @@ export async function readSnapshot(
 class SnapshotReader {
   #status: 'header' | 'body' | 'end' = 'header'
   #index = 0
+  /** The task templates read so far. Undefined if the format stores them in the tasks. */
+  #templates: unknown[] | undefined
   readonly #tables: TableDefinitions
   readonly #lists: ReadonlyMap<TableName, AnyObject[]>
   readonly #requests: (readonly [string, TransactionResult])[] = []
@@ -100,13 +110,18 @@ class SnapshotReader {
     }
     if (typeof index !== 'number') throw corrupt('the index is missing')
     this.#index = index
+    if (featuresAt(Number(format)).snapshotTemplates) this.#templates = []
     this.#status = 'body'
   }
 
   #onItems(value: Readonly<Record<string, unknown>>): void {
-    const { type, items } = value
+    const { type, items, templates } = value
     if (!Array.isArray(items)) throw corrupt('a frame has no items')
-    for (const item of items as readonly unknown[]) this.#onItem(type, item)
+    const known = type === 'tasks' ? this.#templates : undefined
+    if (Array.isArray(templates)) for (const template of templates) known?.push(template)
+    for (const item of items as readonly unknown[]) {
+      this.#onItem(type, known === undefined ? item : withTemplate(item, known))
+    }
   }
 
   #onItem(type: unknown, item: unknown): void {

@@ -33,7 +33,7 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
   /** @throws STORAGE_CORRUPT or NEWER_FORMAT, leaving the store unchanged */
   async restore(source: AsyncIterable<Uint8Array>, index: Index): Promise<void> {
     const image = await readSnapshot(source, this.store.tables)
-    this.store.load({ ...image, index: Math.max(image.index, index) })
+    await this.store.loadGradually({ ...image, index: Math.max(image.index, index) })
   }
 
   #applyOne(entry: CommittedEntry): TransactionResult {

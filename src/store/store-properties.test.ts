@@ -6,7 +6,15 @@ import { serviceDraft, serviceSpec, taskDraft, transactionOf } from './testing/f
 import type { TaskState } from './tables/tasks.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { type Action } from './transactions/transaction.ts'
-import { Replica, create, status, observe, snapshotBytes, chunked } from './testing/replica.ts'
+import {
+  Replica,
+  contentsOf,
+  create,
+  status,
+  observe,
+  snapshotBytes,
+  chunked,
+} from './testing/replica.ts'
 
 /** Generates random actions over a few IDs, so that they conflict. */
 function arbitraryActions(): fc.Arbitrary<Action[]> {
@@ -131,7 +139,7 @@ test('the same log produces the same bytes, with or without a snapshot in betwee
         await second.restore(chunked(await snapshotBytes(first), chunkBytes), at)
         second.apply(entries.slice(at))
         t.deepEqual(await snapshotBytes(second), await snapshotBytes(replayed))
-        t.deepEqual(second.store.image(), replayed.store.image())
+        t.deepEqual(contentsOf(second.store), contentsOf(replayed.store))
       },
     ),
     { numRuns: 60 },

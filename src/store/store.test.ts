@@ -5,7 +5,11 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { decodeTransaction, encodeTransaction } from './codec.ts'
+import { requiredFormat } from './features.ts'
 import { FIRST_FORMAT } from './format.ts'
+import { OBJECTS_PER_TURN } from './id-order.ts'
+import { readSnapshot, writeSnapshot } from './snapshot.ts'
+import { StoreStateMachine } from './state-machine.ts'
 import {
   clusterDraft,
   nodeDraft,
@@ -14,6 +18,7 @@ import {
   taskDraft,
   taskSpec,
   transactionOf,
+  writeTo,
 } from './testing/fixtures.ts'
 import type { Network } from './tables/networks.ts'
 import type { PortConfig } from './specs/spec.ts'
@@ -26,7 +31,7 @@ import {
   TRANSACTION_ACTIONS_MAX,
   TRANSACTION_BYTES_MAX,
 } from './transactions/transaction.ts'
-import type { Draft } from './transactions/transaction.ts'
+import type { Action, Draft } from './transactions/transaction.ts'
 import type { Commit } from './view.ts'
 import {
   AT,
@@ -59,6 +64,57 @@ test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
   ]
   for (const data of bad) assertRejected(t, replica.feed(data), 'INVALID_ARGUMENT')
   t.is(replica.store.index, bad.length)
+})
+
+test('a large table is written to a snapshot in order, and restored in one step', async (t) => {
+  const store = new Store()
+  // Some IDs are prefixes of others, and all have the same first character.
+  const ids = Array.from({ length: 2.5 * OBJECTS_PER_TURN }, (_, n) => `r${(n * 7_919) % 10_007}`)
+  const table = 'localRepositories'
+  writeTo(store, ...['r', ...ids].map((id): Action => ({ type: 'create', table, object: { id } })))
+  const image = await readSnapshot(writeSnapshot(store.image()))
+  t.is(
+    image.tables
+      .get(table)
+      ?.map(({ id }) => id)
+      .join(),
+    ['r', ...ids.toSorted()].join(),
+  )
+
+  const restored = new Store()
+  const loading = restored.loadGradually(image)
+  t.deepEqual([restored.index, restored.list(table).length], [0, 0])
+  await loading
+  t.deepEqual([restored.index, restored.list(table).length], [1, ids.length + 1])
+})
+
+test('a snapshot holds each task template once, however the tasks were written', async (t) => {
+  const Image = 'x'.repeat(1_000)
+  const drafts = Array.from({ length: 150 }, (_, slot) =>
+    taskDraft(`t${slot}`, {
+      spec: taskSpec({ ContainerSpec: { Image }, ForceUpdate: slot === 99 ? 1 : 0 }),
+    }),
+  )
+  const machine = new StoreStateMachine()
+  const object = clusterDraft({ format: requiredFormat('snapshotTemplates') })
+  writeTo(machine.store, { type: 'create', table: 'cluster', object }, ...drafts.map(create.task))
+  const bytes = await snapshotBytes(machine)
+  t.is(bytes.toString('latin1').split(Image).length - 1, 2)
+
+  const restored = new StoreStateMachine()
+  await restored.restore(chunked(bytes, 10_000), 1)
+  const tasks = restored.store.list('tasks')
+  t.deepEqual(tasks, machine.store.list('tasks'))
+  t.true(tasks.every((task) => Object.isFrozen(task) && Object.isFrozen(task.spec)))
+  t.is(new Set(tasks.map(({ spec }) => spec)).size, 2)
+  t.true(bytes.equals(await snapshotBytes(restored)))
+
+  const damaged = Buffer.from(bytes)
+  damaged[bytes.indexOf('\xa4spec\x01', 0, 'latin1') + 5] = 2
+  await t.throwsAsync(restored.restore(chunked(damaged, 10_000), 1), {
+    code: 'STORAGE_CORRUPT',
+    message: /field spec is not a record/,
+  })
 })
 
 test('a field that is indexed but not validated may hold any value', (t) => {

@@ -4,6 +4,7 @@
  * so a reference to an object always remains a consistent value. The equivalent in SwarmKit is
  * `manager/state/store/memory.go`.
  */
+import { setImmediate } from 'node:timers/promises'
 import { defined } from '../base/assert.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
@@ -13,6 +14,7 @@ import type { AuditEvent } from './audit/audit-event.ts'
 import { buildAuditEvent } from './audit/audit.ts'
 import { featuresAt } from './features.ts'
 import { FIRST_FORMAT } from './format.ts'
+import { OBJECTS_PER_TURN, byId } from './id-order.ts'
 import { Staging } from './transactions/staging.ts'
 import type { EntryStamp } from './transactions/staging.ts'
 import { Table } from './table.ts'
@@ -28,7 +30,7 @@ import type { Change, Commit, StoreView } from './view.ts'
 /** A point-in-time copy of the store's contents: everything that a snapshot holds. */
 export interface StoreImage {
   readonly index: number
-  /** The objects of each table, in the order of the store's tables. */
+  /** The objects of each table, unsorted. The tables are in the store's order. */
   readonly tables: ReadonlyMap<TableName, readonly AnyObject[]>
   /** The IDs and results of recent requests, oldest first. */
   readonly requests: readonly (readonly [string, TransactionResult])[]
@@ -89,8 +91,9 @@ export class Store implements StoreView {
 
   findByIdPrefix<T extends TableName>(table: T, prefix: string): Tables[T][] {
     return this.#table(table)
-      .all()
+      .unsorted()
       .filter((object) => object.id.startsWith(prefix))
+      .toSorted(byId)
   }
 
   cluster(): Tables['cluster'] | undefined {
@@ -183,7 +186,7 @@ export class Store implements StoreView {
   image(): StoreImage {
     return {
       index: this.#index,
-      tables: new Map([...this.#tables].map(([name, table]) => [name, table.all()])),
+      tables: new Map([...this.#tables].map(([name, table]) => [name, table.unsorted()])),
       requests: [...this.#requests],
       audit: this.audit(),
     }
@@ -191,10 +194,32 @@ export class Store implements StoreView {
 
   /** Replaces the whole state with `image`. */
   load(image: StoreImage): void {
-    this.#tables = emptyTables(this.tables)
-    for (const [name, table] of this.#tables) {
+    const tables = emptyTables(this.tables)
+    for (const [name, table] of tables) {
       for (const object of image.tables.get(name) ?? []) table.put(object)
     }
+    this.#replace(tables, image)
+  }
+
+  /**
+   * Like {@link load}, but lets the event loop run while a large image is indexed. Readers see the
+   * old state until then, and no transaction may be applied.
+   */
+  async loadGradually(image: StoreImage): Promise<void> {
+    const tables = emptyTables(this.tables)
+    let count = 0
+    for (const [name, table] of tables) {
+      for (const object of image.tables.get(name) ?? []) {
+        table.put(object)
+        count += 1
+        if (count % OBJECTS_PER_TURN === 0) await setImmediate()
+      }
+    }
+    this.#replace(tables, image)
+  }
+
+  #replace(tables: ReadonlyMap<TableName, Table<AnyObject>>, image: StoreImage): void {
+    this.#tables = tables
     this.#requests = new BoundedMap(REQUEST_HISTORY_MAX, image.requests)
     this.#audit = [...image.audit]
     this.#index = image.index

@@ -3,6 +3,7 @@
  * every replica, regardless of write order.
  */
 import { defined } from '../base/assert.ts'
+import { byId, mergeChanges } from './id-order.ts'
 import { SecondaryIndex } from './secondary-index.ts'
 import type { KeyOf, StoredObject } from './table-definition.ts'
 
@@ -10,7 +11,7 @@ import type { KeyOf, StoredObject } from './table-definition.ts'
  * The sorted list is patched if at most this fraction of it has changed. Patching costs a copy
  * instead of a full sort, so reading a large table after each write stays fast.
  */
-const PATCHED_FRACTION_MAX = 1 / 32
+const PATCHED_FRACTION_MAX = 1 / 4
 
 export class Table<T extends StoredObject> {
   readonly #objects = new Map<string, T>()
@@ -35,9 +36,14 @@ export class Table<T extends StoredObject> {
   /** Returns all objects sorted by ID. The list is shared and must not be modified. */
   all(): readonly T[] {
     this.#sorted ??= [...this.#objects.values()].toSorted(byId)
-    if (this.#stale.size > 0) this.#sorted = this.#patchSortedList(this.#sorted)
+    if (this.#stale.size > 0) this.#sorted = mergeChanges(this.#sorted, this.#stale, this.#objects)
     this.#stale.clear()
     return this.#sorted
+  }
+
+  /** Returns all objects in no particular order, which is much faster than {@link all}. */
+  unsorted(): readonly T[] {
+    return [...this.#objects.values()]
   }
 
   /** Returns the objects that have `key` in `index`, sorted by ID. */
@@ -69,36 +75,4 @@ export class Table<T extends StoredObject> {
     this.#sorted = undefined
     this.#stale.clear()
   }
-
-  /**
-   * Applies the changes in `#stale` to a copy of the list, because readers may still hold the old
-   * one.
-   */
-  #patchSortedList(sorted: readonly T[]): readonly T[] {
-    const list = [...sorted]
-    for (const id of this.#stale) {
-      const position = findPosition(list, id)
-      const exists = list[position]?.id === id
-      const object = this.#objects.get(id)
-      list.splice(position, exists ? 1 : 0, ...(object === undefined ? [] : [object]))
-    }
-    return list
-  }
-}
-
-/** Returns the position of `id` in a sorted list, or where it would be inserted. */
-function findPosition(list: readonly StoredObject[], id: string): number {
-  let [low, high] = [0, list.length]
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if ((list[middle]?.id ?? '') < id) low = middle + 1
-    else high = middle
-  }
-  return low
-}
-
-/** Compares IDs by code unit, which is the same on every machine because it ignores the locale. */
-function byId(a: { readonly id: string }, b: { readonly id: string }): number {
-  if (a.id === b.id) return 0
-  return a.id < b.id ? -1 : 1
 }

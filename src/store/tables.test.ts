@@ -8,7 +8,7 @@ import type { StoredObject, TableDefinition } from './table-definition.ts'
 import { TABLES } from './tables.ts'
 import type { TableName } from './tables.ts'
 import { transactionOf } from './testing/fixtures.ts'
-import { snapshotBytes, chunked } from './testing/replica.ts'
+import { contentsOf, snapshotBytes, chunked } from './testing/replica.ts'
 import type { Action } from './transactions/transaction.ts'
 import type { Commit } from './view.ts'
 
@@ -65,6 +65,6 @@ test('a new table works with transactions, watches, snapshots and restores', asy
 
   const restored = machineWithLamps()
   await restored.restore(chunked(await snapshotBytes(machine), 100), store.index)
-  t.deepEqual(restored.store.image(), store.image())
+  t.deepEqual(contentsOf(restored.store), contentsOf(store))
   t.is(restored.store.find(LAMPS, 'colour' as never, 'blue').length, 1)
 })

@@ -6,7 +6,7 @@ import type { nodeDraft } from './fixtures.ts'
 import { serviceDraft, serviceSpec, transactionOf } from './fixtures.ts'
 import type { Task, TaskState, TaskStatus } from '../tables/tasks.ts'
 import { StoreStateMachine } from '../state-machine.ts'
-import type { Store } from '../store.ts'
+import type { Store, StoreImage } from '../store.ts'
 import type { Action, Draft, TransactionResult } from '../transactions/transaction.ts'
 
 /** The timestamp of every action. */
@@ -57,6 +57,12 @@ export function status(state: TaskState, message = ''): TaskStatus {
 /** Builds a node's report on its task. */
 export function observe(id: string, nodeId: string, reported: TaskStatus): Action {
   return { type: 'observeTask', id, nodeId, status: reported }
+}
+
+/** Returns the store's image with its objects sorted, so that equal stores compare equal. */
+export function contentsOf(store: Store): StoreImage {
+  const image = store.image()
+  return { ...image, tables: new Map(image.tables.keys().map((name) => [name, store.list(name)])) }
 }
 
 /** Returns the machine's snapshot as one buffer. */
