@@ -25,7 +25,7 @@ const NO_FAILURE_COUNTS =
 
 const INCOMPLETE =
   `The simulation was stopped after ${PREDICTION_LIMIT_MS / 1000} seconds. ` +
-  'More tasks would change than are listed.'
+  'More tasks may change than are listed.'
 
 /** @throws NOT_MANAGER, NO_LEADER, INVALID_ARGUMENT */
 export async function dryRun(components: ApiComponents, request: ApiRequest): Promise<Reply> {

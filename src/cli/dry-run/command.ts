@@ -6,7 +6,7 @@ const DRY_RUN_FLAGS: readonly Flag[] = [
   {
     name: 'dry-run',
     kind: 'boolean',
-    help: 'Show what would change without changing it; exit with 10 if anything would, else 0',
+    help: 'Only show what the command would do; exit with 10 if anything would change',
   },
   {
     name: 'format',

@@ -1,4 +1,4 @@
-/** Formats the result of a dry run for people. Its length does not grow with the replica count. */
+/** Formats the result of a dry run as text, whose length does not grow with the replica count. */
 import type {
   ObjectChangeJson,
   PredictionJson,

@@ -5,7 +5,7 @@ import { ApiClient, ApiError } from '../client/connection.ts'
 import type { CallOptions } from '../client/connection.ts'
 import { CommandError } from '../parser/command.ts'
 
-/** These routes use POST, but change nothing. */
+/** Routes that use POST but change nothing. */
 const DRY_RUN_PATHS: ReadonlySet<string> = new Set(['/skein/validate', '/skein/dry-run'])
 
 export class RecordingClient extends ApiClient {

@@ -1,6 +1,6 @@
 /**
  * Runs the real planner on a copy of the store, with a virtual clock and ideal nodes: a node that
- * is ready starts and stops its tasks as soon as it is told to, and any other node stays silent.
+ * is ready starts and stops its tasks without any delay, and any other node stays silent.
  * Time passes only when nothing else can happen, so delays and monitoring periods cost nothing.
  */
 import type { Clock } from '../../base/clock.ts'
