@@ -4,8 +4,10 @@ import { CONFIG_UPDATE_LABEL, labelProblem } from '../../store/specs/service-lab
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
+import { updateService } from '../commands/commands.ts'
 import { isReloading } from './config-reload.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { predict } from '../testing/predict.ts'
 import { SECOND_NS, withImage, withTemplate } from '../testing/specs.ts'
 
 const NAMES = ['one', 'two', 'three']
@@ -160,4 +162,15 @@ test('the config-update label accepts any signal and nothing else', (t) => {
       /^label skein\.config-update ".*" is not "signal:" followed by a signal name/,
     )
   }
+})
+
+test('a dry run shows that every task reloads its configs and none is replaced', async (t) => {
+  const { swarm, id } = await setUp(2)
+  const { spec, specVersion: version } = swarm.service(id)
+  const request = { id, version, spec: withConfig(spec, 'two'), at: '' }
+  const { services } = await predict(swarm, updateService(swarm.store, request))
+  t.deepEqual(
+    services.flatMap(({ changes }) => changes.map(({ action, slot }) => `${action} ${slot}`)),
+    ['reload 1', 'reload 2'],
+  )
 })
