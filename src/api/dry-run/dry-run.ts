@@ -35,7 +35,7 @@ export async function dryRun(components: ApiComponents, request: ApiRequest): Pr
   if (components.swarm.leaderId() === undefined) throw new SwarmError('NO_LEADER', 'no leader')
   const { signal } = request
   const failures = leaderFailures === undefined ? [] : await leaderFailures.fetch(signal)
-  const prediction = new Prediction(store, components, { failures: failures ?? [], signal })
+  const prediction = await Prediction.start(store, components, { failures: failures ?? [], signal })
   const swarm = new ScratchSwarm(components, prediction.store)
   const runner = new StepRunner(swarm, request)
   const warnings: string[] = []

@@ -21,7 +21,8 @@ import type { DryRunProblem, Step } from './steps.ts'
 /** @throws NOT_MANAGER, INVALID_ARGUMENT */
 export async function validate(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const steps = await readSteps(request)
-  const validator = new Validator(components, request)
+  const store = await ForkedStore.of(imageOf(requireManager(components).store), components.clock)
+  const validator = new Validator(components, store, request)
   const Problems: DryRunProblem[] = []
   for (const [index, step] of steps.entries()) {
     // No step waits for I/O, so a large stack would otherwise hold up Raft's heartbeats.
@@ -37,9 +38,8 @@ class Validator {
   readonly #swarm: ScratchSwarm
   readonly #runner: StepRunner
 
-  constructor(components: ApiComponents, request: ApiRequest) {
+  constructor(components: ApiComponents, store: ForkedStore, request: ApiRequest) {
     this.#real = requireManager(components).store
-    const store = new ForkedStore(imageOf(this.#real), components.clock)
     this.#swarm = new ScratchSwarm(components, store)
     this.#runner = new StepRunner(this.#swarm, request)
   }

@@ -19,10 +19,15 @@ export function imageOf(store: StoreView): StoreImage {
 export class ForkedStore extends Store {
   readonly #clock: Pick<Clock, 'wallMs'>
 
-  constructor(image: StoreImage, clock: Pick<Clock, 'wallMs'>) {
+  private constructor(clock: Pick<Clock, 'wallMs'>) {
     super()
     this.#clock = clock
-    this.load(image)
+  }
+
+  static async of(image: StoreImage, clock: Pick<Clock, 'wallMs'>): Promise<ForkedStore> {
+    const store = new ForkedStore(clock)
+    await store.loadGradually(image)
+    return store
   }
 
   /** Applies a transaction and returns its index. @throws SwarmError if it is rejected */

@@ -130,9 +130,9 @@ test('a prediction ends at its time limit, or when the client gives up', async (
   await swarm.settle()
   let nowMs = 0
   const clock = { monotonicMs: () => (nowMs += PREDICTION_LIMIT_MS / 20), wallMs: () => 0 }
-  const start = (signal: AbortSignal): Promise<Outcome> => {
+  const start = async (signal: AbortSignal): Promise<Outcome> => {
     const components = { clock, random: seededRandom(1) }
-    const prediction = new Prediction(swarm.store, components, { failures: [], signal })
+    const prediction = await Prediction.start(swarm.store, components, { failures: [], signal })
     prediction.store.write(update(swarm, id, (spec) => withImage(spec, 'web:2')))
     return prediction.finish()
   }

@@ -44,12 +44,27 @@ export class Prediction {
   readonly #requested: Simulation
   readonly #deadlineMs: number
 
-  constructor(store: StoreView, components: Components, options: Options) {
+  private constructor(
+    image: StoreImage,
+    copy: ForkedStore,
+    components: Components,
+    options: Options,
+  ) {
     this.#components = components
     this.#options = options
     this.#deadlineMs = components.clock.monotonicMs() + PREDICTION_LIMIT_MS
-    this.#image = imageOf(store)
-    this.#requested = this.#simulate()
+    this.#image = image
+    this.#requested = this.#simulate(copy)
+  }
+
+  /** Starts from the state that `store` has at the time of the call. */
+  static async start(
+    store: StoreView,
+    components: Components,
+    options: Options,
+  ): Promise<Prediction> {
+    const image = imageOf(store)
+    return new Prediction(image, await ForkedStore.of(image, components.clock), components, options)
   }
 
   /** The copy of the store to which the request must be written. */
@@ -68,15 +83,15 @@ export class Prediction {
 
   /** Runs until nothing changes any more. @throws the signal's reason */
   async finish(): Promise<Outcome> {
-    await this.#yield()
-    const baseline = this.#simulate()
+    const { clock } = this.#components
+    const baseline = this.#simulate(await ForkedStore.of(this.#image, clock))
     // The two advance together, so that they remain comparable if the time runs out.
     let running = [baseline, this.#requested]
     const isComplete = await this.#repeat(() => {
       running = running.filter((simulation) => simulation.maybeAdvance())
       return running.length > 0
     })
-    const present = new ForkedStore(this.#image, this.#components.clock)
+    const present = await ForkedStore.of(this.#image, clock)
     const timelines = { present, baseline: baseline.store, predicted: this.store }
     const services: ServiceChanges[] = []
     for (const id of baseline.changedServices.union(this.#requested.changedServices)) {
@@ -86,9 +101,8 @@ export class Prediction {
     return { present, services, isComplete }
   }
 
-  #simulate(): Simulation {
+  #simulate(store: ForkedStore): Simulation {
     const { clock, random } = this.#components
-    const store = new ForkedStore(this.#image, clock)
     return new Simulation({ store, clock, random }, this.#options.failures)
   }
 

@@ -17,14 +17,17 @@ const OUTAGE_MS = 21_000
 const QUIET_MS = 300
 
 /** A prediction has its own randomness, so that it cannot disturb the swarm. */
-function startPrediction(swarm: FakeSwarm): Prediction {
+function startPrediction(swarm: FakeSwarm): Promise<Prediction> {
   const components = { clock: swarm.clock, random: seededRandom(0) }
   const failures = swarm.control.failureCounts() ?? []
-  return new Prediction(swarm.store, components, { failures, signal: new AbortController().signal })
+  return Prediction.start(swarm.store, components, {
+    failures,
+    signal: new AbortController().signal,
+  })
 }
 
-export function predict(swarm: FakeSwarm, actions: readonly Action[]): Promise<Outcome> {
-  const prediction = startPrediction(swarm)
+export async function predict(swarm: FakeSwarm, actions: readonly Action[]): Promise<Outcome> {
+  const prediction = await startPrediction(swarm)
   prediction.store.write(actions)
   return prediction.finish()
 }
@@ -58,7 +61,7 @@ export async function checkPredictions(
   for (const request of requests) {
     await settleFully(swarm)
     const before = observe(swarm)
-    const prediction = startPrediction(swarm)
+    const prediction = await startPrediction(swarm)
     swarm.mirror = prediction.store
     await applyEvent(swarm, request)
     swarm.mirror = undefined
