@@ -10,10 +10,14 @@ export class SecondaryIndex<T extends StoredObject> {
     this.#keyOf = keyOf
   }
 
+  get isEmpty(): boolean {
+    return this.#ids.size === 0
+  }
+
   /** Returns the IDs of the objects that have `key`, sorted. */
   find(key: string): string[] {
     // Even an empty map would hash the key, and every new task's address is looked up in one.
-    const ids = this.#ids.size === 0 ? undefined : this.#ids.get(key)
+    const ids = this.isEmpty ? undefined : this.#ids.get(key)
     if (ids === undefined) return []
     return typeof ids === 'string' ? [ids] : [...ids].toSorted()
   }

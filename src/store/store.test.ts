@@ -25,6 +25,7 @@ import type { PortConfig } from './specs/spec.ts'
 import type { Service } from './tables/services.ts'
 import type { Task } from './tables/tasks.ts'
 import { Store } from './store.ts'
+import { slotKey, tasks as taskTable } from './tables/tasks.ts'
 import { Table } from './table.ts'
 import {
   REQUEST_HISTORY_MAX,
@@ -64,6 +65,43 @@ test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
   ]
   for (const data of bad) assertRejected(t, replica.feed(data), 'INVALID_ARGUMENT')
   t.is(replica.store.index, bad.length)
+})
+
+test('every index of tasks agrees with a scan, whenever it is first queried', (t) => {
+  const meta = { version: 1, createdVersion: 1, createdAt: AT, updatedAt: AT }
+  const step = fc.record({
+    operation: fc.constantFrom('put', 'put', 'remove', 'find'),
+    id: fc.constantFrom('a', 'b', 'c', 'd'),
+    serviceId: fc.constantFrom('s', 's/1'),
+    nodeId: fc.constantFrom('', 'n'),
+    slot: fc.nat(1),
+  })
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
+      const table = new Table(taskTable)
+      const scan = (matches: (task: Task) => boolean): Task[] => table.all().filter(matches)
+      for (const { operation, id, ...fields } of steps) {
+        const { serviceId, nodeId } = fields
+        if (operation === 'put') table.put({ ...taskDraft(id, fields), meta })
+        if (operation === 'remove') table.remove(id)
+        if (operation !== 'find') continue
+        const key = slotKey(fields)
+        t.deepEqual(
+          table.find('slot', key),
+          scan((task) => slotKey(task) === key),
+        )
+        t.deepEqual(
+          table.find('nodeId', nodeId),
+          scan((task) => task.nodeId === nodeId),
+        )
+        t.deepEqual(
+          table.find('serviceId', serviceId),
+          scan((task) => task.serviceId === serviceId),
+        )
+      }
+    }),
+    { numRuns: 60 },
+  )
 })
 
 test('a large table is written to a snapshot in order, and restored in one step', async (t) => {
@@ -248,7 +286,7 @@ test('a large table stays sorted by ID under any mix of reads and writes', (t) =
   const step = fc.record({ id: fc.nat(400), isRemoved: fc.boolean(), isRead: fc.boolean() })
   fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
-      const table = new Table<Network>({})
+      const table = new Table<Network>({ indexes: {} })
       const buildNetwork = (id: number, index: number): Network => ({
         id: `n${id}`,
         spec: { Name: `n${id}` },

@@ -283,9 +283,7 @@ export class Store implements StoreView {
 }
 
 function emptyTables(tables: TableDefinitions): ReadonlyMap<TableName, Table<AnyObject>> {
-  return new Map(
-    tableNames(tables).map((name) => [name, new Table(definitionOf(tables, name).indexes)]),
-  )
+  return new Map(tableNames(tables).map((name) => [name, new Table(definitionOf(tables, name))]))
 }
 
 /** Builds the result of a rejected transaction. */

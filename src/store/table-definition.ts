@@ -25,6 +25,13 @@ export interface StoredObject {
 /** Returns an object's key in one index, or a list if it can have any number of keys. */
 export type KeyOf<T> = (object: T) => string | readonly string[]
 
+/** How the keys of an index subdivide those of its `parent` index. See `subindex.ts`. */
+export interface Subdivision<T> {
+  readonly parent: string
+  readonly parentOfObject: (object: T) => string
+  readonly parentOfKey: (key: string) => string
+}
+
 /** One transaction's writes to a table, and access to the committed objects. */
 export interface TableWrites<T> {
   /** Written objects by ID, in write order. An undefined value is a removal. */
@@ -39,6 +46,8 @@ export interface TableDefinition<T, I extends string = string> {
   /** The first format that has the table. Defaults to 1. */
   readonly since?: number
   readonly indexes: Readonly<Record<I, KeyOf<T>>>
+  /** The indexes that are only built for those keys of another index that are queried. */
+  readonly subdivisions?: Readonly<Partial<Record<I, Subdivision<T>>>>
   /** A unique index, and the error message for a duplicate key. */
   readonly unique?: { readonly index: I; readonly conflictMessage: (object: T) => string }
   /** The minimum shape that an object needs for every replica to handle it safely. */

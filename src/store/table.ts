@@ -5,7 +5,8 @@
 import { defined } from '../base/assert.ts'
 import { byId, mergeChanges } from './id-order.ts'
 import { SecondaryIndex } from './secondary-index.ts'
-import type { KeyOf, StoredObject } from './table-definition.ts'
+import { Subindex } from './subindex.ts'
+import type { StoredObject, TableDefinition } from './table-definition.ts'
 
 /**
  * The sorted list is patched if at most this fraction of it has changed. Patching costs a copy
@@ -15,7 +16,7 @@ const PATCHED_FRACTION_MAX = 1 / 4
 
 export class Table<T extends StoredObject> {
   readonly #objects = new Map<string, T>()
-  readonly #indexes: ReadonlyMap<string, SecondaryIndex<T>>
+  readonly #indexes = new Map<string, SecondaryIndex<T> | Subindex<T>>()
   /** `#objects` sorted by ID, apart from those in `#stale`. Undefined if it must be rebuilt. */
   #sorted: readonly T[] | undefined
   /**
@@ -23,10 +24,15 @@ export class Table<T extends StoredObject> {
    */
   readonly #stale = new Set<string>()
 
-  constructor(keys: Readonly<Record<string, KeyOf<T>>>) {
-    this.#indexes = new Map(
-      Object.entries(keys).map(([name, keyOf]) => [name, new SecondaryIndex(keyOf)]),
-    )
+  constructor({ indexes, subdivisions }: Pick<TableDefinition<T>, 'indexes' | 'subdivisions'>) {
+    for (const [name, keyOf] of Object.entries(indexes)) {
+      const subdivision = subdivisions?.[name]
+      const index =
+        subdivision === undefined
+          ? new SecondaryIndex(keyOf)
+          : new Subindex(keyOf, subdivision, (key) => this.find(subdivision.parent, key))
+      this.#indexes.set(name, index)
+    }
   }
 
   get(id: string): T | undefined {

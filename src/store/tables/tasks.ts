@@ -225,6 +225,14 @@ export const tasks: TableDefinition<Task, 'serviceId' | 'nodeId' | 'slot'> = {
     nodeId: (task) => task.nodeId,
     slot: slotKey,
   },
+  // Only services with volumes or leases are looked up by slot.
+  subdivisions: {
+    slot: {
+      parent: 'serviceId',
+      parentOfObject: (task) => task.serviceId,
+      parentOfKey: (key) => key.slice(0, key.lastIndexOf('/')),
+    },
+  },
   shape: fields(TASK_FIELDS),
   complete: enforceStateOrder,
 }
