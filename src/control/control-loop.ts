@@ -71,6 +71,10 @@ export class ControlLoop {
     })
   }
 
+  get planner(): Planner {
+    return this.#planner
+  }
+
   failureCounts(): FailureCounts {
     return this.#planner.observations.failureCounts(this.#components.clock.monotonicMs())
   }

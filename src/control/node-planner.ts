@@ -10,7 +10,7 @@ import type { Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
 import type { Plan } from './plan.ts'
 import { isUnassigned } from './task-state.ts'
-import { lowestFreeSubnet } from './allocator/subnets.ts'
+import { freeSubnets } from './allocator/subnets.ts'
 
 /**
  * Default time that a node may be unreachable before its tasks are replaced: two heartbeat periods
@@ -41,6 +41,9 @@ const NODE_RETURN_HOLD_MS = 30_000
 /** How long a node may be down before its tasks are orphaned (SwarmKit: 24 h). */
 const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
 
+/** Minimum interval between liveness checks of all nodes, however often the store changes. */
+const SWEEP_INTERVAL_MS = 250
+
 /** Reports when each node was last reachable. */
 export interface Reachability {
   /**
@@ -68,22 +71,48 @@ export class NodePlanner {
    */
   readonly #downNodes = new Map<string, { readonly sinceMs: number; silent: boolean }>()
   #checkIntervalMs = 0
+  #nextSweepMs = -Infinity
 
   constructor(reachability: Reachability, options: { readonly selfId: string }) {
     this.#reachability = reachability
     this.#selfId = options.selfId
   }
 
-  /** Writes state changes and missing subnets into `plan`. */
-  plan(plan: Plan): void {
-    const nodes = plan.list('nodes')
-    this.#forgetRemoved(nodes)
-    for (const node of nodes) this.#updateState(plan, node)
-    const allReachable = nodes.every(({ id, status }) => {
-      return status.state === 'ready' && this.#unreachableMs(id, plan.context.nowMs) <= 0
+  /**
+   * Writes state changes and missing subnets into `plan`. The nodes in `changedIds` are checked
+   * immediately, and the others every {@link SWEEP_INTERVAL_MS}.
+   */
+  plan(plan: Plan, changedIds: readonly string[]): void {
+    const { nowMs } = plan.context
+    const isSweep = nowMs >= this.#nextSweepMs
+    const nodes = isSweep
+      ? plan.list('nodes')
+      : changedIds.flatMap((id) => plan.get('nodes', id) ?? [])
+    const isComplete = plan.fitsAll(() => {
+      for (const node of nodes) this.#updateState(plan, node)
+      allocateSubnets(plan, nodes)
     })
-    this.#checkIntervalMs = allReachable ? downGraceMs(plan) / 2 : 0
-    allocateSubnets(plan)
+    const allReachable = nodes.every(({ id, status }) => {
+      return status.state === 'ready' && this.#unreachableMs(id, nowMs) <= 0
+    })
+    if (isSweep || !allReachable) this.#checkIntervalMs = allReachable ? downGraceMs(plan) / 2 : 0
+    if (isSweep) this.#nextSweepMs = nowMs + SWEEP_INTERVAL_MS
+    if (!isComplete) this.requestSweep()
+  }
+
+  /** Makes the next pass check all nodes. */
+  requestSweep(): void {
+    this.#nextSweepMs = -Infinity
+  }
+
+  /** Whether the next pass must check all nodes, and should not wait. */
+  get hasWork(): boolean {
+    return this.#nextSweepMs === -Infinity
+  }
+
+  forget(nodeId: string): void {
+    this.#firstSeenMs.delete(nodeId)
+    this.#downNodes.delete(nodeId)
   }
 
   /**
@@ -151,15 +180,6 @@ export class NodePlanner {
     if (lastSeenMs === undefined) return nowMs - sinceMs
     return nowMs - Math.max(lastSeenMs, sinceMs)
   }
-
-  #forgetRemoved(nodes: readonly Node[]): void {
-    const present = new Set(nodes.map((node) => node.id))
-    for (const nodeId of this.#firstSeenMs.keys()) {
-      if (present.has(nodeId)) continue
-      this.#firstSeenMs.delete(nodeId)
-      this.#downNodes.delete(nodeId)
-    }
-  }
 }
 
 function setState(plan: Plan, node: Node, state: 'ready' | 'down', message: string): void {
@@ -172,17 +192,16 @@ function downGraceMs(plan: Plan): number {
   return Math.max((HEARTBEATS_MISSED_MAX * periodNs) / NS_PER_MS, NODE_DOWN_GRACE_MIN_MS)
 }
 
-/** Assigns the lowest free subnet to each node that has none, in ID order. */
-function allocateSubnets(plan: Plan): void {
+/** Assigns the lowest free subnet to each of the nodes that has none. */
+function allocateSubnets(plan: Plan, nodes: readonly Node[]): void {
   const cluster = plan.store.cluster()
-  const nodes = plan.list('nodes')
-  if (cluster === undefined || nodes.every((node) => node.subnet !== undefined)) return
-  const used = usedRanges(plan)
-  for (const node of nodes) {
-    if (node.subnet !== undefined) continue
-    const subnet = lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, used)
+  const waiting = nodes.filter(({ subnet }) => subnet === undefined)
+  if (cluster === undefined || waiting.length === 0) return
+  const subnets = freeSubnets(cluster.addressPools, cluster.subnetSize, usedRanges(plan))
+  for (const node of waiting) {
+    const { value: subnet } = subnets.next()
     if (subnet === undefined) return
-    if (plan.maybePut('nodes', { ...node, subnet: formatCidr(subnet) })) used.push(subnet)
+    plan.maybePut('nodes', { ...(plan.get('nodes', node.id) ?? node), subnet: formatCidr(subnet) })
   }
 }
 

@@ -30,12 +30,10 @@ export class Observations {
   readonly #endedAtMs = new Map<string, number>()
   /** Task ID → when the task was first seen running. Reset when its configs are reloaded. */
   readonly #runningSinceMs = new Map<string, number>()
-  /** Task ID → when the task was first seen. */
+  /** Task ID → when the task was first seen, if it was waiting for a node or a predecessor. */
   readonly #firstSeenAtMs = new Map<string, number>()
   /** Tasks that had finished before this leader started. */
   readonly #inherited = new Set<string>()
-  /** Tasks that are waiting for a node. */
-  readonly #pending = new Set<string>()
   /**
    * `<node>/<service>/<spec version>` → failure times. Keys are ordered by most recent failure,
    * oldest first.
@@ -52,14 +50,13 @@ export class Observations {
   /** Total number of entries. */
   get size(): number {
     const tasks = this.#firstSeenAtMs.size + this.#endedAtMs.size + this.#runningSinceMs.size
-    const flagged = this.#inherited.size + this.#pending.size
-    return tasks + flagged + this.#failures.size + this.#lastAddress.size
+    return tasks + this.#inherited.size + this.#failures.size + this.#lastAddress.size
   }
 
   /** Records every task in the store and forgets all others. */
   syncWithStore(store: StoreView): void {
-    for (const id of this.#firstSeenAtMs.keys()) {
-      if (store.get('tasks', id) === undefined) this.#forget(id)
+    for (const times of [this.#firstSeenAtMs, this.#runningSinceMs, this.#endedAtMs]) {
+      for (const id of times.keys()) if (store.get('tasks', id) === undefined) this.#forget(id)
     }
     for (const task of store.list('tasks')) {
       if (isTerminal(task.status.state)) this.#inherited.add(task.id)
@@ -74,9 +71,8 @@ export class Observations {
       return
     }
     const { id } = after
-    if (!this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
-    if (isUnassigned(after)) this.#pending.add(id)
-    else this.#pending.delete(id)
+    const isWaiting = after.desiredState === 'ready' || isUnassigned(after)
+    if (isWaiting && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
     const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
     if (after.status.state === 'running' && isNew) this.#runningSinceMs.set(id, nowMs)
     if (isTerminal(after.status.state) && !this.#endedAtMs.has(id)) {
@@ -104,10 +100,6 @@ export class Observations {
 
   wasInherited(taskId: string): boolean {
     return this.#inherited.has(taskId)
-  }
-
-  pendingIds(): readonly string[] {
-    return [...this.#pending].toSorted()
   }
 
   /** Counts the failures of this service version on the node in the last five minutes. */
@@ -180,7 +172,6 @@ export class Observations {
     this.#runningSinceMs.delete(taskId)
     this.#firstSeenAtMs.delete(taskId)
     this.#inherited.delete(taskId)
-    this.#pending.delete(taskId)
   }
 }
 

@@ -18,9 +18,13 @@ import {
   type Action,
   type Draft,
 } from '../store/transactions/transaction.ts'
-import type { StoreView } from '../store/view.ts'
+import type { Change, StoreView } from '../store/view.ts'
 import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from './commands/entry-size.ts'
-import { isUnassigned } from './task-state.ts'
+import { Allocations } from './indexes/allocations.ts'
+import { Indexes } from './indexes/indexes.ts'
+import { SlotIndex, slotKeyOf } from './indexes/slot-index.ts'
+import { isPending, isUnassigned } from './task-state.ts'
+import type { Timer } from './worklist.ts'
 
 /** Upper bound on the size of an action that only sets a desired state or removes an object. */
 const SMALL_ACTION_BYTES = 128
@@ -53,23 +57,39 @@ const NOT_STORED = Number.MAX_SAFE_INTEGER
 export class Plan {
   readonly store: StoreView
   readonly context: PlanContext
+  /** The indexes of the store, without this plan's changes. */
+  readonly indexes: Indexes
+  /** The slots and the allocations, with this plan's changes. */
+  readonly slots: SlotIndex
+  readonly allocations: Allocations
+  /** IDs of the services for which this plan has created tasks. */
+  readonly servicesWithNewTasks = new Set<string>()
   readonly #decryptor: TaskDecryptor | undefined
   readonly #overlay = new Overlay()
   #changes = 0
   #bytes = 0
   /** Object ID → approximate size of its action. IDs are unique across tables. */
   readonly #bytesById = new Map<string, number>()
-  #truncated = false
+  #overflows = 0
+  /** Message → the last status built with it. */
+  readonly #statuses = new Map<string, TaskStatus>()
   /**
    * Service, node or network ID → the reason why it, or one of its objects, can never be stored.
    */
   readonly #unstorable = new Map<string, string>()
-  /**
-   * Service ID → monotonic time at which to plan the service again even if nothing is committed.
-   */
-  readonly #wakeTimes = new Map<string, number>()
+  readonly #timers: Timer[] = []
+  readonly #nodeWatchers = new Set<string>()
 
-  constructor(store: StoreView, context: PlanContext, decryptor?: TaskDecryptor) {
+  /** Building `indexes` reads the whole store, so the leader passes those that it maintains. */
+  constructor(
+    store: StoreView,
+    context: PlanContext,
+    decryptor?: TaskDecryptor,
+    indexes = new Indexes(store),
+  ) {
+    this.indexes = indexes
+    this.slots = new SlotIndex(indexes.slots)
+    this.allocations = new Allocations(indexes.allocations)
     this.#decryptor = decryptor
     this.store = store
     this.context = context
@@ -77,15 +97,41 @@ export class Plan {
 
   /** Whether some work did not fit, in which case another pass must follow this one. */
   get truncated(): boolean {
-    return this.#truncated
+    return this.#overflows > 0
+  }
+
+  /** How many times a change has not fitted. */
+  get overflows(): number {
+    return this.#overflows
   }
 
   get unstorable(): ReadonlyMap<string, string> {
     return this.#unstorable
   }
 
-  get wakeTimes(): ReadonlyMap<string, number> {
-    return this.#wakeTimes
+  get timers(): readonly Timer[] {
+    return this.#timers
+  }
+
+  /** IDs of the services to plan again when any node changes. */
+  get nodeWatchers(): ReadonlySet<string> {
+    return this.#nodeWatchers
+  }
+
+  /** Runs `step` and returns whether all of its changes fitted. */
+  fitsAll(step: () => unknown): boolean {
+    const before = this.#overflows
+    step()
+    return this.#overflows === before
+  }
+
+  hasChanged(table: TableName): boolean {
+    return this.#overlay.of(table).size > 0
+  }
+
+  /** Returns the IDs of the objects that this plan has written or removed. */
+  changedIds(table: TableName): Iterable<string> {
+    return this.#overlay.of(table).keys()
   }
 
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
@@ -118,9 +164,14 @@ export class Plan {
     return this.#decryptor?.decryptTask(task) ?? task
   }
 
-  /** Returns the tasks that this plan has written so far. */
-  touchedTasks(): Task[] {
-    return [...this.#overlay.of('tasks').values()].filter((task) => task !== undefined)
+  /** Returns the service's tasks that are waiting for a node, in slot order. */
+  pendingTasks(serviceId: string): Task[] {
+    const stored = this.indexes.pendingTasks.members(serviceId).toArray()
+    return this.#merge(
+      'tasks',
+      stored,
+      (task) => task.serviceId === serviceId && isPending(task),
+    ).toSorted((a, b) => a.slot - b.slot)
   }
 
   /**
@@ -131,10 +182,19 @@ export class Plan {
     return this.#fits(changes, changes * SMALL_ACTION_BYTES)
   }
 
-  /** Schedules `serviceId` to be planned again at `atMs`, unless an earlier time is already set. */
+  /** Plans the service as a whole again at `atMs`, even if nothing is committed. */
   requeueAt(serviceId: string, atMs: number): void {
-    const existing = this.#wakeTimes.get(serviceId)
-    if (existing === undefined || atMs < existing) this.#wakeTimes.set(serviceId, atMs)
+    this.#timers.push({ serviceId, slotKey: undefined, atMs })
+  }
+
+  /** Plans the task's slot again at `atMs`, even if nothing is committed. */
+  requeueSlotAt(task: Task, atMs: number): void {
+    this.#timers.push({ serviceId: task.serviceId, slotKey: slotKeyOf(task), atMs })
+  }
+
+  /** Plans the service as a whole again after the next change of any node. */
+  requeueOnNodeChange(serviceId: string): void {
+    this.#nodeWatchers.add(serviceId)
   }
 
   newId(): string {
@@ -143,8 +203,12 @@ export class Plan {
 
   /** Builds a task status with this plan's timestamp. */
   status(state: TaskState, message: string, err?: string): TaskStatus {
-    const timestamp = this.context.at
-    return { state, timestamp, message, ...withoutUndefined({ err }) }
+    // Tasks that share a status object are smaller in a log entry and in memory.
+    const last = this.#statuses.get(message)
+    if (last?.state === state && last.err === err) return last
+    const status = { state, timestamp: this.context.at, message, ...withoutUndefined({ err }) }
+    this.#statuses.set(message, status)
+    return status
   }
 
   /**
@@ -152,7 +216,9 @@ export class Plan {
    * task was created.
    */
   maybeCreateTask(draft: Draft<Task>, extraActions = 0): boolean {
-    return this.maybePut('tasks', { ...draft, meta: this.newMeta() }, extraActions)
+    const isCreated = this.maybePut('tasks', { ...draft, meta: this.newMeta() }, extraActions)
+    if (isCreated) this.servicesWithNewTasks.add(draft.serviceId)
+    return isCreated
   }
 
   /** Metadata for an object that is not in the store yet. */
@@ -231,7 +297,7 @@ export class Plan {
   #fits(changes: number, bytes: number): boolean {
     const fits =
       this.#changes + changes <= TRANSACTION_ACTIONS_MAX && this.#bytes + bytes <= PLAN_BYTES_MAX
-    if (!fits) this.#truncated = true
+    if (!fits) this.#overflows += 1
     return fits
   }
 
@@ -242,10 +308,20 @@ export class Plan {
     bytes: number,
   ): void {
     const overlay = this.#overlay.of(table)
+    // The table's name determines the type of both objects.
+    this.#index({ table, id, before: this.get(table, id), after: object } as Change)
     if (!overlay.has(id)) this.#changes += 1
     this.#bytes += bytes - (this.#bytesById.get(id) ?? 0)
     this.#bytesById.set(id, bytes)
     overlay.set(id, object)
+  }
+
+  #index({ table, id, before, after }: Change): void {
+    if (table === 'tasks') {
+      this.slots.update(before, after)
+      this.allocations.updateTask(before, after, this.store.get('tasks', id))
+    } else if (table === 'services') this.allocations.updateService(before, after)
+    else if (table === 'nodes' && after !== undefined) this.allocations.updateNode(after)
   }
 
   #merge<T extends TableName>(
@@ -260,9 +336,10 @@ export class Plan {
       const current = overlay.has(object.id) ? overlay.get(object.id) : object
       if (current !== undefined && belongs(current)) merged.push(current)
     }
-    const existing = new Set(stored.map((object) => object.id))
     for (const object of overlay.values()) {
-      if (object !== undefined && !existing.has(object.id) && belongs(object)) merged.push(object)
+      if (object === undefined || !belongs(object)) continue
+      const before = this.store.get(table, object.id)
+      if (before === undefined || !belongs(before)) merged.push(object)
     }
     return merged
   }

@@ -1,7 +1,11 @@
 /**
- * The planner follows a store, tracks what each commit affects, and plans one pass at a time. It is
- * synchronous and starts no timers, so it can run against the real store (`control-loop.ts`) or
- * against a copy with a virtual clock.
+ * The planner follows a store, tracks what each commit affects, and plans one pass at a time. A
+ * pass handles, in order: nodes, networks, constraints, the changed slots of each service, and
+ * pending tasks. It does a bounded amount of work, so that it never blocks the event loop for long,
+ * and leaves the rest to the next pass.
+ *
+ * The planner is synchronous and starts no timers, so it can run against the real store
+ * (`control-loop.ts`) or against a copy with a virtual clock.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
@@ -9,11 +13,23 @@ import type { Random } from '../base/random.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
-import { isAllocated } from './allocator/endpoints.ts'
+import { allocateNetworks } from './allocator/networks.ts'
+import { reapNetworks } from './commands/network-commands.ts'
+import { Indexes } from './indexes/indexes.ts'
+import { slotKeyOf } from './indexes/slot-index.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Observations } from './observations.ts'
-import { planPass } from './pass.ts'
+import { ServiceSummary } from './orchestrator/service-work.ts'
 import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
+import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
+import { Scheduler } from './scheduler/scheduler.ts'
+import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
+import { Worklist } from './worklist.ts'
+
+/** Maximum number of changed nodes, services, and slots that one pass handles. */
+const PASS_NODES_MAX = 50
+const PASS_SERVICES_MAX = 100
+const PASS_SLOTS_MAX = 600
 
 /** Dependencies of the planner. */
 export interface PlannerComponents {
@@ -42,34 +58,53 @@ export interface Pass {
   readonly reject: () => void
 }
 
+/** The work that one pass has taken from the worklist. */
+interface Taken {
+  readonly nodeIds: readonly string[]
+  /** Service ID → slot keys. */
+  readonly slots: Map<string, ReadonlySet<string>>
+}
+
 /** Follows the store from construction until `close` is called. */
 export class Planner {
   readonly observations: Observations
   readonly #components: PlannerComponents
   readonly #nodes: NodePlanner
+  readonly #scheduler: Scheduler
   readonly #unsubscribe: () => void
-  readonly #dirtyServices = new Set<string>()
-  readonly #dirtyNodes = new Set<string>()
-  /** Service ID → time at which to plan the service again. */
-  readonly #wakeTimes = new Map<string, number>()
-  #dirty = true
+  readonly #worklist = new Worklist()
+  readonly #summaries = new Map<string, ServiceSummary>()
+  /** Services to plan again after the next change of any node. */
+  readonly #nodeWatchers = new Set<string>()
+  /** Services that are waiting for a port, an address or a network. */
+  readonly #unallocated = new Set<string>()
+  #indexes: Indexes
+  /** Whether a change calls for a pass even though it marked nothing. */
+  #isDirty = true
 
   constructor(components: PlannerComponents, options: PlannerOptions) {
     this.#components = components
     this.observations = new Observations(components.clock.monotonicMs())
     this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
+    this.#scheduler = new Scheduler(this.observations)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
-    this.#markAll()
+    this.#indexes = new Indexes(components.store)
+    this.#markEverything()
+  }
+
+  get indexes(): Indexes {
+    return this.#indexes
   }
 
   /** Whether another pass is needed right away. */
   get hasWork(): boolean {
-    return this.#dirty
+    const { queue } = this.#scheduler
+    return this.#isDirty || this.#worklist.hasWork || queue.hasWork || this.#nodes.hasWork
   }
 
   /** The monotonic time at which a pass is needed even if nothing changes, or infinity. */
   get nextWakeMs(): number {
-    return Math.min(...this.#wakeTimes.values())
+    return Math.min(this.#worklist.nextWakeMs, this.#scheduler.queue.nextWakeMs)
   }
 
   /** How long the next check of the nodes' liveness can be delayed. */
@@ -80,21 +115,24 @@ export class Planner {
   plan(): Pass {
     const { store, clock, random, sealedSpecs, leases } = this.#components
     const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random, leases }
-    this.#markExpiredTimers(context.nowMs)
-    const services = new Set(this.#dirtyServices)
-    const nodes = new Set(this.#dirtyNodes)
-    this.#dirtyServices.clear()
-    this.#dirtyNodes.clear()
-    this.#dirty = false
-    const plan = new Plan(store, context, sealedSpecs)
-    planPass(plan, { services, nodes }, { nodes: this.#nodes, observations: this.observations })
-    for (const [serviceId, atMs] of plan.wakeTimes) this.#wakeTimes.set(serviceId, atMs)
+    const plan = new Plan(store, context, sealedSpecs, this.#indexes)
+    const worklist = this.#worklist
+    worklist.markExpiredTimers(context.nowMs)
+    const taken = { nodeIds: this.#planNodes(plan), slots: new Map() }
+    const blocked = this.#planServices(plan, taken)
+    const scheduledIds = this.#scheduler.plan(plan, {
+      blocked,
+      isUnplanned: (id) => worklist.isMarked(id),
+    })
+    for (const timer of plan.timers) worklist.addTimer(timer)
+    for (const serviceId of plan.nodeWatchers) this.#nodeWatchers.add(serviceId)
+    // The scheduler may have had no room to record why these services are blocked.
+    if (plan.truncated) for (const serviceId of blocked.keys()) worklist.mark(serviceId)
+    this.#isDirty = plan.truncated
     const reject = (): void => {
-      for (const id of services) this.#dirtyServices.add(id)
-      for (const id of nodes) this.#dirtyNodes.add(id)
-      this.#dirty = true
+      this.#restore(plan, taken)
+      for (const serviceId of scheduledIds) this.#scheduler.queue.wake(serviceId)
     }
-    if (plan.truncated) reject()
     return { actions: plan.actions(), unstorable: plan.unstorable, reject }
   }
 
@@ -102,94 +140,168 @@ export class Planner {
     this.#unsubscribe()
   }
 
-  #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') this.#markAll()
-    else for (const change of commit.changes) this.#onChange(change)
+  /** Returns the IDs of the changed nodes that the pass has handled. */
+  #planNodes(plan: Plan): string[] {
+    const { nodes } = this.#worklist
+    const nodeIds = nodes.values().take(PASS_NODES_MAX).toArray().toSorted()
+    this.#nodes.plan(plan, nodeIds)
+    allocateNetworks(plan)
+    reapNetworks(plan)
+    for (const nodeId of nodeIds) {
+      const node = plan.get('nodes', nodeId)
+      if (plan.fitsAll(() => node && enforceConstraints(plan, node))) nodes.delete(nodeId)
+    }
+    return nodeIds
   }
 
-  #onChange(change: Change): void {
+  /** Returns, for each service whose endpoint cannot be allocated, the reason. */
+  #planServices(plan: Plan, taken: Taken): Map<string, string> {
+    const worklist = this.#worklist
+    const blocked = new Map<string, string>()
+    const serviceIds = worklist.services((id) => plan.get('services', id)?.meta.createdVersion ?? 0)
+    let slotsLeft = PASS_SLOTS_MAX
+    for (const serviceId of serviceIds.slice(0, PASS_SERVICES_MAX)) {
+      if (plan.truncated || slotsLeft <= 0) break
+      // The constraint enforcer may already have changed some slots.
+      const slotKeys = worklist.take(serviceId, slotsLeft)
+      slotsLeft -= slotKeys.size
+      for (const key of plan.slots.keys(serviceId)) slotKeys.add(key)
+      taken.slots.set(serviceId, slotKeys)
+      const result = this.#planService(plan, serviceId, slotKeys)
+      if (result.remaining !== undefined || worklist.isMarked(serviceId)) {
+        worklist.markBacklog(serviceId, result.remaining === 'slots' ? slotKeys : [])
+      }
+      if (result.blocked === undefined) continue
+      blocked.set(serviceId, result.blocked)
+      this.#unallocated.add(serviceId)
+    }
+    return blocked
+  }
+
+  #planService(plan: Plan, serviceId: string, slotKeys: ReadonlySet<string>): ServiceResult {
+    const isLastBatch = !this.#worklist.isMarked(serviceId)
+    const service = plan.get('services', serviceId)
+    if (service === undefined) return planRemovedService(plan, { serviceId, slotKeys }, isLastBatch)
+    const summary = this.#summaries.get(serviceId) ?? new ServiceSummary()
+    this.#summaries.set(serviceId, summary)
+    const { observations } = this
+    return planService({ plan, service, observations, slotKeys, summary }, isLastBatch)
+  }
+
+  /** Marks everything that a rejected plan has handled or assumed. */
+  #restore(plan: Plan, taken: Taken): void {
+    const worklist = this.#worklist
+    for (const nodeId of [...taken.nodeIds, ...plan.changedIds('nodes')]) this.#markNode(nodeId)
+    for (const [serviceId, slotKeys] of taken.slots) worklist.mark(serviceId, slotKeys)
+    for (const id of plan.slots.serviceIds()) worklist.mark(id, plan.slots.keys(id))
+    for (const serviceId of plan.changedIds('services')) this.#markService(serviceId)
+    this.#nodes.requestSweep()
+    this.#scheduler.onSwarmChange()
+  }
+
+  #onCommit(commit: Commit): void {
+    if (commit.type === 'restored') {
+      this.#indexes = new Indexes(this.#components.store)
+      this.#markEverything()
+      return
+    }
+    this.#indexes.apply(commit.changes)
     const nowMs = this.#components.clock.monotonicMs()
-    if (change.after === undefined) this.#wakeTimes.delete(change.id)
-    switch (change.table) {
+    for (const change of commit.changes) this.#onChange(change, nowMs)
+  }
+
+  #onChange({ table, id, before, after }: Change, nowMs: number): void {
+    switch (table) {
       case 'tasks':
-        this.observations.onTask(change.before, change.after, nowMs)
-        this.#markService((change.after ?? change.before)?.serviceId)
-        if (change.after === undefined) this.#onTaskRemoved(change.before)
+        this.#onTask(before, after, nowMs)
         return
       case 'services':
-        this.#markService(change.id)
-        if (!isDeepStrictEqual(change.before?.endpoint, change.after?.endpoint))
-          this.#markUnallocatedServices()
+        this.#markService(id)
+        if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()
         return
       case 'nodes':
-        this.#dirtyNodes.add(change.id)
-        this.observations.nodeStability.onNode(change.before, change.after, nowMs)
-        if (change.after === undefined) this.observations.forgetNode(change.id)
-        this.#markAllServices()
-        // This includes services that have been removed but still have tasks on the node.
-        this.#markOwningServices(this.#components.store.find('tasks', 'nodeId', change.id))
+        this.observations.nodeStability.onNode(before, after, nowMs)
+        if (after === undefined) this.#forgetNode(id)
+        this.#markNode(id)
+        this.#scheduler.onSwarmChange()
         return
       case 'cluster':
-      case 'networks':
         this.#markAllServices()
+        this.#nodes.requestSweep()
+        this.#scheduler.onSwarmChange()
+        return
+      case 'networks':
+        this.#isDirty = true
+        this.#markUnallocated()
+        this.#scheduler.onSwarmChange()
         return
       case 'attachments':
         // A task may be waiting for the attachment's address.
-        this.#markAllServices()
+        this.#scheduler.onSwarmChange()
         return
       default:
-      // No planner reads the other tables.
+      // No planner follows the other tables.
     }
   }
 
-  /** Delays reuse of the task's address, unless its node has been removed too. */
-  #onTaskRemoved(task: Task | undefined): void {
-    if (task === undefined || this.#components.store.get('nodes', task.nodeId) === undefined) return
-    this.observations.delayAddressReuse(task)
+  #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
+    this.observations.onTask(before, after, nowMs)
+    this.#scheduler.onTask(before, after, nowMs)
+    for (const task of [before, after])
+      if (task) this.#worklist.markSlot(task.serviceId, slotKeyOf(task))
+    if (after !== undefined || before === undefined) return
+    // The task may still be running, unless its node has been removed too.
+    const hasNode = this.#components.store.get('nodes', before.nodeId) !== undefined
+    if (hasNode) this.observations.delayAddressReuse(before)
   }
 
-  #markService(serviceId: string | undefined): void {
-    if (serviceId === undefined) return
-    this.#dirtyServices.add(serviceId)
-    this.#dirty = true
+  #forgetNode(nodeId: string): void {
+    this.observations.forgetNode(nodeId)
+    this.#nodes.forget(nodeId)
   }
 
-  #markOwningServices(objects: readonly { readonly serviceId: string }[]): void {
-    for (const { serviceId } of objects) if (serviceId !== '') this.#dirtyServices.add(serviceId)
-  }
-
-  /**
-   * Marks services that are waiting for ports or addresses, which another service may have
-   * released.
-   */
-  #markUnallocatedServices(): void {
-    for (const service of this.#components.store.list('services')) {
-      if (!isAllocated(service)) this.#markService(service.id)
+  /** Marks the node and its slots, including those of services that have been removed. */
+  #markNode(nodeId: string): void {
+    const worklist = this.#worklist
+    worklist.nodes.add(nodeId)
+    for (const task of this.#components.store.find('tasks', 'nodeId', nodeId)) {
+      worklist.markSlot(task.serviceId, slotKeyOf(task))
     }
+    for (const serviceId of this.#indexes.globalServices) worklist.markSlot(serviceId, nodeId)
+    for (const serviceId of this.#nodeWatchers) worklist.mark(serviceId)
+    this.#nodeWatchers.clear()
+  }
+
+  /** Forgets what is known about the service, and marks all of its slots. */
+  #markService(serviceId: string): void {
+    const { slots, globalServices, allocations, pendingTasks } = this.#indexes
+    this.#summaries.delete(serviceId)
+    this.#nodeWatchers.delete(serviceId)
+    this.#unallocated.delete(serviceId)
+    this.#worklist.mark(serviceId, slots.keys(serviceId))
+    if (globalServices.has(serviceId)) this.#worklist.mark(serviceId, allocations.nodeIds())
+    if (pendingTasks.has(serviceId)) this.#scheduler.queue.wake(serviceId)
+  }
+
+  #markUnallocated(): void {
+    for (const serviceId of this.#unallocated) this.#markService(serviceId)
   }
 
   #markAllServices(): void {
-    this.#dirty = true
-    for (const service of this.#components.store.list('services')) {
-      this.#dirtyServices.add(service.id)
-    }
+    for (const { id } of this.#components.store.list('services')) this.#markService(id)
   }
 
-  /** Marks everything dirty, including removed services that tasks or volumes still refer to. */
-  #markAll(): void {
+  /** Includes removed services that tasks or volumes still refer to. */
+  #markEverything(): void {
     const { store } = this.#components
     this.observations.syncWithStore(store)
+    this.#summaries.clear()
     this.#markAllServices()
-    this.#markOwningServices(store.list('tasks'))
-    this.#markOwningServices(store.list('slotVolumes'))
-    for (const node of store.list('nodes')) this.#dirtyNodes.add(node.id)
-  }
-
-  #markExpiredTimers(nowMs: number): void {
-    for (const [serviceId, atMs] of this.#wakeTimes) {
-      if (atMs > nowMs) continue
-      this.#wakeTimes.delete(serviceId)
-      this.#dirtyServices.add(serviceId)
-    }
+    for (const serviceId of this.#indexes.slots.serviceIds()) this.#markService(serviceId)
+    for (const { serviceId } of store.list('slotVolumes'))
+      if (serviceId !== '') this.#worklist.mark(serviceId)
+    for (const { id } of store.list('nodes')) this.#worklist.nodes.add(id)
+    this.#nodes.requestSweep()
+    this.#scheduler.onSwarmChange()
   }
 }

@@ -12,6 +12,11 @@ export function shouldRun(task: Task): boolean {
   return compareTaskStates(task.desiredState, 'running') <= 0
 }
 
+/** Whether the task is waiting for the scheduler. */
+export function isPending(task: Task): boolean {
+  return isUnassigned(task) && shouldRun(task)
+}
+
 /** Orders tasks oldest first. */
 export function byAge(a: Task, b: Task): number {
   return (

@@ -1,5 +1,5 @@
 /** The `/tasks*` routes. The docker CLI's progress display uses the `_up-to-date` filter. */
-import { isDirty } from '../../control/orchestrator/rolling-update.ts'
+import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'

@@ -5,7 +5,7 @@ import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../../store/testing/fixtures.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
-import { lowestFreeSubnet, nextAddress } from './subnets.ts'
+import { freeSubnets, nextAddress } from './subnets.ts'
 
 const META = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
 
@@ -13,6 +13,10 @@ function cidr(text: string): Ipv4Range {
   const parsed = parseIpv4Range(text)
   if (parsed === undefined) throw new Error(text)
   return parsed
+}
+
+function lowestFreeSubnet(...args: Parameters<typeof freeSubnets>): Ipv4Range | undefined {
+  return freeSubnets(...args).next().value
 }
 
 function task(address: string, fields: Partial<Task>): Task {
@@ -77,7 +81,7 @@ test('addresses are allocated round-robin so that reuse is delayed', (t) => {
   const allocated: string[] = []
   let last: string | undefined
   for (let round = 0; round < 6; round += 1) {
-    const address = nextAddress('10.0.0.8/29', { held, recent: new Set(), last })
+    const address = nextAddress(cidr('10.0.0.8/29'), { held, recent: new Set(), last })
     if (address === undefined) break
     last = address
     allocated.push(address)
@@ -87,10 +91,18 @@ test('addresses are allocated round-robin so that reuse is delayed', (t) => {
   held.delete('10.0.0.11')
   held.delete('10.0.0.13')
   const addressUsage = { held, recent: new Set(['10.0.0.11']), last: '10.0.0.14' }
-  t.is(nextAddress('10.0.0.8/29', addressUsage), '10.0.0.13', 'a recently used address is skipped')
+  t.is(
+    nextAddress(cidr('10.0.0.8/29'), addressUsage),
+    '10.0.0.13',
+    'a recently used address is skipped',
+  )
   held.add('10.0.0.13')
-  t.is(nextAddress('10.0.0.8/29', addressUsage), '10.0.0.11', 'unless it is the only free one')
-  t.is(nextAddress('10.0.0.8/31', { ...addressUsage, held: new Set() }), undefined)
+  t.is(
+    nextAddress(cidr('10.0.0.8/29'), addressUsage),
+    '10.0.0.11',
+    'unless it is the only free one',
+  )
+  t.is(nextAddress(cidr('10.0.0.8/31'), { ...addressUsage, held: new Set() }), undefined)
 })
 
 test('a finished task keeps its address while its node may restart it', (t) => {

@@ -48,19 +48,9 @@ function allocateAddresses(
     if (network === undefined || !isOverlay(network)) continue
     if (network.subnet === undefined) return `network ${network.spec.Name}: no free address range`
     const held = service.endpoint?.virtualAddresses?.find((entry) => entry.networkId === networkId)
-    const address = held?.address ?? freeAddressOn(network, serviceAddresses(plan, networkId))
+    const address = held?.address ?? freeAddressOn(plan, network)
     if (address === undefined) return `network ${network.spec.Name}: no free address`
     addresses.push({ networkId, address })
   }
   return addresses
-}
-
-function serviceAddresses(plan: Plan, networkId: string): Set<string> {
-  const held = new Set<string>()
-  for (const service of plan.list('services')) {
-    for (const entry of service.endpoint?.virtualAddresses ?? []) {
-      if (entry.networkId === networkId) held.add(entry.address)
-    }
-  }
-  return held
 }

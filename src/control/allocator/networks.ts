@@ -5,15 +5,14 @@
  * The behaviour follows SwarmKit's `manager/allocator/network.go` and `controlapi/network.go`.
  * Decision 0006 describes the network model.
  */
-import { formatIpv4, parseIpv4Range, formatCidr } from '../../base/ipv4.ts'
+import { formatIpv4, parseIpv4, parseIpv4Range, formatCidr } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Network, NetworkAttachment } from '../../store/tables/networks.ts'
-import { holdsResources } from '../../store/tables/tasks.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
-import { lowestFreeSubnet, nextAddress } from './subnets.ts'
+import { freeSubnets } from './subnets.ts'
 
 export const NETWORK_DRIVERS = ['overlay', 'bridge', 'macvlan', 'ipvlan'] as const
 
@@ -56,10 +55,13 @@ export function activeNetworks(store: Pick<StoreView, 'list'>): Network[] {
 }
 
 /** Finds a network by ID, name or unique ID prefix. */
-export function findNetwork(store: Pick<StoreView, 'list'>, target: string): Network | undefined {
+export function findNetwork(
+  store: Pick<StoreView, 'get' | 'list'>,
+  target: string,
+): Network | undefined {
+  const exact = store.get('networks', target)
+  if (exact !== undefined && exact.isRemoved !== true) return exact
   const networks = activeNetworks(store)
-  const exact = networks.find((network) => network.id === target)
-  if (exact !== undefined) return exact
   const named = networks.find((network) => network.spec.Name === target)
   if (named !== undefined || target === '') return named
   const prefixed = networks.filter((network) => network.id.startsWith(target))
@@ -89,7 +91,10 @@ export function resolveAttachments(
 }
 
 /** Returns the spec with network names replaced by IDs, which is how Docker stores it. */
-export function withNetworkIds(store: Pick<StoreView, 'list'>, spec: ServiceSpec): ServiceSpec {
+export function withNetworkIds(
+  store: Pick<StoreView, 'get' | 'list'>,
+  spec: ServiceSpec,
+): ServiceSpec {
   const resolveIds = (networks: TaskSpec['Networks']): TaskSpec['Networks'] =>
     networks?.map((entry) => ({
       ...entry,
@@ -111,13 +116,14 @@ export function withNetworkIds(store: Pick<StoreView, 'list'>, spec: ServiceSpec
 export function allocateNetworks(plan: Plan): void {
   const cluster = plan.store.cluster()
   if (cluster === undefined) return
-  for (const network of activeNetworks(plan)) {
-    if (network.subnet !== undefined || !(isOverlay(network) || assignsTaskAddresses(network)))
-      continue
+  for (const id of [...plan.indexes.networksWithoutRange].toSorted()) {
+    const network = plan.get('networks', id)
+    if (network === undefined || network.isRemoved === true) continue
+    if (!isOverlay(network) && !assignsTaskAddresses(network)) continue
     const requested = network.spec.IPAM?.Config?.[0]
     const subnet =
       requested?.Subnet === undefined
-        ? lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, usedRanges(plan))
+        ? freeSubnets(cluster.addressPools, cluster.subnetSize, usedRanges(plan)).next().value
         : parseIpv4Range(requested.Subnet)
     if (subnet === undefined) continue
     const gateway = requested?.Gateway || formatIpv4(subnet.base + 1)
@@ -153,7 +159,7 @@ export function withTaskAddresses(
       complete.push(attachment)
       continue
     }
-    const address = freeAddressOn(network, taskAddresses(plan, network))
+    const address = freeAddressOn(plan, network)
     if (address === undefined) return `network ${network.spec.Name}: no free address`
     complete.push({ ...attachment, address })
   }
@@ -165,37 +171,18 @@ export function withTaskAddresses(
  * one, and otherwise from the subnet, whose first host address is skipped. The gateway and
  * auxiliary addresses are never returned.
  */
-export function freeAddressOn(network: Network, used: ReadonlySet<string>): string | undefined {
-  const { subnet, gateway } = network
-  if (subnet === undefined) return undefined
-  const { IPRange: range = '', AuxiliaryAddresses: reserved = {} } =
+export function freeAddressOn(plan: Plan, network: Network): string | undefined {
+  const { IPRange: range = '', AuxiliaryAddresses: auxiliary = {} } =
     network.spec.IPAM?.Config?.[0] ?? {}
-  const held = new Set([...used, ...Object.values(reserved)])
-  if (gateway !== undefined) held.add(gateway)
-  if (range === '') return nextAddress(subnet, { held, recent: new Set(), last: undefined })
-  const [subnetRange, ipRange] = [parseIpv4Range(subnet), parseIpv4Range(range)]
-  if (subnetRange === undefined || ipRange === undefined) return undefined
-  const networkAndBroadcast = [subnetRange.base, subnetRange.base + subnetRange.size - 1].map(
-    formatIpv4,
-  )
-  for (let number = ipRange.base; number < ipRange.base + ipRange.size; number += 1) {
-    const address = formatIpv4(number)
-    if (!held.has(address) && !networkAndBroadcast.includes(address)) return address
+  const subnet = parseIpv4Range(network.subnet ?? '')
+  const pool = range === '' ? subnet : parseIpv4Range(range)
+  if (subnet === undefined || pool === undefined) return undefined
+  const reserved = new Set([network.gateway ?? '', ...Object.values(auxiliary)].map(parseIpv4))
+  const first = Math.max(pool.base, subnet.base + (range === '' ? 2 : 1))
+  const end = Math.min(pool.base + pool.size, subnet.base + subnet.size - 1)
+  const { networkAddresses } = plan.allocations
+  for (let number = first; number < end; number += 1) {
+    if (!networkAddresses.has(number) && !reserved.has(number)) return formatIpv4(number)
   }
   return undefined
-}
-
-function taskAddresses(plan: Plan, network: Network): Set<string> {
-  const held = new Set<string>()
-  for (const task of plan.list('tasks')) {
-    if (!holdsResources(task) && !holdsResources(plan.store.get('tasks', task.id) ?? task)) continue
-    for (const { networkId, address } of task.networks ?? []) {
-      // A task that is stopping on a removed network may hold an address in a newer network's
-      // range.
-      const mayOverlap =
-        networkId === network.id || plan.get('networks', networkId)?.isRemoved === true
-      if (mayOverlap && address !== undefined) held.add(address)
-    }
-  }
-  return held
 }

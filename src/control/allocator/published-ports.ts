@@ -125,8 +125,9 @@ function portsOf(service: Service): AllocatedPort[] {
  * services already hold count as conflicts, so the first of two requests for a port wins.
  */
 export function allocatePorts(plan: Plan, service: Service): readonly AllocatedPort[] | string {
-  const others = plan.list('services').filter((other) => other.id !== service.id)
   const ports = requestedPorts(service.spec)
+  if (ports.length === 0) return []
+  const others = plan.list('services').filter((other) => other.id !== service.id)
   if (needsIngress(service.spec) && !hasDefaultIngress(plan) && customIngress(plan) === undefined) {
     return NO_INGRESS_TEXT
   }

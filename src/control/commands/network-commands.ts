@@ -90,9 +90,12 @@ export function unusedNetworks(store: StoreView, networks: readonly Network[]): 
 
 /** Deletes removed networks whose last tasks have stopped. */
 export function reapNetworks(plan: Plan): void {
-  for (const { id, isRemoved } of plan.list('networks')) {
-    if (isRemoved !== true || stoppingTasksOn(plan, id).length > 0 || !plan.hasCapacity()) continue
-    plan.remove('networks', id)
+  const { removedNetworks, networkTasks } = plan.indexes
+  for (const id of removedNetworks) {
+    const isInUse = networkTasks
+      .members(id)
+      .some((task) => !hasStopped(plan, task) && isStopping(plan, task))
+    if (!isInUse && plan.hasCapacity()) plan.remove('networks', id)
   }
 }
 
@@ -140,9 +143,11 @@ function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
 
 /** Returns the tasks on the network that are about to stop. */
 function stoppingTasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
-  return tasksOn(store, id).filter((task) => {
-    return !shouldRun(task) || store.get('services', task.serviceId) === undefined
-  })
+  return tasksOn(store, id).filter((task) => isStopping(store, task))
+}
+
+function isStopping(store: Pick<StoreView, 'get'>, task: Task): boolean {
+  return !shouldRun(task) || store.get('services', task.serviceId) === undefined
 }
 
 function uses(networks: readonly { networkId: string }[] | undefined, id: string): boolean {

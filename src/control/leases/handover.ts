@@ -3,20 +3,21 @@
  * lease while a slot has two tasks that should run, so the planner must shut one of them down.
  */
 import type { Task } from '../../store/tables/tasks.ts'
-import { isLost, type Slot } from '../orchestrator/slots.ts'
+import { isLost } from '../orchestrator/slots.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { shouldRun } from '../task-state.ts'
 import { isSingle, mayBeRunning } from './lease-granter.ts'
 
 /**
- * Whether the lease of a `single` task has run out. If not, its service is planned again when the
+ * Whether the lease of a `single` task has run out. If not, its slot is planned again when the
  * lease does.
  */
 export function hasLeaseExpired(plan: Plan, task: Task): boolean {
   if (!isSingle(task)) return false
   const untilMs = plan.context.leases?.heldUntilMs(task) ?? 0
   if (untilMs <= plan.context.nowMs) return true
-  plan.requeueAt(task.serviceId, untilMs)
+  plan.requeueSlotAt(task, untilMs)
   return false
 }
 

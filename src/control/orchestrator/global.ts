@@ -11,36 +11,43 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { meetsPlatforms } from '../scheduler/filters.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { removeSlot, trimSlot } from './replicated.ts'
-import { restartInSlot, type ServiceContext } from './restarts.ts'
-import { planUpdate } from './rolling-update.ts'
-import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask, listSlots } from './slots.ts'
+import { restartInSlot } from './restarts.ts'
+import type { Orchestrator, ServiceContext } from './service-work.ts'
+import { planUpdate, trackUpdate } from './rolling-update.ts'
+import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask } from './slots.ts'
 
-/** Reconciles one global service with its spec. */
-export function planGlobal(context: ServiceContext): void {
+export const globalOrchestrator: Orchestrator = {
+  planSlots(work) {
+    const { plan, service } = work
+    for (const nodeId of work.slotKeys) {
+      const slot = plan.slots.get(service.id, nodeId)
+      if (slot !== undefined) reconcileGlobalSlot(work, slot)
+      const current = plan.slots.get(service.id, nodeId)
+      if (current === undefined || !isOccupied(current)) startOnNode(work, nodeId)
+      else trimSlot(plan, service, current)
+    }
+    trackUpdate(work)
+  },
+  planService: planUpdate,
+}
+
+/** Restarts the slot's tasks if its node is eligible, and otherwise stops or removes them. */
+export function reconcileGlobalSlot(context: ServiceContext, slot: Slot): void {
   const { plan, service } = context
-  const nodes = plan.list('nodes')
-  const eligible = new Set(
-    nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id),
-  )
-  for (const slot of listSlots(plan, service)) {
-    if (eligible.has(slot.nodeId)) restartInSlot(context, slot)
-    else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
-    else shutDownTasks(plan, slot.live)
-  }
-  const occupied = new Set(
-    listSlots(plan, service)
-      .filter(isOccupied)
-      .map((slot) => slot.nodeId),
-  )
-  for (const node of nodes) {
-    if (!eligible.has(node.id) || occupied.has(node.id) || !acceptsNewTasks(node)) continue
-    const seed = { number: 0, nodeId: node.id, desiredState: 'running' } as const
-    if (!maybeCreateTask(plan, service, seed)) return
-  }
-  for (const slot of listSlots(plan, service)) trimSlot(plan, service, slot)
-  planUpdate(context)
+  const node = plan.get('nodes', slot.nodeId)
+  if (node === undefined) removeSlot(plan, slot)
+  else if (isEligible(plan.store, service, node)) restartInSlot(context, slot)
+  else shutDownTasks(plan, slot.live)
+}
+
+/** Creates the node's task, if the node is eligible and accepts new tasks. */
+export function startOnNode({ plan, service }: ServiceContext, nodeId: string): void {
+  const node = plan.get('nodes', nodeId)
+  if (node === undefined || !acceptsNewTasks(node) || !isEligible(plan.store, service, node)) return
+  maybeCreateTask(plan, service, { number: 0, nodeId, desiredState: 'running' })
 }
 
 /** Whether the node should run a task of this global service. */

@@ -9,43 +9,41 @@
  * as in Docker. A task on a lost node is replaced, so a slot may do its work twice but counts once.
  * The behaviour follows SwarmKit's `manager/orchestrator/jobs`.
  */
+import { setMember } from '../../base/set-member.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
-import { isEligible, acceptsNewTasks } from './global.ts'
+import { buildSlot, type Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
-import { removeSlot } from './replicated.ts'
-import { restartInSlot, type ServiceContext } from './restarts.ts'
-import { iterationOf } from './service-mode.ts'
-import { maySurviveOutage, maybeCreateTask, listSlots, type Slot } from './slots.ts'
+import { reconcileGlobalSlot, startOnNode } from './global.ts'
+import { restartInSlot } from './restarts.ts'
+import { isGlobal, iterationOf } from './service-mode.ts'
+import type { Orchestrator, ServiceWork } from './service-work.ts'
+import { maybeCreateTask } from './slots.ts'
 
-/** Reconciles one job with its spec. */
-export function planJob(context: ServiceContext): void {
-  const { plan, service } = context
-  if (service.jobStatus?.restored !== undefined) return
-  stopPreviousIterations(plan, service)
-  const nodes = plan.list('nodes')
-  const isGlobal = service.spec.Mode?.ReplicatedJob === undefined
-  const eligible = new Set(
-    nodes.filter((node) => isEligible(plan.store, service, node)).map(({ id }) => id),
-  )
-  for (const slot of currentSlots(plan, service)) {
-    if (isCompleted(slot)) stopDuplicates(plan, slot)
-    else if (!isGlobal || eligible.has(slot.nodeId)) restartInSlot(context, slot)
-    else if (plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
-    else shutDownSlot(plan, slot)
+export const jobOrchestrator: Orchestrator = {
+  planSlots(work) {
+    for (const key of work.slotKeys) planSlot(work, key)
+  },
+  planService(work) {
+    if (!isGlobal(work.service.spec)) fillSlots(work)
+  },
+}
+
+function planSlot(work: ServiceWork, key: string): void {
+  const { plan, service, summary } = work
+  stopPreviousIterations(work, key)
+  const before = currentSlot(work, key)
+  if (before !== undefined) {
+    if (isCompleted(before)) stopDuplicates(plan, before)
+    else if (isGlobal(service.spec)) reconcileGlobalSlot(work, before)
+    else restartInSlot(work, before)
   }
-  if (!isGlobal) {
-    fillSlots(plan, service)
-    return
-  }
-  const started = new Set(currentSlots(plan, service).map(({ nodeId }) => nodeId))
-  for (const node of nodes) {
-    if (!eligible.has(node.id) || started.has(node.id) || !acceptsNewTasks(node)) continue
-    const seed = { number: 0, nodeId: node.id, desiredState: 'running' } as const
-    if (!maybeCreateTask(plan, service, seed)) return
-  }
+  const slot = currentSlot(work, key)
+  if (slot === undefined && isGlobal(service.spec)) startOnNode(work, key)
+  summary.occupied.set(key, slot !== undefined)
+  setMember(summary.active, key, slot !== undefined && !isCompleted(slot) && slot.live.length > 0)
 }
 
 /** Returns a replicated job's concurrency and total number of completions. */
@@ -66,29 +64,30 @@ export function completedCount(service: Service, tasks: readonly Task[]): number
   return new Set(completed.map((task) => (task.slot === 0 ? task.nodeId : task.slot))).size
 }
 
-function currentSlots(plan: Plan, service: Service): Slot[] {
-  const iteration = iterationOf(service)
-  return listSlots(plan, service, (task) => task.jobIteration === iteration)
+/** Returns the slot with only the tasks of the current iteration, or undefined if it has none. */
+function currentSlot({ plan, service }: ServiceWork, key: string): Slot | undefined {
+  const { tasks = [] } = plan.slots.get(service.id, key) ?? {}
+  return buildSlot(
+    key,
+    tasks.filter((task) => task.jobIteration === iterationOf(service)),
+  )
 }
 
-function stopPreviousIterations(plan: Plan, service: Service): void {
-  for (const task of plan.tasksOfService(service.id)) {
+function stopPreviousIterations({ plan, service }: ServiceWork, key: string): void {
+  for (const task of plan.slots.get(service.id, key)?.tasks ?? []) {
     if (task.jobIteration === iterationOf(service) || isTerminal(task.status.state)) continue
     if (plan.hasCapacity()) plan.setDesiredState(task, 'remove')
   }
 }
 
 /** Starts new slots, up to the concurrency limit. */
-function fillSlots(plan: Plan, service: Service): void {
+function fillSlots({ plan, service, summary }: ServiceWork): void {
   const { concurrent, completions } = jobSize(service.spec)
-  const slots = currentSlots(plan, service)
-  const started = new Set(slots.map(({ number }) => number))
-  let free = concurrent - slots.filter((slot) => !isCompleted(slot) && slot.live.length > 0).length
-  for (let number = 1; number <= completions && free > 0; number += 1) {
-    if (started.has(number)) continue
+  for (const number of summary.occupied
+    .gaps()
+    .take(Math.max(0, concurrent - summary.active.size))) {
     const seed = { number, nodeId: '', desiredState: 'running' } as const
-    if (!maybeCreateTask(plan, service, seed)) return
-    free -= 1
+    if (number > completions || !maybeCreateTask(plan, service, seed)) return
   }
 }
 
@@ -101,11 +100,5 @@ function stopDuplicates(plan: Plan, { live }: Slot): void {
   for (const task of live) {
     const isDone = task.status.state === 'complete'
     if (plan.hasCapacity()) plan.setDesiredState(task, isDone ? 'complete' : 'shutdown')
-  }
-}
-
-function shutDownSlot(plan: Plan, { live }: Slot): void {
-  for (const task of live) {
-    if (!maySurviveOutage(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

@@ -7,56 +7,67 @@
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import { maybeTrimRivals } from '../leases/handover.ts'
 import type { Plan } from '../plan.ts'
 import { isHeldByMove } from '../rebalancing/moves.ts'
 import { planRebalance } from '../rebalancing/rebalance.ts'
-import { restartInSlot, type ServiceContext } from './restarts.ts'
-import { isDirty, planUpdate } from './rolling-update.ts'
+import { restartInSlot } from './restarts.ts'
+import { changedSlots, type Orchestrator, type ServiceWork } from './service-work.ts'
+import { planUpdate, trackUpdate } from './rolling-update.ts'
+import { isDirty } from './outdated-tasks.ts'
 import { replicasOf } from './service-mode.ts'
-import {
-  finishedTask,
-  isOccupied,
-  isLost,
-  isServing,
-  maybeCreateTask,
-  listSlots,
-  type Slot,
-} from './slots.ts'
+import { finishedTask, isOccupied, isLost, isServing, maybeCreateTask, listSlots } from './slots.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 
-/** Reconciles one replicated service with its spec. */
-export function planReplicated(context: ServiceContext): void {
-  const { plan, service } = context
-  const freeSlots = () => listSlots(plan, service).filter((s) => !isHeldByMove(plan, service, s))
-  for (const slot of freeSlots()) restartInSlot(context, slot)
-  const occupied = listSlots(plan, service).filter(isOccupied)
-  const replicas = replicasOf(service.spec)
-  if (occupied.length > replicas) {
-    for (const slot of surplusSlots(context, occupied, replicas)) removeSlot(plan, slot)
-  } else if (occupied.length < replicas) {
-    fillSlots(plan, service, occupied, replicas)
-  }
-  for (const slot of freeSlots()) trimSlot(plan, service, slot)
-  planUpdate(context)
-  planRebalance(context)
+export const replicatedOrchestrator: Orchestrator = {
+  planSlots(work) {
+    const { plan, service, summary } = work
+    const freeSlots = (): Slot[] =>
+      changedSlots(work).filter((slot) => !isHeldByMove(plan, service, slot))
+    for (const slot of freeSlots()) restartInSlot(work, slot)
+    for (const slot of freeSlots()) trimSlot(plan, service, slot)
+    for (const key of work.slotKeys) {
+      const slot = plan.slots.get(service.id, key)
+      summary.occupied.set(key, slot !== undefined && isOccupied(slot))
+    }
+    trackUpdate(work)
+  },
+
+  planService(work) {
+    const missing = replicasOf(work.service.spec) - work.summary.occupied.size
+    if (missing > 0) fillSlots(work, missing)
+    else if (missing < 0) removeSurplus(work, -missing)
+    planUpdate(work)
+    planRebalance(work)
+  },
 }
 
-function fillSlots(
-  plan: Plan,
-  service: Service,
-  occupied: readonly Slot[],
-  replicas: number,
-): void {
-  const numbers = new Set(occupied.map((slot) => slot.number))
-  const preferred = slotsWithData(plan, service).values()
-  for (let lowest = 1; numbers.size < replicas;) {
-    const number = preferred.next().value ?? lowest++
-    if (numbers.has(number)) continue
-    const seed = { number, nodeId: '', desiredState: 'running' } as const
-    if (!maybeCreateTask(plan, service, seed)) return
-    numbers.add(number)
+function fillSlots({ plan, service, summary: { occupied } }: ServiceWork, missing: number): void {
+  const preferred = new Set(slotsWithData(plan, service))
+  const numbers = [
+    ...[...preferred].filter((number) => !occupied.has(String(number))),
+    ...occupied
+      .gaps()
+      .filter((number) => !preferred.has(number))
+      .take(Math.min(missing, TRANSACTION_ACTIONS_MAX + 1)),
+  ]
+  for (const number of numbers.slice(0, missing)) {
+    if (!maybeCreateTask(plan, service, { number, nodeId: '', desiredState: 'running' })) return
   }
+}
+
+/** Removes `count` slots. They are chosen once, even if removing them takes several passes. */
+function removeSurplus(work: ServiceWork, count: number): void {
+  const { plan, service, summary } = work
+  const chosen = summary.surplus.filter((key) => summary.occupied.has(key))
+  const keys = chosen.length === count ? chosen : surplusSlots(work).map(({ key }) => key)
+  const fits = keys.every((key) => {
+    const slot = plan.slots.get(service.id, key)
+    return slot === undefined || plan.fitsAll(() => removeSlot(plan, slot))
+  })
+  summary.surplus = fits ? [] : keys
 }
 
 /**
@@ -64,11 +75,9 @@ function fillSlots(
  * first, then slots that are not running. If the service has node-local data, the lowest-numbered
  * slots with data are kept instead.
  */
-function surplusSlots(
-  { plan, service }: ServiceContext,
-  occupied: readonly Slot[],
-  replicas: number,
-): Slot[] {
+function surplusSlots({ plan, service }: ServiceWork): Slot[] {
+  const occupied = listSlots(plan, service).filter(isOccupied)
+  const replicas = replicasOf(service.spec)
   if (occupied.some(({ live }) => live.some((task) => hasLocalData(plan, task)))) {
     const withData = new Set(slotsWithData(plan, service))
     const rank = ({ number }: Slot): number => Number(!withData.has(number))
@@ -113,7 +122,7 @@ export function removeSlot(plan: Plan, slot: Slot): void {
  * a lost node are not counted.
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
-  if (maybeTrimRivals(plan, slot)) return
+  if (slot.live.length < 2 || maybeTrimRivals(plan, slot)) return
   const present = slot.live.filter((task) => !isLost(plan, task))
   const upToDate = present.filter((task) => !isDirty(plan, service, task))
   if (upToDate.length < 2) return

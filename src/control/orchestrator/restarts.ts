@@ -9,7 +9,6 @@
  * keeps its desired state until its successor runs or its lease runs out, because the node may
  * return first.
  */
-import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
@@ -19,17 +18,10 @@ import {
   buildSuccessor,
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
-import type { Plan } from '../plan.ts'
 import { hasLeaseExpired } from '../leases/handover.ts'
-import type { Observations } from '../observations.ts'
-import {
-  hasStopped,
-  isLost,
-  isServing,
-  maySurviveOutage,
-  maybeCreateTask,
-  type Slot,
-} from './slots.ts'
+import type { ServiceContext } from './service-work.ts'
+import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 
 /** How long a healthy node may take to restart its own task, on top of the policy's delay. */
 export const LEADER_RESTART_GRACE_MS = 15_000
@@ -38,13 +30,6 @@ export const LEADER_RESTART_GRACE_MS = 15_000
 const OLD_TASK_WAIT_MS = 60_000
 
 const NANOSECONDS_PER_MS = 1_000_000
-
-/** A service and the state needed to plan it. */
-export interface ServiceContext {
-  readonly plan: Plan
-  readonly service: Service
-  readonly observations: Observations
-}
 
 /** Restarts or replaces the tasks of `slot` that should be running and are not. */
 export function restartInSlot(context: ServiceContext, slot: Slot): void {
@@ -73,7 +58,7 @@ function onLost(context: ServiceContext, slot: Slot, task: Task): void {
 }
 
 function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
-  const { plan, service, observations } = context
+  const { plan, observations } = context
   if (!shouldRestart(task)) {
     shutDown(context, task)
     return
@@ -83,7 +68,7 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
   const restartAtMs =
     observations.endedAtMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
   if (restartAtMs > plan.context.nowMs) {
-    plan.requeueAt(service.id, restartAtMs)
+    plan.requeueSlotAt(task, restartAtMs)
     return
   }
   if (!isNewestLive(slot, task)) shutDown(context, task)
@@ -134,12 +119,12 @@ function restartOnNode(context: ServiceContext, task: Task): void {
 
 /** Starts a task with desired state READY once all older tasks in its slot have stopped. */
 function maybeStart(context: ServiceContext, slot: Slot, task: Task): void {
-  const { plan, service, observations } = context
+  const { plan, observations } = context
   const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
   const deadlineMs = observations.firstSeenMs(task.id) + OLD_TASK_WAIT_MS
   const waiting = older.some((other) => !hasStopped(plan, other))
   if (waiting && plan.context.nowMs < deadlineMs) {
-    plan.requeueAt(service.id, deadlineMs)
+    plan.requeueSlotAt(task, deadlineMs)
     return
   }
   if (plan.hasCapacity()) plan.setDesiredState(task, 'running')

@@ -16,23 +16,22 @@
  *
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
-import { isDeepStrictEqual } from 'node:util'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
-import type { StoreView } from '../../store/view.ts'
+import type { UpdateConfig } from '../../store/specs/spec.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
-import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import type { ServiceContext } from './restarts.ts'
-import { wouldFit } from '../scheduler/fit-check.ts'
-import { finishedTask, hasStopped, isLost, maybeCreateTask, listSlots, type Slot } from './slots.ts'
-import { hasSameContract, newTaskContract } from './task-contract.ts'
-import { isSameTemplate } from './task-template.ts'
+import { changedSlots, type ServiceContext, type ServiceWork } from './service-work.ts'
+import { UpdateProgress, type SlotProgress } from './update-progress.ts'
+import { FitCheck } from '../scheduler/fit-check.ts'
+import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
+import type { Slot } from '../indexes/slot-index.ts'
+import { newTaskContract } from './task-contract.ts'
+import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
 import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
 
 /** Default time for which a new task is monitored: 5 s. */
@@ -50,40 +49,85 @@ export interface UpdateSettings {
   readonly order: 'stop-first' | 'start-first'
 }
 
-/** The update progress of one slot. */
-interface SlotProgress {
-  readonly slot: Slot
-  readonly outdated: readonly Task[]
-  readonly upToDate: readonly Task[]
-  /**
-   * `blocked` means that the new task needs the old task's resources. `stuck` means that the new
-   * task fits on no node.
-   */
-  readonly state: 'dirty' | 'busy' | 'blocked' | 'stuck' | 'done'
+/** The state needed to judge the slots of one service against one state of the plan. */
+interface UpdateContext extends ServiceContext {
+  readonly settings: UpdateSettings
+  readonly fit: FitCheck
+}
+
+/** Records the progress of the changed slots. Costs little unless the service is being updated. */
+export function trackUpdate(work: ServiceWork): void {
+  const { plan, service, summary } = work
+  if (!isAllocated(service)) return
+  const needsUpdate = (slot: Slot): boolean =>
+    presentTasks(slot).some((task) => isDirty(plan, service, task))
+  if (summary.update === undefined) {
+    if (!isInProgress(service.updateStatus?.state) && !changedSlots(work).some(needsUpdate)) return
+    summary.update = new UpdateProgress(plan.indexes.slots.keys(service.id))
+  }
+  recordSlots(updateContext(work), summary.update, work.slotKeys)
 }
 
 /** Advances a service's update by one step. */
-export function planUpdate(context: ServiceContext): void {
-  const { plan, service } = context
-  if (!isAllocated(service)) return
-  const settings = updateSettings(service)
-  const slots = listSlots(plan, service).filter((slot) => !isSkipped(plan, slot))
-  const progress = slots.map((slot) => slotProgress(context, slot, settings))
-  stopOutdated(plan, progress, settings)
-  const dirty = progress.filter((entry) => entry.state === 'dirty')
-  const busy = progress.filter((entry) => entry.state === 'busy' || entry.state === 'blocked')
+export function planUpdate(work: ServiceWork): void {
+  const { plan, service, summary } = work
+  const { update } = summary
+  if (update === undefined) return
+  const context = updateContext(work)
+  recordSlots(context, update, new Set([...update.unsettled, ...plan.slots.keys(service.id)]))
+  const unsettled = update.list(update.unsettled)
+  const isOutdated = update.queued.size > 0 || unsettled.some(({ outdated }) => outdated.length > 0)
+  if (!isOutdated && !isInProgress(service.updateStatus?.state)) {
+    summary.update = undefined
+    return
+  }
+  plan.requeueOnNodeChange(service.id)
+  stopOutdated(plan, unsettled, context.settings)
+  advance(context, update, unsettled)
+}
+
+function advance(
+  context: UpdateContext,
+  update: UpdateProgress,
+  unsettled: readonly SlotProgress[],
+): void {
+  const { plan, service, settings } = context
   const state = service.updateStatus?.state
-  if (dirty.length === 0 && state === undefined) return
   if (state === 'paused' || state === 'rollback_paused') return
-  if (isInProgress(state) && maybeFail(context, progress, settings)) return
-  if (dirty.length > 0) {
-    // A slot can still be outdated after the update has completed, if its node was paused or the
-    // slot was refilled late. As in SwarmKit, it is updated without a change of update status.
-    if (state === undefined) beginUpdate(plan, service)
-    const limit = settings.parallelism === 0 ? dirty.length : settings.parallelism - busy.length
-    for (const entry of nextSlots(context, progress, limit)) replaceSlot(context, entry, settings)
-  } else if (busy.length === 0 && isInProgress(state)) {
-    maybeComplete(context, progress, settings)
+  if (isInProgress(state) && maybeFail(context, update)) return
+  // Slots with unassigned tasks do not wait for their turn, because those tasks would otherwise be
+  // scheduled with the old spec.
+  const unassigned = unsettled.filter((entry) => entry.state === 'dirty')
+  const busy = unsettled.filter((entry) => entry.state === 'busy' || entry.state === 'blocked')
+  if (update.queued.size + unassigned.length === 0) {
+    if (busy.length === 0 && isInProgress(state)) maybeComplete(context, update)
+    return
+  }
+  // A slot can still be outdated after the update has completed, if its node was paused or the slot
+  // was refilled late. As in SwarmKit, it is updated without a change of update status.
+  if (state === undefined) beginUpdate(plan, service)
+  const limit = settings.parallelism === 0 ? Infinity : settings.parallelism - busy.length
+  for (const entry of [...unassigned, ...nextSlots(context, update, limit)]) {
+    if (!plan.fitsAll(() => replaceSlot(context, entry))) return
+  }
+}
+
+function updateContext({ plan, service, observations }: ServiceContext): UpdateContext {
+  const [settings, fit] = [updateSettings(service), new FitCheck(plan, service)]
+  return { plan, service, observations, settings, fit }
+}
+
+function recordSlots(context: UpdateContext, update: UpdateProgress, keys: Iterable<string>): void {
+  const { plan, service } = context
+  for (const key of keys) {
+    const slot = plan.slots.get(service.id, key)
+    const takesPart = slot !== undefined && slot.tasks.length > 0 && !isSkipped(plan, slot)
+    const failed = slot?.all.filter((task) => isUpdateFailure(context, task)) ?? []
+    update.record(
+      key,
+      takesPart ? slotProgress(context, slot) : undefined,
+      failed.map(({ id }) => id),
+    )
   }
 }
 
@@ -117,27 +161,31 @@ function isInProgress(state: string | undefined): boolean {
   return state === 'updating' || state === 'rollback_started'
 }
 
-function slotProgress(context: ServiceContext, slot: Slot, settings: UpdateSettings): SlotProgress {
-  const { plan, service } = context
+/** Returns the tasks that occupy the slot. */
+function presentTasks(slot: Slot): readonly Task[] {
   const finished = finishedTask(slot)
-  const present = finished === undefined ? slot.live : [finished]
+  return finished === undefined ? slot.live : [finished]
+}
+
+function slotProgress(context: UpdateContext, slot: Slot): SlotProgress {
+  const { plan, service } = context
+  const present = presentTasks(slot)
   const outdated = present.filter((task) => isDirty(plan, service, task))
   const upToDate = present.filter((task) => !outdated.includes(task))
   const slotTasks = { slot, outdated, upToDate }
-  return { ...slotTasks, state: slotState(context, slotTasks, settings) }
+  return { ...slotTasks, state: slotState(context, slotTasks) }
 }
 
 function slotState(
-  context: ServiceContext,
+  context: UpdateContext,
   { slot, outdated, upToDate }: Omit<SlotProgress, 'state'>,
-  settings: UpdateSettings,
 ): SlotProgress['state'] {
   if (outdated.length > 0 && upToDate.length === 0) return 'dirty'
   if (hasFailed(context, slot)) return 'done'
-  const { plan, service, observations } = context
+  const { plan, service, observations, settings, fit } = context
   const waiting = upToDate.find((task) => isUnschedulable(plan, slot, task))
-  if (waiting !== undefined && !wouldFit(plan, service, waiting)) {
-    return wouldFit(plan, service, waiting, outdated) ? 'blocked' : 'stuck'
+  if (waiting !== undefined && !fit.wouldFit(waiting)) {
+    return fit.wouldFit(waiting, outdated) ? 'blocked' : 'stuck'
   }
   if (outdated.length > 0) return 'busy'
   for (const task of upToDate) {
@@ -167,29 +215,30 @@ function isUnschedulable(plan: Plan, { tasks }: Slot, task: Task): boolean {
 }
 
 /**
- * Chooses the next slots to update. Slots with unassigned tasks are always included, because those
- * tasks would otherwise be scheduled with the old spec. Up to `limit` other slots follow. While any
- * slot is stuck, these are chosen only from the slots whose new tasks can be placed.
+ * Chooses up to `limit` of the slots that are waiting for their turn. While any slot is stuck, they
+ * are chosen only from the slots whose new tasks can be placed.
  */
-function nextSlots(
-  context: ServiceContext,
-  progress: readonly SlotProgress[],
-  limit: number,
-): readonly SlotProgress[] {
-  const dirty = progress.filter((entry) => entry.state === 'dirty')
-  const waiting = dirty.filter((entry) => entry.outdated.every(isUnassigned))
-  const hasStuckSlot = progress.some((entry) => entry.state === 'stuck')
-  const candidates = dirty.filter((entry) => {
-    return !waiting.includes(entry) && (!hasStuckSlot || canUpdateSafely(context, entry))
-  })
-  return [...waiting, ...candidates.slice(0, Math.max(0, limit))]
+function nextSlots(context: UpdateContext, update: UpdateProgress, limit: number): SlotProgress[] {
+  if (limit <= 0) return []
+  const hasStuckSlot = update.unsettled
+    .values()
+    .some((key) => update.slots.get(key)?.state === 'stuck')
+  return update
+    .list(update.queued)
+    .values()
+    .filter((entry) => !hasStuckSlot || canUpdateSafely(context, entry))
+    .take(limit)
+    .toArray()
 }
 
 /**
  * Whether replacing the slot's task is safe: either it has no task on a usable node, or its new
  * task could be placed.
  */
-function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotProgress): boolean {
+function canUpdateSafely(
+  { plan, service, fit }: UpdateContext,
+  { outdated }: SlotProgress,
+): boolean {
   const last = outdated.findLast((task) => !isLost(plan, task))
   if (last === undefined) return true
   const { specVersion, spec } = service
@@ -197,46 +246,7 @@ function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotPr
   const contract = withoutUndefined({ partition: newTaskContract(plan.store, spec, last.id) })
   const next = { ...rest, ...contract, specVersion, spec: spec.TaskTemplate }
   const isGlobal = last.slot === 0
-  return wouldFit(plan, service, isGlobal ? next : { ...next, nodeId: '' }, outdated)
-}
-
-/** Whether the task is out of date with respect to its service's spec. */
-export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: Task): boolean {
-  if (task.specVersion === service.specVersion) return false
-  if (isAllocated(service) && !hasSameEndpoint(task, service)) return true
-  if (!hasSameContract(task, service.spec)) return true
-  const template = service.spec.TaskTemplate
-  if (isSameTemplate(task.spec, template)) return isPullingWithOldCredentials(task, template)
-  if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true
-  if (isUnassigned(task)) return true
-  const node = store.get('nodes', task.nodeId)
-  return node === undefined || !meetsConstraintExpressions(template.Placement?.Constraints, node)
-}
-
-/**
- * Whether the task may still be pulling its image with credentials that the service has replaced.
- */
-function isPullingWithOldCredentials(
-  { spec, status }: Task,
-  { ContainerSpec: { SealedAccount } }: TaskSpec,
-) {
-  const isWaiting = compareTaskStates(status.state, 'ready') < 0
-  return isWaiting && spec.ContainerSpec.SealedAccount !== SealedAccount
-}
-
-/** Whether the task has the same ports and networks as its service. */
-function hasSameEndpoint(task: Task, service: Service): boolean {
-  if (!isDeepStrictEqual(task.ports, service.endpoint?.ports)) return false
-  return isDeepStrictEqual(networkNames(task), networkNames(service.endpoint))
-}
-
-function networkNames(owner: Pick<Task, 'networks'> | undefined): string[] {
-  return (owner?.networks ?? []).map(({ networkId, aliases }) => [networkId, ...aliases].join(' '))
-}
-
-function withoutPlacement(spec: TaskSpec): Omit<TaskSpec, 'Placement'> {
-  const { Placement: _placement, ...rest } = spec
-  return rest
+  return fit.wouldFit(isGlobal ? next : { ...next, nodeId: '' }, outdated)
 }
 
 /**
@@ -281,12 +291,8 @@ function beginUpdate(plan: Plan, service: Service): void {
   plan.maybePut('services', { ...current, updateStatus })
 }
 
-function replaceSlot(
-  context: ServiceContext,
-  progress: SlotProgress,
-  settings: UpdateSettings,
-): void {
-  const { plan, service } = context
+function replaceSlot(context: UpdateContext, progress: SlotProgress): void {
+  const { plan, service, settings } = context
   const { slot, outdated } = progress
   if (outdated.every((task) => hasSameEndpoint(task, service) && canReload(plan, service, task))) {
     for (const task of outdated) if (!maybeReload(plan, service, task)) return
@@ -305,20 +311,13 @@ function replaceSlot(
 }
 
 /** Pauses or rolls back the update if too many new tasks have failed. Returns whether it did. */
-function maybeFail(
-  context: ServiceContext,
-  progress: readonly SlotProgress[],
-  settings: UpdateSettings,
-): boolean {
-  if (settings.failureAction === 'continue' || progress.length === 0) return false
-  const { plan, service } = context
-  const failed = plan
-    .tasksOfService(service.id)
-    .filter((task) => isUpdateFailure(context, task, settings))
-  const [first] = failed
-  if (first === undefined || failed.length / progress.length <= settings.maxFailureRatio)
+function maybeFail({ plan, service, settings }: UpdateContext, update: UpdateProgress): boolean {
+  if (settings.failureAction === 'continue' || update.slots.size === 0) return false
+  const failedIds = [...update.failures.values()].flat().toSorted()
+  const [first] = failedIds
+  if (first === undefined || failedIds.length / update.slots.size <= settings.maxFailureRatio)
     return false
-  const reason = `failure or early termination of task ${first.id}`
+  const reason = `failure or early termination of task ${first}`
   const rollingBack = service.updateStatus?.state === 'rollback_started'
   if (rollingBack) endUpdate(plan, service, 'rollback_paused', `rollback paused due to ${reason}`)
   else if (settings.failureAction === 'rollback' && service.previousSpec !== undefined) {
@@ -333,8 +332,8 @@ function maybeFail(
  * Whether a new task never ran, failed to reload its configs, or ended during the monitoring
  * period.
  */
-function isUpdateFailure(context: ServiceContext, task: Task, settings: UpdateSettings): boolean {
-  const { service, observations } = context
+function isUpdateFailure(context: UpdateContext, task: Task): boolean {
+  const { service, observations, settings } = context
   if (task.specVersion !== service.specVersion || observations.wasInherited(task.id)) return false
   if (hasFailedReload(task)) return true
   const { state } = task.status
@@ -345,14 +344,10 @@ function isUpdateFailure(context: ServiceContext, task: Task, settings: UpdateSe
   )
 }
 
-function maybeComplete(
-  context: ServiceContext,
-  progress: readonly SlotProgress[],
-  settings: UpdateSettings,
-): void {
-  const { plan, service, observations } = context
+function maybeComplete(context: UpdateContext, update: UpdateProgress): void {
+  const { plan, service, observations, settings } = context
   let monitorEndMs = 0
-  for (const { slot, upToDate } of progress) {
+  for (const { slot, upToDate } of update.slots.values()) {
     if (hasFailed(context, slot)) continue
     for (const task of upToDate) {
       if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue

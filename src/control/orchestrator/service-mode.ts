@@ -21,6 +21,12 @@ export function isJob(spec: ServiceSpec): boolean {
   return mode === 'replicated-job' || mode === 'global-job'
 }
 
+/** Whether the service has a slot for each node. */
+export function isGlobal(spec: ServiceSpec): boolean {
+  const mode = serviceMode(spec)
+  return mode === 'global' || mode === 'global-job'
+}
+
 /** Returns a job's current iteration, starting at 0. */
 export function iterationOf({ jobStatus }: Pick<Service, 'jobStatus'>): number {
   return jobStatus?.iteration ?? 0

@@ -1,7 +1,7 @@
 /**
- * Groups a service's tasks into slots. A replicated service has numbered slots, and a global
- * service has one slot per node. A slot is *occupied* while it has a task that should run, or while
- * its newest task has ended and the restart policy allows no successor.
+ * The state of slots and their tasks, and the creation of new tasks. A slot is *occupied* while it
+ * has a task that should run, or while its newest task has ended and the restart policy allows no
+ * successor.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -15,52 +15,16 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import type { StoreView } from '../../store/view.ts'
+import { bySlotOrder, type Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
-import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
 
-/** The tasks of one slot. */
-export interface Slot {
-  /** The slot number, or the node ID for a global service. */
-  readonly key: string
-  readonly number: number
-  /** The slot's node in a global service. Empty in a replicated service. */
-  readonly nodeId: string
-  /** Oldest first, excluding tasks that are marked for removal. */
-  readonly tasks: readonly Task[]
-  /** The subset of `tasks` that should run. */
-  readonly live: readonly Task[]
-}
-
-/** Groups the tasks of `service` that match `predicate` into slots, ordered by number. */
-export function listSlots(
-  plan: Plan,
-  service: Service,
-  predicate: (task: Task) => boolean = () => true,
-): Slot[] {
-  const groups = new Map<string, Task[]>()
-  for (const task of plan.tasksOfService(service.id)) {
-    if (task.desiredState === 'remove' || !predicate(task)) continue
-    const key = task.slot === 0 ? task.nodeId : String(task.slot)
-    const group = groups.get(key)
-    if (group === undefined) groups.set(key, [task])
-    else group.push(task)
-  }
-  const slots = [...groups].map(([key, tasks]) => buildSlot(key, tasks))
-  return slots.toSorted((a, b) => a.number - b.number || (a.key < b.key ? -1 : 1))
-}
-
-function buildSlot(key: string, tasks: Task[]): Slot {
-  const sorted = tasks.toSorted(byAge)
-  const number = sorted[0]?.slot ?? 0
-  return {
-    key,
-    number,
-    nodeId: number === 0 ? key : '',
-    tasks: sorted,
-    live: sorted.filter(shouldRun),
-  }
+/** Returns all slots of the service that are not being removed, ordered by number. */
+export function listSlots(plan: Plan, service: Service): Slot[] {
+  const slots = plan.slots.list(service.id).filter(({ tasks }) => tasks.length > 0)
+  return slots.toSorted(bySlotOrder)
 }
 
 /** Whether the task ended on its own and will not be restarted. */

@@ -7,21 +7,22 @@
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { mayHoldLease } from '../leases/handover.ts'
 import { orphanTask } from '../node-planner.ts'
-import { finishedTask, hasStopped, listSlots } from './slots.ts'
+import { finishedTask, hasStopped } from './slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5
 
-/** Deletes the tasks that `service` no longer needs to keep. */
-export function reapTasks(plan: Plan, service: Service): void {
-  for (const task of plan.tasksOfService(service.id)) maybeReap(plan, task)
+/** Deletes the tasks in `slots` that `service` no longer needs to keep. */
+export function reapTasks(plan: Plan, service: Service, slots: readonly Slot[]): void {
   const limit = historyLimit(plan, service)
-  if (limit < 0) return
-  for (const slot of listSlots(plan, service)) {
+  for (const slot of slots) {
+    for (const task of slot.all) maybeReap(plan, task)
+    if (limit < 0 || slot.tasks.length - slot.live.length <= limit) continue
     const finished = finishedTask(slot)
     const ended = slot.tasks.filter(
       (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id,
@@ -32,8 +33,8 @@ export function reapTasks(plan: Plan, service: Service): void {
 }
 
 /** Stops and then deletes the tasks of a removed service. */
-export function reapOrphans(plan: Plan, serviceId: string): void {
-  for (const task of plan.tasksOfService(serviceId)) {
+export function reapOrphans(plan: Plan, tasks: readonly Task[]): void {
+  for (const task of tasks) {
     if (!plan.hasCapacity()) return
     plan.setDesiredState(task, 'remove')
     const current = plan.get('tasks', task.id)

@@ -11,12 +11,13 @@
  */
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { ServiceContext } from '../orchestrator/restarts.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
 import { nodeProperty } from '../scheduler/constraints.ts'
 import { STATIC_FILTERS, buildRequirements, passes, rejectionReason } from '../scheduler/filters.ts'
 import type { TaskRequirements } from '../scheduler/filters.ts'
-import { NodeUsage, measureNode } from '../scheduler/node-usage.ts'
-import { chooseNode } from '../scheduler/scheduler.ts'
+import { NodeUsage } from '../scheduler/node-usage.ts'
+import { measureNode } from '../scheduler/measure-node.ts'
+import { Ranking } from '../scheduler/ranking.ts'
 
 /** A replica and the node that it should move to. */
 export interface ChosenMove {
@@ -110,17 +111,20 @@ export class MoveChooser {
   /** Returns the node that the scheduler prefers among those in `branches`. */
   #chooseTarget(branches: readonly Branch[]): Leaf | undefined {
     const leaves = branches.flat()
-    const available = leaves.filter((leaf) => {
+    const excluded = leaves.filter((leaf) => {
       const obstacle =
         rejectionReason(this.#requirements, this.#usageOf(leaf)) ?? this.#objection(leaf.node)
       if (obstacle !== undefined) this.obstacles.set(leaf.node, obstacle)
-      return obstacle === undefined
+      return obstacle !== undefined
     })
-    const chosen = chooseNode(this.#context, this.#requirements.task, {
-      eligible: leaves.map((leaf) => this.#usageOf(leaf)),
-      available: available.map((leaf) => this.#usageOf(leaf)),
-    })
-    return available.find(({ node }) => node === chosen?.node)
+    const { plan, observations } = this.#context
+    const ranking = new Ranking(
+      this.#requirements,
+      leaves.map((leaf) => this.#usageOf(leaf)),
+      (nodeId) => observations.recentFailures(nodeId, this.#requirements.task, plan.context.nowMs),
+    )
+    const chosen = ranking.bestExcept(excluded.map(({ node }) => node.id))
+    return leaves.find(({ node }) => node === chosen?.node)
   }
 
   #moveTo(target: Leaf, task: Task): ChosenMove {

@@ -18,10 +18,12 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { FAILURE_WINDOW_MS } from '../observations.ts'
-import type { ServiceContext } from '../orchestrator/restarts.ts'
-import { isDirty, settingsOf } from '../orchestrator/rolling-update.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
+import { settingsOf } from '../orchestrator/rolling-update.ts'
+import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { replicasOf } from '../orchestrator/service-mode.ts'
-import { isServing, listSlots, type Slot } from '../orchestrator/slots.ts'
+import { isServing, listSlots } from '../orchestrator/slots.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { localDataReason } from './eligibility.ts'
 import { MoveChooser, type ChosenMove } from './move-chooser.ts'
@@ -51,6 +53,7 @@ export function planRebalance({ plan, service: { id }, observations }: ServiceCo
   const service = plan.get('services', id)
   if (service === undefined || !needsRebalancePlan(service)) return
   if (service.rebalanceStatus?.state === 'paused') return
+  plan.requeueOnNodeChange(id)
   const settings = settingsOf(service.spec.UpdateConfig)
   const context = { plan, service, observations, settings }
   const slots = listSlots(plan, service)

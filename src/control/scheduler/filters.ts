@@ -131,7 +131,7 @@ const resources: Filter = {
     return (
       fits(usage.nanoCpus, requested?.NanoCPUs, total.nanoCpus) &&
       fits(usage.memoryBytes, requested?.MemoryBytes, total.memoryBytes) &&
-      usage.free.grant(generic) !== undefined
+      (generic.length === 0 || usage.free.grant(generic) !== undefined)
     )
   },
   explain: (nodes, rejection) =>
@@ -259,6 +259,11 @@ export function passes(
   usage: NodeUsage,
 ): boolean {
   return filters.every((filter) => filter.accepts(requirements, usage))
+}
+
+/** Whether the node can take one more task. */
+export function fitsOn(requirements: TaskRequirements, usage: NodeUsage): boolean {
+  return passes(STATIC_FILTERS, requirements, usage) && passes(LOAD_FILTERS, requirements, usage)
 }
 
 /** Builds the `no suitable node (…)` message, with the most frequent reason first. */

@@ -2,38 +2,76 @@
  * Predicts whether a task could be scheduled. A rolling update checks this before it waits for a
  * new task, stops an old task to make room for it, or moves on to the next slot.
  */
-import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { LOAD_FILTERS, STATIC_FILTERS, buildRequirements, passes } from './filters.ts'
 import { withTaskAddresses } from '../allocator/networks.ts'
-import { NodeUsage, measureNode } from './node-usage.ts'
 import type { Plan } from '../plan.ts'
 import { findHome } from '../volumes/volume-placement.ts'
+import { LOAD_FILTERS, buildRequirements, fitsOn, passes } from './filters.ts'
+import type { TaskRequirements } from './filters.ts'
+import { measureNode } from './measure-node.ts'
+import type { NodeUsage } from './node-usage.ts'
 
-/** Whether any node would accept `task`, assuming that the tasks in `stopped` have ended. */
+/** Checks the tasks of one service against one state of the plan. */
+export class FitCheck {
+  readonly #plan: Plan
+  readonly #service: Service
+  /** Spec version → whether any node has room. Thousands of slots may ask the same question. */
+  readonly #hasRoom = new Map<number, boolean>()
+
+  constructor(plan: Plan, service: Service) {
+    this.#plan = plan
+    this.#service = service
+  }
+
+  /** Whether any node would accept `task`, assuming that the tasks in `stopped` have ended. */
+  wouldFit(task: Task, stopped: readonly Task[] = []): boolean {
+    const plan = this.#plan
+    const freesAddress = stopped.some(({ networks = [] }) => networks.length > 0)
+    const attachments = freesAddress ? [] : (this.#service.endpoint?.networks ?? [])
+    if (typeof withTaskAddresses(plan, attachments) === 'string') return false
+    const requirements = buildRequirements(task, this.#service, plan.store)
+    const home = findHome(plan, this.#service, task)
+    if (home !== undefined) {
+      const usage = this.#usageWithout(home.nodeId, stopped)
+      return home.obstacle === undefined && !!usage && passes(LOAD_FILTERS, requirements, usage)
+    }
+    const accepts = (nodeId: string): boolean => {
+      const usage = this.#usageWithout(nodeId, stopped)
+      return usage !== undefined && fitsOn(requirements, usage)
+    }
+    if (task.nodeId !== '') return accepts(task.nodeId)
+    return stopped.some(({ nodeId }) => accepts(nodeId)) || this.#anyNodeHasRoom(requirements)
+  }
+
+  #anyNodeHasRoom(requirements: TaskRequirements): boolean {
+    const { allocations } = this.#plan
+    const { specVersion } = requirements.task
+    const known = this.#hasRoom.get(specVersion)
+    if (known !== undefined) return known
+    // The nodes on which the plan stops tasks are measured as they will be once it is committed.
+    const changed = [...allocations.nodeIds()].flatMap((id) => this.#usageWithout(id, []) ?? [])
+    const hasRoom = [...changed, ...allocations.usages()].some((usage) =>
+      fitsOn(requirements, usage),
+    )
+    this.#hasRoom.set(specVersion, hasRoom)
+    return hasRoom
+  }
+
+  #usageWithout(nodeId: string, stopped: readonly Task[]): NodeUsage | undefined {
+    const node = this.#plan.get('nodes', nodeId)
+    return (
+      node && measureNode(this.#plan, node, (task) => stopped.every(({ id }) => id !== task.id))
+    )
+  }
+}
+
+/** Checks a single task. See {@link FitCheck.wouldFit}. */
 export function wouldFit(
   plan: Plan,
   service: Service,
   task: Task,
-  stopped: readonly Task[] = [],
+  stopped?: readonly Task[],
 ): boolean {
-  const freesAddress = stopped.some(({ networks = [] }) => networks.length > 0)
-  const attachments = freesAddress ? [] : (service.endpoint?.networks ?? [])
-  if (typeof withTaskAddresses(plan, attachments) === 'string') return false
-  const requirements = buildRequirements(task, service, plan.store)
-  const ids = new Set(stopped.map(({ id }) => id))
-  const hasCapacity = (node: Node | undefined): boolean => {
-    if (node === undefined) return false
-    const usage = measureNode(plan, node, ({ id }) => !ids.has(id))
-    return passes(LOAD_FILTERS, requirements, usage)
-  }
-  const home = findHome(plan, service, task)
-  if (home !== undefined) {
-    return home.obstacle === undefined && hasCapacity(plan.get('nodes', home.nodeId))
-  }
-  return plan.list('nodes').some((node) => {
-    if (task.nodeId !== '' && node.id !== task.nodeId) return false
-    return passes(STATIC_FILTERS, requirements, new NodeUsage(node)) && hasCapacity(node)
-  })
+  return new FitCheck(plan, service).wouldFit(task, stopped)
 }

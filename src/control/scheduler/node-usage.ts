@@ -1,40 +1,50 @@
 /**
- * Tracks each node's load for the scheduler. The load is computed once per pass from all tasks,
- * then updated with each assignment. A task holds its resources, host ports and address until it
- * has ended and should no longer run, because until then its node may start a successor without
- * asking the leader.
+ * The load on one node. A task holds its resources, host ports and address until it has ended and
+ * should no longer run, because until then its node may start a successor without asking the
+ * leader.
  */
-import { FreeResources } from '../../store/specs/generic-resources.ts'
+import { parseIpv4Range, type Ipv4Range } from '../../base/ipv4.ts'
+import { FreeResources, type GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
 import { hostCount, nextAddress } from '../allocator/subnets.ts'
+import { Counts } from '../indexes/counts.ts'
+import { shouldRun } from '../task-state.ts'
 
-/** One node and its load. */
 export class NodeUsage {
   readonly node: Node
   /** Number of tasks that should be running. */
-  tasks = 0
-  nanoCpus = 0
-  memoryBytes = 0
-  readonly free: FreeResources
+  tasks: number
+  nanoCpus: number
+  memoryBytes: number
   /** Service ID → number of its tasks that should be running. */
-  readonly services = new Map<string, number>()
+  readonly services: Counts<string>
   /** The host-mode ports in use on this node, as `<protocol>/<port>`. */
-  readonly hostPorts = new Set<string>()
-  /** Number of task addresses in the node's subnet, or undefined if it has no subnet. */
-  readonly #capacity: number | undefined
+  readonly hostPorts: Counts<string>
+  /** Addresses of tasks that are running or may be restarted, and of attached containers. */
+  readonly heldAddresses: Counts<string>
+  /** Addresses of finished tasks that are still in the store. */
+  readonly recentAddresses: Counts<string>
   /** Service ID → number of its tasks that this plan stops but the node may still restart. */
-  readonly #stopping = new Map<string, number>()
-  readonly #heldAddresses = new Set<string>()
-  readonly #recentAddresses = new Set<string>()
+  readonly #stopping: Counts<string>
+  /** The generic resources of each task that holds any. */
+  readonly #grants: Counts<readonly GenericResource[]>
+  readonly #subnet: Ipv4Range | undefined
 
-  constructor(node: Node) {
+  /** Starts with the load of `base`, which must not change while this object is in use. */
+  constructor(node: Node, base?: NodeUsage) {
     this.node = node
-    this.free = new FreeResources(node.description.resources.generic)
-    this.#capacity = node.subnet === undefined ? undefined : hostCount(node.subnet)
+    this.tasks = base === undefined ? 0 : base.tasks
+    this.nanoCpus = base === undefined ? 0 : base.nanoCpus
+    this.memoryBytes = base === undefined ? 0 : base.memoryBytes
+    this.services = new Counts(base?.services)
+    this.hostPorts = new Counts(base?.hostPorts)
+    this.heldAddresses = new Counts(base?.heldAddresses)
+    this.recentAddresses = new Counts(base?.recentAddresses)
+    this.#stopping = new Counts(base && base.#stopping)
+    this.#grants = new Counts(base && base.#grants)
+    this.#subnet = base?.node === node ? base.#subnet : parseIpv4Range(node.subnet ?? '')
   }
 
   /**
@@ -43,54 +53,70 @@ export class NodeUsage {
    * stops frees its resources only in the next pass.
    */
   add(task: Task, stored: Task = task): void {
-    const isHolding = holdsResources(task) || holdsResources(stored)
-    if (task.address !== undefined) {
-      if (isHolding) this.holdAddress(task.address)
-      else this.#recentAddresses.add(task.address)
-    }
-    if (!isHolding) return
-    this.free.take(task.genericResources ?? [])
-    const reserved = task.spec.Resources?.Reservations
-    this.nanoCpus += reserved?.NanoCPUs ?? 0
-    this.memoryBytes += reserved?.MemoryBytes ?? 0
-    for (const key of hostPortKeys(task)) this.hostPorts.add(key)
-    this.#count(task, stored)
+    this.#count(task, stored, 1)
   }
 
-  #count(task: Task, stored: Task): void {
-    const { serviceId } = task
+  /** Undoes {@link add}. */
+  remove(task: Task, stored: Task = task): void {
+    this.#count(task, stored, -1)
+  }
+
+  #count(task: Task, stored: Task, amount: number): void {
+    const isHolding = holdsResources(task) || holdsResources(stored)
+    const addresses = isHolding ? this.heldAddresses : this.recentAddresses
+    if (task.address !== undefined) addresses.add(task.address, amount)
+    if (!isHolding) return
+    this.#countReservations(task, amount)
     if (shouldRun(task)) {
-      this.tasks += 1
-      this.services.set(serviceId, this.countOf(serviceId) + 1)
-    } else if (shouldRun(stored)) {
-      this.#stopping.set(serviceId, (this.#stopping.get(serviceId) ?? 0) + 1)
-    }
+      this.tasks += amount
+      this.services.add(task.serviceId, amount)
+    } else if (shouldRun(stored)) this.#stopping.add(task.serviceId, amount)
+  }
+
+  #countReservations(task: Task, amount: number): void {
+    const reserved = task.spec.Resources?.Reservations
+    this.nanoCpus += amount * (reserved?.NanoCPUs ?? 0)
+    this.memoryBytes += amount * (reserved?.MemoryBytes ?? 0)
+    if (task.genericResources !== undefined) this.#grants.add(task.genericResources, amount)
+    if (task.ports.length > 0) for (const key of hostPortKeys(task)) this.hostPorts.add(key, amount)
   }
 
   /** Marks an address as unavailable to tasks. */
   holdAddress(address: string): void {
-    this.#heldAddresses.add(address)
+    this.heldAddresses.add(address, 1)
+  }
+
+  /** The generic resources that no task holds. */
+  get free(): FreeResources {
+    const free = new FreeResources(this.node.description.resources.generic)
+    for (const [resources, tasks] of this.#grants.entries()) {
+      for (let taken = 0; taken < tasks; taken += 1) free.take(resources)
+    }
+    return free
   }
 
   countOf(serviceId: string): number {
-    return this.services.get(serviceId) ?? 0
+    return this.services.get(serviceId)
   }
 
   /** Returns the number of tasks that count towards the service's limit of replicas per node. */
   replicaCount(serviceId: string): number {
-    return this.countOf(serviceId) + (this.#stopping.get(serviceId) ?? 0)
+    return this.countOf(serviceId) + this.#stopping.get(serviceId)
   }
 
   /** Whether a task could get an address here, or needs none. */
   get hasFreeAddress(): boolean {
-    return this.#capacity === undefined || this.#heldAddresses.size < this.#capacity
+    return this.#subnet === undefined || this.heldAddresses.size < hostCount(this.#subnet)
   }
 
   /** Returns an address for a new task, or undefined if the subnet is full or missing. */
   freeAddress(last: string | undefined): string | undefined {
-    const { subnet } = this.node
-    if (subnet === undefined) return undefined
-    return nextAddress(subnet, { held: this.#heldAddresses, recent: this.#recentAddresses, last })
+    if (this.#subnet === undefined) return undefined
+    return nextAddress(this.#subnet, {
+      held: this.heldAddresses,
+      recent: this.recentAddresses,
+      last,
+    })
   }
 }
 
@@ -99,29 +125,4 @@ export function hostPortKeys(task: Pick<Task, 'ports'>): string[] {
   return task.ports
     .filter((port) => port.publishMode === 'host' && port.publishedPort !== 0)
     .map((port) => `${port.protocol}/${port.publishedPort}`)
-}
-
-/** Computes the load of one node, counting only the tasks for which `shouldCount` is true. */
-export function measureNode(
-  plan: Plan,
-  node: Node,
-  shouldCount: (task: Task) => boolean,
-): NodeUsage {
-  const usage = new NodeUsage(node)
-  for (const task of plan.tasksOfNode(node.id)) {
-    if (!isUnassigned(task) && shouldCount(task)) usage.add(task)
-  }
-  return usage
-}
-
-/** Computes the load of every node, including the plan's changes so far. */
-export function measureNodes(plan: Plan): Map<string, NodeUsage> {
-  const usages = new Map<string, NodeUsage>()
-  for (const node of plan.list('nodes')) usages.set(node.id, new NodeUsage(node))
-  for (const task of plan.list('tasks')) {
-    if (!isUnassigned(task)) usages.get(task.nodeId)?.add(task, plan.store.get('tasks', task.id))
-  }
-  for (const { nodeId, address } of plan.list('attachments'))
-    usages.get(nodeId)?.holdAddress(address)
-  return usages
 }

@@ -1,293 +1,150 @@
 /**
- * The scheduler assigns each pending task a node and an address. Among the nodes that pass the
- * filters, it first narrows the choice to the least loaded branch of the spread preferences. It
- * then prefers nodes with fewer recent failures (if either of the two nodes being compared has
- * many), then fewer tasks of the service, then fewer tasks overall. Ties are broken by ID, so the
- * result is deterministic. A task that fits nowhere stays pending and records the reason. Tasks
- * with data on a node are placed first, and only on that node, their *home*
- * (`volume-placement.ts`). The behaviour follows SwarmKit's
- * `manager/scheduler/{scheduler,nodeset,decision_tree}.go`.
+ * The scheduler assigns each pending task a node (`ranking.ts`) and an address. A task that fits
+ * nowhere stays pending and records the reason. Tasks with data on a node are placed first, and
+ * only on that node, their *home* (`volume-placement.ts`). The behaviour follows SwarmKit's
+ * `manager/scheduler/scheduler.go`.
  */
-import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { compareTaskStates } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { nodeProperty } from './constraints.ts'
-import {
-  LOAD_FILTERS,
-  STATIC_FILTERS,
-  buildRequirements,
-  explainNoSuitableNode,
-  passes,
-  type TaskRequirements,
-} from './filters.ts'
-import { measureNodes, type NodeUsage } from './node-usage.ts'
-import type { Plan } from '../plan.ts'
-import { isUnassigned } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
-import {
-  findHome,
-  isHomeReady,
-  needsReservation,
-  waitingReason,
-} from '../volumes/volume-placement.ts'
-import { findSlotData } from '../volumes/volume-records.ts'
-
-/** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
-const NODE_FAILURES_MAX = 5
+import type { Plan } from '../plan.ts'
+import { buildRequirements, type TaskRequirements } from './filters.ts'
+import { PendingQueue, type Wait } from './pending-queue.ts'
+import { Placement } from './placement.ts'
+import { Ranking } from './ranking.ts'
 
 /**
- * Assigns the pending tasks in `plan`. `blocked` maps each service whose endpoint could not be
- * allocated in this pass to the reason. Tasks of unallocated services that were not planned in this
- * pass keep their existing reason.
+ * Ranking a group of tasks examines every node. To keep a pass short, it starts no further service
+ * once it has examined this many.
  */
-export function scheduleTasks(
-  plan: Plan,
-  observations: Observations,
-  blocked: ReadonlyMap<string, string>,
-): void {
-  const groups = pendingGroups(plan, observations)
-  if (groups.size === 0) return
-  const scheduler = new GroupScheduler(plan, observations, measureNodes(plan))
-  const withoutHome: (readonly [Service, readonly Task[]])[] = []
-  for (const tasks of groups.values()) {
-    const [first] = tasks
-    const service = first === undefined ? undefined : plan.get('services', first.serviceId)
-    if (service === undefined) continue
-    const reason = blocked.get(service.id)
-    if (isAllocated(service)) withoutHome.push([service, scheduler.placeAtHome(service, tasks)])
-    else if (reason !== undefined) markAllPending(plan, tasks, reason)
-  }
-  // Tasks without a home node go last, so that they cannot take capacity that another task needs on
-  // the node with its data.
-  scheduler.reserveHomes()
-  for (const [service, tasks] of withoutHome) scheduler.place(service, tasks)
+const NODES_EXAMINED_MAX = 5_000
+
+/** What the orchestrators found out in this pass. */
+export interface SchedulerInput {
+  /** Service ID → the reason why its endpoint could not be allocated. */
+  readonly blocked: ReadonlyMap<string, string>
+  /** Whether a service has changes that are left for a later pass. */
+  readonly isUnplanned: (serviceId: string) => boolean
 }
 
-/** Returns the scheduler's choice among `available`, which are the `eligible` nodes with room. */
-export function chooseNode(
-  { plan, observations }: { readonly plan: Plan; readonly observations: Observations },
-  task: Task,
-  nodes: { readonly eligible: readonly NodeUsage[]; readonly available: readonly NodeUsage[] },
-): NodeUsage | undefined {
-  const scheduler = new GroupScheduler(plan, observations, new Map())
-  return scheduler.best(task, nodes.eligible, nodes.available)
+/** One service's pending tasks in one pass. */
+interface Job {
+  readonly service: Service
+  readonly wait: Wait
+  /** The tasks without a home, in groups that can be placed alike, in slot order. */
+  readonly groups: readonly (readonly Task[])[]
 }
 
-/** Groups the pending tasks by service and spec version, in creation order. */
-function pendingGroups(plan: Plan, observations: Observations): Map<string, Task[]> {
-  const ids = new Set(observations.pendingIds())
-  for (const task of plan.touchedTasks()) ids.add(task.id)
-  const groups = new Map<string, Task[]>()
-  for (const id of ids) {
-    const task = plan.get('tasks', id)
-    if (task === undefined || !isUnassigned(task)) continue
-    if (compareTaskStates(task.desiredState, 'running') > 0) continue
-    const key = `${task.serviceId}/${task.specVersion}`
-    const group = groups.get(key)
-    if (group === undefined) groups.set(key, [task])
-    else group.push(task)
-  }
-  for (const group of groups.values()) group.sort((a, b) => a.slot - b.slot)
-  return groups
-}
-
-function markAllPending(plan: Plan, tasks: readonly Task[], reason: string): void {
-  for (const task of tasks) if (!markPending(plan, task, reason)) return
-}
-
-/**
- * Records why the task is pending, if the reason has changed. Returns false if the plan is full.
- */
-function markPending(plan: Plan, task: Task, reason: string): boolean {
-  if (task.status.err === reason) return true
-  const status = plan.status('pending', 'pending task scheduling', reason)
-  return plan.maybePut('tasks', { ...task, status })
-}
-
-/** Places groups of identical tasks. */
-class GroupScheduler {
-  readonly #plan: Plan
+/** One instance exists per leadership term. */
+export class Scheduler {
+  readonly queue = new PendingQueue()
   readonly #observations: Observations
-  readonly #usages: ReadonlyMap<string, NodeUsage>
   /**
-   * Tasks that will be assigned to their home node (`nodeId`) as soon as other tasks have stopped
-   * there.
+   * The ranking of the last group, which is reused while a large service takes several passes. The
+   * load of the nodes in `stale` may have changed since.
    */
-  readonly #awaitingHome: Task[] = []
+  #last: { readonly key: string; readonly ranking: Ranking; stale: Set<string> } | undefined
+  #nodesExamined = 0
 
-  constructor(plan: Plan, observations: Observations, usages: ReadonlyMap<string, NodeUsage>) {
-    this.#plan = plan
+  constructor(observations: Observations) {
     this.#observations = observations
-    this.#usages = usages
   }
 
-  /**
-   * Assigns the tasks that have a home node, or leaves them pending, and returns the other tasks.
-   */
-  placeAtHome(service: Service, tasks: readonly Task[]): readonly Task[] {
-    const plan = this.#plan
-    const others: Task[] = []
-    for (const task of tasks) {
-      const home = findHome(plan, service, task)
-      if (home === undefined) {
-        others.push(task)
+  onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
+    this.queue.onTask(before, after, nowMs)
+    if (before !== undefined) this.#last?.stale.add(before.nodeId)
+    if (after !== undefined) this.#last?.stale.add(after.nodeId)
+  }
+
+  /** Call when anything other than a task or a service has changed. */
+  onSwarmChange(): void {
+    this.#last = undefined
+    this.queue.wakeAll()
+  }
+
+  /** Assigns pending tasks in `plan`. Returns the IDs of the services that it has looked at. */
+  plan(plan: Plan, input: SchedulerInput): ReadonlySet<string> {
+    for (const serviceId of plan.servicesWithNewTasks) this.queue.wake(serviceId)
+    for (const serviceId of input.blocked.keys()) this.queue.wake(serviceId)
+    const serviceIds = this.queue.take(plan.allocations, plan.context.nowMs)
+    const placement = new Placement(plan, this.#observations)
+    const services = [...serviceIds].flatMap((id) => plan.get('services', id) ?? [])
+    const jobs = services
+      .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
+      .flatMap((service) => this.#placeAtHome(placement, service, input) ?? [])
+    // Tasks without a home node go last, so that they cannot take capacity that another task needs
+    // on the node with its data.
+    placement.reserveHomes()
+    this.#nodesExamined = 0
+    for (const job of jobs) this.#place(placement, job, input)
+    // A ranking that has seen this plan's changes is wrong about them if the plan is rejected.
+    if (!plan.truncated || plan.hasChanged('nodes')) this.#last = undefined
+    for (const nodeId of plan.allocations.nodeIds()) this.#last?.stale.add(nodeId)
+    return serviceIds
+  }
+
+  #placeAtHome(placement: Placement, service: Service, input: SchedulerInput): Job | undefined {
+    const { plan } = placement
+    const tasks = plan.pendingTasks(service.id)
+    if (tasks.length === 0) return undefined
+    const overflows = plan.overflows
+    const wait: Wait = { room: [], release: false, handover: false }
+    if (!isAllocated(service)) {
+      const reason = input.blocked.get(service.id)
+      if (reason !== undefined) placement.markAllPending(tasks, reason)
+      return undefined
+    }
+    const others = placement.placeAtHome(service, tasks, wait)
+    if (plan.overflows > overflows) this.queue.wake(service.id)
+    const groups = Map.groupBy(
+      others,
+      ({ specVersion, nodeId }) => `${specVersion}/${nodeId === ''}`,
+    )
+    return { service, wait, groups: [...groups.values()] }
+  }
+
+  #place(placement: Placement, { service, wait, groups }: Job, input: SchedulerInput): void {
+    const { plan } = placement
+    const overflows = plan.overflows
+    let isFinished = true
+    for (const tasks of groups) {
+      const [first] = tasks
+      if (first === undefined) continue
+      // The orchestrator may be about to replace the tasks of an earlier spec.
+      const isOutdated = first.specVersion !== service.specVersion && input.isUnplanned(service.id)
+      if (isOutdated || this.#nodesExamined >= NODES_EXAMINED_MAX) {
+        isFinished = false
         continue
       }
-      const requirements = buildRequirements(task, service, plan.store)
-      const usage = this.#usages.get(home.nodeId)
-      if (usage && isHomeReady(plan, task, home) && passes(LOAD_FILTERS, requirements, usage)) {
-        if (!this.#assign(service, task, usage, requirements.resources)) break
-        continue
+      const requirements = buildRequirements(first, service, plan.store)
+      const group = { service, requirements, tasks, wait }
+      // Tasks of global services, and replicas that are being moved, already name their node.
+      if (first.nodeId === '') placement.placeOnBest(group, this.#rank(plan, service, requirements))
+      else placement.placeOnNamed(group)
+    }
+    if (!isFinished || plan.overflows > overflows) this.queue.wake(service.id)
+    else if (wait.release || wait.room.length > 0) this.queue.wait(service.id, wait)
+  }
+
+  #rank(plan: Plan, service: Service, requirements: TaskRequirements): Ranking {
+    const { allocations, context } = plan
+    const { task } = requirements
+    const key = `${service.id}/${service.specVersion}/${task.specVersion}`
+    if (this.#last?.key === key && !plan.hasChanged('nodes')) {
+      const { ranking, stale } = this.#last
+      for (const nodeId of [...stale, ...allocations.nodeIds()]) {
+        const usage = allocations.usageOf(nodeId)
+        if (usage !== undefined) ranking.update(usage)
       }
-      if (needsReservation(plan, task, home)) {
-        const genericResources = usage?.free.grant(requirements.resources) ?? []
-        const ports = service.endpoint?.ports ?? []
-        this.#awaitingHome.push({ ...task, nodeId: home.nodeId, ports, genericResources })
-      }
-      if (!markPending(plan, task, waitingReason(home))) break
+      stale.clear()
+      return ranking
     }
-    return others
-  }
-
-  /**
-   * Reserves capacity, for the rest of this pass, for the tasks that are waiting for their home
-   * node.
-   */
-  reserveHomes(): void {
-    for (const task of this.#awaitingHome) this.#usages.get(task.nodeId)?.add(task)
-  }
-
-  place(service: Service, tasks: readonly Task[]): void {
-    const [first] = tasks
-    if (first === undefined) return
-    const requirements = buildRequirements(first, service, this.#plan.store)
-    const eligible = [...this.#usages.values()].filter((usage) =>
-      passes(STATIC_FILTERS, requirements, usage),
-    )
-    for (const task of tasks) {
-      const usage = this.#choose(requirements, task, eligible)
-      const fitsInPlan =
-        usage === undefined
-          ? markPending(this.#plan, task, this.#explain(requirements, task))
-          : this.#assign(service, task, usage, requirements.resources)
-      // The plan is full. The remaining tasks are the same size, so they would not fit either.
-      if (!fitsInPlan) return
-    }
-  }
-
-  #choose(
-    requirements: TaskRequirements,
-    task: Task,
-    eligible: readonly NodeUsage[],
-  ): NodeUsage | undefined {
-    // Tasks of global services already name their node.
-    const preassigned =
-      task.nodeId === '' ? eligible : eligible.filter((usage) => usage.node.id === task.nodeId)
-    const available = preassigned.filter((usage) => passes(LOAD_FILTERS, requirements, usage))
-    return this.best(task, eligible, available)
-  }
-
-  best(
-    task: Task,
-    eligible: readonly NodeUsage[],
-    available: readonly NodeUsage[],
-  ): NodeUsage | undefined {
-    const branch = this.#leastLoadedBranch(task, eligible, this.#withoutOldData(task, available))
-    let best: NodeUsage | undefined
-    for (const usage of branch) {
-      if (best === undefined || this.#compare(task, usage, best) < 0) best = usage
-    }
-    return best
-  }
-
-  /** Excludes the nodes on which the slot has abandoned data, unless no other node is available. */
-  #withoutOldData(task: Task, available: readonly NodeUsage[]): readonly NodeUsage[] {
-    const abandoned = findSlotData(this.#plan, task)?.abandoned ?? []
-    if (abandoned.length === 0) return available
-    const others = available.filter(({ node }) =>
-      abandoned.every(({ nodeId }) => nodeId !== node.id),
-    )
-    return others.length > 0 ? others : available
-  }
-
-  /**
-   * Applies the spread preferences, choosing at each level the value with the fewest tasks of the
-   * service.
-   */
-  #leastLoadedBranch(
-    task: Task,
-    eligible: readonly NodeUsage[],
-    available: readonly NodeUsage[],
-  ): readonly NodeUsage[] {
-    let all = eligible
-    let chosen = available
-    for (const preference of task.spec.Placement?.Preferences ?? []) {
-      const descriptor = preference.Spread?.SpreadDescriptor
-      if (descriptor === undefined || chosen.length === 0) continue
-      const value = (usage: NodeUsage): string => nodeProperty(descriptor, usage.node) ?? ''
-      const loads = new Map<string, number>()
-      for (const usage of all) {
-        const load = (loads.get(value(usage)) ?? 0) + usage.countOf(task.serviceId)
-        loads.set(value(usage), load)
-      }
-      const values = [...new Set(chosen.map(value))].toSorted()
-      const least = values.reduce((a, b) => ((loads.get(b) ?? 0) < (loads.get(a) ?? 0) ? b : a))
-      all = all.filter((usage) => value(usage) === least)
-      chosen = chosen.filter((usage) => value(usage) === least)
-    }
-    return chosen
-  }
-
-  /** Negative when `a` is the better node. */
-  #compare(task: Task, a: NodeUsage, b: NodeUsage): number {
-    const { nowMs } = this.#plan.context
-    const failuresA = this.#observations.recentFailures(a.node.id, task, nowMs)
-    const failuresB = this.#observations.recentFailures(b.node.id, task, nowMs)
-    const hasManyFailures = failuresA >= NODE_FAILURES_MAX || failuresB >= NODE_FAILURES_MAX
-    if (hasManyFailures && failuresA !== failuresB) return failuresA - failuresB
-    const serviceDifference = a.countOf(task.serviceId) - b.countOf(task.serviceId)
-    if (serviceDifference !== 0) return serviceDifference
-    if (a.tasks !== b.tasks) return a.tasks - b.tasks
-    return a.node.id < b.node.id ? -1 : 1
-  }
-
-  /** Assigns the task to the node. Returns false if the change does not fit in the plan. */
-  #assign(
-    service: Service,
-    task: Task,
-    usage: NodeUsage,
-    resources: TaskRequirements['resources'],
-  ): boolean {
-    const { node } = usage
-    const needsAddress = !usesHostOrNone(service.endpoint?.networks)
-    const networks = withTaskAddresses(this.#plan, service.endpoint?.networks ?? [])
-    if (typeof networks === 'string') return markPending(this.#plan, task, networks)
-    const address = needsAddress
-      ? usage.freeAddress(this.#observations.lastAddress(node.id))
-      : undefined
-    const assigned: Task = {
-      ...task,
-      nodeId: node.id,
-      ...(networks.length === 0 ? {} : { networks }),
-      ports: service.endpoint?.ports ?? [],
-      status: this.#plan.status('assigned', 'scheduler assigned task to node'),
-      ...(resources.length === 0 ? {} : { genericResources: usage.free.grant(resources) ?? [] }),
-      ...withoutUndefined({ address }),
-    }
-    if (!this.#plan.maybePut('tasks', assigned)) return false
-    if (address !== undefined) this.#observations.recordAddress(node.id, address)
-    usage.add(assigned)
-    return true
-  }
-
-  #explain(requirements: TaskRequirements, task: Task): string {
-    const preassigned = this.#usages.get(task.nodeId)
-    return explainNoSuitableNode(
-      requirements,
-      preassigned === undefined ? this.#usages.values() : [preassigned],
-    )
+    this.#nodesExamined += allocations.nodeCount
+    const failuresOn = (nodeId: string): number =>
+      this.#observations.recentFailures(nodeId, task, context.nowMs)
+    const ranking = new Ranking(requirements, allocations.usages(), failuresOn)
+    this.#last = { key, ranking, stale: new Set() }
+    return ranking
   }
 }

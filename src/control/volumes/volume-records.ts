@@ -118,14 +118,20 @@ function withCurrentLocation(before: SlotData | undefined, current: VolumeLocati
   return { current, abandoned: [...others.slice(0, ABANDONED_MAX - 1), before.current] }
 }
 
-/** Updates the records of a service. Returns false if they did not all fit in the plan. */
-export function recordVolumes(plan: Plan, service: Service): boolean {
+/** Updates the records of the given slots. Returns false if they did not all fit in the plan. */
+export function recordVolumes(
+  plan: Plan,
+  service: Service,
+  slotKeys: ReadonlySet<string>,
+): boolean {
   if (!features(plan.store).slotVolumes) return true
-  // Read the stored tasks, because this plan may have evicted a task that has just started.
-  const stored = plan.store.find('tasks', 'serviceId', service.id)
-  const tasks = stored.filter((task) => hasLocalData(plan, task))
-  const slots = Map.groupBy(tasks.toSorted(byAge), ({ slot }) => slot)
-  return slots.values().every((slotTasks) => maybeRecord(plan, slotTasks))
+  return slotKeys.values().every((key) => {
+    // Read the stored tasks, because this plan may have evicted a task that has just started.
+    const tasks = plan.indexes.slots
+      .get(service.id, key)
+      ?.all.filter((task) => hasLocalData(plan, task))
+    return tasks === undefined || tasks.length === 0 || maybeRecord(plan, tasks)
+  })
 }
 
 function maybeRecord(plan: Plan, tasks: readonly Task[]): boolean {

@@ -1,0 +1,111 @@
+/**
+ * The planners' indexes of the store. They are built once and then updated from each commit, so
+ * that a pass never has to read all tasks or services. They depend on nothing but the store's
+ * contents, and always equal indexes that are built from scratch.
+ */
+import { setMember } from '../../base/set-member.ts'
+import { TABLES, tableNames, type TableName } from '../../store/tables.ts'
+import type { Network } from '../../store/tables/networks.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Change, StoreView } from '../../store/view.ts'
+import { isGlobal } from '../orchestrator/service-mode.ts'
+import { NodeUsage } from '../scheduler/node-usage.ts'
+import { isPending, isUnassigned } from '../task-state.ts'
+import { Allocations } from './allocations.ts'
+import { Grouped } from './grouped.ts'
+import { SlotIndex } from './slot-index.ts'
+
+export class Indexes {
+  readonly slots = new SlotIndex()
+  readonly allocations = new Allocations()
+  /** Service ID → its tasks that are waiting for a node. */
+  readonly pendingTasks = new Grouped<Task>()
+  /** Network ID → the tasks on it that have not ended. */
+  readonly networkTasks = new Grouped<Task>()
+  /** IDs of the services and jobs that have a slot for each node. */
+  readonly globalServices = new Set<string>()
+  /** IDs of the networks that have no address range. */
+  readonly networksWithoutRange = new Set<string>()
+  /** IDs of the networks that are deleted once their last task has stopped. */
+  readonly removedNetworks = new Set<string>()
+  readonly #store: StoreView
+
+  constructor(store: StoreView) {
+    this.#store = store
+    // The table's name determines the type of its objects.
+    const creations = (table: TableName): Change[] =>
+      store.list(table).map((after) => ({ table, id: after.id, after }) as Change)
+    this.apply(tableNames(TABLES).flatMap(creations))
+  }
+
+  /** Call with the changes of each commit, once the store has them. */
+  apply(changes: readonly Change[]): void {
+    const nodeIds = new Set<string>()
+    for (const change of changes) this.#onChange(change, nodeIds)
+    // This comes last because it reads the store, which already has all of the changes.
+    for (const nodeId of nodeIds) this.#measure(nodeId)
+  }
+
+  /** Adds to `nodeIds` the nodes whose load must be measured again. */
+  #onChange({ table, id, before, after }: Change, nodeIds: Set<string>): void {
+    switch (table) {
+      case 'tasks':
+        this.#onTask(before, after)
+        return
+      case 'services':
+        this.#onService(id, before, after)
+        return
+      case 'networks':
+        this.#onNetwork(id, after)
+        return
+      case 'nodes':
+        nodeIds.add(id)
+        return
+      case 'attachments':
+        for (const attachment of [before, after]) if (attachment) nodeIds.add(attachment.nodeId)
+        return
+      default:
+      // The other tables are not indexed.
+    }
+  }
+
+  #onTask(before: Task | undefined, after: Task | undefined): void {
+    this.slots.update(before, after)
+    this.allocations.updateTask(before, after)
+    if (before !== undefined) {
+      if (isPending(before)) this.pendingTasks.remove(before.serviceId, before)
+      for (const { networkId } of before.networks ?? []) this.networkTasks.remove(networkId, before)
+    }
+    if (after === undefined || isTerminal(after.status.state)) return
+    if (isPending(after)) this.pendingTasks.add(after.serviceId, after)
+    for (const { networkId } of after.networks ?? []) this.networkTasks.add(networkId, after)
+  }
+
+  #onService(id: string, before: Service | undefined, after: Service | undefined): void {
+    this.allocations.updateService(before, after)
+    setMember(this.globalServices, id, after !== undefined && isGlobal(after.spec))
+  }
+
+  #onNetwork(id: string, network: Network | undefined): void {
+    setMember(this.networksWithoutRange, id, network !== undefined && network.subnet === undefined)
+    setMember(this.removedNetworks, id, network?.isRemoved === true)
+  }
+
+  #measure(nodeId: string): void {
+    const node = this.#store.get('nodes', nodeId)
+    if (node === undefined) {
+      this.allocations.removeNode(nodeId)
+      return
+    }
+    const usage = new NodeUsage(node)
+    for (const task of this.#store.find('tasks', 'nodeId', nodeId)) {
+      if (!isUnassigned(task)) usage.add(task)
+    }
+    for (const { address } of this.#store.find('attachments', 'nodeId', nodeId)) {
+      usage.holdAddress(address)
+    }
+    this.allocations.setUsage(usage)
+  }
+}

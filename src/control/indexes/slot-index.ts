@@ -1,0 +1,99 @@
+/**
+ * Groups each service's tasks into slots. A replicated service has numbered slots, and a global
+ * service has one slot per node.
+ */
+import type { Task } from '../../store/tables/tasks.ts'
+import { byAge, shouldRun } from '../task-state.ts'
+
+/** The tasks of one slot. */
+export interface Slot {
+  /** The slot number, or the node ID for a global service. */
+  readonly key: string
+  readonly number: number
+  /** The slot's node in a global service. Empty in a replicated service. */
+  readonly nodeId: string
+  /** Oldest first. Never empty. */
+  readonly all: readonly Task[]
+  /** The subset of `all` that is not marked for removal. */
+  readonly tasks: readonly Task[]
+  /** The subset of `tasks` that should run. */
+  readonly live: readonly Task[]
+}
+
+export function slotKeyOf({ slot, nodeId }: Pick<Task, 'slot' | 'nodeId'>): string {
+  return slot === 0 ? nodeId : String(slot)
+}
+
+export function bySlotOrder(a: Slot, b: Slot): number {
+  return a.number - b.number || (a.key < b.key ? -1 : 1)
+}
+
+/** Builds a slot from its tasks, oldest first. Returns undefined if there are none. */
+export function buildSlot(key: string, all: readonly Task[]): Slot | undefined {
+  const number = all[0]?.slot
+  if (number === undefined) return undefined
+  // Most slots hold a single running task, and then the three lists share one array.
+  const tasks = all.every(isKept) ? all : all.filter(isKept)
+  const live = tasks.every(shouldRun) ? tasks : tasks.filter(shouldRun)
+  return { key, number, nodeId: number === 0 ? key : '', all, tasks, live }
+}
+
+function isKept(task: Task): boolean {
+  return task.desiredState !== 'remove'
+}
+
+export class SlotIndex {
+  readonly #base: SlotIndex | undefined
+  /** Service ID → slot key → slot. Undefined hides a slot of `#base`. */
+  readonly #services = new Map<string, Map<string, Slot | undefined>>()
+
+  /** Starts with the slots of `base`, which must not change while this object is in use. */
+  constructor(base?: SlotIndex) {
+    this.#base = base
+  }
+
+  get(serviceId: string, key: string): Slot | undefined {
+    const slots = this.#services.get(serviceId)
+    const slot = slots?.get(key)
+    return slot !== undefined || slots?.has(key) === true ? slot : this.#base?.get(serviceId, key)
+  }
+
+  /** Returns a service's slots in no particular order. */
+  list(serviceId: string): Slot[] {
+    const own = this.#services.get(serviceId) ?? new Map<string, undefined>()
+    const unchanged = (this.#base?.list(serviceId) ?? []).filter(({ key }) => !own.has(key))
+    return [...unchanged, ...own.values()].filter((slot) => slot !== undefined)
+  }
+
+  /** Returns the services whose slots differ from the base, or all of them if there is no base. */
+  serviceIds(): Iterable<string> {
+    return this.#services.keys()
+  }
+
+  /** Returns the keys of the slots that differ from the base, or all keys if there is no base. */
+  keys(serviceId: string): Iterable<string> {
+    return this.#services.get(serviceId)?.keys() ?? []
+  }
+
+  /** Replaces one version of a task with the next. Either may be missing. */
+  update(before: Task | undefined, after: Task | undefined): void {
+    const hasMoved =
+      before !== undefined &&
+      (after?.serviceId !== before.serviceId || slotKeyOf(after) !== slotKeyOf(before))
+    if (hasMoved) this.#replace(before, [])
+    if (after !== undefined) this.#replace(after, [after])
+  }
+
+  #replace(task: Task, replacement: readonly Task[]): void {
+    const { serviceId } = task
+    const key = slotKeyOf(task)
+    const others = this.get(serviceId, key)?.all.filter(({ id }) => id !== task.id) ?? []
+    const all = others.length === 0 ? replacement : [...others, ...replacement].toSorted(byAge)
+    const slot = buildSlot(key, all)
+    const slots = this.#services.get(serviceId) ?? new Map<string, Slot | undefined>()
+    if (slots.size === 0) this.#services.set(serviceId, slots)
+    if (slot !== undefined || this.#base !== undefined) slots.set(key, slot)
+    else slots.delete(key)
+    if (slots.size === 0) this.#services.delete(serviceId)
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * The unit of work of the orchestrators. A pass reconciles only the slots that have changed.
+ * Decisions about the service as a whole, such as scaling, rely on a summary of the other slots.
+ */
+import { setMember } from '../../base/set-member.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Slot } from '../indexes/slot-index.ts'
+import type { Observations } from '../observations.ts'
+import type { Plan } from '../plan.ts'
+import type { UpdateProgress } from './update-progress.ts'
+
+/** A service and the state needed to plan it. */
+export interface ServiceContext {
+  readonly plan: Plan
+  readonly service: Service
+  readonly observations: Observations
+}
+
+/** One service in one pass. */
+export interface ServiceWork extends ServiceContext {
+  /** The slots to reconcile, including those that no longer have, or do not yet have, any tasks. */
+  readonly slotKeys: ReadonlySet<string>
+  readonly summary: ServiceSummary
+}
+
+/** The two steps of planning a service. */
+export interface Orchestrator {
+  /** Reconciles the changed slots and records them in the summary. */
+  planSlots(work: ServiceWork): void
+  /** Makes the decisions that involve all slots. Runs only once the summary is complete. */
+  planService(work: ServiceWork): void
+}
+
+/**
+ * What earlier passes found out about a service's slots. Each slot's entry is rewritten when the
+ * slot changes. When the service changes, the summary is dropped and all slots are planned again.
+ */
+export class ServiceSummary {
+  /** The slots that need no new task. */
+  readonly occupied = new SlotNumbers()
+  /** The slots of a job that have started and not finished. */
+  readonly active = new Set<string>()
+  /** The slots that a scale-down has chosen but could not fit in a plan. */
+  surplus: readonly string[] = []
+  /** Exists only while tasks are being updated. */
+  update: UpdateProgress | undefined
+}
+
+/** A set of numbered slots that finds the gaps quickly. */
+class SlotNumbers {
+  readonly #keys = new Set<string>()
+  /** All lower numbers are in the set. */
+  #firstGap = 1
+
+  get size(): number {
+    return this.#keys.size
+  }
+
+  has(key: string): boolean {
+    return this.#keys.has(key)
+  }
+
+  set(key: string, isMember: boolean): void {
+    setMember(this.#keys, key, isMember)
+    const number = Number(key)
+    if (!isMember && number >= 1 && number < this.#firstGap) this.#firstGap = number
+  }
+
+  /** @yields the numbers that are not in the set, in ascending order and without end. */
+  *gaps(): Generator<number> {
+    while (this.has(String(this.#firstGap))) this.#firstGap += 1
+    for (let number = this.#firstGap; ; number += 1) if (!this.has(String(number))) yield number
+  }
+}
+
+/** Returns the changed slots that have tasks, as they are in the plan. */
+export function changedSlots({ plan, service, slotKeys }: ServiceWork): Slot[] {
+  const slots: Slot[] = []
+  for (const key of slotKeys) {
+    const slot = plan.slots.get(service.id, key)
+    if (slot !== undefined) slots.push(slot)
+  }
+  return slots
+}

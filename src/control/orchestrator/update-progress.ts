@@ -1,0 +1,54 @@
+/** The state of each slot during a rolling update (`rolling-update.ts`), kept between passes. */
+import { setMember } from '../../base/set-member.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { bySlotOrder, type Slot } from '../indexes/slot-index.ts'
+import { isUnassigned } from '../task-state.ts'
+
+/** The update progress of one slot. */
+export interface SlotProgress {
+  readonly slot: Slot
+  readonly outdated: readonly Task[]
+  readonly upToDate: readonly Task[]
+  /**
+   * `blocked` means that the new task needs the old task's resources. `stuck` means that the new
+   * task fits on no node.
+   */
+  readonly state: 'dirty' | 'busy' | 'blocked' | 'stuck' | 'done'
+}
+
+export class UpdateProgress {
+  /** The slots that take part in the update. */
+  readonly slots = new Map<string, SlotProgress>()
+  /** The dirty slots that are waiting for their turn. */
+  readonly queued = new Set<string>()
+  /**
+   * The slots whose state depends on the time or on other services' tasks, or is not known yet. The
+   * state of any other slot changes only with its own tasks and their nodes.
+   */
+  readonly unsettled: Set<string>
+  /** Slot key → IDs of its new tasks that count as failures. */
+  readonly failures = new Map<string, readonly string[]>()
+
+  constructor(slotKeys: Iterable<string>) {
+    this.unsettled = new Set(slotKeys)
+  }
+
+  /** `progress` is undefined if the slot does not take part in the update. */
+  record(key: string, progress: SlotProgress | undefined, failedIds: readonly string[]): void {
+    const isQueued = progress?.state === 'dirty' && !progress.outdated.every(isUnassigned)
+    const isDone =
+      progress === undefined || (progress.state === 'done' && !progress.outdated.length)
+    setMember(this.queued, key, isQueued)
+    setMember(this.unsettled, key, !isQueued && !isDone)
+    if (progress === undefined) this.slots.delete(key)
+    else this.slots.set(key, progress)
+    if (failedIds.length === 0) this.failures.delete(key)
+    else this.failures.set(key, failedIds)
+  }
+
+  /** Returns the progress of the given slots, in slot order. */
+  list(keys: Iterable<string>): SlotProgress[] {
+    const entries = [...keys].flatMap((key) => this.slots.get(key) ?? [])
+    return entries.toSorted(({ slot: a }, { slot: b }) => bySlotOrder(a, b))
+  }
+}

@@ -1,0 +1,97 @@
+/**
+ * Decides which services the scheduler looks at. Once a service's pending tasks have been found not
+ * to fit, they cost nothing until something happens that could help them.
+ */
+import type { Task } from '../../store/tables/tasks.ts'
+import { holdsResources } from '../../store/tables/tasks.ts'
+import type { Allocations } from '../indexes/allocations.ts'
+import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { fitsOn, type TaskRequirements } from './filters.ts'
+
+/**
+ * A change in load that does not help a task can still change the reason why it is pending. The
+ * reasons are refreshed at most this often.
+ */
+const REASON_REFRESH_MS = 1_000
+
+/** What a service's pending tasks are waiting for. */
+export interface Wait {
+  /** Room on a node, for a task with any of these requirements. */
+  readonly room: TaskRequirements[]
+  /** Any release of resources, because they need a network address or a particular node. */
+  release: boolean
+  /** A task to stop on the node with their data. Every pass must reserve capacity for them. */
+  handover: boolean
+}
+
+export class PendingQueue {
+  /** IDs of the services to look at in the next pass. */
+  readonly #ready = new Set<string>()
+  readonly #waiting = new Map<string, Wait>()
+  /** The subset of `#waiting` that waits for a handover. */
+  readonly #handovers = new Set<string>()
+  /** Nodes on which resources were released since the last pass. */
+  readonly #releasedNodes = new Set<string>()
+  #refreshAtMs = Infinity
+
+  get hasWork(): boolean {
+    return this.#ready.size > 0 || this.#releasedNodes.size > 0
+  }
+
+  get nextWakeMs(): number {
+    return this.#refreshAtMs
+  }
+
+  wake(serviceId: string): void {
+    this.#waiting.delete(serviceId)
+    this.#handovers.delete(serviceId)
+    this.#ready.add(serviceId)
+  }
+
+  wakeAll(): void {
+    for (const serviceId of this.#waiting.keys()) this.wake(serviceId)
+  }
+
+  wait(serviceId: string, wait: Wait): void {
+    this.#waiting.set(serviceId, wait)
+    if (wait.handover) this.#handovers.add(serviceId)
+  }
+
+  onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
+    if (after !== undefined && isPending(after)) this.wake(after.serviceId)
+    else if (before !== undefined && isPending(before)) this.wake(before.serviceId)
+    if (this.#waiting.size === 0) return
+    if (before !== undefined && isReleased(before, after)) this.#releasedNodes.add(before.nodeId)
+    for (const serviceId of this.#handovers) this.wake(serviceId)
+    this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + REASON_REFRESH_MS)
+  }
+
+  /** Removes and returns the services whose pending tasks may fit, or may need a new reason. */
+  take(allocations: Allocations, nowMs: number): Set<string> {
+    if (this.#refreshAtMs <= nowMs) {
+      this.#refreshAtMs = Infinity
+      this.wakeAll()
+    }
+    if (this.#releasedNodes.size > 0) this.#wakeForReleases(allocations)
+    if (this.#ready.size > 0) for (const serviceId of this.#handovers) this.wake(serviceId)
+    const ready = new Set(this.#ready)
+    this.#ready.clear()
+    return ready
+  }
+
+  #wakeForReleases(allocations: Allocations): void {
+    const usages = [...this.#releasedNodes].flatMap((nodeId) => allocations.usageOf(nodeId) ?? [])
+    this.#releasedNodes.clear()
+    for (const [serviceId, { room, release }] of this.#waiting) {
+      const hasRoom = (requirements: TaskRequirements): boolean =>
+        usages.some((usage) => fitsOn(requirements, usage))
+      if (release || room.some(hasRoom)) this.wake(serviceId)
+    }
+  }
+}
+
+/** Whether the change frees something that the task held on its node. */
+function isReleased(before: Task, after: Task | undefined): boolean {
+  if (isUnassigned(before) || !holdsResources(before)) return false
+  return after === undefined || !holdsResources(after) || shouldRun(after) !== shouldRun(before)
+}

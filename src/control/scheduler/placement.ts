@@ -1,0 +1,159 @@
+/** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
+import type { Observations } from '../observations.ts'
+import type { Plan } from '../plan.ts'
+import {
+  findHome,
+  isHomeReady,
+  needsReservation,
+  waitingReason,
+} from '../volumes/volume-placement.ts'
+import { findSlotData, hasLocalData } from '../volumes/volume-records.ts'
+import {
+  LOAD_FILTERS,
+  buildRequirements,
+  explainNoSuitableNode,
+  fitsOn,
+  passes,
+} from './filters.ts'
+import type { TaskRequirements } from './filters.ts'
+import type { NodeUsage } from './node-usage.ts'
+import type { Wait } from './pending-queue.ts'
+import type { Ranking } from './ranking.ts'
+
+/** Pending tasks with the same spec. */
+interface Group {
+  readonly service: Service
+  readonly requirements: TaskRequirements
+  readonly tasks: readonly Task[]
+  /** Receives what the tasks that stay pending are waiting for. */
+  readonly wait: Wait
+}
+
+/**
+ * Places tasks during one pass. Each method stops at the first task that does not fit in the plan,
+ * because the remaining tasks have the same size.
+ */
+export class Placement {
+  readonly plan: Plan
+  readonly #observations: Observations
+  /** Tasks that will be assigned to their home (`nodeId`) once other tasks have stopped there. */
+  readonly #awaitingHome: Task[] = []
+
+  constructor(plan: Plan, observations: Observations) {
+    this.plan = plan
+    this.#observations = observations
+  }
+
+  /** Assigns the tasks that have a home, or leaves them pending, and returns the other tasks. */
+  placeAtHome(service: Service, tasks: readonly Task[], wait: Wait): readonly Task[] {
+    const { plan } = this
+    const others: Task[] = []
+    for (const task of tasks) {
+      const home = findHome(plan, service, task)
+      if (home === undefined) {
+        others.push(task)
+        continue
+      }
+      const requirements = buildRequirements(task, service, plan.store)
+      const usage = plan.allocations.usageOf(home.nodeId)
+      if (usage && isHomeReady(plan, task, home) && passes(LOAD_FILTERS, requirements, usage)) {
+        if (!this.#assign({ service, requirements, wait }, task, usage)) break
+        continue
+      }
+      if (needsReservation(plan, task, home)) {
+        const genericResources = usage?.free.grant(requirements.resources) ?? []
+        const ports = service.endpoint?.ports ?? []
+        this.#awaitingHome.push({ ...task, nodeId: home.nodeId, ports, genericResources })
+      }
+      wait.release = true
+      wait.handover ||= home.obstacle === undefined
+      if (!this.#markPending(task, waitingReason(home))) break
+    }
+    return others
+  }
+
+  /** Reserves capacity, for the rest of this pass, for the tasks that wait for their home. */
+  reserveHomes(): void {
+    for (const task of this.#awaitingHome) this.plan.allocations.reserve(task)
+  }
+
+  /** Assigns each task to the best node that has room for it. */
+  placeOnBest(group: Group, ranking: Ranking): void {
+    const { allocations } = this.plan
+    const { requirements, tasks } = group
+    for (const [index, task] of tasks.entries()) {
+      const usage = this.#choose(task, ranking)
+      if (usage === undefined) {
+        const reason = explainNoSuitableNode(requirements, allocations.usages())
+        this.markAllPending(tasks.slice(index), reason)
+        group.wait.room.push(requirements)
+        // A home accepts its task even while it is paused, so a release there could help too.
+        group.wait.release ||= hasLocalData(this.plan, task)
+        return
+      }
+      if (!this.#assign(group, task, usage)) return
+      ranking.update(allocations.usageOf(usage.node.id) ?? usage)
+    }
+  }
+
+  /** Assigns each task to the node that it names, if that node has room for it. */
+  placeOnNamed(group: Group): void {
+    const { requirements, wait } = group
+    for (const task of group.tasks) {
+      const usage = this.plan.allocations.usageOf(task.nodeId)
+      if (usage !== undefined && fitsOn(requirements, usage)) {
+        if (!this.#assign(group, task, usage)) return
+        continue
+      }
+      if (wait.room.at(-1) !== requirements) wait.room.push(requirements)
+      const reason = explainNoSuitableNode(requirements, usage === undefined ? [] : [usage])
+      if (!this.#markPending(task, reason)) return
+    }
+  }
+
+  markAllPending(tasks: readonly Task[], reason: string): void {
+    for (const task of tasks) if (!this.#markPending(task, reason)) return
+  }
+
+  /** Avoids the nodes on which the slot has abandoned data, unless no other node has room. */
+  #choose(task: Task, ranking: Ranking): NodeUsage | undefined {
+    const abandoned = findSlotData(this.plan, task)?.abandoned
+    return (
+      (abandoned && ranking.bestExcept(abandoned.map(({ nodeId }) => nodeId))) ?? ranking.best()
+    )
+  }
+
+  /** Records the reason if it has changed. Returns false if the plan is full. */
+  #markPending(task: Task, reason: string): boolean {
+    if (task.status.err === reason) return true
+    const status = this.plan.status('pending', 'pending task scheduling', reason)
+    return this.plan.maybePut('tasks', { ...task, status })
+  }
+
+  /** Assigns the task to the node. Returns false if the plan is full. */
+  #assign(group: Omit<Group, 'tasks'>, task: Task, usage: NodeUsage): boolean {
+    const { plan } = this
+    const { ports = [], networks: attachments = [] } = group.service.endpoint ?? {}
+    const { resources } = group.requirements
+    const nodeId = usage.node.id
+    const networks = withTaskAddresses(plan, attachments)
+    if (typeof networks === 'string') {
+      group.wait.release = true
+      return this.#markPending(task, networks)
+    }
+    const address = usesHostOrNone(attachments)
+      ? undefined
+      : usage.freeAddress(this.#observations.lastAddress(nodeId))
+    const status = plan.status('assigned', 'scheduler assigned task to node')
+    const assigned: { -readonly [K in keyof Task]: Task[K] } = { ...task, nodeId, ports, status }
+    if (networks.length > 0) assigned.networks = networks
+    if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
+    if (address !== undefined) assigned.address = address
+    if (!plan.maybePut('tasks', assigned)) return false
+    if (address !== undefined) this.#observations.recordAddress(nodeId, address)
+    return true
+  }
+}

@@ -1,0 +1,162 @@
+/**
+ * Ranks the nodes for a group of identical tasks. Each spread preference adds a level to a tree,
+ * with one branch for each value of its label, and the nodes are the leaves. The children of each
+ * branch form a heap, so choosing a node or recording a change of its load takes logarithmic time.
+ *
+ * The best node is in the branch with the fewest tasks of the service that has room for another.
+ * Nodes in that branch are ordered by {@link Score}, and then by ID to keep the result
+ * deterministic. The behaviour follows SwarmKit's `manager/scheduler/{nodeset,decision_tree}.go`.
+ */
+import { Heap, NOT_IN_HEAP } from '../../base/heap.ts'
+import { nodeProperty } from './constraints.ts'
+import { LOAD_FILTERS, STATIC_FILTERS, passes, type TaskRequirements } from './filters.ts'
+import type { NodeUsage } from './node-usage.ts'
+
+/** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
+export const NODE_FAILURES_MAX = 5
+
+/** The criteria for comparing nodes, most important first. Lower is better. */
+export interface Score {
+  /** Recent failures of this version of the service, or 0 if below {@link NODE_FAILURES_MAX}. */
+  readonly failures: number
+  /** Tasks of the service. */
+  readonly replicas: number
+  /** Tasks of all services. */
+  readonly tasks: number
+}
+
+/** A node that can run the task. */
+export interface RankedNode {
+  readonly usage: NodeUsage
+  readonly score: Score
+  /** For each spread preference, the node's value and the service's tasks on such nodes. */
+  readonly branches: readonly { readonly value: string; readonly replicas: number }[]
+}
+
+/** Returns the number of recent failures of the tasks' service version on a node. */
+export type FailuresOn = (nodeId: string) => number
+
+/** A node or a branch. A branch is scored by its replicas alone. */
+class Entry implements Score {
+  /** The node ID, or the branch's label value. */
+  readonly name: string
+  readonly parent: Branch | undefined
+  usage: NodeUsage | undefined
+  failures = 0
+  replicas = 0
+  tasks = 0
+  position = NOT_IN_HEAP
+
+  constructor(name: string, parent: Branch | undefined) {
+    this.name = name
+    this.parent = parent
+  }
+}
+
+class Branch extends Entry {
+  /** The children that may have room. One that is found to be full is removed until it changes. */
+  readonly candidates = new Heap<Entry>(isBetter)
+  readonly branches = new Map<string, Branch>()
+}
+
+function isBetter(a: Entry, b: Entry): boolean {
+  const difference = a.failures - b.failures || a.replicas - b.replicas || a.tasks - b.tasks
+  return difference === 0 ? a.name < b.name : difference < 0
+}
+
+export class Ranking {
+  readonly #requirements: TaskRequirements
+  readonly #failuresOn: FailuresOn
+  readonly #root = new Branch('', undefined)
+  /** Node ID → leaf, for the nodes that pass the static filters. */
+  readonly #leaves = new Map<string, Entry>()
+
+  constructor(requirements: TaskRequirements, usages: Iterable<NodeUsage>, failuresOn: FailuresOn) {
+    this.#requirements = requirements
+    this.#failuresOn = failuresOn
+    const preferences = requirements.task.spec.Placement?.Preferences ?? []
+    const descriptors = preferences.flatMap(({ Spread }) => Spread?.SpreadDescriptor ?? [])
+    for (const usage of usages) {
+      if (!passes(STATIC_FILTERS, requirements, usage)) continue
+      const leaf = new Entry(usage.node.id, this.#branchOf(usage, descriptors))
+      this.#leaves.set(leaf.name, leaf)
+      this.#score(leaf, usage)
+    }
+  }
+
+  /** Returns the node that the next task should go to, or undefined if none has room. */
+  best(): NodeUsage | undefined {
+    for (;;) {
+      let entry: Entry = this.#root
+      while (entry instanceof Branch && entry.candidates.first) entry = entry.candidates.first
+      const { usage, parent } = entry
+      if (parent === undefined) return undefined
+      if (usage !== undefined && passes(LOAD_FILTERS, this.#requirements, usage)) return usage
+      parent.candidates.remove(entry)
+    }
+  }
+
+  /** Like {@link best}, but ignores the given nodes. */
+  bestExcept(nodeIds: readonly string[]): NodeUsage | undefined {
+    const leaves = nodeIds.flatMap((nodeId) => this.#leaves.get(nodeId) ?? [])
+    for (const leaf of leaves) leaf.parent?.candidates.remove(leaf)
+    const best = this.best()
+    for (const { usage } of leaves) if (usage !== undefined) this.update(usage)
+    return best
+  }
+
+  /** Records a change of a node's load. A change of the node itself requires a new ranking. */
+  update(usage: NodeUsage): void {
+    const leaf = this.#leaves.get(usage.node.id)
+    if (leaf !== undefined) this.#score(leaf, usage)
+  }
+
+  /** Removes and returns the best node. */
+  take(): RankedNode | undefined {
+    const usage = this.best()
+    const leaf = usage && this.#leaves.get(usage.node.id)
+    if (usage === undefined || leaf === undefined) return undefined
+    leaf.parent?.candidates.remove(leaf)
+    const branches: RankedNode['branches'][number][] = []
+    for (let branch = leaf.parent; branch?.parent !== undefined; branch = branch.parent) {
+      branches.unshift({ value: branch.name, replicas: branch.replicas })
+    }
+    const { failures, replicas, tasks } = leaf
+    return { usage, score: { failures, replicas, tasks }, branches }
+  }
+
+  #branchOf({ node }: NodeUsage, descriptors: readonly string[]): Branch {
+    let parent = this.#root
+    for (const descriptor of descriptors) {
+      const value = nodeProperty(descriptor, node) ?? ''
+      const branch = parent.branches.get(value) ?? new Branch(value, parent)
+      parent.branches.set(value, branch)
+      parent = branch
+    }
+    return parent
+  }
+
+  #score(leaf: Entry, usage: NodeUsage): void {
+    const added = usage.countOf(this.#requirements.task.serviceId) - leaf.replicas
+    const failures = this.#failuresOn(leaf.name)
+    leaf.usage = usage
+    leaf.failures = failures >= NODE_FAILURES_MAX ? failures : 0
+    leaf.tasks = usage.tasks
+    for (let entry = leaf; entry.parent !== undefined; entry = entry.parent) {
+      entry.replicas += added
+      entry.parent.candidates.put(entry)
+    }
+  }
+}
+
+/** Returns all nodes that can run the task, best first. */
+export function rankNodes(
+  requirements: TaskRequirements,
+  usages: Iterable<NodeUsage>,
+  failuresOn: FailuresOn,
+): RankedNode[] {
+  const ranking = new Ranking(requirements, usages, failuresOn)
+  const ranked: RankedNode[] = []
+  for (let next = ranking.take(); next !== undefined; next = ranking.take()) ranked.push(next)
+  return ranked
+}

@@ -1,0 +1,60 @@
+/**
+ * Reconciles one service in one pass: its volumes, its endpoint, its changed slots, the service as
+ * a whole, and its task history.
+ */
+import type { Service } from '../store/tables/services.ts'
+import { allocateEndpoint } from './allocator/endpoints.ts'
+import { globalOrchestrator } from './orchestrator/global.ts'
+import { jobOrchestrator } from './orchestrator/jobs.ts'
+import { replicatedOrchestrator } from './orchestrator/replicated.ts'
+import { serviceMode } from './orchestrator/service-mode.ts'
+import { changedSlots, type Orchestrator, type ServiceWork } from './orchestrator/service-work.ts'
+import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
+import type { Plan } from './plan.ts'
+import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
+
+export interface ServiceResult {
+  /** The part of the work that did not fit in the plan, if any. */
+  readonly remaining: 'slots' | 'service' | undefined
+  /** Why the service's endpoint cannot be allocated. */
+  readonly blocked?: string | undefined
+}
+
+/** `isLastBatch` is false while more of the service's slots are waiting for a later pass. */
+export function planService(stored: ServiceWork, isLastBatch: boolean): ServiceResult {
+  const { plan } = stored
+  // No task may be replaced or reaped until the location of its data has been recorded.
+  if (!recordVolumes(plan, stored.service, stored.slotKeys)) return { remaining: 'slots' }
+  const overflows = plan.overflows
+  const blocked = allocateEndpoint(plan, stored.service)
+  const service = plan.get('services', stored.service.id) ?? stored.service
+  const work = { ...stored, service }
+  const orchestrator = orchestratorOf(service)
+  orchestrator?.planSlots(work)
+  if (plan.overflows > overflows) return { remaining: 'slots', blocked }
+  const isServicePlanned = plan.fitsAll(() => isLastBatch && orchestrator?.planService(work))
+  const isReaped = plan.fitsAll(() => reapTasks(plan, service, changedSlots(work)))
+  if (!isReaped) return { remaining: 'slots', blocked }
+  return { remaining: isServicePlanned ? undefined : 'service', blocked }
+}
+
+/** Stops and deletes the tasks that a removed service has left in the given slots. */
+export function planRemovedService(
+  plan: Plan,
+  { serviceId, slotKeys }: { readonly serviceId: string; readonly slotKeys: ReadonlySet<string> },
+  isLastBatch: boolean,
+): ServiceResult {
+  const tasks = [...slotKeys].flatMap((key) => plan.slots.get(serviceId, key)?.all ?? [])
+  if (!plan.fitsAll(() => reapOrphans(plan, tasks))) return { remaining: 'slots' }
+  const isReleased = plan.fitsAll(() => isLastBatch && releaseVolumes(plan, serviceId))
+  return { remaining: isReleased ? undefined : 'service' }
+}
+
+/** Returns undefined for a restored service that must not start yet. */
+function orchestratorOf(service: Service): Orchestrator | undefined {
+  if (service.awaitedVolumes !== undefined) return undefined
+  const mode = serviceMode(service.spec)
+  if (mode === 'replicated') return replicatedOrchestrator
+  if (mode === 'global') return globalOrchestrator
+  return service.jobStatus?.restored === undefined ? jobOrchestrator : undefined
+}
