@@ -144,7 +144,7 @@ export class TaskDeadlines implements Disposable {
   }
 }
 
-/** The file is rewritten at every renewal, so it goes on disk only if there is no alternative. */
+/** The file is rewritten at every renewal, so the disk is only a fallback. */
 async function deadlinePath({ directory }: TaskFiles): Promise<string> {
   return join((await memoryDirectoryOf(directory)) ?? directory, DEADLINE_FILE)
 }

@@ -42,7 +42,7 @@ export class ContractGuard implements LeaseUser {
   readonly #components: GuardComponents
   readonly #task: GuardedTask
   readonly #extension: LatestTask<'extend'>
-  #lease: LeaseState = { grantedMs: -Infinity, refusal: undefined }
+  #lease: LeaseState = { grantedMs: -Infinity, rejection: undefined }
   #phase: 'preparing' | 'waiting' | 'running' | 'closed' = 'preparing'
   /** The deadline that is being enforced. Undefined before the task starts. */
   #deadline: TaskDeadline | undefined
@@ -109,7 +109,7 @@ export class ContractGuard implements LeaseUser {
     if (!this.#mayRun()) this.#components.renewer.hurry(contract.leaseId)
     let reported: string | undefined
     while (!this.#mayRun()) {
-      const reason = this.#lease.refusal ?? (record().origin === 'local' ? NO_LEADER : undefined)
+      const reason = this.#lease.rejection ?? (record().origin === 'local' ? NO_LEADER : undefined)
       if (reason === undefined || reason === reported) {
         await rejectOnAbort(signal, new Promise<void>((resolve) => (this.#wake = resolve)))
         continue
@@ -149,7 +149,7 @@ export class ContractGuard implements LeaseUser {
     const wasKilled = (exit?.exitCode ?? KILLED) === KILLED && exit?.outOfMemory !== true
     const wasDue = this.#hasExitedUnwatched || this.#nowMs() >= killAtMs
     if (!isStopping && !(wasKilled && wasDue)) return undefined
-    const cause = this.#keeperError ?? this.#lease.refusal
+    const cause = this.#keeperError ?? this.#lease.rejection
     return `stopped by its partition contract: ${describeExpiry(this.#task.contract, cause)}`
   }
 
@@ -164,7 +164,7 @@ export class ContractGuard implements LeaseUser {
 
   /**
    * A successor that is not in the store may only inherit a lease. The end of its predecessor may
-   * already be on its way to the leader, which would then release a new lease.
+   * already be in flight to the leader, which would then release a new lease.
    */
   wantsLease(): boolean {
     return this.#phase === 'waiting' && this.#task.record().origin === 'store'
@@ -224,7 +224,7 @@ export class ContractGuard implements LeaseUser {
     this.#deadline = { ...this.#deadline, isStopping: true }
     const graceMs = Math.max(0, this.#deadline.killAtMs - this.#nowMs())
     log.warn(
-      { task: files.id, reason: this.#lease.refusal },
+      { task: files.id, reason: this.#lease.rejection },
       'stopping a task whose lease is ending',
     )
     await deadlines.save(files, this.#deadline)

@@ -31,14 +31,14 @@ export interface LeaseState {
   /** When the last granted request was sent, on the boot clock. -Infinity if there was none. */
   readonly grantedMs: number
   /** Why the last request was not granted. */
-  readonly refusal: string | undefined
+  readonly rejection: string | undefined
 }
 
 interface Lease extends LeaseState {
   readonly contract: TaskContract
   readonly users: Set<LeaseUser>
   grantedMs: number
-  refusal: string | undefined
+  rejection: string | undefined
   /** When to send the next request. */
   dueMs: number
 }
@@ -71,7 +71,7 @@ export class LeaseRenewer {
       contract,
       users: new Set(),
       grantedMs,
-      refusal: undefined,
+      rejection: undefined,
       dueMs: 0,
     }
     lease.grantedMs = Math.max(lease.grantedMs, grantedMs)
@@ -94,7 +94,7 @@ export class LeaseRenewer {
     this.#schedule()
   }
 
-  /** Gives up a lease that has no users. Answers that are still on their way have no effect. */
+  /** Gives up a lease that has no users. Answers that are still in flight have no effect. */
   release(leaseId: string): void {
     this.#leases.delete(leaseId)
   }
@@ -133,7 +133,7 @@ export class LeaseRenewer {
       // A later request has already been granted.
       if (lease.grantedMs > sentMs) continue
       const answer = answers[index] ?? { type: 'refused', reason: NO_LEADER }
-      lease.refusal = answer.type === 'refused' ? answer.reason : undefined
+      lease.rejection = answer.type === 'refused' ? answer.reason : undefined
       if (answer.type === 'granted') {
         lease.grantedMs = sentMs
         lease.dueMs = sentMs + renewAfterMs(lease.contract)
@@ -154,9 +154,9 @@ export class LeaseRenewer {
     try {
       return await leases.renew(requests, { signal: timeout.signal })
     } catch (error) {
-      const isNews = !signal.aborted && batch.some(({ refusal }) => refusal === undefined)
+      const isFirstFailure = !signal.aborted && batch.some(({ rejection }) => rejection === undefined)
       if (!isSwarmError(error)) log.error({ err: error }, 'a lease request failed')
-      else if (isNews) log.warn({ err: error }, 'cannot renew leases; retrying')
+      else if (isFirstFailure) log.warn({ err: error }, 'cannot renew leases; retrying')
       return []
     }
   }

@@ -9,7 +9,7 @@
  */
 import type { PartitionContract } from '../../store/specs/partition-contract.ts'
 
-/** How much slower this node's clock may run than the leader's. */
+/** Maximum drift between the clocks of this node and the leader. */
 const DRIFT = 0.01
 /** Time for the kernel to end a task's processes. A short lease allows a tenth of its duration. */
 const KILL_MARGIN_MS = 2_000
