@@ -39,6 +39,7 @@ async function setUp(
     if (!t.passed) t.log(swarm.logs())
     await swarm[Symbol.asyncDispose]()
   })
+  await Promise.all(swarm.daemons.slice(1).map((daemon) => swarm.loadImage(daemon)))
   const holder = swarm.node(options.holder)
   const others = swarm.daemons.filter((daemon) => daemon !== holder)
   const setOthers = async (availability: string): Promise<void> => {

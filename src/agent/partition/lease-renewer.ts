@@ -154,7 +154,8 @@ export class LeaseRenewer {
     try {
       return await leases.renew(requests, { signal: timeout.signal })
     } catch (error) {
-      const isFirstFailure = !signal.aborted && batch.some(({ rejection }) => rejection === undefined)
+      const isFirstFailure =
+        !signal.aborted && batch.some(({ rejection }) => rejection === undefined)
       if (!isSwarmError(error)) log.error({ err: error }, 'a lease request failed')
       else if (isFirstFailure) log.warn({ err: error }, 'cannot renew leases; retrying')
       return []
