@@ -262,6 +262,17 @@ test('with the failure action continue, the other nodes still get their share', 
   t.like(scene.status, { state: 'completed', moved: 3, failed: 1 })
 })
 
+test('a node gets no more replicas once one has failed there after its monitoring period', async (t) => {
+  const scene = await Scene.start(t, web(6, { Delay: SECOND_NS }), 'n1')
+  scene.request()
+  await scene.until(() => scene.spread['n1'] === 1)
+  await scene.swarm.settle(500)
+  await scene.crashOn('n1')
+  await scene.answered()
+  t.is(scene.status?.moved, 1)
+  t.regex(scene.status?.message ?? '', /n1: a moved replica failed there/)
+})
+
 test('a new spec clears a paused rebalance', async (t) => {
   const scene = await Scene.start(t, web(2), 'n1')
   scene.swarm.behaviours.set('web:1', 'reject')
@@ -294,9 +305,16 @@ test('a rolling update takes precedence over a move', async (t) => {
   scene.swarm.updateService(scene.id, (spec) => withImage(spec, 'web:2'))
   await scene.until(() => scene.status?.message === 'waiting for the update to complete')
   await scene.answered()
-  t.is(scene.swarm.service(scene.id).updateStatus?.state, 'completed')
+  t.true(scene.swarm.running(scene.id).every(({ spec }) => spec.ContainerSpec.Image === 'web:2'))
   t.deepEqual(scene.spread, { n0: 2, n1: 2 })
   t.deepEqual(range, { min: 3, max: 4 })
+})
+
+test('a request is answered although a replica that fits nowhere holds up the update', async (t) => {
+  const scene = await Scene.start(t, web(3, {}, { Placement: { MaxReplicas: 1 } }), 'n1')
+  scene.swarm.updateService(scene.id, (spec) => withImage(spec, 'web:2'))
+  await scene.rebalance()
+  t.like(scene.status, { state: 'completed', moved: 0 })
 })
 
 test('nothing moves while a replica is down', async (t) => {

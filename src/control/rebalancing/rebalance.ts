@@ -39,6 +39,9 @@ export const MOVES_MAX = 100
 /** Maximum number of nodes that a message names. */
 const NAMED_NODES_MAX = 3
 
+const AWAITING_UPDATE = 'waiting for the update to complete'
+const AWAITING_REPLICAS = 'waiting for all replicas to be running and stable'
+
 /** Whether {@link planRebalance} has anything to consider for the service. */
 export function needsRebalancePlan(service: Service): boolean {
   return isWanted(service) || service.rebalanceStatus?.state === 'running'
@@ -66,7 +69,7 @@ export function planRebalance({ plan, service: { id }, observations }: ServiceCo
     const culprit = taskId === undefined ? 'moved tasks' : `task ${taskId}`
     finish(context, run, 'paused', `paused due to failure or early termination of ${culprit}`)
   } else if (!isWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
-  else if (isUpdating(context, slots)) wait(context, run, 'waiting for the update to complete')
+  else if (hasOutdatedTasks(context, slots)) wait(context, run, AWAITING_UPDATE)
   else planBatch(context, run, slots)
 }
 
@@ -83,7 +86,8 @@ function advanceMoves(
   run: RebalanceStatus,
   slots: readonly Slot[],
 ): RebalanceStatus {
-  const shouldDrop = !isWanted(context.service) || isUpdating(context, slots)
+  const { service } = context
+  const shouldDrop = !isWanted(service) || isUpdating(service) || hasOutdatedTasks(context, slots)
   const byNumber = new Map(slots.map((slot) => [slot.number, slot]))
   const moves: ReplicaMove[] = []
   const failedNodeIds = new Set(run.failedNodeIds)
@@ -112,9 +116,12 @@ function hasTooManyFailures({ service, settings }: MoveContext, run: RebalanceSt
   return run.failed / replicasOf(service.spec) > settings.maxFailureRatio
 }
 
-function isUpdating({ plan, service }: MoveContext, slots: readonly Slot[]): boolean {
-  const state = service.updateStatus?.state
-  if (!isAllocated(service) || state === 'updating' || state === 'rollback_started') return true
+function isUpdating({ updateStatus }: Service): boolean {
+  return updateStatus?.state === 'updating' || updateStatus?.state === 'rollback_started'
+}
+
+function hasOutdatedTasks({ plan, service }: MoveContext, slots: readonly Slot[]): boolean {
+  if (!isAllocated(service)) return true
   return slots.some(({ live }) => live.some((task) => isDirty(plan, service, task)))
 }
 
@@ -140,13 +147,15 @@ function planMoves(
 ): void {
   const { plan, service } = context
   const { slots, replicas, replacement } = tasks
-  const isHealthy = checkHealth(context, slots)
-  if (!isHealthy && !isUnderWay(service)) return
+  const waitingReason = isUpdating(service) ? AWAITING_UPDATE : healthProblem(context, slots)
+  // A request is answered even so if nothing would move, since the wait may never end: an update
+  // does not complete while a replica fits on no node.
+  if (waitingReason !== undefined && !isUnderWay(service)) return
   const objection = (node: Node) => objectionTo(context, run, { node, replacement })
   const chooser = new MoveChooser(context, { replicas, replacement, objection })
   const first = chooser.next()
   if (first === undefined) finish(context, run, 'completed', resultMessage(chooser.obstacles))
-  else if (!isHealthy) wait(context, run, 'waiting for all replicas to be running and stable')
+  else if (waitingReason !== undefined) wait(context, run, waitingReason)
   else if (wouldFit(plan, service, { ...replacement, nodeId: first.nodeId })) {
     startBatch(context, run, chooseBatch(context, first, chooser))
   } else finish(context, run, 'cancelled', 'one of its networks has no address for another task')
@@ -165,23 +174,24 @@ function replacementOf({ plan, service }: MoveContext, task: Task): Task {
 }
 
 /**
- * Whether each slot has at most one live task, which has been running for the monitoring period.
- * If it is only a matter of time, the service is planned again then.
+ * Returns a reason to wait, unless each slot's only live task has been running for the monitoring
+ * period. If that is only a matter of time, the service is planned again then.
  */
-function checkHealth(context: MoveContext, slots: readonly Slot[]): boolean {
+function healthProblem(context: MoveContext, slots: readonly Slot[]): string | undefined {
   const { plan, service, observations, settings } = context
   let healthyAtMs = 0
   for (const { live } of slots) {
     const [task] = live
     if (task === undefined) continue
-    if (live.length > 1 || !isServing(plan, task) || task.status.health === 'unhealthy')
-      return false
+    if (live.length > 1 || !isServing(plan, task) || task.status.health === 'unhealthy') {
+ return AWAITING_REPLICAS
+}
     const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
     healthyAtMs = Math.max(healthyAtMs, runningMs + settings.monitorMs)
   }
-  if (healthyAtMs <= plan.context.nowMs) return true
+  if (healthyAtMs <= plan.context.nowMs) return undefined
   plan.requeueAt(service.id, healthyAtMs)
-  return false
+  return AWAITING_REPLICAS
 }
 
 /**
@@ -193,7 +203,10 @@ function objectionTo(
   run: RebalanceStatus,
   { node, replacement }: { readonly node: Node; readonly replacement: Task },
 ): string | undefined {
-  if (run.failedNodeIds.includes(node.id)) return 'a moved replica failed there'
+  const hasFailedLater = run.moves.some(({ toNodeId, newTaskId }) => {
+    return toNodeId === node.id && plan.get('tasks', newTaskId)?.status.state === 'failed'
+  })
+  if (hasFailedLater || run.failedNodeIds.includes(node.id)) return 'a moved replica failed there'
   if (service.rebalanceRequest !== undefined) return undefined
   const { nowMs } = plan.context
   if (observations.recentFailures(node.id, replacement, nowMs) > 0) {
