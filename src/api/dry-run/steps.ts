@@ -32,6 +32,8 @@ const SUPPORTED_ROUTES: ReadonlySet<string> = new Set([
   'POST /services/create',
   'POST /services/{id}/update',
   'DELETE /services/{id}',
+  'POST /skein/services/{id}/rebalance',
+  'DELETE /skein/services/{id}/rebalance',
   'POST /nodes/{id}/update',
   'POST /networks/create',
   'POST /secrets/create',

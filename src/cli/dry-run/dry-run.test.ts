@@ -12,6 +12,7 @@ import { ApiClient } from '../client/connection.ts'
 import { update as updateNode } from '../commands/node/node-change.ts'
 import { scale } from '../commands/service/service-change.ts'
 import { create } from '../commands/service/service-create.ts'
+import { rebalance } from '../commands/service/service-rebalance.ts'
 import { rollback, update } from '../commands/service/service-update.ts'
 import { deploy } from '../commands/stack.ts'
 import type { Command } from '../parser/command.ts'
@@ -120,6 +121,25 @@ test('a new service is shown with the tasks that start and those that fit nowher
     UnrelatedTasks: 0,
     Warnings: [],
   })
+})
+
+test('a rebalance is shown with its moves, and is no change once the service is even', async (t) => {
+  const { swarm, apply, dryRun } = await setUp(t)
+  swarm.setAvailability('n2', 'pause')
+  await apply(create, '-d --name web --replicas 4 --update-monitor 100ms web:1')
+  swarm.setAvailability('n2', 'active')
+  t.deepEqual(await dryRun(rebalance, 'web'), {
+    exitCode: 10,
+    err: '',
+    out: lines(
+      'Service web',
+      '  move     web.3 from host-n0 to host-n2',
+      '',
+      `Tasks: 1 to move. ${FOOTER}`,
+    ),
+  })
+  await apply(rebalance, '-d web')
+  t.deepEqual(await dryRun(rebalance, 'web'), { exitCode: 0, err: '', out: 'No changes.\n' })
 })
 
 test('the output stays short for a large service on many nodes', async (t) => {

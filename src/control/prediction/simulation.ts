@@ -5,7 +5,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -95,7 +95,9 @@ export class Simulation {
       return undefined
     const report = (state: TaskState): TaskStatus => ({ ...status, state, message: state })
     if (!shouldRun(task)) return report('shutdown')
-    if (desiredState !== 'running') return undefined
+    if (desiredState !== 'running') {
+      return compareTaskStates(status.state, 'ready') < 0 ? report('ready') : undefined
+    }
     if (status.state !== 'running') return report('running')
     if (reload && isReloading(task))
       return { ...status, reload: { specVersion: reload.specVersion } }

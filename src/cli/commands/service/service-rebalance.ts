@@ -1,11 +1,12 @@
 /** `skein service rebalance` */
 import { SwarmApi } from '../../client/swarm-api.ts'
+import { withDryRun } from '../../dry-run/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../../progress-timeout.ts'
 import { runForEach } from '../run-for-each.ts'
 import { RebalanceWait } from './rebalance-progress.ts'
 
-export const rebalance: Command = {
+export const rebalance: Command = withDryRun({
   usage: '[OPTIONS] SERVICE [SERVICE...]',
   short: 'Move replicas to spread them evenly across the nodes',
   minimum: 1,
@@ -34,7 +35,7 @@ export const rebalance: Command = {
     if (args.flag('detach') || ids.size === 0) return exitCode
     return Math.max(exitCode, await new RebalanceWait(context, options).run([...ids]))
   },
-}
+})
 
 function cancel(context: CommandContext, references: readonly string[]): Promise<number> {
   return runForEach(context, references, async (reference) => {
