@@ -184,8 +184,8 @@ function healthProblem(context: MoveContext, slots: readonly Slot[]): string | u
     const [task] = live
     if (task === undefined) continue
     if (live.length > 1 || !isServing(plan, task) || task.status.health === 'unhealthy') {
- return AWAITING_REPLICAS
-}
+      return AWAITING_REPLICAS
+    }
     const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
     healthyAtMs = Math.max(healthyAtMs, runningMs + settings.monitorMs)
   }
