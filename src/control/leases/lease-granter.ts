@@ -10,11 +10,14 @@ import type { TaskContract } from '../../store/specs/partition-contract.ts'
 import { isTerminal, slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
+import { withTemplateDefaults } from '../orchestrator/task-template.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 
 /** The leader waits longer than a lease lasts, in case its clock is faster than the holder's. */
 const DRIFT_FRACTION = 0.02
 const MARGIN_MS = 500
+
+const NS_PER_MS = 1_000_000
 
 const GRANTED: LeaseAnswer = { type: 'granted' }
 
@@ -31,6 +34,8 @@ interface Claim {
   readonly untilMs: number
   /** Whether this leader granted the lease. Otherwise it assumes that an earlier leader did. */
   readonly isGranted: boolean
+  /** For a task that is shutting down, the end of its grace period, and so of its renewals. */
+  readonly stopByMs?: number
 }
 
 interface Components {
@@ -63,7 +68,7 @@ export class LeaseGranter {
     return requests.map(({ leaseId, isHeld }) => {
       const task = unfinished.get(leaseId)
       if (task === undefined) return refuse('the leader has no such task on this node')
-      if (isSingle(task)) return this.#answerSingle(task, isHeld)
+      if (isSingle(task)) return isHeld ? this.#renew(task) : this.#acquire(task)
       return isHeld || this.#isWanted(task) ? GRANTED : refuse(NOT_WANTED)
     })
   }
@@ -78,22 +83,31 @@ export class LeaseGranter {
     this.#unsubscribe()
   }
 
-  #answerSingle(task: SingleTask, isHeld: boolean): LeaseAnswer {
-    const reason = isHeld ? this.#renewalObstacle(task) : this.#grantObstacle(task)
-    if (reason !== undefined) return refuse(reason)
-    this.#record(task, { isGranted: true })
-    return GRANTED
-  }
-
   /**
    * A holder needs no waiting period, because the slot was its own when it sent the request. A task
    * that is shutting down is renewed only by a leader that has already renewed it, because another
    * leader may have given the slot away while the request was in transit.
    */
-  #renewalObstacle(task: SingleTask): string | undefined {
-    const granted = this.#liveClaims(task).filter(({ isGranted }) => isGranted)
-    if (granted.some(({ leaseId }) => leaseId !== task.partition.leaseId)) return STILL_HELD
-    return granted.length > 0 || this.#isWanted(task) ? undefined : NOT_WANTED
+  #renew(task: SingleTask): LeaseAnswer {
+    const granted = this.#liveClaims(task).find(({ isGranted }) => isGranted)
+    if (granted !== undefined && granted.leaseId !== task.partition.leaseId) {
+      return refuse(STILL_HELD)
+    }
+    if (this.#isWanted(task)) return this.#grant(task)
+    const nowMs = this.#components.clock.monotonicMs()
+    const stopByMs = granted?.stopByMs ?? nowMs + stopGraceMs(task)
+    if (granted === undefined || stopByMs <= nowMs) return refuse(NOT_WANTED)
+    return this.#grant(task, { stopByMs })
+  }
+
+  #acquire(task: SingleTask): LeaseAnswer {
+    const obstacle = this.#grantObstacle(task)
+    return obstacle === undefined ? this.#grant(task) : refuse(obstacle)
+  }
+
+  #grant(task: SingleTask, fields: Pick<Claim, 'stopByMs'> = {}): LeaseAnswer {
+    this.#record(task, { ...fields, isGranted: true })
+    return GRANTED
   }
 
   #grantObstacle(task: SingleTask): string | undefined {
@@ -152,11 +166,11 @@ export class LeaseGranter {
   }
 
   /** Records that the task's lease starts now. */
-  #record(task: SingleTask, { isGranted }: Pick<Claim, 'isGranted'>): void {
+  #record(task: SingleTask, fields: Pick<Claim, 'isGranted' | 'stopByMs'>): void {
     const { leaseId } = task.partition
     const untilMs = this.#components.clock.monotonicMs() + waitMs(task.partition)
     const others = this.#liveClaims(task).filter((claim) => claim.leaseId !== leaseId)
-    this.#claims.set(lockName(task), [...others, { leaseId, untilMs, isGranted }])
+    this.#claims.set(lockName(task), [...others, { ...fields, leaseId, untilMs }])
   }
 
   #liveClaims(task: Task): Claim[] {
@@ -187,6 +201,10 @@ function lockName({ serviceName, slot }: Task): string {
 
 function waitMs({ durationMs }: TaskContract): number {
   return durationMs * (1 + DRIFT_FRACTION) + MARGIN_MS
+}
+
+function stopGraceMs({ spec }: Task): number {
+  return (withTemplateDefaults(spec).ContainerSpec.StopGracePeriod ?? 0) / NS_PER_MS
 }
 
 function refuse(reason: string): LeaseAnswer {
