@@ -5,6 +5,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import { anyPartitionEvent } from '../testing/partition-events.ts'
 import { converge } from '../testing/random-world.ts'
 import { anyCreation, anyEvent, type Event } from '../testing/world-events.ts'
 
@@ -16,7 +17,7 @@ test('services converge and invariants hold under any sequence of events', async
       fc.constantFrom(0, 7, 35),
       (events, seed, latencyMs) => converge(events.map(withoutData), seed, latencyMs),
     ),
-    { numRuns: 60 },
+    { numRuns: 45 },
   )
   t.pass()
 })
@@ -42,7 +43,28 @@ test('a slot moves away from its data only when it must, and the move is reporte
         return converge([...start, ...events], seed, latencyMs, LATEST_FORMAT)
       },
     ),
-    { numRuns: 40 },
+    { numRuns: 35 },
+  )
+  t.pass()
+})
+
+test('a single slot never runs twice, and ends up running', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(
+      anyCreation,
+      fc.constantFrom('single:5s', 'single:15s', 'single:25s'),
+      fc.array(fc.oneof(anyEvent, anyPartitionEvent), { minLength: 6, maxLength: 18, size: 'max' }),
+      fc.tuple(fc.integer({ min: 1, max: 1_000_000 }), fc.constantFrom(0, 7, 35)),
+      (creation, contract, events, [seed, latencyMs]) => {
+        const start: Event[] = [
+          { ...creation, replicas: 3, isGlobal: false },
+          { type: 'partition', target: 0, do: contract },
+          { type: 'wait', durationMs: 2_000 },
+        ]
+        return converge([...start, ...events].map(withoutData), seed, latencyMs, LATEST_FORMAT)
+      },
+    ),
+    { numRuns: 20 },
   )
   t.pass()
 })

@@ -11,11 +11,12 @@ import { parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import { seededRandom, type Random } from '../../base/random.ts'
 import { encodeTransaction } from '../../store/codec.ts'
 import { formatOf } from '../../store/format.ts'
+import type { LeaseRequest } from '../../store/leases.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
-import { shouldRestart } from '../../store/specs/restart-policy.ts'
+import { shouldRestart, successorTaskId } from '../../store/specs/restart-policy.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import type { Store } from '../../store/store.ts'
@@ -29,6 +30,7 @@ import type {
 import { isReloading } from '../orchestrator/config-reload.ts'
 import { createService, updateService } from '../commands/commands.ts'
 import { ControlPlane } from '../control-plane.ts'
+import { LeaseHolders } from './lease-holders.ts'
 import { ManualClock } from './manual-clock.ts'
 
 /** How a fake agent treats tasks of an image. */
@@ -41,6 +43,7 @@ export class FakeSwarm implements Proposer {
   readonly random: Random
   readonly machine = new StoreStateMachine()
   readonly control: ControlPlane
+  readonly holders: LeaseHolders
   /** Nodes whose links are cut. They send no reports or heartbeats and receive no assignments. */
   readonly unreachable = new Set<string>()
   /** The outage reasons that nodes reported before they became unreachable. */
@@ -91,6 +94,10 @@ export class FakeSwarm implements Proposer {
       },
       { nodeId: 'n0' },
     )
+    const { clock, random, unreachable, control } = this
+    const ask = (nodeId: string, request: LeaseRequest) =>
+      control.leases?.answer(nodeId, [request])[0]
+    this.holders = new LeaseHolders({ clock, random, store, unreachable, ask })
     this.write([{ type: 'create', table: 'cluster', object: clusterDraft({ subnetSize, format }) }])
   }
 
@@ -106,7 +113,9 @@ export class FakeSwarm implements Proposer {
   }
 
   addNode(id: string, fields: Partial<Draft<Node>> = {}): void {
-    const object = nodeDraft(id, { status: { state: 'unknown', message: '' }, ...fields })
+    const description = { ...nodeDraft(id).description, enforcesLeases: true }
+    const status = { state: 'unknown', message: '' } as const
+    const object = nodeDraft(id, { description, status, ...fields })
     this.write([{ type: 'create', table: 'nodes', object }])
   }
 
@@ -168,7 +177,17 @@ export class FakeSwarm implements Proposer {
   /** Reports that a running task has ended, as its node would. */
   endTask(task: Task, state: 'failed' | 'complete'): void {
     const status = { state, timestamp: '', message: state, container: { id: task.id, pid: 0 } }
+    this.holders.release(task)
     this.write([{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }])
+  }
+
+  /** Reports that a running task has failed and that its node has already restarted it. */
+  crashTask(task: Task): void {
+    if (this.holders.wasStopped(task)) return
+    const container = { id: task.id, pid: 0 }
+    this.#maybeRestart({ ...task, status: { ...task.status, state: 'failed', container } })
+    const successor = this.store.get('tasks', successorTaskId(task.id))
+    if (successor !== undefined) this.holders.restart(successor)
   }
 
   propose(actions: readonly Action[], options: ProposeOptions = {}): Promise<{ index: number }> {
@@ -189,6 +208,7 @@ export class FakeSwarm implements Proposer {
   async settle(durationMs = 100): Promise<void> {
     const stepMs = 10
     for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += stepMs) {
+      this.holders.step()
       for (const node of this.store.list('nodes')) this.#stepAgent(node.id)
       await this.clock.advance(stepMs)
     }
@@ -256,12 +276,17 @@ export class FakeSwarm implements Proposer {
       if (shouldBeRunning) this.#maybeRestart(task)
       return
     }
+    if (this.holders.wasStopped(task)) {
+      this.#report(task, 'shutdown')
+      return
+    }
     if (!shouldBeRunning) {
       if (this.#behaviour(task) !== 'hang') this.#report(task, 'shutdown')
       return
     }
     const { state } = task.status
     if (state === 'ready' && task.desiredState === 'ready') return
+    if (state === 'ready' && !this.holders.maybeStart(task)) return
     this.#advance(task, this.#behaviour(task))
   }
 
@@ -295,6 +320,7 @@ export class FakeSwarm implements Proposer {
   }
 
   #report(task: Task, state: TaskState, fields: Partial<TaskStatus> = {}): void {
+    if (isTerminal(state)) this.holders.release(task)
     const hasContainer = state === 'running' || task.status.container !== undefined
     const container = hasContainer ? { container: { id: task.id, pid: 1 } } : {}
     const status = { state, timestamp: '', message: state, ...container, ...fields }

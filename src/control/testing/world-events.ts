@@ -5,6 +5,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
+import { applyPartitionEvent, type PartitionEvent } from './partition-events.ts'
 import { withImage, withMounts, volume } from './specs.ts'
 
 /** A user action, node event or failure. */
@@ -36,6 +37,7 @@ export type Event =
   | { readonly type: 'rejectPlan' }
   | { readonly type: 'loseResponse' }
   | { readonly type: 'wait'; readonly durationMs: number }
+  | PartitionEvent
 
 const target = fc.nat(20)
 export const anyCreation = fc.record(
@@ -103,21 +105,26 @@ export async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> 
     case 'kill':
       onNodeEvent(swarm, event)
       return
-    case 'leader':
-      await swarm.depose()
-      swarm.control.start()
-      return
-    case 'rejectPlan':
-      swarm.rejections.push(new SwarmError('OUT_OF_SEQUENCE', 'overtaken'))
-      return
-    case 'loseResponse':
-      swarm.lostResponses += 1
-      return
     case 'wait':
       await swarm.settle(event.durationMs)
       return
+    case 'partition':
+      await applyPartitionEvent(swarm, event)
+      return
     default:
-      event satisfies never
+      await onLeaderEvent(swarm, event.type)
+  }
+}
+
+async function onLeaderEvent(
+  swarm: FakeSwarm,
+  type: 'leader' | 'rejectPlan' | 'loseResponse',
+): Promise<void> {
+  if (type === 'rejectPlan') swarm.rejections.push(new SwarmError('OUT_OF_SEQUENCE', 'overtaken'))
+  else if (type === 'loseResponse') swarm.lostResponses += 1
+  else {
+    await swarm.depose()
+    swarm.control.start()
   }
 }
 
