@@ -83,6 +83,7 @@ export class ClusterKeys {
   readonly #self: Pick<NodeKey, 'nodeId' | 'seed'>
   /** Cache of this node's `managerKeys` ciphertext and the data key decrypted from it. */
   #cachedDataKey: { readonly box: Uint8Array; readonly dataKey: Uint8Array } | undefined
+  #cachedFingerprint: { readonly dataKey: Uint8Array; readonly text: string } | undefined
   #cachedSecrets: { readonly version: number; readonly secrets: ClusterSecrets } | undefined
 
   private constructor(
@@ -188,7 +189,7 @@ export class ClusterKeys {
   sealKey(store: StoreView, purpose: string, key: Uint8Array): Pick<SealedKey, 'box' | 'under'> {
     const dataKey = this.#expectDataKey(store)
     const box = seal({ random: this.#random }, dataKey, purpose, key)
-    return { box, under: dataKeyFingerprint(dataKey) }
+    return { box, under: this.#fingerprint(dataKey) }
   }
 
   /**
@@ -201,7 +202,7 @@ export class ClusterKeys {
   ): Uint8Array | undefined {
     const current = this.dataKey(store)
     if (current === undefined) return undefined
-    if (dataKeyFingerprint(current) === under) return unseal(current, purpose, box)
+    if (this.#fingerprint(current) === under) return unseal(current, purpose, box)
     const former = this.secrets(store).formerDataKeys.find(
       (key) => dataKeyFingerprint(key) === under,
     )
@@ -210,7 +211,14 @@ export class ClusterKeys {
 
   /** Whether a key is sealed under the current data key. */
   isCurrent(store: StoreView, { under }: Pick<SealedKey, 'under'>): boolean {
-    return dataKeyFingerprint(this.#expectDataKey(store)) === under
+    return this.#fingerprint(this.#expectDataKey(store)) === under
+  }
+
+  #fingerprint(dataKey: Uint8Array): string {
+    if (this.#cachedFingerprint?.dataKey !== dataKey) {
+      this.#cachedFingerprint = { dataKey, text: dataKeyFingerprint(dataKey) }
+    }
+    return this.#cachedFingerprint.text
   }
 
   /**

@@ -10,7 +10,7 @@
  *   a key is unused                                         ─► remove it
  *   former data keys are unused                             ─► drop them
  */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
@@ -20,7 +20,7 @@ import type { ResealingStep } from './resealing-step.ts'
 import { features } from '../../store/features.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
-import type { Commit, StoreView } from '../../store/view.ts'
+import type { Change, Commit, StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { keyIdsOf, templatesOf } from './sealed-specs.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
@@ -30,6 +30,9 @@ const BACKOFF = { backoffMinMs: RESEAL_RETRY_MIN_MS, backoffMaxMs: RESEAL_RETRY_
 
 /** Maximum number of keys that one transaction writes or removes. */
 const KEYS_PER_TRANSACTION = 100
+
+/** Delay before unused keys are removed, so that one search covers many removed services. */
+export const KEY_CLEANUP_DELAY_MS = 1_000
 
 interface Components {
   readonly store: StoreView
@@ -47,6 +50,7 @@ export class Resealing {
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
   #unsubscribe: () => void = () => {}
+  #cleanupTimer: Timer | undefined
   /** Services whose sealed environment does not fit in a log entry. */
   readonly #oversizedServices = new Set<string>()
 
@@ -61,17 +65,26 @@ export class Resealing {
 
   start(): void {
     const { store } = this.#components
-    this.#unsubscribe = store.onCommit((commit) => {
-      if (isRelevant(store, commit)) this.#loop.scheduleWithin(0)
-    })
+    this.#unsubscribe = store.onCommit((commit) => this.#onCommit(commit))
     this.#loop.scheduleWithin(0)
   }
 
   async stop(): Promise<void> {
     this.#unsubscribe()
+    this.#cleanupTimer?.cancel()
     this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
+  }
+
+  #onCommit(commit: Commit): void {
+    if (mayNeedResealing(this.#components, commit)) this.#loop.scheduleWithin(0)
+    if (commit.type === 'restored' || this.#cleanupTimer !== undefined) return
+    if (!commit.changes.some(mayReleaseKey)) return
+    this.#cleanupTimer = this.#components.clock.after(KEY_CLEANUP_DELAY_MS, () => {
+      this.#cleanupTimer = undefined
+      this.#loop.scheduleWithin(0)
+    })
   }
 
   async #attempt(): Promise<void> {
@@ -108,13 +121,36 @@ export class Resealing {
 }
 
 /**
- * Whether a commit may require resealing. Tasks change often, so task changes only count while some
- * tasks still contain clear text.
+ * Whether a commit may have left something in clear text or under the wrong data key. Looking for
+ * the next step reads every key and service, so ordinary commits must not trigger it.
  */
-function isRelevant(store: StoreView, commit: Commit): boolean {
-  if (commit.type === 'restored') return true
-  const isMigrating = store.cluster()?.clearUntil === undefined
-  return isMigrating || commit.changes.some(({ table }) => table !== 'tasks')
+function mayNeedResealing({ store, keys }: Components, commit: Commit): boolean {
+  if (commit.type === 'restored' || store.cluster()?.clearUntil === undefined) return true
+  const isOutdatedKey = ({ table, after }: Change): boolean => {
+    if (table !== 'keys' || after === undefined) return false
+    // Another manager may have sealed the key just before the data key changed.
+    return keys.dataKey(store) !== undefined && !keys.isCurrent(store, after)
+  }
+  return commit.changes.some((change) => affectsDataKey(change) || isOutdatedKey(change))
+}
+
+/** Whether a change concerns the data key, or the set of nodes that may hold it. */
+function affectsDataKey({ table, before, after }: Change): boolean {
+  if (table === 'nodes') return before?.spec.Role !== after?.spec.Role
+  return table === 'cluster' || table === 'managerKeys'
+}
+
+/**
+ * Whether a change may have removed the last use of a key. A task can outlive its service, or the
+ * spec that it was created from.
+ */
+function mayReleaseKey({ table, before, after }: Change): boolean {
+  if (before === undefined) return false
+  if (table === 'secrets') return after === undefined
+  if (table === 'tasks') return after === undefined && keyIdsOf(before.spec).length > 0
+  if (table !== 'services') return false
+  const kept = after === undefined ? [] : templatesOf(after).flatMap(keyIdsOf)
+  return templatesOf(before).some((spec) => keyIdsOf(spec).some((id) => !kept.includes(id)))
 }
 
 /** Returns the next step, or undefined if there is nothing to do. */

@@ -5,8 +5,10 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { SwarmError } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { scaleService } from '../../control/commands/commands.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
 import { dataKeyFingerprint, unsealClusterSecrets } from '../../identity/sealing.ts'
@@ -38,7 +40,7 @@ import {
 import { SealedSpecs } from './sealed-specs.ts'
 import { raiseFormat } from '../upgrade/format-switch.ts'
 import { DecryptedStore } from './decrypted-store.ts'
-import { nextStep } from './resealing.ts'
+import { KEY_CLEANUP_DELAY_MS, Resealing, nextStep } from './resealing.ts'
 
 const PASSWORD = 'correct horse battery staple'
 const ENV = [`PASSWORD=${PASSWORD}`, 'A=1']
@@ -492,4 +494,41 @@ test('a promoted manager cannot erase an environment that it cannot read yet', a
   swarm.reseal()
   swarm.apply(scale())
   t.deepEqual(envOf(swarm), ENV)
+})
+
+/** Runs the resealing loop on manager `a`, and records which tables it lists. */
+async function startResealing(t: ExecutionContext, swarm: TestCluster) {
+  const [clock, store] = [new ManualClock(), swarm.view()]
+  const listed: string[] = []
+  store.list = (table) => {
+    listed.push(table)
+    return swarm.store.list(table)
+  }
+  const propose = (actions: readonly Action[]) => {
+    swarm.apply(actions)
+    return Promise.resolve({ index: store.index })
+  }
+  const shared = { store, clock, random: systemRandom, log: silentLogger, proposer: { propose } }
+  const loop = new Resealing({ ...shared, keys: swarm.keysOf('a'), sealedSpecs: swarm.sealedSpecs() })
+  loop.start()
+  t.teardown(() => loop.stop())
+  await clock.advance(1)
+  listed.length = 0
+  return { clock, listed }
+}
+
+test('the leader looks for unused keys only after a key may have lost its last use', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
+  const { clock, listed } = await startResealing(t, swarm)
+  const keysAfter = async (action: Action): Promise<number> => {
+    swarm.write(action)
+    await clock.advance(2 * KEY_CLEANUP_DELAY_MS)
+    return swarm.store.list('keys').length
+  }
+  t.is(await keysAfter(createWeb(ENV)), 1)
+  t.is(await keysAfter(createTask(swarm, 'task', 'c')), 1)
+  t.is(await keysAfter(updateWeb(swarm, ['A=2'])), 2)
+  t.deepEqual(listed, [])
+  t.is(await keysAfter({ type: 'remove', table: 'services', id: 'web' }), 1)
+  t.is(await keysAfter({ type: 'remove', table: 'tasks', id: 'task' }), 0)
 })
