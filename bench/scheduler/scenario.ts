@@ -3,7 +3,7 @@
  * runs on code that V8 has not optimised yet.
  */
 import { mkdtempDisposableSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import type { Cost } from './cost.ts'
@@ -50,6 +50,9 @@ function withRate(cost: Pick<Cost, 'cpuMs'>): object {
 async function placeOnDisk(
   placeWith: (directory: string, size: Size) => Promise<Pick<Cost, 'cpuMs'>>,
 ): Promise<object> {
+  if (Object.keys(networkInterfaces()).some((name) => name !== 'lo')) {
+    throw new Error('run this scenario in a new network namespace with only a loopback interface')
+  }
   using directory = mkdtempDisposableSync(join(tmpdir(), 'skein-bench-'))
   return withRate(await placeWith(directory.path, size))
 }
