@@ -23,7 +23,13 @@ const IN_NEW_NAMESPACE = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && 
 /** The plot grows the swarm with the workload. It includes the sizes that the table reports. */
 const PLACEMENTS = [
   { scenario: 'plain', label: 'No constraints', colour: '#0072b2', perNode: 10, shown: 10_000 },
-  { scenario: 'spread', label: 'Constraints and spread', colour: '#d55e00', perNode: 20, shown: 100_000 },
+  {
+    scenario: 'spread',
+    label: 'Constraints and spread',
+    colour: '#d55e00',
+    perNode: 20,
+    shown: 100_000,
+  },
 ]
 
 const { values } = parseArgs({
@@ -42,7 +48,10 @@ function runScenario(scenario: string, options: Size & { readonly rounds?: numbe
   const command = [process.execPath, ...DAEMON_OPTIONS, script, scenario, ...flags]
   const isServer = scenario === 'skein' || scenario === 'nomad'
   const [file = '', ...args] = isServer ? [...IN_NEW_NAMESPACE, ...command] : command
-  const output = execFileSync(file, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] })
+  const output = execFileSync(file, args, {
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   const lines = output.trim().split('\n')
   const results = lines.map((line) => JSON.parse(line) as Round)
   for (const result of results) record(result)
@@ -100,7 +109,8 @@ function measurePlacement(): string {
     const measured = PLOT_SIZES.map((tasks) => {
       const size = { tasks, nodes: tasks / perNode }
       const results = coldAndWarm(scenario, size)
-      if (tasks === shown) rows.push(placementRow(`${describe(size)}, ${label.toLowerCase()}`, results))
+      if (tasks === shown)
+        rows.push(placementRow(`${describe(size)}, ${label.toLowerCase()}`, results))
       return { tasks, ...results }
     })
     for (const state of ['cold', 'warm'] as const) {
@@ -111,7 +121,9 @@ function measurePlacement(): string {
     }
   }
   writeFileSync(values.plot, plot('CPU time per task (µs)', series))
-  rows.push(placementRow(`${describe(STANDARD)}, none of which fit`, coldAndWarm('pending', STANDARD)))
+  rows.push(
+    placementRow(`${describe(STANDARD)}, none of which fit`, coldAndWarm('pending', STANDARD)),
+  )
   return markdownTable(rows)
 }
 

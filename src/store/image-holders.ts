@@ -39,37 +39,58 @@ const STATUS_BY_TASK_STATE: Readonly<Partial<Record<TaskState, ImageStatus>>> = 
 
 /** Combines all sources: images that managers loaded, the images of tasks, and image copies. */
 export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolders {
-  const holders = new Map<string, Map<string, ImageStatus>>()
+  const survey = new HolderSurvey(store)
+  for (const task of store.list('tasks')) survey.addTask(task)
+  return survey.holders
+}
+
+/** Builds {@link ImageHolders} one task at a time, starting from the other sources. */
+export class HolderSurvey {
+  readonly #store: Pick<StoreView, 'get'>
+  readonly #holders = new Map<string, Map<string, ImageStatus>>()
   /**
-   * The same inner maps as in `holders`, cached by image reference because thousands of tasks may
+   * The same inner maps as in `#holders`, cached by image reference because thousands of tasks may
    * share one reference.
    */
-  const byReference = new Map<string, Map<string, ImageStatus>>()
-  const getOrCreateStatuses = (reference: string): Map<string, ImageStatus> => {
-    const key = imageKey(reference)
-    const nodes = holders.get(key) ?? new Map<string, ImageStatus>()
-    holders.set(key, nodes)
-    byReference.set(reference, nodes)
-    return nodes
+  readonly #byReference = new Map<string, Map<string, ImageStatus>>()
+
+  constructor(store: Pick<StoreView, 'get' | 'list'>) {
+    this.#store = store
+    for (const { digest, nodeId } of store.list('imageNames')) {
+      this.#record(digest, nodeId, 'present')
+    }
+    for (const { image, nodeId, state } of store.list('imageCopies')) {
+      this.#record(image, nodeId, STATUS_BY_COPY_STATE[state])
+    }
   }
-  const record = (reference: string, nodeId: string, imageStatus: ImageStatus): void => {
-    if (store.get('nodes', nodeId) === undefined) return
-    const nodes = byReference.get(reference) ?? getOrCreateStatuses(reference)
+
+  get holders(): ImageHolders {
+    return this.#holders
+  }
+
+  addTask(task: Task): void {
+    const imageStatus = imageStatusOf(task)
+    if (imageStatus === undefined) return
+    this.#record(task.spec.ContainerSpec.Image, task.nodeId, imageStatus)
+  }
+
+  #record(reference: string, nodeId: string, imageStatus: ImageStatus): void {
+    if (this.#store.get('nodes', nodeId) === undefined) return
+    const nodes = this.#byReference.get(reference) ?? this.#addReference(reference)
     const existing = nodes.get(nodeId)
     const isMoreCertain =
       existing === undefined ||
       IMAGE_STATUSES.indexOf(imageStatus) > IMAGE_STATUSES.indexOf(existing)
     if (isMoreCertain) nodes.set(nodeId, imageStatus)
   }
-  for (const { digest, nodeId } of store.list('imageNames')) record(digest, nodeId, 'present')
-  for (const { image, nodeId, state } of store.list('imageCopies')) {
-    record(image, nodeId, STATUS_BY_COPY_STATE[state])
+
+  #addReference(reference: string): Map<string, ImageStatus> {
+    const key = imageKey(reference)
+    const nodes = this.#holders.get(key) ?? new Map<string, ImageStatus>()
+    this.#holders.set(key, nodes)
+    this.#byReference.set(reference, nodes)
+    return nodes
   }
-  for (const task of store.list('tasks')) {
-    const imageStatus = imageStatusOf(task)
-    if (imageStatus !== undefined) record(task.spec.ContainerSpec.Image, task.nodeId, imageStatus)
-  }
-  return holders
 }
 
 /** Returns what a task's state implies about the image on its node. */

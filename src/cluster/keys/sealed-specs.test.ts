@@ -509,7 +509,11 @@ async function startResealing(t: ExecutionContext, swarm: TestCluster) {
     return Promise.resolve({ index: store.index })
   }
   const shared = { store, clock, random: systemRandom, log: silentLogger, proposer: { propose } }
-  const loop = new Resealing({ ...shared, keys: swarm.keysOf('a'), sealedSpecs: swarm.sealedSpecs() })
+  const loop = new Resealing({
+    ...shared,
+    keys: swarm.keysOf('a'),
+    sealedSpecs: swarm.sealedSpecs(),
+  })
   loop.start()
   t.teardown(() => loop.stop())
   await clock.advance(1)

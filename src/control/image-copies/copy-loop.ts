@@ -9,6 +9,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
+import { TimeSlices } from '../../base/time-slices.ts'
 import { features } from '../../store/features.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -88,7 +89,8 @@ export class CopyLoop {
       const sinceMs = this.#downSinceMs.get(nodeId) ?? Number.POSITIVE_INFINITY
       return clock.monotonicMs() - sinceMs >= LOST_AFTER_MS
     }
-    const actions = planCopies(store, { wallMs: clock.wallMs(), isLost })
+    const context = { wallMs: clock.wallMs(), isLost }
+    const actions = await planCopies(store, context, new TimeSlices(clock))
     if (actions.length === 0) return
     try {
       await proposer.propose(actions, { signal: this.#stop.signal })

@@ -4,6 +4,7 @@
  */
 import test from 'ava'
 import * as fc from 'fast-check'
+import { StepSlices } from '../../base/time-slices.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Store } from '../../store/store.ts'
@@ -68,10 +69,14 @@ class TestSwarm {
     )
   }
 
+  plan(context = LOST): Promise<readonly Action[]> {
+    return planCopies(this.store, context, new StepSlices(1_000))
+  }
+
   /** Plans and carries out copies until nothing is left to do. */
-  settle(context = LOST): void {
+  async settle(context = LOST): Promise<void> {
     for (let round = 0; round < 100; round += 1) {
-      const actions = planCopies(this.store, context)
+      const actions = await this.plan(context)
       if (actions.length === 0) return
       this.#write(...actions)
       for (const { id, nodeId, state } of this.store.list('imageCopies')) {
@@ -111,13 +116,13 @@ const anyImage = fc.record({
   architecture: fc.constantFrom(undefined, 'amd64', 'arm64'),
 })
 
-test('each image is kept on two managers and three nodes if enough nodes have space', (t) => {
+test('each image is kept on two managers and three nodes if enough nodes have space', async (t) => {
   const swarm = fc.record({
     nodes: fc.array(anyNode, { minLength: 1, maxLength: 12 }),
     images: fc.array(anyImage, { minLength: 1, maxLength: 4 }),
     isLost: fc.boolean(),
   })
-  const property = fc.property(swarm, ({ nodes, images, isLost }) => {
+  const property = fc.asyncProperty(swarm, async ({ nodes, images, isLost }) => {
     const cluster = new TestSwarm()
     for (const [index, { role, architecture, isFull }] of nodes.entries()) {
       cluster.addNode(`n${index}`, role, architecture)
@@ -153,35 +158,35 @@ test('each image is kept on two managers and three nodes if enough nodes have sp
     const context = isLost ? LOST : NOT_LOST
     for (const [index, { isDown }] of nodes.entries())
       if (isDown) cluster.setState(`n${index}`, 'down')
-    cluster.settle(context)
+    await cluster.settle(context)
     check()
     for (const [index, { failsLater }] of nodes.entries()) {
       cluster.setState(`n${index}`, failsLater ? 'down' : 'ready')
     }
-    cluster.settle(context)
+    await cluster.settle(context)
     check()
   })
-  fc.assert(property, { numRuns: 300 })
+  await fc.assert(property, { numRuns: 300 })
 })
 
-test('a down node’s copy is not replaced yet while two other nodes have the image', (t) => {
+test('a down node’s copy is not replaced yet while two other nodes have the image', async (t) => {
   const cluster = new TestSwarm()
   for (const id of ['m1', 'm2', 'm3', 'm4']) cluster.addNode(id, 'manager')
   cluster.addService(1, ['m1', 'm2', 'm3'])
-  cluster.settle()
+  await cluster.settle()
   t.is(cluster.entries, 0)
   cluster.setState('m1', 'down')
-  t.deepEqual(planCopies(cluster.store, NOT_LOST), [])
-  t.is(planCopies(cluster.store, LOST).length, 1)
+  t.deepEqual(await cluster.plan(NOT_LOST), [])
+  t.is((await cluster.plan(LOST)).length, 1)
   cluster.setState('m2', 'down')
   t.is(
-    planCopies(cluster.store, NOT_LOST).length,
+    (await cluster.plan(NOT_LOST)).length,
     1,
     'the last available copy is replicated immediately',
   )
 })
 
-test('a worker excluded by constraints gets an image only if no second copy would exist', (t) => {
+test('a worker excluded by constraints gets an image only if no second copy would exist', async (t) => {
   for (const [managers, copies] of [
     [
       ['m1', 'm2'],
@@ -193,13 +198,13 @@ test('a worker excluded by constraints gets an image only if no second copy woul
     for (const id of managers) cluster.addNode(id, 'manager')
     for (const id of ['w1', 'w2']) cluster.addNode(id, 'worker')
     cluster.addService(1, ['m1'], { Constraints: ['node.role==manager'] })
-    cluster.settle()
+    await cluster.settle()
     const present = cluster.holders(1).map(({ id }) => id.replace('w2', 'w1'))
     t.deepEqual(present.toSorted(), [...copies])
   }
 })
 
-test('copies are removed with their service, and prefetched ones when they expire', (t) => {
+test('copies are removed with their service, and prefetched ones when they expire', async (t) => {
   const cluster = new TestSwarm()
   for (const id of ['m1', 'm2', 'w1'])
     cluster.addNode(id, id.startsWith('m') ? 'manager' : 'worker')
@@ -215,7 +220,7 @@ test('copies are removed with their service, and prefetched ones when they expir
     keptUntil,
   } as const
   writeTo(cluster.store, { type: 'create', table: 'imageCopies', object })
-  cluster.settle()
+  await cluster.settle()
   const copyNodes = () =>
     cluster.store
       .list('imageCopies')
@@ -227,43 +232,43 @@ test('copies are removed with their service, and prefetched ones when they expir
     { type: 'remove', table: 'services', id: 's1' },
     { type: 'remove', table: 'tasks', id: 't1-0' },
   )
-  cluster.settle()
+  await cluster.settle()
   t.deepEqual(copyNodes(), ['w1'])
-  cluster.settle({ wallMs: NOW + 1, isLost: () => true })
+  await cluster.settle({ wallMs: NOW + 1, isLost: () => true })
   t.deepEqual(copyNodes(), [])
 })
 
-test('an image is not requested if no reachable node has it or too many nodes were full', (t) => {
+test('an image is not requested if no reachable node has it or too many nodes were full', async (t) => {
   const cluster = new TestSwarm()
   for (let index = 0; index < 2 * REJECTIONS_MAX; index += 1) cluster.addNode(`w${index}`, 'worker')
   cluster.addService(1, [])
   cluster.addService(2, ['w0'])
   for (const { id } of cluster.store.list('nodes')) cluster.full.add(id)
-  cluster.settle()
+  await cluster.settle()
   t.is(cluster.store.list('imageCopies').length, REJECTIONS_MAX)
 })
 
-test('in a 300-node swarm, a new image adds one log entry for the plan and one per copy', (t) => {
+test('in a 300-node swarm, a new image adds one log entry for the plan and one per copy', async (t) => {
   const cluster = new TestSwarm()
   for (let index = 0; index < 300; index += 1)
     cluster.addNode(`n${index}`, index < 5 ? 'manager' : 'worker')
   const tasks = (first: number): string[] =>
     Array.from({ length: 200 }, (_, index) => `n${(first + index) % 300}`)
   for (let index = 0; index < 49; index += 1) cluster.addService(index, tasks(5 + index))
-  cluster.settle()
+  await cluster.settle()
   const before = cluster.entries
   cluster.addService(49, ['n100'])
-  t.is(planCopies(cluster.store, LOST).length, 2)
-  cluster.settle()
+  t.is((await cluster.plan(LOST)).length, 2)
+  await cluster.settle()
   t.is(cluster.entries - before, 1 + 2)
   const start = process.cpuUsage()
-  for (let pass = 0; pass < 10; pass += 1) t.deepEqual(planCopies(cluster.store, LOST), [])
+  for (let pass = 0; pass < 10; pass += 1) t.deepEqual(await cluster.plan(LOST), [])
   const passMs = process.cpuUsage(start).user / 10_000
   t.log(`${before} entries for 49 images; a pass over 9,801 tasks takes ${passMs.toFixed(1)} ms`)
 })
 
-test('a manager pulls an image from Docker Hub once a task has failed to get it', (t) => {
-  const pullers = (state: 'preparing' | 'rejected', ImageLookup: 'hub' | 'swarm'): string[] => {
+test('a manager pulls an image from Docker Hub once a task has failed to get it', async (t) => {
+  const pullers = async (state: 'preparing' | 'rejected', ImageLookup: 'hub' | 'swarm') => {
     const swarm = new TestSwarm()
     swarm.addNode('m', 'manager')
     swarm.addNode('w', 'worker')
@@ -275,10 +280,10 @@ test('a manager pulls an image from Docker Hub once a task has failed to get it'
       { type: 'create', table: 'services', object: service },
       { type: 'create', table: 'tasks', object: { ...task, status: { ...task.status, state } } },
     )
-    swarm.settle()
+    await swarm.settle()
     return swarm.holders(1).map(({ id }) => id)
   }
-  t.true(pullers('rejected', 'hub').includes('m'))
-  t.deepEqual(pullers('preparing', 'hub'), [])
-  t.deepEqual(pullers('rejected', 'swarm'), [])
+  t.true((await pullers('rejected', 'hub')).includes('m'))
+  t.deepEqual(await pullers('preparing', 'hub'), [])
+  t.deepEqual(await pullers('rejected', 'swarm'), [])
 })

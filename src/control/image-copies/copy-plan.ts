@@ -11,9 +11,10 @@
  * image (rendezvous hashing), which spreads images evenly and makes every leader choose the same
  * nodes.
  */
+import type { TimeSlices } from '../../base/time-slices.ts'
 import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
-import { imageHolders } from '../../store/image-holders.ts'
+import { HolderSurvey } from '../../store/image-holders.ts'
 import type { ImageStatus, ImageHolders } from '../../store/image-holders.ts'
 import { imageCopyId, imageKey } from '../../store/tables/image-copies.ts'
 import type { ImageCopy } from '../../store/tables/image-copies.ts'
@@ -45,6 +46,8 @@ interface CopyContext {
   readonly isLost: (nodeId: string) => boolean
 }
 
+type Slices = Pick<TimeSlices, 'maybeYield'>
+
 /** An image and the task templates that use it. */
 interface NeededImage {
   readonly image: string
@@ -53,24 +56,32 @@ interface NeededImage {
 
 /**
  * Returns the actions that move the copies towards the desired state. The result is empty once that
- * state is reached.
+ * state is reached. The store may change between time slices, so the caller must plan again after
+ * any commit.
  */
-export function planCopies(store: StoreView, context: CopyContext): readonly Action[] {
-  const needed = neededImages(store)
+export async function planCopies(
+  store: StoreView,
+  context: CopyContext,
+  slices: Slices,
+): Promise<readonly Action[]> {
+  const nodes = store.list('nodes')
+  const { needed, holders } = await surveyImages(store, nodes, slices)
   const isRequired = ({ nodeId, image, keptUntil }: ImageCopy): boolean =>
     store.get('nodes', nodeId) !== undefined &&
     (needed.has(imageKey(image)) || Date.parse(keptUntil ?? '') > context.wallMs)
-  const removals = store
+  const actions = store
     .list('imageCopies')
     .filter((copy) => !isRequired(copy))
     .map(({ id, meta }): Action => {
       return { type: 'remove', table: 'imageCopies', id, version: meta.version }
     })
-  const state = { store, context, nodes: store.list('nodes'), holders: imageHolders(store) }
-  const creations = [...needed.values()].flatMap((entry) =>
-    chooseNodes(state, entry).map((node) => createAction(node.id, entry.image)),
-  )
-  return [...removals, ...creations].slice(0, TRANSACTION_ACTIONS_MAX)
+  const state = { store, context, nodes, managers: nodes.filter(isManager), holders }
+  for (const entry of needed.values()) {
+    if (actions.length >= TRANSACTION_ACTIONS_MAX) break
+    actions.push(...chooseNodes(state, entry).map((node) => createAction(node.id, entry.image)))
+    await slices.maybeYield(nodes.length)
+  }
+  return actions.slice(0, TRANSACTION_ACTIONS_MAX)
 }
 
 function createAction(nodeId: string, image: string): Action {
@@ -80,10 +91,14 @@ function createAction(nodeId: string, image: string): Action {
 }
 
 /**
- * Returns the images used by services, by their rollback specs, or by tasks that should be running,
- * keyed by {@link imageKey}.
+ * Finds the images used by services, by their rollback specs, or by tasks that should be
+ * running, and the nodes that hold them. Both are keyed by {@link imageKey}.
  */
-function neededImages(store: Pick<StoreView, 'list'>): ReadonlyMap<string, NeededImage> {
+async function surveyImages(
+  store: StoreView,
+  nodes: readonly Node[],
+  slices: Slices,
+): Promise<{ needed: ReadonlyMap<string, NeededImage>; holders: ImageHolders }> {
   const needed = new Map<string, { readonly image: string; readonly templates: TaskSpec[] }>()
   const addTemplate = (template: TaskSpec): void => {
     const image = template.ContainerSpec.Image
@@ -96,38 +111,47 @@ function neededImages(store: Pick<StoreView, 'list'>): ReadonlyMap<string, Neede
     if (previousSpec !== undefined) addTemplate(previousSpec.TaskTemplate)
   }
   const known = new Set([...needed.values()].map(({ image }) => image))
-  for (const { spec, desiredState } of store.list('tasks')) {
-    const { Image: image } = spec.ContainerSpec
-    if (known.has(image) || compareTaskStates(desiredState, 'running') > 0) continue
-    known.add(image)
-    if (!needed.has(imageKey(image))) addTemplate(spec)
+  const survey = new HolderSurvey(store)
+  // Unassigned tasks have an empty node ID.
+  for (const nodeId of ['', ...nodes.map(({ id }) => id)]) {
+    const tasks = store.find('tasks', 'nodeId', nodeId)
+    for (const task of tasks) {
+      survey.addTask(task)
+      const { Image: image } = task.spec.ContainerSpec
+      if (known.has(image) || compareTaskStates(task.desiredState, 'running') > 0) continue
+      known.add(image)
+      if (!needed.has(imageKey(image))) addTemplate(task.spec)
+    }
+    await slices.maybeYield(tasks.length)
   }
-  return needed
+  return { needed, holders: survey.holders }
 }
 
 interface PlanningState {
   readonly store: StoreView
   readonly context: CopyContext
   readonly nodes: readonly Node[]
+  readonly managers: readonly Node[]
   readonly holders: ImageHolders
 }
 
 /** Chooses the additional nodes that should get a copy. */
 function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[] {
-  const { nodes, holders } = state
+  const { nodes, managers, holders } = state
   const byNode = holders.get(imageKey(needed.image)) ?? new Map<string, ImageStatus>()
-  const counted = countedNodes(state, byNode)
+  const holding = holdingNodes(state, byNode)
+  const counted = countedNodes(state, holding)
   const missing = COPIES_MIN - counted.length
   const missingManagers = MANAGERS_MIN - counted.filter(isManager).length
-  const hasSource = nodes.some((node) => isUp(node) && byNode.get(node.id) === 'present')
+  const hasSource = holding.some((node) => isUp(node) && byNode.get(node.id) === 'present')
   if (!hasSource) return choosePullers(state, needed, byNode)
   if (missing <= 0 && missingManagers <= 0) return []
   const rejections = [...byNode.values()].filter((status) => status === 'rejected').length
   if (rejections >= REJECTIONS_MAX) return []
-  const candidates = nodes
-    .filter(
-      (node) => (missing > 0 || isManager(node)) && isUp(node) && !hasOrIsFetching(byNode, node),
-    )
+  const isRedundant = counted.length >= REDUNDANT_COPIES_MIN
+  const candidates = (missing > 0 ? nodes : managers)
+    .filter((node) => isUp(node) && !hasOrIsFetching(byNode, node))
+    .filter((node) => !isRedundant || isManager(node) || couldRun(node, needed))
     .filter((node) => canReceive(state, node, needed))
     .map((node) => ({ node, rank: sortKey(node, needed, byNode) }))
     .toSorted((a, b) => (a.rank < b.rank ? -1 : 1))
@@ -153,9 +177,15 @@ function choosePullers(
   const { image, templates } = needed
   const isFromHub = image.includes('@') && templates.some((spec) => spec.ImageLookup === 'hub')
   if (!isFromHub || ![...byNode.values()].includes('rejected')) return []
-  return state.nodes
-    .filter((node) => isManager(node) && isUp(node) && !hasOrIsFetching(byNode, node))
+  return state.managers
+    .filter((node) => isUp(node) && !hasOrIsFetching(byNode, node))
     .filter((node) => canReceive(state, node, needed))
+}
+
+/** Returns the nodes that have the image or are fetching it. */
+function holdingNodes({ store }: PlanningState, byNode: ReadonlyMap<string, ImageStatus>): Node[] {
+  const nodes = [...byNode.keys()].flatMap((id) => store.get('nodes', id) ?? [])
+  return nodes.filter((node) => hasOrIsFetching(byNode, node))
 }
 
 /**
@@ -163,15 +193,11 @@ function choosePullers(
  * while, so that restarting a node does not cause images to be copied. However, if fewer than two
  * nodes with the image are up, only those that are up count.
  */
-function countedNodes(
-  { nodes, context }: PlanningState,
-  byNode: ReadonlyMap<string, ImageStatus>,
-): readonly Node[] {
-  const all = nodes.filter((node) => hasOrIsFetching(byNode, node))
-  const up = all.filter(isUp)
+function countedNodes({ context }: PlanningState, holding: readonly Node[]): readonly Node[] {
+  const up = holding.filter(isUp)
   return up.length < REDUNDANT_COPIES_MIN
     ? up
-    : all.filter((node) => isUp(node) || !context.isLost(node.id))
+    : holding.filter((node) => isUp(node) || !context.isLost(node.id))
 }
 
 /**
