@@ -11,38 +11,21 @@ export const IDENTIFIER_DIGITS = 25
 /** Number of random (or hashed) bytes in an identifier. 16 bytes fit in 25 digits. */
 export const IDENTIFIER_BYTES = 16
 
-/** The conversion works on groups of four digits, so that all its arithmetic fits in 31 bits. */
-const GROUP_DIGITS = 4
-const GROUP_BASE = 36 ** GROUP_DIGITS
+/** Number of bytes that fit in a safe integer. Combining them first saves `bigint` operations. */
+const WORD_BYTES = 6
 
-const ALPHABET = '0123456789abcdefghijklmnopqrstuvwxyz'
-
-/**
- * Formats `bytes` as a base-36 number, left-padded with zeros to `digits`. Every new task needs an
- * identifier, and this is several times faster than going through a `bigint`.
- */
+/** Formats `bytes` as a base-36 number, left-padded with zeros to `digits`. */
 export function base36(bytes: Uint8Array, digits: number): string {
-  // Both lists start with the least significant element.
-  const groups: number[] = []
-  for (const byte of bytes) {
-    let carry = byte
-    for (let position = 0; position < groups.length; position += 1) {
-      const value = (groups[position] ?? 0) * 256 + carry
-      carry = (value / GROUP_BASE) | 0
-      groups[position] = value - carry * GROUP_BASE
+  let value = 0n
+  for (let start = 0; start < bytes.length; start += WORD_BYTES) {
+    const end = Math.min(bytes.length, start + WORD_BYTES)
+    let word = 0
+    for (let position = start; position < end; position += 1) {
+      word = word * 256 + (bytes[position] ?? 0)
     }
-    if (carry > 0) groups.push(carry)
+    value = (value << BigInt(8 * (end - start))) | BigInt(word)
   }
-  const codes: number[] = []
-  for (let group of groups) {
-    const isLast = codes.length === (groups.length - 1) * GROUP_DIGITS
-    for (let count = 0; isLast ? group > 0 : count < GROUP_DIGITS; count += 1) {
-      codes.push(ALPHABET.charCodeAt(group % 36))
-      group = (group / 36) | 0
-    }
-  }
-  while (codes.length < digits) codes.push(ALPHABET.charCodeAt(0))
-  return String.fromCharCode(...codes.toReversed())
+  return value.toString(36).padStart(digits, '0')
 }
 
 export function newIdentifier(random: Random): string {
