@@ -40,6 +40,9 @@ const TASK_KEY_BYTES = 192
  */
 const HEADER_BYTES = 10
 
+/** Shorter strings, such as IDs, are not measured. UTF-8 needs at most 3 bytes per code unit. */
+const SHORT_TEXT_LENGTH = 32
+
 /**
  * Returns `object` in the form used in an action, without the fields that the state machine sets.
  */
@@ -76,7 +79,9 @@ function keyBytes(task: Task): number {
 }
 
 function encodedLength(value: unknown): number {
-  if (typeof value === 'string') return Buffer.byteLength(value)
+  if (typeof value === 'string') {
+    return value.length <= SHORT_TEXT_LENGTH ? 3 * value.length : Buffer.byteLength(value)
+  }
   if (typeof value !== 'object' || value === null) return 0
   const cached = ENCODED_LENGTHS.get(value)
   if (cached !== undefined) return cached
