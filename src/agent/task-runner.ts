@@ -307,7 +307,8 @@ export class TaskRunner {
   async #prepareAndRun(): Promise<TaskStatus> {
     const stopping = this.#stopping.signal
     const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
-    this.#guard?.prepare()
+    const rejection = this.#guard?.admit()
+    if (rejection !== undefined) return this.#buildStatus('rejected', rejection)
     await this.#transition('accepted')
     await this.#components.predecessorReleased(this.task, combinedSignal)
     const { delayNs = 0, isDelayedFirst = false } = this.#record

@@ -16,6 +16,8 @@ import type { TaskFiles } from '../../runtime/shared/task-files.ts'
 import type { TaskDeadline, TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskContract } from '../../store/specs/partition-contract.ts'
+import { UNENFORCEABLE_MESSAGE } from '../../store/specs/restart-policy.ts'
+import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { stopOptions } from '../task-watch.ts'
 import { NO_LEADER } from './lease-renewer.ts'
 import type { LeaseRenewer, LeaseState, LeaseUser } from './lease-renewer.ts'
@@ -64,18 +66,19 @@ export class ContractGuard implements LeaseUser {
   }
 
   /**
-   * Keeps any lease of the task's predecessor alive while the task is prepared.
-   * @throws FAILED_PRECONDITION if this node cannot enforce the contract
+   * Keeps any lease of the task's predecessor alive while the task is prepared. Returns the details
+   * of a rejection if this node cannot enforce the contract.
    */
-  prepare(): void {
+  admit(): Pick<TaskStatus, 'message' | 'err'> | undefined {
     const { deadlines, executor, renewer } = this.#components
     const { contract } = this.#task
     const problem = contract.mode === 'single' ? deadlines.leaseProblem(executor) : undefined
     if (problem !== undefined) {
-      const message = `this node cannot enforce skein.partition=single: ${problem}`
-      throw new SwarmError('FAILED_PRECONDITION', `${message}; run "skein doctor" on it`)
+      const err = `this node cannot enforce skein.partition=single: ${problem}`
+      return { message: UNENFORCEABLE_MESSAGE, err: `${err}; run "skein doctor" on it` }
     }
     this.#lease = renewer.join(contract, this)
+    return undefined
   }
 
   /** Takes over the task's process, if an earlier daemon started one. */

@@ -18,7 +18,7 @@ import { identifyProcess } from '../../host/process-identity.ts'
 import { TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import type { LeaseAnswer, LeaseRequest, Leases } from '../../store/leases.ts'
 import type { PartitionContract } from '../../store/specs/partition-contract.ts'
-import { successorTaskId } from '../../store/specs/restart-policy.ts'
+import { shouldRestart, successorTaskId } from '../../store/specs/restart-policy.ts'
 import type { RestartPolicy } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Agent } from '../agent.ts'
@@ -183,8 +183,9 @@ leaseTest('the end of a task is not reported while its local successor runs', as
 
 suite.test('a node without a keeper rejects single, but enforces stop', async (t) => {
   const node = await TestNode.start(t, { hasKeeper: false })
-  const { status } = await node.cluster.untilState(await node.assign(SINGLE), 'rejected')
-  t.regex(status.err ?? '', /cannot enforce skein\.partition=single: it has no keeper/)
+  const rejected = await node.cluster.untilState(await node.assign(SINGLE), 'rejected')
+  t.regex(rejected.status.err ?? '', /cannot enforce skein\.partition=single: it has no keeper/)
+  t.true(shouldRestart(rejected), 'it moves even though its restart policy is none')
 
   const id = await node.assign({ mode: 'stop', durationMs: 300_000 })
   const pid = await node.untilRunning(id)

@@ -14,6 +14,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
 import {
   isInterrupted,
+  isUnenforceable,
   restartDelayNs,
   buildSuccessor,
   shouldRestart,
@@ -72,7 +73,7 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
     return
   }
   if (!isNewestLive(slot, task)) shutDown(context, task)
-  else if (rejected) replace(context, slot, task, task.attempt + 1)
+  else if (rejected) replace(context, slot, task, task.attempt + Number(!isUnenforceable(task)))
   else restartOnNode(context, task)
 }
 

@@ -28,6 +28,14 @@ export function isInterrupted({ status }: Pick<Task, 'status'>): boolean {
   return status.state === 'shutdown'
 }
 
+/** The status message of a task that its node rejected because it cannot enforce the lease. */
+export const UNENFORCEABLE_MESSAGE = 'cannot enforce the lease'
+
+/** Whether the task must move to another node, through no fault of its own. */
+export function isUnenforceable({ status }: Pick<Task, 'status'>): boolean {
+  return status.state === 'rejected' && status.message === UNENFORCEABLE_MESSAGE
+}
+
 /**
  * Builds the task that replaces `task` on restart, with the same slot, node, spec and address. The
  * state machine creates it from a node's report, so every field is part of the log format.
@@ -93,7 +101,7 @@ type EndedTask = Pick<
  * task is not restarted after it completes.
  */
 export function shouldRestart(task: EndedTask): boolean {
-  if (isInterrupted(task)) return true
+  if (isInterrupted(task) || isUnenforceable(task)) return true
   if (task.jobIteration !== undefined && task.status.state === 'complete') return false
   const policy = task.spec.RestartPolicy
   if (isOutOfAttempts(task)) return false
