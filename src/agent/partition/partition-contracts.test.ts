@@ -98,6 +98,11 @@ class TestNode implements Leases {
     )
   }
 
+  /** Makes the keeper kill every task for which it has a deadline. */
+  expireDeadlines(): Promise<void> {
+    return stopKeeper(this.#directory)
+  }
+
   /** Returns a task's status as the node sees it. */
   status(id: string): Task['status'] | undefined {
     return this.#agent?.tasks().find((task) => task.id === id)?.status
@@ -179,6 +184,21 @@ leaseTest('the end of a task is not reported while its local successor runs', as
   await node.startAgent()
   await cluster.untilState(id, 'failed')
   t.false(wasRunning)
+})
+
+leaseTest('the keeper can kill a task whose daemon stalls just before starting it', async (t) => {
+  const node = await TestNode.start(t)
+  const executor = defined(suite.executors[0], 'an executor')
+  const start = executor.start.bind(executor)
+  t.teardown(() => void (executor.start = start))
+  executor.start = async (plan) => {
+    await node.expireDeadlines()
+    await until(async () => (await executor.inspect(plan.directory)).state === 'exited')
+    return start(plan)
+  }
+  const id = await node.assign(SINGLE)
+  await node.until(() => node.status(id)?.state === 'failed')
+  t.regex(node.status(id)?.err ?? '', /^starting container failed/)
 })
 
 suite.test('a node without a keeper rejects single, but enforces stop', async (t) => {
