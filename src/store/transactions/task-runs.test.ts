@@ -119,8 +119,8 @@ test('a malformed run is rejected', (t) => {
     [{ versions: [1] }, /one version for each task/],
     [{ versions: [1, -1] }, /versions has an item/],
   ]
-  for (const [fault, message] of cases) {
-    const entry = rawEntry([{ ...RUN, ...fault }])
+  for (const [change, message] of cases) {
+    const entry = rawEntry([{ ...RUN, ...change }])
     t.throws(() => decodeTransaction(entry), { code: 'INVALID_ARGUMENT', message })
   }
 })
