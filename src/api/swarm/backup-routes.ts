@@ -14,6 +14,8 @@ import {
 } from '../../control/commands/backup.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
+import { FIRST_FORMAT } from '../../store/format.ts'
+import { formatForLabels } from '../../store/specs/service-labels.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
@@ -100,7 +102,9 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
         continue
       }
       const { actions, notes } = restoration
-      const options = notes.length > 0 ? { minimumFormat: requiredFormat('restoreHold') } : {}
+      const labels = saved.table === 'services' ? saved.spec.Labels : {}
+      const holdFormat = notes.length > 0 ? requiredFormat('restoreHold') : FIRST_FORMAT
+      const options = { minimumFormat: Math.max(holdFormat, formatForLabels(labels)) }
       await requireWriter(components, request, options).propose(actions, part)
       result.Restored.push(name)
       result.Notes.push(...notes.map((note) => `${name}: ${note}`))
