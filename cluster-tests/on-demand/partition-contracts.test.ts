@@ -114,6 +114,36 @@ leaseTest('an election and a daemon restart stop nothing (long)', async (t) => {
   t.is(copies.all().length, 1)
 })
 
+leaseTest('a forced leader waits for a holder that it cannot reach (long)', async (t) => {
+  const scene = await setUp(t, { contract: SINGLE, size: 3, managers: 3, holder: 0 })
+  const { swarm, copies, setLink } = scene
+  const survivor = swarm.node(1)
+  await until('the survivor to learn of the task', async () => {
+    return (await swarm.tasks(survivor)).some(({ Status }) => Status.State === 'running')
+  })
+  const faultAt = uptime()
+  for (const index of [0, 2]) setLink(swarm.node(index), 'down')
+  await skeinOk(survivor, 'swarm', 'init', '--force-new-cluster')
+  await skeinOk(survivor, 'node', 'update', '--availability', 'active', survivor.options.name)
+  const [next] = await copies.untilRunningOn([survivor])
+  t.true(defined(next, 'a copy').first - faultAt > LEASE_SECONDS)
+  assertNoOverlap(t, copies, faultAt)
+})
+
+leaseTest('an update and a drain hand the slot over within the lease (long)', async (t) => {
+  const scene = await setUp(t, { contract: 'single:1h', size: 2, managers: 1, holder: 1 })
+  const { swarm, copies } = scene
+  const manager = swarm.node(0)
+  const startedAt = uptime()
+  await skeinOk(manager, 'service', 'update', '--label-add', 'skein.partition=single:50m', 'db')
+  const [updated] = await copies.untilRunningOn(swarm.daemons)
+  const { hostname } = defined(updated, 'a copy')
+  await skeinOk(manager, 'node', 'update', '--availability', 'drain', hostname)
+  await copies.untilRunningOn(swarm.daemons.filter(({ options }) => options.name !== hostname))
+  t.is(copies.all().length, 3)
+  assertNoOverlap(t, copies, startedAt)
+})
+
 leaseTest('losing quorum stops the task until quorum is back (long)', async (t) => {
   const scene = await setUp(t, { contract: SINGLE, size: 3, managers: 3, holder: 0 })
   const { swarm, copies, holder, others, first, setLink } = scene
