@@ -4,7 +4,7 @@
  *
  * A lease lasts for the contract's duration, counted from before the node sent its request. The
  * leader also gives the slot to another task once the store shows that every task under the lease
- * has ended. A node must therefore give up a lease, and ignore answers that are still on their way,
+ * has ended. A node must therefore give up a lease, and ignore answers that are still in transit,
  * before it reports the end of a task without also reporting a successor.
  */
 

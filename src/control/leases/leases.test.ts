@@ -175,12 +175,12 @@ test('a task that does not stop keeps its slot for its grace period and one leas
   t.is(swarm.running(id).length, 1)
 })
 
-test('a node gets no lease for a task of another node', async (t) => {
+test('a node cannot get the lease of a task of another node', async (t) => {
   const { swarm, holder } = await withHolder('single')
   t.is(ask(swarm, holder, true, 'n2'), 'the leader has no such task on this node')
 })
 
-test('a holder that reports its end hands the slot over at once', async (t) => {
+test('a holder that reports its end hands the slot over immediately', async (t) => {
   const Placement = { Constraints: ['node.labels.disk!=hdd'] }
   const { swarm, id } = await withHolder('single:1h', { TaskTemplate: taskSpec({ Placement }) })
   swarm.setAvailability('n1', 'drain')

@@ -48,7 +48,7 @@ function orderConflict({ UpdateConfig, RollbackConfig }: ServiceSpec): string | 
   const [kind] = Object.entries(orders).find(([, order]) => order === 'start-first') ?? []
   if (kind === undefined) return undefined
   return (
-    `cannot be used with the ${kind} order start-first, which runs two copies at once; ` +
+    `cannot be used with the ${kind} order start-first, which runs two copies together; ` +
     `use --${kind}-order stop-first (${kind}_config.order in a stack file)`
   )
 }

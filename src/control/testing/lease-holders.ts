@@ -1,7 +1,7 @@
 /**
  * The nodes' side of partition contracts in a fake swarm. It tracks the copies that really run,
  * whatever the store says: a copy on a node that is cut off runs until its own deadline. It throws
- * if two copies of a `single` slot ever run at once.
+ * if two copies of a `single` slot ever overlap.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -41,7 +41,7 @@ interface Holder {
   stopsAtMs: number
 }
 
-/** A request on its way to the leader. */
+/** A request in transit to the leader. */
 interface Message {
   readonly holder: Holder
   readonly isHeld: boolean
