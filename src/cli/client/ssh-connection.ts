@@ -9,6 +9,7 @@ import { createServer } from 'node:net'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { shellWord } from '../../base/wording.ts'
 
 /**
  * Timeouts for `ssh`: how long to wait for a connection, and how long an idle login stays open if
@@ -36,7 +37,7 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
     ...(port === '' ? [] : ['-p', port]),
   ]
   const loginOptions = ['-oControlMaster=auto', `-oControlPersist=${IDLE_TIMEOUT_SECONDS}`, '-T']
-  const hostFlags = pathname.length > 1 ? ['-H', shellQuote(decodeURIComponent(pathname))] : []
+  const hostFlags = pathname.length > 1 ? ['-H', shellWord(decodeURIComponent(pathname))] : []
   const remote = ['skein', ...hostFlags, 'system', 'dial-stdio']
   const clients = new Set<Socket>()
   // Later connections wait for the first to log in, so that the user is prompted for a password
@@ -111,9 +112,4 @@ function forward(
     // There is no exit code if we killed `ssh` because the client disconnected.
     remote.once('close', (code) => resolve(code === null || code === 0))
   })
-}
-
-/** Quotes text as a single word for the remote shell. */
-function shellQuote(text: string): string {
-  return `'${text.replaceAll("'", String.raw`'\''`)}'`
 }

@@ -1,0 +1,20 @@
+/** Builds pieces of messages for users. */
+
+/** Returns `1 task` or `2 tasks`. */
+export function pluralise(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`
+}
+
+/** Returns `a, b and c`, or `a, b and 5 more` if there are more than `limit` names. */
+export function nameList(names: readonly string[], limit = 3): string {
+  const shown =
+    names.length > limit
+      ? [...names.slice(0, limit - 1), `${names.length - limit + 1} more`]
+      : names
+  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+}
+
+/** Quotes text as a single word for a POSIX shell, unless it is safe without quotes. */
+export function shellWord(text: string): string {
+  return /^[\w-][\w.,:/=@+-]*$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`
+}
