@@ -1,0 +1,212 @@
+/**
+ * Explains where a service or a task runs, why it waits, and what would help. The explanation is
+ * computed on request from one manager's replica, with the scheduler's own filters and ranking. It
+ * needs no leader and changes nothing.
+ */
+import { pluralise } from '../../base/wording.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { allocateEndpoint } from '../allocator/endpoints.ts'
+import type { Observations } from '../observations.ts'
+import { completedCount, jobSize } from '../orchestrator/jobs.ts'
+import {
+  isGlobal,
+  isJob,
+  iterationOf,
+  replicasOf,
+  serviceMode,
+} from '../orchestrator/service-mode.ts'
+import { finishedTask, hasStopped, isServing, listSlots } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { findHome, waitingReason } from '../volumes/volume-placement.ts'
+import { advise, type Advice } from './advice.ts'
+import { countAddresses, groupTasks, nextTask } from './demands.ts'
+import type { TaskGroup } from './demands.ts'
+import { readLoads, withoutTasks, type NodeLoad } from './node-load.ts'
+import { suggest } from './suggestions.ts'
+import { countPlaced, type Situation } from './trial.ts'
+import { judgeNodes, type Verdict } from './verdicts.ts'
+import { addressWait, allocationWait, serviceWaits, taskWait, type Wait } from './waits.ts'
+
+/** What to explain: a whole service, or one of its tasks. */
+export interface Subject {
+  readonly service: Service
+  readonly task?: Task | undefined
+}
+
+/** A reason to wait, and the tasks that it applies to. It has none if it applies to the service. */
+export interface TaskWait extends Wait {
+  readonly tasks: readonly Task[]
+}
+
+export interface Explanation {
+  readonly summary: string
+  /** The subject's tasks that are running. */
+  readonly running: readonly Task[]
+  readonly waits: readonly TaskWait[]
+  /** Absent if there is nothing to place, as for a task that has ended. */
+  readonly placement?: Placement | undefined
+}
+
+export interface Placement {
+  /**
+   * The task that the verdicts are for: the first one that is `pending`, the one that the service
+   * would create `next`, or an `assigned` one as if it were placed again.
+   */
+  readonly kind: 'pending' | 'next' | 'assigned'
+  readonly task: Task
+  readonly verdicts: readonly Verdict[]
+  /** The number of tasks that the advice tries to place. */
+  readonly waiting: number
+  readonly advice: readonly Advice[]
+}
+
+/**
+ * Explains the subject. Everything except the search for advice happens before the first `await`,
+ * and so sees one state of the store.
+ * @param plan an empty plan, which is used as scratch space
+ */
+export async function explain(
+  plan: Plan,
+  subject: Subject,
+  observations: Observations,
+): Promise<Explanation> {
+  const unallocated = allocateEndpoint(plan, subject.service)
+  const service = plan.get('services', subject.service.id) ?? subject.service
+  const current = currentTasks(plan, service)
+  const tasks = subject.task === undefined ? current : [subject.task]
+  const pending = tasks.filter(isPending)
+  const addresses = countAddresses(plan, service, pending)
+  const blocker = unallocated === undefined ? undefined : allocationWait(plan, service, unallocated)
+  const shortage = addresses.shortage === undefined ? undefined : addressWait(addresses.shortage)
+  const { kind, placing } = chooseTasks(plan, { ...subject, service }, pending)
+  const placingIds = new Set(placing.map(({ id }) => id))
+  const loads = readLoads(plan, ({ id }) => placingIds.has(id))
+  const demands = groupTasks(plan, service, placing)
+  const situation = { plan, service, demands, loads }
+  const blocked = blocker ? pending : pending.slice(shortage ? addresses.count : pending.length)
+  const waits = mergeWaits([
+    ...[blocker ?? shortage ?? []].flat().map((wait) => ({ ...wait, tasks: blocked })),
+    ...serviceWaits(plan, service, current).map((wait) => ({ ...wait, tasks: [] })),
+    ...(blocked.length < pending.length ? pendingWaits(situation, demands) : []),
+    ...tasks.flatMap((task) => {
+      const wait = isUnassigned(task) ? undefined : taskWait(plan, service, task)
+      return wait === undefined ? [] : { ...wait, tasks: [task] }
+    }),
+  ])
+  const running = tasks.filter((task) => isServing(plan, task))
+  const summary = subject.task
+    ? taskSummary(plan, subject.task)
+    : serviceSummary(plan, service, current)
+  const [first] = demands
+  if (first === undefined) return { summary, running, waits }
+  const verdicts = judgeNodes(situation, first, observations)
+  const canHelp = blocker === undefined && wantsAdvice(service, kind, current)
+  const placesMax =
+    kind === 'pending' ? addresses.count : countAddresses(plan, service, placing).count
+  const advice = canHelp ? await findAdvice(situation, placesMax) : []
+  const placement = { kind, task: first.task, verdicts, waiting: placing.length, advice }
+  return { summary, running, waits, placement }
+}
+
+/** Returns the tasks that occupy the service's slots, in the order of the slots. */
+function currentTasks(plan: Plan, service: Service): Task[] {
+  const isCurrent = (task: Task): boolean =>
+    !isJob(service.spec) || task.jobIteration === iterationOf(service)
+  return listSlots(plan, service)
+    .flatMap((slot) => finishedTask(slot) ?? slot.live)
+    .filter(isCurrent)
+}
+
+function chooseTasks(
+  plan: Plan,
+  { service, task }: Subject,
+  pending: readonly Task[],
+): { readonly kind: Placement['kind']; readonly placing: readonly Task[] } {
+  if (pending.length > 0) return { kind: 'pending', placing: pending }
+  if (task === undefined) return { kind: 'next', placing: [nextTask(plan, service) ?? []].flat() }
+  const isOver = isTerminal(task.status.state) || !shouldRun(task)
+  return { kind: 'assigned', placing: isOver ? [] : [task] }
+}
+
+/** Advice is for tasks that wait, for one more replica, and for a global service without tasks. */
+function wantsAdvice(service: Service, kind: Placement['kind'], current: readonly Task[]): boolean {
+  if (service.awaitedVolumes !== undefined || kind === 'assigned') return false
+  if (kind === 'pending') return true
+  return isGlobal(service.spec) ? current.length === 0 : !isJob(service.spec)
+}
+
+async function findAdvice(situation: Situation, placesMax: number): Promise<Advice[]> {
+  const settled = { ...situation, loads: situation.loads.map(withoutStoppingTasks) }
+  const suggestions = await suggest(settled, placesMax)
+  return suggestions.map((suggestion) => advise(settled, suggestion))
+}
+
+function withoutStoppingTasks(load: NodeLoad): NodeLoad {
+  return withoutTasks(load, (task) => !shouldRun(task))
+}
+
+function pendingWaits(situation: Situation, groups: readonly TaskGroup[]): TaskWait[] {
+  const { plan, service } = situation
+  const byNode = Map.groupBy(situation.loads, ({ node }) => node.id)
+  return groups.flatMap((group) => {
+    if (group.isHome) {
+      return group.tasks.flatMap((task) => {
+        const home = findHome(plan, service, task)
+        return home === undefined ? [] : { reason: waitingReason(home), tasks: [task] }
+      })
+    }
+    const loads = group.nodeId === undefined ? situation.loads : (byNode.get(group.nodeId) ?? [])
+    const count = (among: readonly NodeLoad[]): number =>
+      countPlaced({ plan, service, demands: [group], loads: among }, [])
+    const [now, soon] = [count(loads), count(loads.map(withoutStoppingTasks))]
+    const rejected = group.nodeId === undefined ? 'no suitable node' : 'rejected by its node'
+    return [
+      { reason: 'a node has room; waiting for the leader', tasks: group.tasks.slice(0, now) },
+      { reason: 'waiting for a stopping task to make room', tasks: group.tasks.slice(now, soon) },
+      { reason: rejected, tasks: group.tasks.slice(soon) },
+    ].filter(({ tasks }) => tasks.length > 0)
+  })
+}
+
+/** Combines the tasks that wait for the same reason. */
+function mergeWaits(waits: readonly TaskWait[]): TaskWait[] {
+  const groups = Map.groupBy(waits, ({ reason, error }) => JSON.stringify([reason, error]))
+  return [...groups.values()].flatMap((group) => {
+    return group
+      .slice(0, 1)
+      .map((wait) => ({ ...wait, tasks: group.flatMap(({ tasks }) => tasks) }))
+  })
+}
+
+function serviceSummary(plan: Plan, service: Service, tasks: readonly Task[]): string {
+  const { spec } = service
+  const serving = tasks.filter((task) => isServing(plan, task))
+  const running = new Set(serving.map(({ slot, nodeId }) => slot || nodeId)).size
+  const completed = completedCount(service, tasks)
+  const mode = serviceMode(spec)
+  switch (mode) {
+    case 'replicated':
+      return `${running} of ${pluralise(replicasOf(spec), 'replica')} running`
+    case 'global':
+      return `global, running on ${running} of ${pluralise(plan.list('nodes').length, 'node')}`
+    case 'replicated-job': {
+      const total = pluralise(jobSize(spec).completions, 'task')
+      return `job, ${completed} of ${total} completed, ${running} running`
+    }
+    case 'global-job':
+      return `global job, completed on ${pluralise(completed, 'node')}, running on ${running}`
+    default:
+      return mode satisfies never
+  }
+}
+
+function taskSummary(plan: Plan, task: Task): string {
+  if (isUnassigned(task)) return 'pending'
+  const { state } = task.status
+  const hostname = plan.get('nodes', task.nodeId)?.description.hostname ?? `node ${task.nodeId}`
+  const isStale = !isTerminal(state) && hasStopped(plan, task)
+  return `${isStale ? 'last seen ' : ''}${state} on ${hostname}`
+}

@@ -1,0 +1,154 @@
+/** Finds the reasons, other than the lack of a suitable node, why a service or task waits. */
+import { pluralise, shellWord } from '../../base/wording.ts'
+import { shouldRestart } from '../../store/specs/restart-policy.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { NO_INGRESS_TEXT } from '../allocator/ingress.ts'
+import { resolveAttachments } from '../allocator/networks.ts'
+import { allocatePorts } from '../allocator/published-ports.ts'
+import { slotKeyOf } from '../indexes/slot-index.ts'
+import { jobSize } from '../orchestrator/jobs.ts'
+import { isDirty } from '../orchestrator/outdated-tasks.ts'
+import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { byAge, shouldRun } from '../task-state.ts'
+import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
+
+export interface Wait {
+  readonly reason: string
+  /** A task's own error. It is kept apart, because parts of it are hidden from read-only users. */
+  readonly error?: string | undefined
+  readonly advice?: string | undefined
+}
+
+/** Explains why the service's endpoint cannot be allocated. `reason` is the allocator's. */
+export function allocationWait(plan: Plan, service: Service, reason: string): Wait {
+  if (reason === NO_INGRESS_TEXT) return { reason }
+  if (typeof allocatePorts(plan, service) === 'string') {
+    return { reason, advice: 'publish a different port, or remove it from the service that has it' }
+  }
+  if (typeof resolveAttachments(plan, service.spec) === 'string') {
+    const command = `skein service update --network-rm NETWORK ${shellWord(service.spec.Name)}`
+    return { reason, advice: `create the network, or detach the service from it: ${command}` }
+  }
+  return addressWait(reason)
+}
+
+export function addressWait(reason: string): Wait {
+  const advice = 'remove something else from the network, or use a network with a larger range'
+  return { reason, advice }
+}
+
+/** Returns the reasons that concern the whole service. `tasks` are its current tasks. */
+export function serviceWaits(plan: Plan, service: Service, tasks: readonly Task[]): Wait[] {
+  const hold = holdReason(service)
+  if (hold !== undefined) return [{ reason: hold, advice: holdAdvice(service.spec.Name) }]
+  const waits = isJob(service.spec)
+    ? [jobWait(service, tasks)]
+    : [replicaWait(service, tasks), updateWait(plan, service, tasks), rebalanceWait(service)]
+  return waits.filter((wait) => wait !== undefined)
+}
+
+function replicaWait({ spec }: Service, tasks: readonly Task[]): Wait | undefined {
+  if (serviceMode(spec) !== 'replicated') return undefined
+  if (replicasOf(spec) === 0) {
+    const advice = `skein service scale ${shellWord(`${spec.Name}=1`)}`
+    return { reason: 'the service is scaled to 0 replicas', advice }
+  }
+  const missing = replicasOf(spec) - new Set(tasks.map(({ slot }) => slot)).size
+  if (missing <= 0) return undefined
+  return { reason: `the leader has yet to create ${pluralise(missing, 'task')}` }
+}
+
+function updateWait(plan: Plan, service: Service, tasks: readonly Task[]): Wait | undefined {
+  const { state = 'completed', message } = service.updateStatus ?? {}
+  if (state.endsWith('completed')) return undefined
+  const outdated = tasks.filter((task) => isDirty(plan, service, task)).length
+  const progress = `with ${pluralise(outdated, 'task')} left to replace`
+  if (!state.endsWith('paused')) {
+    return {
+      reason: `${state === 'updating' ? 'an update' : 'a rollback'} is under way, ${progress}`,
+    }
+  }
+  const failed = plan
+    .tasksOfService(service.id)
+    .filter(
+      ({ specVersion, status }) => specVersion === service.specVersion && isTerminal(status.state),
+    )
+    .toSorted(byAge)
+    .findLast(({ status }) => status.err !== undefined)
+  const rollback = `, or undo the update: skein service rollback ${shellWord(service.spec.Name)}`
+  return {
+    reason: `${message}, ${progress}`,
+    error: failed?.status.err,
+    advice: `fix the cause and update the service again${state === 'paused' ? rollback : ''}`,
+  }
+}
+
+function rebalanceWait({ spec, rebalanceStatus: status }: Service): Wait | undefined {
+  if (status?.state === 'running') return { reason: `rebalancing: ${status.message}` }
+  if (status?.state !== 'paused') return undefined
+  const advice = `to try again: skein service rebalance ${shellWord(spec.Name)}`
+  return { reason: `rebalancing ${status.message}`, advice }
+}
+
+function jobWait(service: Service, tasks: readonly Task[]): Wait | undefined {
+  if (service.jobStatus?.restored !== undefined) {
+    const reason = 'the job was restored from a backup, and does not run again by itself'
+    return { reason, advice: forceUpdate(service) }
+  }
+  if (serviceMode(service.spec) !== 'replicated-job') return undefined
+  const { concurrent, completions } = jobSize(service.spec)
+  const unstarted = completions - new Set(tasks.map(({ slot }) => slot)).size
+  if (unstarted <= 0) return undefined
+  const limit = `the job runs ${concurrent} at a time (--max-concurrent)`
+  return { reason: `${pluralise(unstarted, 'more task')} will start later, because ${limit}` }
+}
+
+function forceUpdate({ spec }: Service): string {
+  return `to run it again: skein service update --force ${shellWord(spec.Name)}`
+}
+
+/** Explains why a task that has a node is not running. Returns undefined if it is, or is done. */
+export function taskWait(plan: Plan, service: Service, task: Task): Wait | undefined {
+  const { state, err: error, health } = task.status
+  if (isTerminal(state)) return endedWait(service, task)
+  if (hasStopped(plan, task)) {
+    return { reason: `the node is down or has been removed; the task was last seen ${state}` }
+  }
+  if (!shouldRun(task)) return { reason: 'stopping' }
+  if (state === 'running') return undefined
+  if (task.desiredState === 'ready' && hasLivePredecessor(plan, task)) {
+    return { reason: 'waiting for the previous task to stop' }
+  }
+  if (health === 'starting') return { reason: 'waiting for its health check to pass', error }
+  // A node says in the task's status if it is waiting for something, such as a lease.
+  if (error?.startsWith('waiting for ') === true) return { reason: error }
+  const lastError = plan.get('tasks', task.predecessor ?? '')?.status.err
+  if (error !== undefined || lastError === undefined)
+    return { reason: `starting up (${state})`, error }
+  return { reason: 'restarting after an error', error: lastError, advice: logsAdvice(service) }
+}
+
+function endedWait(service: Service, task: Task): Wait | undefined {
+  const { state, err: error } = task.status
+  if (state === 'complete' && isJob(service.spec)) return undefined
+  const ended = `ended in the state ${state}`
+  if (shouldRun(task) && shouldRestart(task)) {
+    return { reason: `${ended}, and will be restarted`, error, advice: logsAdvice(service) }
+  }
+  if (state === 'shutdown' || shouldRestart(task)) return { reason: ended, error }
+  const reason = `${ended}, and the restart policy allows no further attempt`
+  return { reason, error, advice: forceUpdate(service) }
+}
+
+function logsAdvice({ spec }: Service): string {
+  return `see its output: skein logs ${shellWord(spec.Name)}`
+}
+
+function hasLivePredecessor(plan: Plan, task: Task): boolean {
+  const { tasks = [] } = plan.slots.get(task.serviceId, slotKeyOf(task)) ?? {}
+  return tasks.some((other) => byAge(other, task) < 0 && !hasStopped(plan, other))
+}
