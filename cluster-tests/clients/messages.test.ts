@@ -51,3 +51,34 @@ test.serial(
     })
   },
 )
+
+test.serial('explain works on any manager, and its advice places the service', async (t) => {
+  await using swarm = new TestSwarm(2, 89)
+  await swarm.start()
+  await swarm.form(2)
+  await swarm.loadImage()
+  const leader = await swarm.leader()
+  const follower = swarm.node(leader === swarm.node(0) ? 1 : 0)
+  await skeinOk(leader, 'node', 'update', '--availability', 'pause', 'n2')
+  const rules = ['--constraint', 'node.labels.zone==roof', '--reserve-memory', '100000G']
+  const flags = ['--detach', '--name', 'web', '--stop-signal', 'KILL', ...rules]
+  await skeinOk(follower, 'service', 'create', ...flags, IMAGE, 'sleep', '1000')
+  await until('the task to be pending', async () => (await swarm.tasks(follower)).length === 1)
+
+  const { stdout, stderr } = await skein(follower, 'explain', 'web.1')
+  t.is(stderr, '', 'the leader reported its recent failures')
+  t.regex(stdout, /\nn1 +resources +needs 97.66TiB of memory, .* free\n +constraint +needs node/)
+  t.regex(stdout, /\nn2 +availability +the node is paused\n/)
+  const first = stdout.slice(stdout.indexOf('\n1. '), stdout.indexOf('\n2. '))
+  const commands = [...first.matchAll(/\$ skein (.*)/g)].map(([, line = '']) => line.split(' '))
+  t.is(commands.length, 2)
+  for (const words of commands) {
+    await skeinOk(follower, ...words, ...(words[0] === 'service' ? ['--detach'] : []))
+  }
+  await swarm.untilRunning(follower, 1)
+
+  await swarm.cutPower(leader)
+  const alone = await skein(follower, 'explain', 'web')
+  t.regex(alone.stdout, /^web: 1 of 1 replica running\nRunning on n1\n/)
+  t.regex(alone.stderr, /^WARNING: .*leader/)
+})

@@ -127,6 +127,10 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
   const options = 'all=1&status=1&insertDefaults=1&stdout=1&stderr=1&details=1&stream=0&one-shot=1'
   const query = `${options}&image=built:1&since=1&until=${Date.now() / 1000}`
   return READER_ROUTES.flatMap((pattern) => {
+    if (pattern === '/skein/explain') {
+      const subjects = [...(names['services'] ?? []), ...(names['tasks'] ?? [])]
+      return subjects.map((name) => `${pattern}?name=${name}`)
+    }
     if (!pattern.includes('{')) return [`${pattern}?${query}`]
     const objects = names[pattern.split('/')[1] ?? '']
     if (objects === undefined) throw new Error(`${pattern}: add an object to request`)

@@ -15,6 +15,7 @@ import { diskUsageRoutes } from './system/disk-usage.ts'
 import { dryRunRoutes } from './dry-run/dry-run-routes.ts'
 import { eventRoutes } from './system/event-routes.ts'
 import { execRoutes } from './containers/exec.ts'
+import { explainRoutes } from './services/explain-routes.ts'
 import { secretAndConfigRoutes } from './secrets/secret-routes.ts'
 import { imagePlanRoutes } from './images/image-plan.ts'
 import { imageRoutes } from './images/image-routes.ts'
@@ -45,6 +46,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...linkRoutes(components),
     ...withDataKey(components, serviceRoutes(components)),
     ...withDataKey(components, taskRoutes(components)),
+    ...explainRoutes(components),
     ...logRoutes(components),
     ...imageRoutes(components),
     ...buildRoutes(components),

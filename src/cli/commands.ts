@@ -71,6 +71,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Execute a command in a running container on any node',
     load: async () => (await import('./commands/container/exec.ts')).exec,
   },
+  explain: {
+    short: 'Explain where a service or task runs, why it is waiting, and what would help',
+    load: async () => (await import('./commands/service/explain.ts')).explain,
+  },
   images: {
     short: 'List images',
     load: async () => (await import('./commands/image/image.ts')).list,

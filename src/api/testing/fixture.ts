@@ -312,8 +312,9 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     swarm,
     context: () => {
       const { state, nodeId } = swarm.status()
+      const leaderFailures = { fetch: () => Promise.resolve([]) }
       return state === 'active'
-        ? { nodeId, store: swarm.store, proposer: swarm.proposer }
+        ? { nodeId, store: swarm.store, proposer: swarm.proposer, leaderFailures }
         : undefined
     },
     onCommit: (listener) => swarm.store.onCommit(listener),

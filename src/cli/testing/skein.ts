@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { startFixture } from '../../api/testing/fixture.ts'
 import type { ApiFixture } from '../../api/testing/fixture.ts'
+import { run } from '../run.ts'
 
 /** Path of the `skein` executable. */
 export const SKEIN = fileURLToPath(new URL('../../../skein', import.meta.url))
@@ -33,6 +34,26 @@ export function runSkein({
       resolve({ exitCode: error === null ? 0 : typeof code === 'number' ? code : 1, out, err })
     })
   })
+}
+
+/** Runs a command in this process. Output is treated as a terminal if `TERM` is set. */
+export async function runInProcess(
+  args: readonly string[],
+  environment: Readonly<Record<string, string>>,
+): Promise<Outcome> {
+  const printed = { out: '', err: '' }
+  const exitCode = await run(args, {
+    console: {
+      isTerminal: environment['TERM'] !== undefined,
+      columns: 80,
+      write: (text) => void (printed.out += text),
+      writeError: (text) => void (printed.err += text),
+    },
+    environment,
+    now: () => Date.now(),
+    interruption: () => new AbortController().signal,
+  })
+  return { exitCode, ...printed }
 }
 
 /** Runs `skein` against a fixture's socket. */

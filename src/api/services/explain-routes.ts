@@ -1,0 +1,13 @@
+/** `GET /skein/explain?name=SERVICE|TASK`, a Skein extension. Any manager can answer it. */
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import type { ApiComponents } from '../ports.ts'
+
+export function explainRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/explain', 'read', async (request) => {
+      const { explainRequest } = await import('./explain.ts')
+      return await explainRequest(components, request)
+    }),
+  ]
+}

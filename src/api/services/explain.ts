@@ -1,0 +1,106 @@
+/** Answers `GET /skein/explain`: finds the service or task, and has it explained. */
+import { wallTimeText } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { nameList } from '../../base/wording.ts'
+import { explain, type Subject } from '../../control/explain/explain.ts'
+import { Observations } from '../../control/observations.ts'
+import { Plan } from '../../control/plan.ts'
+import { byAge, shouldRun } from '../../control/task-state.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireManager } from '../access/manager.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { hasFullName, taskName } from '../lookup.ts'
+import type { ApiComponents } from '../ports.ts'
+import { explanationJson } from './explain-json.ts'
+
+const NO_LEADER_WARNING =
+  'This manager cannot reach a leader. Nothing is scheduled without one, and this explanation ' +
+  "may be out of date. Run 'skein status' to see why."
+
+const NO_FAILURES_WARNING =
+  'The leader did not report recent task failures, so the ranking does not take them into account.'
+
+export async function explainRequest(
+  components: ApiComponents,
+  { query, signal }: ApiRequest,
+): Promise<Reply> {
+  const { clock, random, swarm } = components
+  const { store, leaderFailures } = requireManager(components)
+  const failures = await leaderFailures?.fetch(signal)
+  const subject = findSubject(store, query.get('name') ?? '')
+  const nowMs = clock.monotonicMs()
+  const observations = new Observations(nowMs)
+  observations.adoptFailures(failures ?? [], nowMs)
+  const plan = new Plan(store, { nowMs, at: wallTimeText(clock.wallMs()), random })
+  const explanation = await explain(plan, subject, observations)
+  const warning = swarm.leaderId() === undefined ? NO_LEADER_WARNING : NO_FAILURES_WARNING
+  const Warnings = failures === undefined ? [warning] : []
+  return json({ ...explanationJson(store, subject, explanation), Warnings })
+}
+
+/**
+ * Tries a service's ID and name, a task's ID and name, and finally a prefix of either ID.
+ * @throws NOT_FOUND, INVALID_ARGUMENT
+ */
+function findSubject(store: StoreView, name: string): Subject {
+  if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'a service or task name is required')
+  const service = store.get('services', name) ?? store.find('services', 'name', name)[0]
+  if (service !== undefined) return { service }
+  const task = store.get('tasks', name) ?? findNamedTask(store, name)
+  if (task !== undefined) return taskSubject(store, task)
+  const services = store.findByIdPrefix('services', name)
+  const tasks = store.findByIdPrefix('tasks', name)
+  if (services.length + tasks.length > 1) {
+    const matches = [
+      ...services.map(({ spec }) => `service ${spec.Name}`),
+      ...tasks.map((match) => `task ${taskName(match)}`),
+    ]
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      `${name} is ambiguous: it matches the IDs of ${nameList(matches)}`,
+    )
+  }
+  if (services[0] !== undefined) return { service: services[0] }
+  if (tasks[0] !== undefined) return taskSubject(store, tasks[0])
+  throw new SwarmError('NOT_FOUND', `no such task or service: ${name}`)
+}
+
+/**
+ * Finds a task by its full name, or the current task of a slot such as `web.3`. A global service's
+ * slots are named after the node's ID or hostname.
+ */
+function findNamedTask(store: StoreView, name: string): Task | undefined {
+  // Both service names and hostnames may contain dots.
+  const owners = [...name.matchAll(/\./g)].flatMap(({ index }) =>
+    store.find('services', 'name', name.slice(0, index)),
+  )
+  for (const service of owners) {
+    const tasks = store.find('tasks', 'serviceId', service.id).toSorted(byAge)
+    const inSlot = tasks.filter((task) => slotNames(store, service, task).includes(name))
+    const found =
+      tasks.find((task) => hasFullName(task, name)) ?? inSlot.findLast(shouldRun) ?? inSlot.at(-1)
+    if (found !== undefined) return found
+  }
+  const owner = owners.at(-1)?.spec.Name
+  if (owner === undefined) return undefined
+  throw new SwarmError(
+    'NOT_FOUND',
+    `service ${owner} has no task ${name}; try: skein explain ${owner}`,
+  )
+}
+
+function slotNames(store: StoreView, { spec }: Service, { slot, nodeId }: Task): string[] {
+  const keys = slot > 0 ? [slot] : [nodeId, store.get('nodes', nodeId)?.description.hostname]
+  return keys.map((key) => `${spec.Name}.${key}`)
+}
+
+function taskSubject(store: StoreView, task: Task): Subject {
+  const service = store.get('services', task.serviceId)
+  if (service !== undefined) return { service, task }
+  const problem = `its service, ${task.serviceName}, has been removed`
+  throw new SwarmError('NOT_FOUND', `task ${task.id}: ${problem}`)
+}

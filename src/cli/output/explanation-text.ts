@@ -1,0 +1,148 @@
+/** Lays out the result of `skein explain`. Long lists are shortened unless `showsAll` is set. */
+import type {
+  ExplanationJson,
+  NodeVerdictJson,
+  PlacementJson,
+  SuggestionJson,
+  WaitJson,
+} from '../../api/services/explain-json.ts'
+import { nameList, pluralise } from '../../base/wording.ts'
+import { byName } from './human.ts'
+import { tableText, type Row } from './table.ts'
+
+/** Lists of nodes or reasons are complete up to this length. */
+const COMPLETE_LIST_MAX = 10
+/** In a longer list of nodes, this many are shown for each combination of filters. */
+const NODES_PER_GROUP = 3
+const NAMES_MAX = 5
+
+interface Layout {
+  readonly showsAll: boolean
+}
+
+export function explanationText(explanation: ExplanationJson, layout: Layout): string {
+  const { Name, Summary, Waits, Placement: placement } = explanation
+  const sections = [
+    [`${Name}: ${Summary}`, ...runningLines(explanation, layout)],
+    waitLines(Waits, layout),
+    ...(placement ? [nodeLines(placement, layout), suggestionLines(placement)] : []),
+  ]
+  const paragraphs = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'))
+  return `${paragraphs.join('\n\n')}\n`
+}
+
+function names(all: readonly string[], { showsAll }: Layout): string {
+  return nameList(all, showsAll ? all.length : NAMES_MAX)
+}
+
+function runningLines({ TaskID, Running }: ExplanationJson, layout: Layout): string[] {
+  if (TaskID !== undefined || Running.length === 0) return []
+  const nodes = [...Map.groupBy(Running, ({ Node }) => Node)]
+    .toSorted(([a], [b]) => byName(a, b))
+    .map(([node, { length }]) => (length === 1 ? node : `${node} (${length})`))
+  return [`Running on ${names(nodes, layout)}`]
+}
+
+function waitLines(waits: readonly WaitJson[], layout: Layout): string[] {
+  const shown = layout.showsAll ? waits : waits.slice(0, COMPLETE_LIST_MAX)
+  const lines = shown.flatMap(({ Tasks, Reason, Error: error, Advice }) => {
+    const tasks = Tasks.map(({ Name, Node }) =>
+      Node === '' || Name.endsWith(`.${Node}`) ? Name : `${Name} on ${Node}`,
+    )
+    return [
+      tasks.length === 0 ? capitalise(Reason) : `${names(tasks, layout)}: ${Reason}`,
+      ...(error === undefined ? [] : [`  Error: ${error}`]),
+      ...(Advice === undefined ? [] : [`  → ${Advice}`]),
+    ]
+  })
+  const hidden = waits.length - shown.length
+  return hidden === 0
+    ? lines
+    : [...lines, `… and ${pluralise(hidden, 'more reason')} (--all shows them)`]
+}
+
+function nodeLines(placement: PlacementJson, { showsAll }: Layout): string[] {
+  const { Nodes: nodes } = placement
+  const isComplete = showsAll || nodes.length <= COMPLETE_LIST_MAX
+  const rows = isComplete ? nodes.flatMap(nodeRows) : shortenedRows(nodes)
+  const table = tableText(rows, [
+    ['NODE', 'Node'],
+    ['RESULT', 'Result'],
+    ['DETAILS', 'Details'],
+  ])
+  return [
+    nodesHeading(placement),
+    ...table
+      .trimEnd()
+      .split('\n')
+      .map((line) => line.trimEnd()),
+  ]
+}
+
+function nodesHeading({ Kind, Task, Nodes }: PlacementJson): string {
+  const accepting = Nodes.filter(({ Rejections }) => Rejections.length === 0).length
+  const share = `${accepting} of ${pluralise(Nodes.length, 'node')}`
+  if (Task === '') return `${share} can run the service:`
+  if (Kind === 'pending') return `${share} can take ${Task}:`
+  return Kind === 'next'
+    ? `${share} could take one more task:`
+    : `${share} could take ${Task} if it were placed again:`
+}
+
+/** Shows the first few nodes that the same filters rejected, and counts the rest. */
+function shortenedRows(nodes: readonly NodeVerdictJson[]): Row[] {
+  const groups = Map.groupBy(nodes, ({ Rejections }) => {
+    return [...new Set(Rejections.map(({ Filter }) => Filter))].join(', ')
+  })
+  return [...groups].flatMap(([filters, group]) => {
+    if (group.length <= NODES_PER_GROUP + 1) return group.flatMap(nodeRows)
+    const rest = {
+      Node: `… ${group.length - NODES_PER_GROUP} more`,
+      Result: filters === '' ? 'accepted' : filters,
+      Details: '(--all shows them)',
+    }
+    return [...group.slice(0, NODES_PER_GROUP).flatMap(nodeRows), rest]
+  })
+}
+
+function nodeRows({ Hostname, Rejections, Rank, Score }: NodeVerdictJson): Row[] {
+  if (Rejections.length > 0) {
+    return Rejections.map(({ Filter, Reason }, index) => {
+      return { Node: index === 0 ? Hostname : '', Result: Filter, Details: Reason }
+    })
+  }
+  if (Score === undefined) return [{ Node: Hostname, Result: 'accepted', Details: '' }]
+  const parts = [
+    ...(Score.HasOldData ? ['has outdated data of this slot'] : []),
+    ...Score.Spread.map(({ Key, Value, Replicas }) => {
+      const where = Value === '' ? `without ${Key}` : `in ${Key}=${Value}`
+      return `${pluralise(Replicas, 'replica')} ${where}`
+    }),
+    ...(Score.RecentFailures === 0 ? [] : [pluralise(Score.RecentFailures, 'recent failure')]),
+    `${pluralise(Score.Replicas, 'replica')} here`,
+    `${pluralise(Score.Tasks, 'task')} in total`,
+  ]
+  return [{ Node: Hostname, Result: `rank ${Rank}`, Details: parts.join(', ') }]
+}
+
+function suggestionLines({ Kind, Task, Waiting, Suggestions }: PlacementJson): string[] {
+  if (Suggestions.length === 0) return []
+  const choice = Suggestions.length === 1 ? 'This' : 'Any one of these'
+  const goal = Kind === 'next' && Task !== '' ? 'make room for one more task' : 'help'
+  const items = Suggestions.flatMap((suggestion, index) => [
+    `${index + 1}. ${capitalise(suggestion.Text)}${placesText(suggestion, Waiting)}`,
+    ...suggestion.Notes.map((note) => `   Note: ${note}`),
+    ...suggestion.Commands.map((command) => `   $ ${command}`),
+  ])
+  return [`${choice} would ${goal}:`, ...items]
+}
+
+function placesText({ Places }: SuggestionJson, waiting: number): string {
+  if (waiting === 1) return ''
+  if (Places < waiting) return ` (places ${Places} of ${waiting} tasks)`
+  return waiting === 2 ? ' (places both tasks)' : ` (places all ${waiting} tasks)`
+}
+
+function capitalise(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1)
+}
