@@ -103,16 +103,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'containers',
     'builder',
   ],
-  cli: [
-    'base',
-    'formats',
-    'host',
-    'store/specs',
-    'control/scheduler/constraints.ts',
-    'api',
-    'compose',
-    'daemon',
-  ],
+  cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
 }
 
 /** The top-level folders from the bottom up. Each may import only from itself and earlier ones. */

@@ -81,10 +81,7 @@ dataTest(
 
     await setAvailability(worker.options.name, 'drain')
     await untilTask(/Pending .*waiting for node n2, which has volume s_data .* is drained/)
-    t.regex(
-      await ok('status'),
-      /s_db 0\/1: waiting for node n2.*\n.*--label-rm skein\.volumes s_db/,
-    )
+    t.regex(await ok('status'), /s_db 0\/1: waiting for node n2.*\n.*skein explain s_db/)
     await update('--label-rm', 'skein.volumes')
     await untilTask(/^n1 Running .*different volume; the old data is on node n2 \(volume s_data\)/)
     await swarm.untilRunning(manager, 2)

@@ -7,11 +7,10 @@ import { promisify } from 'node:util'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../api/testing/fixture.ts'
-import { run } from './run.ts'
 import { testRequiring } from '../base/testing/needs.ts'
 import { Screen } from './progress-screen.ts'
 import { SERVICE_FLAGS, SERVICE_UPDATE_FLAGS } from './flags/service-flags.ts'
-import { SKEIN, manager, runSkein } from './testing/skein.ts'
+import { SKEIN, manager, runInProcess, runSkein } from './testing/skein.ts'
 
 interface Outcome {
   readonly exitCode: number
@@ -37,22 +36,11 @@ async function setUp(t: ExecutionContext): Promise<CliFixture> {
   return {
     fixture,
     directory,
-    async type(line, overrides = {}) {
-      const printed = { out: '', err: '' }
-      const environment: Record<string, string> = { ...baseEnvironment, ...overrides }
-      const exitCode = await run(typeof line === 'string' ? line.split(' ') : line, {
-        console: {
-          isTerminal: environment['TERM'] !== undefined,
-          columns: 80,
-          write: (text) => void (printed.out += text),
-          writeError: (text) => void (printed.err += text),
-        },
-        environment,
-        now: () => Date.now(),
-        interruption: () => new AbortController().signal,
-      })
-      return { exitCode, ...printed }
-    },
+    type: (line, overrides = {}) =>
+      runInProcess(typeof line === 'string' ? line.split(' ') : line, {
+        ...baseEnvironment,
+        ...overrides,
+      }),
   }
 }
 
@@ -330,6 +318,10 @@ test('service create times out and explains why when no task makes progress', as
   t.is(exitCode, 1)
   t.regex(out, /^1\/1: no suitable node/m)
   t.regex(err, /^Timed out: no task[^]*\nstuck: 0 out of 1 tasks: no suitable node .*\n.*ps --no-/)
+  t.regex(err, /\nUse `skein explain stuck` to see why a task is pending and what would help\.\n$/)
+  t.false(out.includes('skein explain'))
+  const terminal = await type(`${unschedulable} seen --timeout 1ms web:1`, { TERM: 'xterm' })
+  t.regex(terminal.out, /Use `skein explain seen`/)
 })
 
 test('ps, status and logs show the state of the swarm and explain its problems', async (t) => {
@@ -350,7 +342,7 @@ test('ps, status and logs show the state of the swarm and explain its problems',
   const { out: status } = await type('status')
   t.regex(
     status,
-    /1\/2 converged\n\napi 0\/1: no suitable node .*\n {2}→ make a node match, or: .*-rm 'node\.role==worker' api/,
+    /1\/2 converged\n\napi 0\/1: no suitable node .*\n {2}→ to see what would help: skein explain api/,
   )
   t.is((await type(['status', '--format', '{{(index .Problems 0).Subject}}'])).out, 'api\n')
   await fixture.swarm.addNode({

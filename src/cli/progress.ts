@@ -120,6 +120,7 @@ export class ConvergenceWait {
       this.#printErrors([
         `Operation continuing in background${summary === '' ? '' : ` (${summary})`}.`,
         `Use \`${this.#tasksCommand()}\` to check progress.`,
+        ...explainHints(this.#services),
       ])
       return hasFailed ? 1 : 0
     }
@@ -131,7 +132,9 @@ export class ConvergenceWait {
     const { services, tasks, nodes } = await fetchProgress(this.#api, options.ids, options)
     this.#services = services
     const nowMs = this.#context.now()
-    this.#screen.show(options.lines(services, nowMs))
+    // Scripts may read the progress lines, so only a terminal gets the hints while it waits.
+    const hints = this.#context.console.isTerminal ? explainHints(services) : []
+    this.#screen.show([...options.lines(services, nowMs), ...hints])
     this.#screen.showFetches(fetchLines(tasks, nodes), nowMs)
     await this.#describeNewFailures()
     const failures = services.flatMap(({ failure }) => failure ?? [])
@@ -146,6 +149,7 @@ export class ConvergenceWait {
     const incomplete = services.filter(({ isConverged }) => !isConverged)
     const lines = incomplete.map((progress) => progressLine(progress, nowMs))
     this.#context.console.writeError(this.#timeout.message(lines, this.#tasksCommand()))
+    this.#printErrors(explainHints(incomplete))
     return 1
   }
 
@@ -214,6 +218,15 @@ export class ConvergenceWait {
       ? `skein service ps --no-trunc ${this.#serviceName()}`
       : `skein stack ps ${stack}`
   }
+}
+
+/** Points to `skein explain` for the first service that has a task which cannot be placed. */
+function explainHints(services: readonly ServiceProgress[]): string[] {
+  const name = services.find(({ slots }) => {
+    return slots.some(({ Status }) => Status.State === 'pending' && Status.Err !== undefined)
+  })?.service.Spec.Name
+  if (name === undefined) return []
+  return [`Use \`skein explain ${name}\` to see why a task is pending and what would help.`]
 }
 
 /** Returns warnings about a service that has settled but does not work as intended. */

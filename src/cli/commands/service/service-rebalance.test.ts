@@ -105,7 +105,7 @@ test('the command reports the result of each service', async (t) => {
   ])
   t.regex(err, /^Service bad was not fully rebalanced \(0 replicas moved, 1 failed\): paused/)
   t.is(exitCode, 1)
-  const problem = serviceProblem(await inspect('bad'), { tasks: [], nodes: [], nowMs: 0 })
+  const problem = serviceProblem(await inspect('bad'), { tasks: [], nowMs: 0 })
   t.is(problem?.Reason, `rebalancing ${message}`)
 })
 

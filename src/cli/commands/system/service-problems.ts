@@ -1,7 +1,6 @@
 /** Finds what is wrong with a service, and suggests a fix, for `skein status`. */
-import { meetsConstraintExpressions } from '../../../control/scheduler/constraints.ts'
-import { isPinned, rebalancesAutomatically } from '../../../store/specs/service-labels.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
+import { rebalancesAutomatically } from '../../../store/specs/service-labels.ts'
+import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { currentTasks, finalTasks, hasExitedEarly, hasFailed, isJob } from '../../task-slots.ts'
 import { previousTask, slotKey, taskError, taskNotice, taskReason } from '../../task-slots.ts'
 
@@ -15,10 +14,9 @@ export interface Problem {
   readonly Intended?: true
 }
 
-/** A service's tasks and the swarm that they run in. */
+/** A service's tasks and the current time. */
 interface ServiceState {
   readonly tasks: readonly TaskJson[]
-  readonly nodes: readonly NodeJson[]
   readonly nowMs: number
 }
 
@@ -81,7 +79,7 @@ function adviceFor(service: ServiceJson, current: TaskJson, state: ServiceState)
   const { Name: name, TaskTemplate: template } = service.Spec
   const task = taskError(current) === '' ? (previousTask(current, state.tasks) ?? current) : current
   const { State: taskState, ContainerStatus: container, Err: error = '' } = task.Status
-  if (taskState === 'pending') return placementAdvice(service, state) ?? listTasks(service)
+  if (taskState === 'pending') return `to see what would help: skein explain ${name}`
   if (hasExitedEarly(task)) {
     return (
       `keep the program in the foreground (see: skein logs ${name}); if it is meant to finish: ` +
@@ -98,39 +96,4 @@ function adviceFor(service: ServiceJson, current: TaskJson, state: ServiceState)
     return `load an archive that contains ${image}: skein image load --input FILE`
   }
   return listTasks(service)
-}
-
-/** Suggests how to place a pending task. `state` holds the tasks of its slot. */
-function placementAdvice({ Spec: spec }: ServiceJson, state: ServiceState): string | undefined {
-  const { Name: name, TaskTemplate: template } = spec
-  const unmet = template.Placement?.Constraints?.find(
-    (constraint) => !state.nodes.some((node) => meetsConstraint(constraint, node)),
-  )
-  if (unmet !== undefined) {
-    const quoted = `'${unmet.replaceAll("'", String.raw`'\''`)}'`
-    return `make a node match, or: skein service update --constraint-rm ${quoted} ${name}`
-  }
-  // A pinned slot that has run before can only be waiting for the node that it ran on.
-  if (isPinned(spec.Labels) && state.tasks.some(({ NodeID }) => NodeID !== undefined)) {
-    return `make that node available; to start without the data: skein service update --label-rm skein.volumes ${name}`
-  }
-  const { NanoCPUs = 0, MemoryBytes = 0 } = template.Resources?.Reservations ?? {}
-  const flags = [NanoCPUs > 0 && '--reserve-cpu N', MemoryBytes > 0 && '--reserve-memory SIZE']
-  const lower = flags.filter((flag) => flag !== false).join(' ')
-  if (lower === '') return undefined
-  return `add a suitable node; to reserve less: skein service update ${lower} ${name}`
-}
-
-function meetsConstraint(constraint: string, node: NodeJson): boolean {
-  const { Hostname: hostname, Platform: platform, Engine: engine } = node.Description
-  return meetsConstraintExpressions([constraint], {
-    id: node.ID,
-    spec: node.Spec,
-    advertiseHost: node.Status.Addr,
-    description: {
-      hostname,
-      platform: { os: platform.OS, architecture: platform.Architecture },
-      engineLabels: engine.Labels ?? {},
-    },
-  })
 }

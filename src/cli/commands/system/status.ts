@@ -2,6 +2,7 @@
  * `skein status` summarises the health of the swarm on one screen, with a reason and a suggested
  * fix for each problem.
  */
+import { pluralise } from '../../../base/wording.ts'
 import { printableData } from '../../../base/printable.ts'
 import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
@@ -122,7 +123,7 @@ export function swarmReport(
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   const byService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
   const serviceProblems = services.flatMap((service) => {
-    return serviceProblem(service, { tasks: byService.get(service.ID) ?? [], nodes, nowMs }) ?? []
+    return serviceProblem(service, { tasks: byService.get(service.ID) ?? [], nowMs }) ?? []
   })
   // Without a quorum, this node's copy of the swarm's state receives no updates.
   const describeCount = (count: string): string =>
@@ -152,10 +153,6 @@ export function swarmReport(
 
 function byHostname({ Description: first }: NodeJson, { Description: second }: NodeJson): number {
   return byName(first.Hostname, second.Hostname)
-}
-
-function pluralise(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`
 }
 
 /**
