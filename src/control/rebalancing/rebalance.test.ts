@@ -305,7 +305,7 @@ test('a rolling update takes precedence over a move', async (t) => {
   scene.swarm.updateService(scene.id, (spec) => withImage(spec, 'web:2'))
   await scene.until(() => scene.status?.message === 'waiting for the update to complete')
   await scene.answered()
-  t.true(scene.swarm.running(scene.id).every(({ spec }) => spec.ContainerSpec.Image === 'web:2'))
+  t.is(scene.swarm.service(scene.id).updateStatus?.state, 'completed')
   t.deepEqual(scene.spread, { n0: 2, n1: 2 })
   t.deepEqual(range, { min: 3, max: 4 })
 })

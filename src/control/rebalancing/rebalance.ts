@@ -25,6 +25,7 @@ import { replicasOf } from '../orchestrator/service-mode.ts'
 import { isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
+import { isUnassigned } from '../task-state.ts'
 import { localDataReason } from './eligibility.ts'
 import { MoveChooser, type ChosenMove } from './move-chooser.ts'
 import { advanceMove, isInProgress, maybeStartMove, type MoveContext } from './moves.ts'
@@ -69,7 +70,7 @@ export function planRebalance({ plan, service: { id }, observations }: ServiceCo
     const culprit = taskId === undefined ? 'moved tasks' : `task ${taskId}`
     finish(context, run, 'paused', `paused due to failure or early termination of ${culprit}`)
   } else if (!isWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
-  else if (hasOutdatedTasks(context, slots)) wait(context, run, AWAITING_UPDATE)
+  else if (mustAwaitUpdate(context, slots)) wait(context, run, AWAITING_UPDATE)
   else planBatch(context, run, slots)
 }
 
@@ -125,6 +126,16 @@ function hasOutdatedTasks({ plan, service }: MoveContext, slots: readonly Slot[]
   return slots.some(({ live }) => live.some((task) => isDirty(plan, service, task)))
 }
 
+/** An update never completes while a replica fits on no node, so that is not waited for. */
+function mustAwaitUpdate(context: MoveContext, slots: readonly Slot[]): boolean {
+  if (hasOutdatedTasks(context, slots)) return true
+  return isUpdating(context.service) && !slots.some(({ live }) => live.some(isUnplaced))
+}
+
+function isUnplaced(task: Task): boolean {
+  return isUnassigned(task) && task.status.err !== undefined
+}
+
 /** Starts the next batch, or ends the run if there is none. */
 function planBatch(context: MoveContext, run: RebalanceStatus, slots: readonly Slot[]): void {
   const { plan } = context
@@ -147,9 +158,8 @@ function planMoves(
 ): void {
   const { plan, service } = context
   const { slots, replicas, replacement } = tasks
-  const waitingReason = isUpdating(service) ? AWAITING_UPDATE : healthProblem(context, slots)
-  // A request is answered even so if nothing would move, since the wait may never end: an update
-  // does not complete while a replica fits on no node.
+  const waitingReason = healthProblem(context, slots)
+  // A request need not wait for the replicas if none of them would move.
   if (waitingReason !== undefined && !isUnderWay(service)) return
   const objection = (node: Node) => objectionTo(context, run, { node, replacement })
   const chooser = new MoveChooser(context, { replicas, replacement, objection })
