@@ -7,6 +7,7 @@ import { Duplex, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
+import { encodeList } from './json-list.ts'
 import type { Reply } from './reply.ts'
 import { failureNotice } from './stream-frames.ts'
 
@@ -30,9 +31,12 @@ export async function writeReply(reply: Reply, target: ReplyTarget): Promise<voi
   // even if the client has disconnected.
   if (response.destroyed && reply.type !== 'session') return
   switch (reply.type) {
-    case 'json':
-      writeBody(target, reply.status, `${JSON.stringify(reply.body)}\n`, 'application/json')
+    case 'json': {
+      const { body } = reply
+      const text = Array.isArray(body) ? await encodeList(body) : `${JSON.stringify(body)}\n`
+      writeBody(target, reply.status, text, 'application/json')
       return
+    }
     case 'empty':
       response.writeHead(reply.status, reply.status === 204 ? {} : { 'Content-Length': 0 })
       endReply(target)
@@ -65,7 +69,7 @@ export async function writeReply(reply: Reply, target: ReplyTarget): Promise<voi
   }
 }
 
-function writeBody(target: ReplyTarget, status: number, text: string, contentType: string): void {
+function writeBody(target: ReplyTarget, status: number, text: string | Buffer, contentType: string): void {
   target.response.writeHead(status, {
     'Content-Type': contentType,
     'Content-Length': Buffer.byteLength(text),
@@ -89,7 +93,7 @@ function discard(message: IncomingMessage): void {
 }
 
 /** Ends the reply, and discards any unread request body so that the connection stays usable. */
-function endReply({ message, response }: ReplyTarget, text?: string): void {
+function endReply({ message, response }: ReplyTarget, text?: string | Buffer): void {
   if (!message.complete) discard(message)
   if (text === undefined) response.end()
   else if (message.complete || response.shouldKeepAlive) response.end(text)

@@ -22,6 +22,7 @@ import { pinImage } from './image-pin.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
+import { jsonList } from '../http/json-list.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter } from '../http/request.ts'
@@ -59,16 +60,14 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-function list(components: ApiComponents, request: ApiRequest): Reply {
+async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const filters = Filters.parse(request.query, SERVICE_FILTERS)
   filters.requireOneOf('mode', ['replicated', 'global', 'replicated-job', 'global-job'])
   const withStatus = flag(request, 'status')
   const services = store.list('services').filter((service) => matches(service, filters))
-  return json(
-    services.map((service) =>
-      serviceJson(service, store, withStatus ? { counts: serviceCounts(store, service) } : {}),
-    ),
+  return await jsonList(services, (service) =>
+    serviceJson(service, store, withStatus ? { counts: serviceCounts(store, service) } : {}),
   )
 }
 

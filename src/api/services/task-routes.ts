@@ -11,6 +11,7 @@ import { Filters } from '../http/filters.ts'
 import { findNode, findService, findTask, taskName } from '../lookup.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
+import { jsonList } from '../http/json-list.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { parameter } from '../http/request.ts'
@@ -60,17 +61,15 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
     (nodes.size === 0 || nodes.has(task.nodeId)) &&
     filters.prefix('name', taskName(numberedFor(request, task))) &&
     matches(store, task, filters)
-  const tasks = candidateTasks(store, services).filter(isSelected)
+  const tasks = candidateTasks(store, { services, nodes }).filter(isSelected)
   const fetches = await taskFetches(components, { store, nodeId }, tasks)
   // The docker CLI has no column for progress except ERROR. Other clients would take it for a
   // failure there.
   const isNotice = request.userAgent.startsWith('Docker-Client/')
-  return json(
-    tasks.map((task) => {
-      const { slot } = numberedFor(request, task)
-      return taskJson(task, store, { fetch: fetches.get(task.id), isNotice, slot })
-    }),
-  )
+  return await jsonList(tasks, (task) => {
+    const { slot } = numberedFor(request, task)
+    return taskJson(task, store, { fetch: fetches.get(task.id), isNotice, slot })
+  })
 }
 
 /** Returns the task with the slot number that the client expects. */
@@ -78,10 +77,15 @@ function numberedFor({ isSkeinClient }: ApiRequest, task: Task): Task {
   return isSkeinClient ? task : withDockerSlot(task)
 }
 
-/** Looks up the tasks of the given services in the index, or returns all tasks. */
-function candidateTasks(store: StoreView, services: ReadonlySet<string>): Task[] {
-  if (services.size === 0) return store.list('tasks')
-  return [...services].flatMap((id) => store.find('tasks', 'serviceId', id))
+/** Looks up the tasks of the given services or nodes in an index, or returns all tasks. */
+function candidateTasks(
+  store: StoreView,
+  { services, nodes }: Readonly<Record<'services' | 'nodes', ReadonlySet<string>>>,
+): Task[] {
+  if (services.size > 0) return [...services].flatMap((id) => store.find('tasks', 'serviceId', id))
+  if (nodes.size === 0) return store.list('tasks')
+  const tasks = [...nodes].flatMap((id) => store.find('tasks', 'nodeId', id))
+  return tasks.toSorted((a, b) => (a.id < b.id ? -1 : 1))
 }
 
 function matches(store: StoreView, task: Task, filters: Filters): boolean {
