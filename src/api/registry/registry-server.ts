@@ -9,6 +9,7 @@ import { AssertionError } from '../../base/assert.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'
+import type { Change } from '../../store/view.ts'
 import { HttpServer } from '../http/http-server.ts'
 import type { RegistryEndpoint } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
@@ -77,7 +78,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       attempt: () => this.#reconcile(),
     })
     this.#unsubscribe = components.onCommit((commit) => {
-      const isRelevant = commit.type === 'restored' || commit.changes.some(isServiceChange)
+      const isRelevant = commit.type === 'restored' || commit.changes.some(mayAffectPorts)
       if (isRelevant) this.#loop.scheduleWithin(0)
     })
   }
@@ -208,8 +209,9 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   }
 }
 
-function isServiceChange({ table }: { readonly table: string }): boolean {
-  return table === 'services'
+function mayAffectPorts({ table, before, after }: Change): boolean {
+  if (table !== 'services') return false
+  return [before, after].some((service) => (service?.endpoint?.ports.length ?? 0) > 0)
 }
 
 function listen({ listener }: HttpServer, { host, port }: RegistryAddress): Promise<void> {
