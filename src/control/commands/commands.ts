@@ -230,18 +230,12 @@ export interface ServiceCounts {
 /** Counts a service's running, desired and completed tasks. */
 export function serviceCounts(store: StoreView, service: Service): ServiceCounts {
   const tasks = store.find('tasks', 'serviceId', service.id)
-  const downNodes = new Set(
-    store
-      .list('nodes')
-      .filter((node) => node.status.state === 'down')
-      .map((node) => node.id),
-  )
   return {
     runningTasks: tasks.filter(
       (task) =>
         task.status.state === 'running' &&
         task.desiredState === 'running' &&
-        !downNodes.has(task.nodeId),
+        store.get('nodes', task.nodeId)?.status.state !== 'down',
     ).length,
     ...(isJob(service.spec) ? jobCounts(store, service, tasks) : desiredCounts(store, service)),
   }
