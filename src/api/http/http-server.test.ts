@@ -39,7 +39,10 @@ test('a list of any length arrives as compact JSON with its content length', asy
   const numbers = (length: number): number[] => Array.from({ length }, (_, index) => index)
   await using server = new HttpServer(
     { clock: systemClock, log: silentLogger },
-    { headers: () => ({}), handle: ({ url = '' }) => jsonList(numbers(Number(url.slice(1))), format) },
+    {
+      headers: () => ({}),
+      handle: ({ url = '' }) => jsonList(numbers(Number(url.slice(1))), format),
+    },
   )
   await once(server.listener.listen(0, '127.0.0.1'), 'listening')
   const { port } = server.listener.address() as AddressInfo

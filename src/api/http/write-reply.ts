@@ -69,7 +69,12 @@ export async function writeReply(reply: Reply, target: ReplyTarget): Promise<voi
   }
 }
 
-function writeBody(target: ReplyTarget, status: number, text: string | Buffer, contentType: string): void {
+function writeBody(
+  target: ReplyTarget,
+  status: number,
+  text: string | Buffer,
+  contentType: string,
+): void {
   target.response.writeHead(status, {
     'Content-Type': contentType,
     'Content-Length': Buffer.byteLength(text),

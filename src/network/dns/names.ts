@@ -175,17 +175,12 @@ export class Names {
   }
 
   #onChange(change: Change): void {
-    const { nodeId } = this.#options
     switch (change.table) {
       case 'services':
         this.#invalidateOwner(change.id)
         return
       case 'tasks':
-        for (const task of [change.before, change.after]) {
-          if (task === undefined) continue
-          this.#invalidateOwner(task.serviceId)
-          if (task.nodeId === nodeId) this.#ownTasks.markStale()
-        }
+        for (const task of [change.before, change.after]) if (task) this.#invalidateTask(task)
         return
       case 'attachments':
         this.#invalidateOwner(change.id)
@@ -205,6 +200,13 @@ export class Names {
       default:
       // No other table affects names.
     }
+  }
+
+  #invalidateTask(task: Task): void {
+    const isLocal = task.nodeId === this.#options.nodeId
+    // A task on this node may have started before the store says so.
+    if (isLocal || hasStarted(task)) this.#invalidateOwner(task.serviceId)
+    if (isLocal) this.#ownTasks.markStale()
   }
 
   #invalidateTasksOn(nodeId: string): void {

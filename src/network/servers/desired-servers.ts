@@ -80,6 +80,8 @@ export function serviceServers(
   service: Service,
   options: NetworkOptions,
 ): VirtualServer[] {
+  const { ports = [], virtualAddresses = [] } = service.endpoint ?? {}
+  if (ports.length === 0 && virtualAddresses.length === 0) return []
   const tasks = serviceTasks(inputs, service, options)
   const published = publishedServers({ inputs, options, service, tasks })
   const virtual = inputs.hasVirtualAddresses

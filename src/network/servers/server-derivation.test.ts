@@ -2,7 +2,13 @@
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { Store } from '../../store/store.ts'
-import { nodeDraft, serviceDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
+import {
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  writeTo,
+} from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { ServerDerivation } from './server-derivation.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
@@ -48,6 +54,31 @@ test('irrelevant commits are ignored, and a restored store is read again in full
   store.load(new Store().image())
   t.is(relevant.at(-1), true)
   t.deepEqual(await derivation.refresh(), { set: [], removed: ['s0/net'] })
+})
+
+test('a task on another node is relevant only while it is running', async (t) => {
+  const store = smallStore()
+  const slices = new TimeSlices({ monotonicMs: () => 0 })
+  const derivation = new ServerDerivation({ store, slices }, OPTIONS)
+  const relevant: boolean[] = []
+  store.onCommit((commit) => relevant.push(derivation.onStoreCommit(commit)))
+  const status = { state: 'assigned', timestamp: '', message: '' } as const
+  const task = { id: 't', nodeId: 'n1' }
+  const reports = (['starting', 'running', 'failed'] as const).map((state): Action => ({
+    type: 'observeTask',
+    ...task,
+    status: { ...status, state },
+  }))
+  const actions: Action[] = [
+    { type: 'create', table: 'tasks', object: taskDraft(task.id, { ...task, status }) },
+    ...reports,
+    { type: 'remove', table: 'tasks', id: task.id },
+  ]
+  for (const action of actions) {
+    await derivation.refresh()
+    writeTo(store, action)
+  }
+  t.deepEqual(relevant, [false, false, true, true, false])
 })
 
 test('a service removed during a refresh has no server, and a recreated service keeps its server', async (t) => {

@@ -119,7 +119,7 @@ export class ServerDerivation {
       case 'tasks':
         if (isSameTask(change.before, change.after)) return
         for (const task of [change.before, change.after]) {
-          if (task !== undefined) this.#stale.add(task.serviceId)
+          if (task !== undefined && this.#mayBeBackend(task)) this.#stale.add(task.serviceId)
         }
         return
       case 'nodes':
@@ -136,6 +136,11 @@ export class ServerDerivation {
       default:
       // No other table affects load balancing.
     }
+  }
+
+  /** A task on this node may be running before the store says so. */
+  #mayBeBackend({ status, nodeId }: Task): boolean {
+    return status.state === 'running' || nodeId === this.#options.nodeId
   }
 
   /**
