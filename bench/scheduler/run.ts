@@ -18,6 +18,8 @@ type Round = Readonly<Record<string, number>>
 
 const PLOT_SIZES = [1_000, 3_000, 10_000, 30_000, 100_000]
 const STANDARD: Size = { tasks: 10_000, nodes: 1_000 }
+/** Nomad needs about a minute for each round. */
+const SERVER_ROUNDS_MAX = 2
 const IN_NEW_NAMESPACE = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
 
 /** The plot grows the swarm with the workload. It includes the sizes that the table reports. */
@@ -58,8 +60,8 @@ function runScenario(scenario: string, options: Size & { readonly rounds?: numbe
   return results
 }
 
-function repeat<T>(work: () => T): T[] {
-  return Array.from({ length: rounds }, work)
+function repeat<T>(count: number, work: () => T): T[] {
+  return Array.from({ length: count }, work)
 }
 
 function field(results: readonly Round[], name: string): number[] {
@@ -76,7 +78,8 @@ function format(value: number): string {
 
 function range(samples: readonly number[], unit = ''): string {
   const { median, min, max } = summarise(samples)
-  return `${format(median)}${unit} (${format(min)}–${format(max)})`
+  const spread = samples.length === 1 ? '' : ` (${format(min)}–${format(max)})`
+  return `${format(median)}${unit}${spread}`
 }
 
 /** The longest pause in any round: in CPU time, and in wall time. */
@@ -90,8 +93,12 @@ function describe({ tasks, nodes }: Size): string {
 }
 
 /** Runs two rounds in each process: the first is cold and the second is warm. */
-function coldAndWarm(scenario: string, size: Size): Record<'cold' | 'warm', Round[]> {
-  const results = repeat(() => runScenario(scenario, { ...size, rounds: 2 })).flat()
+function coldAndWarm(
+  scenario: string,
+  size: Size,
+  count = rounds,
+): Record<'cold' | 'warm', Round[]> {
+  const results = repeat(count, () => runScenario(scenario, { ...size, rounds: 2 })).flat()
   const inRound = (number: number): Round[] => results.filter(({ round }) => round === number)
   return { cold: inRound(1), warm: inRound(2) }
 }
@@ -108,7 +115,7 @@ function measurePlacement(): string {
   for (const { scenario, label, colour, perNode, shown } of PLACEMENTS) {
     const measured = PLOT_SIZES.map((tasks) => {
       const size = { tasks, nodes: tasks / perNode }
-      const results = coldAndWarm(scenario, size)
+      const results = coldAndWarm(scenario, size, tasks === shown ? rounds : 1)
       if (tasks === shown)
         rows.push(placementRow(`${describe(size)}, ${label.toLowerCase()}`, results))
       return { tasks, ...results }
@@ -128,7 +135,7 @@ function measurePlacement(): string {
 }
 
 function measureCreation(): string {
-  const results = repeat(() => runScenario('create', STANDARD)).flat()
+  const results = repeat(rounds, () => runScenario('create', STANDARD)).flat()
   const empty = field(results, 'emptyMs')
   const row = (name: string, key: string): string[] => {
     const samples = field(results, key)
@@ -146,7 +153,7 @@ function measureCreation(): string {
 function measureServers(): string {
   if (process.getuid?.() !== 0) return 'The comparison with Nomad was skipped: it requires root.'
   const version = nomadVersion()
-  const pairs = repeat(() => ({
+  const pairs = repeat(Math.min(rounds, SERVER_ROUNDS_MAX), () => ({
     skein: runScenario('skein', STANDARD),
     nomad: version === undefined ? [] : runScenario('nomad', STANDARD),
   }))
