@@ -44,7 +44,7 @@ export function groupTasks(plan: Plan, service: Service, tasks: readonly Task[])
   })
 }
 
-/** A paused node takes no new slots, but still takes the tasks whose data it has. */
+/** A paused node rejects new slots, but still accepts the tasks whose data it has. */
 export function asSeenBy({ isHome, nodeId }: Demand, load: NodeLoad): NodeLoad {
   const { node } = load
   if (!isHome || nodeId !== node.id || node.spec.Availability !== 'pause') return load

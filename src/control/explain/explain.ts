@@ -30,7 +30,7 @@ import { countPlaced, type Situation } from './trial.ts'
 import { judgeNodes, type Verdict } from './verdicts.ts'
 import { addressWait, allocationWait, serviceWaits, taskWait, type Wait } from './waits.ts'
 
-/** What to explain: a whole service, or one of its tasks. */
+/** The subject of an explanation: a whole service, or one of its tasks. */
 export interface Subject {
   readonly service: Service
   readonly task?: Task | undefined

@@ -20,7 +20,7 @@ const CANDIDATES_MAX = 24
 /** Other work gets a turn after this many nodes, which take a few milliseconds. */
 const NODES_PER_TURN = 100
 
-/** Changes that are to be made together. */
+/** Changes that must be made together. */
 export interface Suggestion {
   readonly changes: readonly Change[]
   /** The number of waiting tasks that the changes would place. */
