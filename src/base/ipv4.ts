@@ -1,9 +1,7 @@
 /**
- * IPv4 addresses and ranges. ipaddr.js parses and formats them. Ranges are kept as plain numbers,
- * because they are checked for every packet and the library cannot count or merge them.
+ * IPv4 addresses and ranges, as plain numbers. They are checked for every packet and converted for
+ * every task that is placed, which would take several times as long with ipaddr.js.
  */
-import { isIPv4 } from 'node:net'
-import ipaddr from 'ipaddr.js'
 import { SwarmError } from './errors.ts'
 
 /** A CIDR block. */
@@ -16,19 +14,16 @@ export interface Ipv4Range {
   readonly size: number
 }
 
-const DOTTED_QUAD = /^\d{1,3}(?:\.\d{1,3}){3}$/
-const LEADING_ZEROS = /\b0+(?=\d)/g
+const DOTTED_QUAD = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})$/
 
 /**
  * Parses `a.b.c.d` into a number, or returns undefined if the text is not an IPv4 address. Octets
- * are always decimal. On its own, ipaddr.js would read `010` as octal and accept hex and short
- * forms.
+ * are always decimal, even with leading zeros.
  */
 export function parseIpv4(text: string): number | undefined {
-  if (!DOTTED_QUAD.test(text)) return undefined
-  const decimal = text.replace(LEADING_ZEROS, '')
-  if (!isIPv4(decimal)) return undefined
-  return ipaddr.IPv4.parse(decimal).octets.reduce((sum, octet) => sum * 256 + octet, 0)
+  const octets = DOTTED_QUAD.exec(text)?.slice(1).map(Number)
+  if (octets === undefined || octets.some((octet) => octet > 255)) return undefined
+  return octets.reduce((sum, octet) => sum * 256 + octet, 0)
 }
 
 /** Parses `a.b.c.d/n`, dropping the host bits. Returns undefined if the text is invalid. */
@@ -59,7 +54,7 @@ export function ipv4Range(text: string): Ipv4Range {
 
 /** Formats a number as `a.b.c.d`. */
 export function formatIpv4(number: number): string {
-  return new ipaddr.IPv4([24, 16, 8, 0].map((shift) => (number >>> shift) & 0xff)).toString()
+  return [number >>> 24, (number >>> 16) & 0xff, (number >>> 8) & 0xff, number & 0xff].join('.')
 }
 
 /** Formats a range as `a.b.c.d/n`. */

@@ -44,6 +44,9 @@ const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
 /** Minimum interval between liveness checks of all nodes, however often the store changes. */
 const SWEEP_INTERVAL_MS = 250
 
+/** Makes the interval longer in a swarm of more than 500 nodes. */
+const SWEEP_NODES_PER_MS = 2
+
 /** Reports when each node was last reachable. */
 export interface Reachability {
   /**
@@ -88,15 +91,17 @@ export class NodePlanner {
     const nodes = isSweep
       ? plan.list('nodes')
       : changedIds.flatMap((id) => plan.get('nodes', id) ?? [])
+    const doubtful = nodes.filter((node) => !this.#isHealthy(node, nowMs))
     const isComplete = plan.fitsAll(() => {
-      for (const node of nodes) this.#updateState(plan, node)
+      for (const node of doubtful) this.#updateState(plan, node)
       allocateSubnets(plan, nodes)
     })
-    const allReachable = nodes.every(({ id, status }) => {
+    const allReachable = doubtful.every(({ id, status }) => {
       return status.state === 'ready' && this.#unreachableMs(id, nowMs) <= 0
     })
     if (isSweep || !allReachable) this.#checkIntervalMs = allReachable ? downGraceMs(plan) / 2 : 0
-    if (isSweep) this.#nextSweepMs = nowMs + SWEEP_INTERVAL_MS
+    if (isSweep)
+      this.#nextSweepMs = nowMs + Math.max(SWEEP_INTERVAL_MS, nodes.length / SWEEP_NODES_PER_MS)
     if (!isComplete) this.requestSweep()
   }
 
@@ -124,9 +129,15 @@ export class NodePlanner {
     return this.#checkIntervalMs
   }
 
+  /** Whether the node is ready and reachable, which is all that most checks need to find out. */
+  #isHealthy({ id, status }: Node, nowMs: number): boolean {
+    if (!this.#firstSeenMs.has(id)) this.#firstSeenMs.set(id, nowMs)
+    if (status.state !== 'ready' || this.#downNodes.has(id)) return false
+    return (this.#reachability.lastReachableMs(id) ?? -Infinity) >= nowMs
+  }
+
   #updateState(plan: Plan, node: Node): void {
     const { nowMs } = plan.context
-    if (!this.#firstSeenMs.has(node.id)) this.#firstSeenMs.set(node.id, nowMs)
     const unreachableMs = this.#unreachableMs(node.id, nowMs)
     const hasRecentContact = unreachableMs <= RECENT_CONTACT_MS && this.#wasReachable(node.id)
     const { state, message } = node.status

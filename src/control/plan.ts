@@ -13,11 +13,7 @@ import type { TableName, Tables } from '../store/tables.ts'
 import type { Meta } from '../store/table-definition.ts'
 import { compareTaskStates, slotKey } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import {
-  TRANSACTION_ACTIONS_MAX,
-  type Action,
-  type Draft,
-} from '../store/transactions/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../store/view.ts'
 import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from './commands/entry-size.ts'
 import { Allocations } from './indexes/allocations.ts'
@@ -49,6 +45,9 @@ export interface LeaseDeadlines {
 export interface TaskDecryptor {
   decryptTask(task: Task): Task
 }
+
+/** An object that a planner is still building. */
+export type Writable<T> = { -readonly [K in keyof T]: T[K] }
 
 /** Creation version of objects that are not stored yet, so that they sort after all stored ones. */
 const NOT_STORED = Number.MAX_SAFE_INTEGER
@@ -215,9 +214,9 @@ export class Plan {
    * Creates a task if it fits along with `extraActions` more small actions. Returns whether the
    * task was created.
    */
-  maybeCreateTask(draft: Draft<Task>, extraActions = 0): boolean {
-    const isCreated = this.maybePut('tasks', { ...draft, meta: this.newMeta() }, extraActions)
-    if (isCreated) this.servicesWithNewTasks.add(draft.serviceId)
+  maybeCreateTask(task: Task, extraActions = 0): boolean {
+    const isCreated = this.maybePut('tasks', task, extraActions)
+    if (isCreated) this.servicesWithNewTasks.add(task.serviceId)
     return isCreated
   }
 
@@ -308,18 +307,21 @@ export class Plan {
     bytes: number,
   ): void {
     const overlay = this.#overlay.of(table)
-    // The table's name determines the type of both objects.
-    this.#index({ table, id, before: this.get(table, id), after: object } as Change)
-    if (!overlay.has(id)) this.#changes += 1
+    const stored = this.store.get(table, id)
+    const isWritten = overlay.has(id)
+    const before = isWritten ? overlay.get(id) : stored
+    // The table's name determines the type of the objects.
+    this.#index({ table, id, before, after: object } as Change, stored)
+    if (!isWritten) this.#changes += 1
     this.#bytes += bytes - (this.#bytesById.get(id) ?? 0)
     this.#bytesById.set(id, bytes)
     overlay.set(id, object)
   }
 
-  #index({ table, id, before, after }: Change): void {
+  #index({ table, before, after }: Change, stored: Tables[TableName] | undefined): void {
     if (table === 'tasks') {
       this.slots.update(before, after)
-      this.allocations.updateTask(before, after, this.store.get('tasks', id))
+      this.allocations.updateTask(before, after, stored as Task | undefined)
     } else if (table === 'services') this.allocations.updateService(before, after)
     else if (table === 'nodes' && after !== undefined) this.allocations.updateNode(after)
   }

@@ -87,8 +87,11 @@ export class SlotIndex {
   #replace(task: Task, replacement: readonly Task[]): void {
     const { serviceId } = task
     const key = slotKeyOf(task)
-    const others = this.get(serviceId, key)?.all.filter(({ id }) => id !== task.id) ?? []
-    const all = others.length === 0 ? replacement : [...others, ...replacement].toSorted(byAge)
+    const { all: current = [] } = this.get(serviceId, key) ?? {}
+    const isAlone = current.every(({ id }) => id === task.id)
+    const all = isAlone
+      ? replacement
+      : [...current.filter(({ id }) => id !== task.id), ...replacement].toSorted(byAge)
     const slot = buildSlot(key, all)
     const slots = this.#services.get(serviceId) ?? new Map<string, Slot | undefined>()
     if (slots.size === 0) this.#services.set(serviceId, slots)

@@ -115,7 +115,8 @@ function restartOnNode(context: ServiceContext, task: Task): void {
     shutDown(context, task)
     return
   }
-  if (plan.maybeCreateTask(successor, 1)) plan.setDesiredState(task, 'shutdown')
+  if (plan.maybeCreateTask({ ...successor, meta: plan.newMeta() }, 1))
+    plan.setDesiredState(task, 'shutdown')
 }
 
 /** Starts a task with desired state READY once all older tasks in its slot have stopped. */

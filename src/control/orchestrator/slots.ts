@@ -3,7 +3,6 @@
  * has a task that should run, or while its newest task has ended and the restart policy allows no
  * successor.
  */
-import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -16,7 +15,7 @@ import {
 } from '../../store/specs/restart-policy.ts'
 import type { StoreView } from '../../store/view.ts'
 import { bySlotOrder, type Slot } from '../indexes/slot-index.ts'
-import type { Plan } from '../plan.ts'
+import type { Plan, Writable } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
@@ -83,6 +82,8 @@ export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
   return node === undefined || node.status.state === 'down'
 }
 
+const NO_PORTS: Task['ports'] = []
+
 /** The fields of a new task that do not come from its service. */
 interface TaskSeed {
   /** By default, a new ID is generated. */
@@ -105,7 +106,7 @@ export function maybeCreateTask(
   extraActions = 0,
 ): boolean {
   const id = seed.id ?? plan.newId()
-  const draft = {
+  const task: Writable<Task> = {
     id,
     serviceId: service.id,
     slot: seed.number,
@@ -115,17 +116,19 @@ export function maybeCreateTask(
     serviceName: service.spec.Name,
     desiredState: seed.desiredState,
     status: plan.status('pending', 'pending task scheduling'),
-    ports: service.endpoint?.ports ?? [],
+    ports: service.endpoint?.ports ?? NO_PORTS,
     attempt: seed.attempt ?? 0,
-    ...(isJob(service.spec) ? { jobIteration: iterationOf(service) } : {}),
-    ...withoutUndefined({
-      predecessor: seed.predecessor?.id,
-      ...restartCounters(plan, service, seed),
-      logDriver: defaultLogDriver(plan, service),
-      partition: newTaskContract(plan.store, service.spec, id),
-    }),
+    meta: plan.newMeta(),
   }
-  return plan.maybeCreateTask(draft, extraActions)
+  // Spreading the optional fields instead would double the cost of creating a task.
+  if (isJob(service.spec)) task.jobIteration = iterationOf(service)
+  if (seed.predecessor !== undefined) task.predecessor = seed.predecessor.id
+  setRestartCounters(plan, task, seed)
+  const logDriver = defaultLogDriver(plan, service)
+  if (logDriver !== undefined) task.logDriver = logDriver
+  const partition = newTaskContract(plan.store, service.spec, id)
+  if (partition !== undefined) task.partition = partition
+  return plan.maybeCreateTask(task, extraActions)
 }
 
 function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver'] {
@@ -134,21 +137,15 @@ function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver']
   return store.cluster()?.spec.TaskDefaults?.LogDriver ?? undefined
 }
 
-/**
- * Returns the restart counters of a new task. A replacement that is not a new attempt inherits its
- * predecessor's counters unchanged.
- */
-function restartCounters(
-  plan: Plan,
-  service: Service,
-  { attempt = 0, predecessor }: TaskSeed,
-): Partial<Pick<Task, 'restarts' | 'interruptions'>> {
-  if (attempt === 0 || predecessor === undefined) {
-    const policy = service.spec.TaskTemplate.RestartPolicy
-    return withoutUndefined({ restarts: initialRestarts(policy, features(plan.store)) })
+/** A replacement that is not a new attempt inherits its predecessor's counters unchanged. */
+function setRestartCounters(plan: Plan, task: Writable<Task>, { predecessor }: TaskSeed): void {
+  let restarts: Task['restarts']
+  if (task.attempt === 0 || predecessor === undefined) {
+    restarts = initialRestarts(task.spec.RestartPolicy, features(plan.store))
+  } else {
+    const { attempt, interruptions } = predecessor
+    restarts = task.attempt > attempt ? successorRestarts(predecessor) : predecessor.restarts
+    if (interruptions !== undefined) task.interruptions = interruptions
   }
-  const { interruptions } = predecessor
-  const isNewAttempt = attempt > predecessor.attempt
-  const restarts = isNewAttempt ? successorRestarts(predecessor) : predecessor.restarts
-  return withoutUndefined({ restarts, interruptions })
+  if (restarts !== undefined) task.restarts = restarts
 }

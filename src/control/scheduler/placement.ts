@@ -3,7 +3,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
-import type { Plan } from '../plan.ts'
+import type { Plan, Writable } from '../plan.ts'
 import {
   findHome,
   isHomeReady,
@@ -148,7 +148,7 @@ export class Placement {
       ? undefined
       : usage.freeAddress(this.#observations.lastAddress(nodeId))
     const status = plan.status('assigned', 'scheduler assigned task to node')
-    const assigned: { -readonly [K in keyof Task]: Task[K] } = { ...task, nodeId, ports, status }
+    const assigned: Writable<Task> = { ...task, nodeId, ports, status }
     if (networks.length > 0) assigned.networks = networks
     if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
     if (address !== undefined) assigned.address = address

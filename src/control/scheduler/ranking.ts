@@ -138,9 +138,12 @@ export class Ranking {
 
   #score(leaf: Entry, usage: NodeUsage): void {
     const added = usage.countOf(this.#requirements.task.serviceId) - leaf.replicas
-    const failures = this.#failuresOn(leaf.name)
+    const recent = this.#failuresOn(leaf.name)
+    const failures = recent >= NODE_FAILURES_MAX ? recent : 0
     leaf.usage = usage
-    leaf.failures = failures >= NODE_FAILURES_MAX ? failures : 0
+    const isSame = added === 0 && failures === leaf.failures && usage.tasks === leaf.tasks
+    if (isSame && leaf.position !== NOT_IN_HEAP) return
+    leaf.failures = failures
     leaf.tasks = usage.tasks
     for (let entry = leaf; entry.parent !== undefined; entry = entry.parent) {
       entry.replicas += added

@@ -97,11 +97,7 @@ export class Scheduler {
     }
     const others = placement.placeAtHome(service, tasks, wait)
     if (plan.overflows > overflows) this.queue.wake(service.id)
-    const groups = Map.groupBy(
-      others,
-      ({ specVersion, nodeId }) => `${specVersion}/${nodeId === ''}`,
-    )
-    return { service, wait, groups: [...groups.values()] }
+    return { service, wait, groups: groupAlike(others) }
   }
 
   #place(placement: Placement, { service, wait, groups }: Job, input: SchedulerInput): void {
@@ -147,4 +143,10 @@ export class Scheduler {
     this.#last = { key, ranking, stale: new Set() }
     return ranking
   }
+}
+
+/** Groups tasks by spec version, and by whether they name their node. */
+function groupAlike(tasks: readonly Task[]): Task[][] {
+  const key = ({ specVersion, nodeId }: Task): number => 2 * specVersion + Number(nodeId === '')
+  return [...Map.groupBy(tasks, key).values()]
 }

@@ -56,7 +56,8 @@ export function volumeView(store: StoreView): VolumeView {
  * another node anyway.
  */
 export function hasLocalData(view: Pick<VolumeView, 'decrypted'>, task: Task): boolean {
-  if (task.slot === 0 || persistentMounts(task.spec).length === 0) return false
+  if (task.slot === 0 || task.spec.ContainerSpec.Mounts === undefined) return false
+  if (persistentMounts(task.spec).length === 0) return false
   return localMounts(view.decrypted(task).spec).length > 0
 }
 
