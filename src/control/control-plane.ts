@@ -2,6 +2,7 @@ import { ControlLoop } from './control-loop.ts'
 import type { ControlComponents, ControlOptions } from './control-loop.ts'
 import { LeaseGranter } from './leases/lease-granter.ts'
 import type { FailureCounts } from './observations.ts'
+import type { Planner } from './planner.ts'
 
 /** Runs the control loop while this node is the leader. */
 export class ControlPlane {
@@ -19,6 +20,11 @@ export class ControlPlane {
   start(): void {
     this.#leases ??= new LeaseGranter(this.#components)
     this.#loop ??= new ControlLoop({ ...this.#components, leases: this.#leases }, this.#options)
+  }
+
+  /** The planner of this term, or undefined if the loop is not running. */
+  get planner(): Planner | undefined {
+    return this.#loop?.planner
   }
 
   /** The granter of this term, or undefined if the loop is not running. */

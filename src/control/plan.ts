@@ -32,6 +32,8 @@ interface PlanContext {
   /** Wall-clock time in RFC 3339 format, for display only. */
   readonly at: string
   readonly random: Random
+  /** By default, as many actions as fit in a transaction. */
+  readonly actionsMax?: number
   readonly leases?: LeaseDeadlines | undefined
 }
 
@@ -63,6 +65,8 @@ export class Plan {
   readonly allocations: Allocations
   /** IDs of the services for which this plan has created tasks. */
   readonly servicesWithNewTasks = new Set<string>()
+  /** IDs of the services to plan again after the next change of any node, or of any node's load. */
+  readonly watchers = { nodes: new Set<string>(), load: new Set<string>() }
   readonly #decryptor: TaskDecryptor | undefined
   readonly #overlay = new Overlay()
   #changes = 0
@@ -77,7 +81,6 @@ export class Plan {
    */
   readonly #unstorable = new Map<string, string>()
   readonly #timers: Timer[] = []
-  readonly #nodeWatchers = new Set<string>()
 
   /** Building `indexes` reads the whole store, so the leader passes those that it maintains. */
   constructor(
@@ -110,11 +113,6 @@ export class Plan {
 
   get timers(): readonly Timer[] {
     return this.#timers
-  }
-
-  /** IDs of the services to plan again when any node changes. */
-  get nodeWatchers(): ReadonlySet<string> {
-    return this.#nodeWatchers
   }
 
   /** Runs `step` and returns whether all of its changes fitted. */
@@ -193,7 +191,12 @@ export class Plan {
 
   /** Plans the service as a whole again after the next change of any node. */
   requeueOnNodeChange(serviceId: string): void {
-    this.#nodeWatchers.add(serviceId)
+    this.watchers.nodes.add(serviceId)
+  }
+
+  /** Plans the service as a whole again once any task is placed or releases its resources. */
+  requeueOnLoadChange(serviceId: string): void {
+    this.watchers.load.add(serviceId)
   }
 
   newId(): string {
@@ -294,8 +297,8 @@ export class Plan {
   }
 
   #fits(changes: number, bytes: number): boolean {
-    const fits =
-      this.#changes + changes <= TRANSACTION_ACTIONS_MAX && this.#bytes + bytes <= PLAN_BYTES_MAX
+    const { actionsMax = TRANSACTION_ACTIONS_MAX } = this.context
+    const fits = this.#changes + changes <= actionsMax && this.#bytes + bytes <= PLAN_BYTES_MAX
     if (!fits) this.#overflows += 1
     return fits
   }

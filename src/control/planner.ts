@@ -11,7 +11,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import type { Random } from '../base/random.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import type { Action } from '../store/transactions/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
 import { allocateNetworks } from './allocator/networks.ts'
 import { reapNetworks } from './commands/network-commands.ts'
@@ -24,12 +24,23 @@ import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
 import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
 import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
+import { isPlaced, isReleased } from './task-state.ts'
 import { Worklist } from './worklist.ts'
 
-/** Maximum number of changed nodes, services, and slots that one pass handles. */
-const PASS_NODES_MAX = 50
-const PASS_SERVICES_MAX = 100
-const PASS_SLOTS_MAX = 600
+/** The most actions that one pass writes, and the most changed objects that it handles. */
+interface PassLimits {
+  readonly actions: number
+  readonly nodes: number
+  readonly services: number
+  readonly slots: number
+}
+
+const PASS_LIMITS: PassLimits = {
+  actions: TRANSACTION_ACTIONS_MAX,
+  nodes: 50,
+  services: 100,
+  slots: 600,
+}
 
 /** Dependencies of the planner. */
 export interface PlannerComponents {
@@ -46,6 +57,7 @@ export interface PlannerComponents {
 export interface PlannerOptions {
   /** ID of the leader. */
   readonly nodeId: string
+  readonly limits?: PassLimits
 }
 
 /** The result of one planning pass. */
@@ -69,6 +81,7 @@ interface Taken {
 export class Planner {
   readonly observations: Observations
   readonly #components: PlannerComponents
+  readonly #limits: PassLimits
   readonly #nodes: NodePlanner
   readonly #scheduler: Scheduler
   readonly #unsubscribe: () => void
@@ -76,6 +89,8 @@ export class Planner {
   readonly #summaries = new Map<string, ServiceSummary>()
   /** Services to plan again after the next change of any node. */
   readonly #nodeWatchers = new Set<string>()
+  /** Services to plan again after the next change of any node's load. */
+  readonly #loadWatchers = new Set<string>()
   /** Services that are waiting for a port, an address or a network. */
   readonly #unallocated = new Set<string>()
   #indexes: Indexes
@@ -84,6 +99,7 @@ export class Planner {
 
   constructor(components: PlannerComponents, options: PlannerOptions) {
     this.#components = components
+    this.#limits = options.limits ?? PASS_LIMITS
     this.observations = new Observations(components.clock.monotonicMs())
     this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
     this.#scheduler = new Scheduler(this.observations)
@@ -115,7 +131,12 @@ export class Planner {
   plan(): Pass {
     const { store, clock, random, sealedSpecs, leases } = this.#components
     const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random, leases }
-    const plan = new Plan(store, context, sealedSpecs, this.#indexes)
+    const plan = new Plan(
+      store,
+      { ...context, actionsMax: this.#limits.actions },
+      sealedSpecs,
+      this.#indexes,
+    )
     const worklist = this.#worklist
     worklist.markExpiredTimers(context.nowMs)
     const taken = { nodeIds: this.#planNodes(plan), slots: new Map() }
@@ -125,7 +146,8 @@ export class Planner {
       isUnplanned: (id) => worklist.isMarked(id),
     })
     for (const timer of plan.timers) worklist.addTimer(timer)
-    for (const serviceId of plan.nodeWatchers) this.#nodeWatchers.add(serviceId)
+    for (const serviceId of plan.watchers.nodes) this.#nodeWatchers.add(serviceId)
+    for (const serviceId of plan.watchers.load) this.#loadWatchers.add(serviceId)
     // The scheduler may have had no room to record why these services are blocked.
     if (plan.truncated) for (const serviceId of blocked.keys()) worklist.mark(serviceId)
     this.#isDirty = plan.truncated
@@ -143,7 +165,7 @@ export class Planner {
   /** Returns the IDs of the changed nodes that the pass has handled. */
   #planNodes(plan: Plan): string[] {
     const { nodes } = this.#worklist
-    const nodeIds = nodes.values().take(PASS_NODES_MAX).toArray().toSorted()
+    const nodeIds = nodes.values().take(this.#limits.nodes).toArray().toSorted()
     this.#nodes.plan(plan, nodeIds)
     allocateNetworks(plan)
     reapNetworks(plan)
@@ -159,8 +181,8 @@ export class Planner {
     const worklist = this.#worklist
     const blocked = new Map<string, string>()
     const serviceIds = worklist.services((id) => plan.get('services', id)?.meta.createdVersion ?? 0)
-    let slotsLeft = PASS_SLOTS_MAX
-    for (const serviceId of serviceIds.slice(0, PASS_SERVICES_MAX)) {
+    let slotsLeft = this.#limits.slots
+    for (const serviceId of serviceIds.slice(0, this.#limits.services)) {
       if (plan.truncated || slotsLeft <= 0) break
       // The constraint enforcer may already have changed some slots.
       const slotKeys = worklist.take(serviceId, slotsLeft)
@@ -249,6 +271,8 @@ export class Planner {
     this.#scheduler.onTask(before, after, nowMs)
     for (const task of [before, after])
       if (task) this.#worklist.markSlot(task.serviceId, slotKeyOf(task))
+    if (this.#loadWatchers.size > 0 && (isPlaced(before, after) || isReleased(before, after)))
+      this.#notify(this.#loadWatchers)
     if (after !== undefined || before === undefined) return
     // The task may still be running, unless its node has been removed too.
     const hasNode = this.#components.store.get('nodes', before.nodeId) !== undefined
@@ -268,15 +292,18 @@ export class Planner {
       worklist.markSlot(task.serviceId, slotKeyOf(task))
     }
     for (const serviceId of this.#indexes.globalServices) worklist.markSlot(serviceId, nodeId)
-    for (const serviceId of this.#nodeWatchers) worklist.mark(serviceId)
-    this.#nodeWatchers.clear()
+    this.#notify(this.#nodeWatchers)
+  }
+
+  #notify(watchers: Set<string>): void {
+    for (const serviceId of watchers) this.#worklist.mark(serviceId)
+    watchers.clear()
   }
 
   /** Forgets what is known about the service, and marks all of its slots. */
   #markService(serviceId: string): void {
     const { slots, globalServices, allocations, pendingTasks } = this.#indexes
     this.#summaries.delete(serviceId)
-    this.#nodeWatchers.delete(serviceId)
     this.#unallocated.delete(serviceId)
     this.#worklist.mark(serviceId, slots.keys(serviceId))
     if (globalServices.has(serviceId)) this.#worklist.mark(serviceId, allocations.nodeIds())

@@ -1,5 +1,5 @@
-/** Questions about a task that need nothing but the task itself. */
-import { compareTaskStates } from '../store/tables/tasks.ts'
+/** Questions about a task, or a change to it, that need nothing else. */
+import { compareTaskStates, holdsResources } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
 /** Whether the task has not been assigned to a node, so that only the leader can end it. */
@@ -21,5 +21,18 @@ export function isPending(task: Task): boolean {
 export function byAge(a: Task, b: Task): number {
   return (
     a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt || (a.id < b.id ? -1 : 1)
+  )
+}
+
+/** Whether the change frees something that the task held on its node. */
+export function isReleased(before: Task | undefined, after: Task | undefined): boolean {
+  if (before === undefined || isUnassigned(before) || !holdsResources(before)) return false
+  return after === undefined || !holdsResources(after) || shouldRun(after) !== shouldRun(before)
+}
+
+/** Whether the change puts the task on a node. */
+export function isPlaced(before: Task | undefined, after: Task | undefined): boolean {
+  return (
+    after !== undefined && !isUnassigned(after) && (before === undefined || isUnassigned(before))
   )
 }

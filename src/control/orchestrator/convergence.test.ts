@@ -5,6 +5,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import { anyCapacityEvent } from '../testing/capacity-events.ts'
 import { anyPartitionEvent } from '../testing/partition-events.ts'
 import { converge } from '../testing/random-world.ts'
 import { anyCreation, anyEvent, type Event } from '../testing/world-events.ts'
@@ -65,6 +66,27 @@ test('a single slot never runs twice, and ends up running', async (t) => {
       },
     ),
     { numRuns: 20 },
+  )
+  t.pass()
+})
+
+test('services that compete for room converge, however small the passes are', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(
+      fc.tuple(anyCreation, anyCreation, fc.option(fc.nat(2))),
+      fc.array(fc.oneof(anyEvent, anyCapacityEvent), { minLength: 6, maxLength: 20, size: 'max' }),
+      fc.tuple(fc.integer({ min: 1, max: 1_000_000 }), fc.constantFrom(0, 7, 35)),
+      ([first, second, passSize], events, [seed, latencyMs]) => {
+        const start: Event[] =
+          passSize === null ? [] : [{ type: 'capacity', do: 'smallPasses', target: passSize }]
+        const relax: Event = { type: 'capacity', do: 'relax', target: 0 }
+        const world = [...start, first, second, ...events, relax]
+        // The volume oracle does not know that a lack of memory can force a slot to move.
+        const isCrowded = events.some((event) => event.type === 'capacity' && event.do === 'memory')
+        return converge(isCrowded ? world.map(withoutData) : world, seed, latencyMs, LATEST_FORMAT)
+      },
+    ),
+    { numRuns: 15 },
   )
   t.pass()
 })

@@ -184,8 +184,9 @@ function slotState(
   if (hasFailed(context, slot)) return 'done'
   const { plan, service, observations, settings, fit } = context
   const waiting = upToDate.find((task) => isUnschedulable(plan, slot, task))
-  if (waiting !== undefined && !fit.wouldFit(waiting)) {
-    return fit.wouldFit(waiting, outdated) ? 'blocked' : 'stuck'
+  if (waiting !== undefined) {
+    plan.requeueOnLoadChange(service.id)
+    if (!fit.wouldFit(waiting)) return fit.wouldFit(waiting, outdated) ? 'blocked' : 'stuck'
   }
   if (outdated.length > 0) return 'busy'
   for (const task of upToDate) {

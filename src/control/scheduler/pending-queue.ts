@@ -3,9 +3,8 @@
  * to fit, they cost nothing until something happens that could help them.
  */
 import type { Task } from '../../store/tables/tasks.ts'
-import { holdsResources } from '../../store/tables/tasks.ts'
 import type { Allocations } from '../indexes/allocations.ts'
-import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { isPending, isReleased } from '../task-state.ts'
 import { fitsOn, type TaskRequirements } from './filters.ts'
 
 /**
@@ -88,10 +87,4 @@ export class PendingQueue {
       if (release || room.some(hasRoom)) this.wake(serviceId)
     }
   }
-}
-
-/** Whether the change frees something that the task held on its node. */
-function isReleased(before: Task, after: Task | undefined): boolean {
-  if (isUnassigned(before) || !holdsResources(before)) return false
-  return after === undefined || !holdsResources(after) || shouldRun(after) !== shouldRun(before)
 }

@@ -147,6 +147,6 @@ export class Scheduler {
 
 /** Groups tasks by spec version, and by whether they name their node. */
 function groupAlike(tasks: readonly Task[]): Task[][] {
-  const key = ({ specVersion, nodeId }: Task): number => 2 * specVersion + Number(nodeId === '')
-  return [...Map.groupBy(tasks, key).values()]
+  const groups = Map.groupBy(tasks, (task) => 2 * task.specVersion + Number(task.nodeId === ''))
+  return [...groups.values()]
 }

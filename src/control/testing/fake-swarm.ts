@@ -29,7 +29,9 @@ import type {
 } from '../../store/transactions/transaction.ts'
 import { isReloading } from '../orchestrator/config-reload.ts'
 import { createService, updateService } from '../commands/commands.ts'
+import type { ControlOptions } from '../control-loop.ts'
 import { ControlPlane } from '../control-plane.ts'
+import type { Writable } from '../plan.ts'
 import { LeaseHolders } from './lease-holders.ts'
 import { ManualClock } from './manual-clock.ts'
 
@@ -43,6 +45,10 @@ export class FakeSwarm implements Proposer {
   readonly random: Random
   readonly machine = new StoreStateMachine()
   readonly control: ControlPlane
+  /** Read whenever the control plane starts. */
+  readonly options: Writable<ControlOptions> = { nodeId: 'n0' }
+  /** Checks to run whenever the agents and the clock have taken a step. */
+  readonly afterEachStep: (() => void)[] = []
   readonly holders: LeaseHolders
   /** Nodes whose links are cut. They send no reports or heartbeats and receive no assignments. */
   readonly unreachable = new Set<string>()
@@ -73,6 +79,8 @@ export class FakeSwarm implements Proposer {
   readonly warnings: object[] = []
   /** Number of transactions that the control plane has proposed. */
   controlTransactions = 0
+  /** Whether the control plane is waiting for the result of a proposal. */
+  isProposing = false
   readonly #lastHeardMs = new Map<string, number>()
   #index = 0
 
@@ -92,7 +100,7 @@ export class FakeSwarm implements Proposer {
           isRestarting: (nodeId) => this.restarting.has(nodeId),
         },
       },
-      { nodeId: 'n0' },
+      this.options,
     )
     const { clock, random, unreachable, control } = this
     const ask = (nodeId: string, request: LeaseRequest) =>
@@ -211,6 +219,7 @@ export class FakeSwarm implements Proposer {
       this.holders.step()
       for (const node of this.store.list('nodes')) this.#stepAgent(node.id)
       await this.clock.advance(stepMs)
+      for (const check of this.afterEachStep) check()
     }
   }
 
@@ -228,8 +237,11 @@ export class FakeSwarm implements Proposer {
     this.controlTransactions += 1
     const lost = this.lostResponses > 0
     if (lost) this.lostResponses -= 1
-    if (this.latencyMs > 0)
-      await delay(this.clock, this.latencyMs, lost ? undefined : options.signal)
+    if (this.latencyMs > 0) {
+      this.isProposing = true
+      const signal = lost ? undefined : options.signal
+      await delay(this.clock, this.latencyMs, signal).finally(() => (this.isProposing = false))
+    }
     if (lost) {
       this.#apply(actions, newIdentifier(this.random))
       throw new SwarmError('TIMED_OUT', 'the response was lost')
@@ -347,10 +359,11 @@ function checkInvariants(store: Store): void {
   const addresses = new Set<string>()
   for (const task of store.list('tasks')) {
     const { address } = task
-    if (address === undefined || isTerminal(task.status.state)) continue
+    const node = store.get('nodes', task.nodeId)
+    if (address === undefined || node === undefined || isTerminal(task.status.state)) continue
     if (addresses.has(address)) throw new Error(`address ${address} is assigned twice`)
     addresses.add(address)
-    const subnet = store.get('nodes', task.nodeId)?.subnet
+    const { subnet } = node
     if (subnet !== undefined && !isHostAddress(address, subnet)) {
       throw new Error(`address ${address} is not a host address in ${subnet}`)
     }

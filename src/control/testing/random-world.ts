@@ -5,6 +5,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { FakeSwarm } from './fake-swarm.ts'
+import { watchPlanner } from './planner-oracle.ts'
 import { withImage } from './specs.ts'
 import { VolumeOracle } from './volume-oracle.ts'
 import { applyEvent, reservesProcessors, type Event } from './world-events.ts'
@@ -21,6 +22,7 @@ export async function converge(
 ): Promise<void> {
   const swarm = new FakeSwarm(seed, 27, format)
   const oracle = new VolumeOracle(swarm, maxPerNode)
+  watchPlanner(swarm)
   swarm.latencyMs = latencyMs
   await swarm.start(3)
   for (const event of events) {

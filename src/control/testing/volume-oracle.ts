@@ -83,9 +83,9 @@ export class VolumeOracle {
     for (const [key, nodeId] of this.#homes) {
       const service = store.get('services', key.split('/')[0] ?? '')
       const node = store.get('nodes', nodeId)
-      if (service === undefined || node === undefined) continue
+      if (service === undefined) continue
       const wasIneligible = this.#ineligible.delete(key)
-      if (!this.#canRun(node, service, key)) this.#ineligible.add(key)
+      if (node === undefined || !this.#canRun(node, service, key)) this.#ineligible.add(key)
       if (wasIneligible || this.#ineligible.has(key))
         this.#lastIneligibleMs.set(key, clock.monotonicMs())
     }

@@ -4,6 +4,8 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
+import { serviceMode } from '../orchestrator/service-mode.ts'
+import { applyCapacityEvent, type CapacityEvent } from './capacity-events.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 import { applyPartitionEvent, type PartitionEvent } from './partition-events.ts'
 import { withImage, withMounts, volume } from './specs.ts'
@@ -38,6 +40,7 @@ export type Event =
   | { readonly type: 'loseResponse' }
   | { readonly type: 'wait'; readonly durationMs: number }
   | PartitionEvent
+  | CapacityEvent
 
 const target = fc.nat(20)
 export const anyCreation = fc.record(
@@ -108,6 +111,9 @@ export async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> 
     case 'wait':
       await swarm.settle(event.durationMs)
       return
+    case 'capacity':
+      await applyCapacityEvent(swarm, event)
+      return
     case 'partition':
       await applyPartitionEvent(swarm, event)
       return
@@ -155,11 +161,11 @@ function onUserEvent(
 }
 
 function withReplicas(spec: ServiceSpec, Replicas: number): ServiceSpec {
-  return spec.Mode?.Global === undefined ? { ...spec, Mode: { Replicated: { Replicas } } } : spec
+  return serviceMode(spec) === 'replicated' ? { ...spec, Mode: { Replicated: { Replicas } } } : spec
 }
 
 export function reservesProcessors({ spec }: Service): boolean {
-  return spec.TaskTemplate.Resources !== undefined
+  return (spec.TaskTemplate.Resources?.Reservations?.NanoCPUs ?? 0) > 0
 }
 
 /**

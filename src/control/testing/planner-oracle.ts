@@ -1,0 +1,212 @@
+/**
+ * Checks the incremental planner against naive computations while a {@link FakeSwarm} runs:
+ * - The indexes equal what a scan of the store yields.
+ * - No node is overcommitted, and no address on a network is assigned twice.
+ * - When the planner is idle, a planner that examines everything finds nothing to do either.
+ */
+import { deepStrictEqual, ok } from 'node:assert'
+import { parseIpv4 } from '../../base/ipv4.ts'
+import { seededRandom } from '../../base/random.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { holdsResources, isTerminal } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Counts } from '../indexes/counts.ts'
+import type { Indexes } from '../indexes/indexes.ts'
+import { slotKeyOf } from '../indexes/slot-index.ts'
+import { isGlobal } from '../orchestrator/service-mode.ts'
+import { Planner } from '../planner.ts'
+import { hostPortKeys } from '../scheduler/node-usage.ts'
+import { byAge, isPending, isPlaced, isUnassigned, shouldRun } from '../task-state.ts'
+import type { FakeSwarm } from './fake-swarm.ts'
+
+/** While the store does not change, the idle planner is checked this often, for missed timers. */
+const IDLE_CHECK_MS = 8_000
+
+/** Makes `swarm` throw as soon as an invariant is violated. */
+export function watchPlanner(swarm: FakeSwarm): void {
+  const { store, clock } = swarm
+  let indexedAt = 0
+  let idle = { index: 0, atMs: 0 }
+  swarm.afterEachStep.push(() => {
+    const { planner } = swarm.control
+    if (planner === undefined) return
+    if (indexedAt !== store.index) checkIndexes(store, planner.indexes)
+    indexedAt = store.index
+    const nowMs = clock.monotonicMs()
+    if (planner.hasWork || planner.nextWakeMs <= nowMs || swarm.isProposing) return
+    if (idle.index === store.index && nowMs < idle.atMs + IDLE_CHECK_MS) return
+    idle = { index: store.index, atMs: nowMs }
+    deepStrictEqual(missedActions(swarm, planner), [], 'the idle planner has missed work')
+  })
+  // A violation may last for only one entry. It is thrown later, outside the store's listener.
+  store.onCommit((commit) => {
+    const isAssigning =
+      commit.type === 'changes' &&
+      commit.changes.some(
+        ({ table, before, after }) => table === 'tasks' && isPlaced(before, after),
+      )
+    const problem = isAssigning ? findOvercommitment(store) : undefined
+    if (problem !== undefined) swarm.afterEachStep.push(() => ok(false, problem))
+  })
+}
+
+function findOvercommitment(store: StoreView): string | undefined {
+  for (const node of store.list('nodes')) {
+    const load = naiveLoad(store, node)
+    const { nanoCpus, memoryBytes } = node.description.resources
+    if (load.nanoCpus > nanoCpus) return `${node.id} has too few CPUs for its tasks`
+    if (load.memoryBytes > memoryBytes) return `${node.id} has too little memory for its tasks`
+    if (hasDuplicates(load.hostPorts)) return `a host port is used twice on ${node.id}`
+  }
+  return hasDuplicates(naiveAddresses(store)) ? 'a network address is used twice' : undefined
+}
+
+function checkIndexes(store: StoreView, indexes: Indexes): void {
+  const tasks = store.list('tasks')
+  const { slots, allocations, pendingTasks, networkTasks } = indexes
+  const indexedSlots = [...slots.serviceIds()].flatMap((id) => slots.list(id))
+  const naiveSlots = Map.groupBy(tasks, (task) => `${task.serviceId}/${slotKeyOf(task)}`)
+  const indexed = {
+    slots: indexedSlots.map(({ all }) => versions(all).join()).toSorted(),
+    live: versions(indexedSlots.flatMap(({ live }) => live)).toSorted(),
+    pending: versions(
+      [...pendingTasks.groups()].flatMap((id) => [...pendingTasks.members(id)]),
+    ).toSorted(),
+    attached: versions(
+      [...networkTasks.groups()].flatMap((id) => [...networkTasks.members(id)]),
+    ).toSorted(),
+    global: [...indexes.globalServices].toSorted(),
+    networks: [
+      [...indexes.networksWithoutRange].toSorted(),
+      [...indexes.removedNetworks].toSorted(),
+    ],
+    addresses: expand(allocations.networkAddresses),
+    nodes: [...allocations.nodeIds()].toSorted().map((id) => indexedLoad(indexes, id)),
+  }
+  const attached = tasks.flatMap((task) =>
+    isTerminal(task.status.state) ? [] : (task.networks ?? []).map(() => task),
+  )
+  const networks = store.list('networks')
+  deepStrictEqual(indexed, {
+    slots: [...naiveSlots.values()].map((all) => versions(all.toSorted(byAge)).join()).toSorted(),
+    live: versions(tasks.filter(shouldRun)).toSorted(),
+    pending: versions(tasks.filter(isPending)).toSorted(),
+    attached: versions(attached).toSorted(),
+    global: ids(store.list('services').filter(({ spec }) => isGlobal(spec))),
+    networks: [
+      ids(networks.filter(({ subnet }) => !subnet)),
+      ids(networks.filter(({ isRemoved }) => isRemoved)),
+    ],
+    addresses: naiveAddresses(store),
+    nodes: store.list('nodes').map((node) => naiveLoad(store, node)),
+  })
+}
+
+interface Load {
+  readonly version: number | undefined
+  readonly nanoCpus: number
+  readonly memoryBytes: number
+  readonly tasks: number
+  readonly services: readonly string[]
+  readonly hostPorts: readonly string[]
+  readonly held: readonly string[]
+  readonly recent: readonly string[]
+}
+
+function indexedLoad({ allocations }: Indexes, nodeId: string): Load | undefined {
+  const usage = allocations.usageOf(nodeId)
+  return (
+    usage && {
+      version: usage.node.meta.version,
+      nanoCpus: usage.nanoCpus,
+      memoryBytes: usage.memoryBytes,
+      tasks: usage.tasks,
+      services: expand(usage.services),
+      hostPorts: expand(usage.hostPorts),
+      held: expand(usage.heldAddresses),
+      recent: expand(usage.recentAddresses),
+    }
+  )
+}
+
+function naiveLoad(store: StoreView, node: Node): Load {
+  const tasks = store.list('tasks').filter((task) => task.nodeId === node.id && !isUnassigned(task))
+  const holding = tasks.filter(holdsResources)
+  const reserved = (kind: 'NanoCPUs' | 'MemoryBytes'): number =>
+    holding.reduce((sum, { spec }) => sum + (spec.Resources?.Reservations?.[kind] ?? 0), 0)
+  const containers = store.list('attachments').filter(({ nodeId }) => nodeId === node.id)
+  return {
+    version: node.meta.version,
+    nanoCpus: reserved('NanoCPUs'),
+    memoryBytes: reserved('MemoryBytes'),
+    tasks: tasks.filter(shouldRun).length,
+    services: tasks
+      .filter(shouldRun)
+      .map(({ serviceId }) => serviceId)
+      .toSorted(),
+    hostPorts: holding.flatMap(hostPortKeys).toSorted(),
+    held: [...holding, ...containers].flatMap(({ address }) => address ?? []).toSorted(),
+    recent: tasks.flatMap((task) => (holdsResources(task) ? [] : (task.address ?? []))).toSorted(),
+  }
+}
+
+function naiveAddresses(store: StoreView): string[] {
+  const holders = [
+    ...store.list('services').flatMap(({ endpoint }) => endpoint?.virtualAddresses ?? []),
+    ...store
+      .list('tasks')
+      .filter(holdsResources)
+      .flatMap(({ networks = [] }) => networks),
+  ]
+  return holders.flatMap(({ address = '' }) => parseIpv4(address)?.toString() ?? []).toSorted()
+}
+
+/** Returns what a new planner with the leader's observations would do, apart from node states. */
+function missedActions({ store, clock, control }: FakeSwarm, { observations }: Planner): Action[] {
+  const isReady = (nodeId: string): boolean => store.get('nodes', nodeId)?.status.state === 'ready'
+  const reachability = {
+    lastReachableMs: (id: string) => (isReady(id) ? clock.monotonicMs() : undefined),
+  }
+  const leases = { heldUntilMs: (task: Task) => control.leases?.heldUntilMs(task) ?? 0 }
+  const planner = new Planner(
+    { store, clock, random: seededRandom(1), reachability, leases },
+    { nodeId: '' },
+  )
+  Object.assign(planner, { observations })
+  const actions: Action[] = []
+  while (planner.hasWork && actions.length === 0) actions.push(...planner.plan().actions)
+  planner.close()
+  return actions.filter((action) => !mayBeLate(store, action))
+}
+
+/** The reason why a task is pending is refreshed after a delay, and rebalancing is not urgent. */
+function mayBeLate(store: StoreView, action: Action): boolean {
+  if (action.type !== 'update' && action.type !== 'create') return false
+  if (action.table === 'services') return action.object.rebalanceStatus !== undefined
+  if (action.table !== 'tasks') return false
+  const { id, serviceId, status } = action.object
+  if (action.type === 'create')
+    return store.get('services', serviceId)?.spec.Labels?.['skein.rebalance'] === 'on'
+  return status.state === 'pending' && store.get('tasks', id)?.status.err !== undefined
+}
+
+function versions(tasks: readonly Task[]): string[] {
+  return tasks.map(({ id, meta }) => `${id}@${meta.version}`)
+}
+
+function ids(objects: readonly { readonly id: string }[]): string[] {
+  return objects.map(({ id }) => id)
+}
+
+/** Lists each key as many times as it is counted. */
+function expand(counts: Counts<string> | Counts<number>): string[] {
+  const entries: (readonly [string | number, number])[] = counts.entries()
+  ok(entries.length === counts.size && entries.every(([, count]) => count > 0), 'invalid count')
+  return entries.flatMap(([key, count]) => Array<string>(count).fill(String(key))).toSorted()
+}
+
+function hasDuplicates(values: readonly string[]): boolean {
+  return new Set(values).size < values.length
+}
