@@ -127,25 +127,49 @@ function portsOf(service: Service): AllocatedPort[] {
 export function allocatePorts(plan: Plan, service: Service): readonly AllocatedPort[] | string {
   const ports = requestedPorts(service.spec)
   if (ports.length === 0) return []
-  const others = plan.list('services').filter((other) => other.id !== service.id)
   if (needsIngress(service.spec) && !hasDefaultIngress(plan) && customIngress(plan) === undefined) {
     return NO_INGRESS_TEXT
   }
-  const holders = others.map((other) => ({ ...other, spec: { ...other.spec, EndpointSpec: {} } }))
-  const conflict = findConflict(ports, holders)
-  if (conflict !== undefined) return conflict
-  const used = new Set(
-    others.flatMap((other) => portsOf(other).map(portKey)).concat(ports.map(portKey)),
-  )
+  const othersWith = usersOfPort(plan, service)
+  for (const port of ports) {
+    const holders = othersWith(port).map((other) => ({
+      ...other,
+      spec: { ...other.spec, EndpointSpec: {} },
+    }))
+    const conflict = findConflict([port], holders)
+    if (conflict !== undefined) return conflict
+  }
+  const own = new Set(ports.map(portKey))
+  const isUsed = (port: AllocatedPort): boolean =>
+    own.has(portKey(port)) || othersWith(port).length > 0
   const allocatedPorts: AllocatedPort[] = []
   for (const port of ports) {
-    const number = pickPort(port, service, used)
+    const number = pickPort(port, service, isUsed)
     if (number === undefined) return `no free port in ${DYNAMIC_PORT_FIRST}-${DYNAMIC_PORT_LAST}`
     const allocated = { ...port, publishedPort: number }
-    used.add(portKey(allocated))
+    own.add(portKey(allocated))
     allocatedPorts.push(allocated)
   }
   return allocatedPorts
+}
+
+/** Returns a function that finds the other services that hold or request a port, in the plan. */
+function usersOfPort(plan: Plan, { id }: Service): (port: AllocatedPort) => Service[] {
+  const changedIds = new Set([id, ...plan.changedIds('services')])
+  const changed = [...changedIds].flatMap((other) =>
+    other === id ? [] : (plan.get('services', other) ?? []),
+  )
+  const planned = Map.groupBy(
+    changed.flatMap((service) => portsOf(service).map((port) => ({ service, port }))),
+    ({ port }) => portKey(port),
+  )
+  return (port) => {
+    const key = portKey(port)
+    const stored = plan.store
+      .find('services', 'port', key)
+      .filter((other) => !changedIds.has(other.id))
+    return [...stored, ...(planned.get(key) ?? []).map(({ service }) => service)]
+  }
 }
 
 /**
@@ -155,15 +179,15 @@ export function allocatePorts(plan: Plan, service: Service): readonly AllocatedP
 function pickPort(
   port: RequestedPort,
   service: Service,
-  used: ReadonlySet<string>,
+  isUsed: (port: AllocatedPort) => boolean,
 ): number | undefined {
   if (port.publishedPort !== 0) return port.publishedPort
   const previous = service.endpoint?.ports.find((held) =>
     isDeepStrictEqual({ ...held, publishedPort: 0 }, port),
   )
-  if (previous !== undefined && !used.has(portKey(previous))) return previous.publishedPort
+  if (previous !== undefined && !isUsed(previous)) return previous.publishedPort
   for (let number = DYNAMIC_PORT_FIRST; number <= DYNAMIC_PORT_LAST; number += 1) {
-    if (!used.has(portKey({ ...port, publishedPort: number }))) return number
+    if (!isUsed({ ...port, publishedPort: number })) return number
   }
   return undefined
 }
