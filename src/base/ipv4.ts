@@ -14,16 +14,24 @@ export interface Ipv4Range {
   readonly size: number
 }
 
-const DOTTED_QUAD = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})$/
+const DOTTED_QUAD = /^\d{1,3}(?:\.\d{1,3}){3}$/
+const DIGIT_ZERO = 48
 
 /**
  * Parses `a.b.c.d` into a number, or returns undefined if the text is not an IPv4 address. Octets
  * are always decimal, even with leading zeros.
  */
 export function parseIpv4(text: string): number | undefined {
-  const octets = DOTTED_QUAD.exec(text)?.slice(1).map(Number)
-  if (octets === undefined || octets.some((octet) => octet > 255)) return undefined
-  return octets.reduce((sum, octet) => sum * 256 + octet, 0)
+  if (!DOTTED_QUAD.test(text)) return undefined
+  let [number, octet] = [0, 0]
+  for (let index = 0; index < text.length; index += 1) {
+    if (text[index] === '.') {
+      number = number * 256 + octet
+      octet = 0
+    } else octet = octet * 10 + text.charCodeAt(index) - DIGIT_ZERO
+    if (octet > 255) return undefined
+  }
+  return number * 256 + octet
 }
 
 /** Parses `a.b.c.d/n`, dropping the host bits. Returns undefined if the text is invalid. */
@@ -54,7 +62,7 @@ export function ipv4Range(text: string): Ipv4Range {
 
 /** Formats a number as `a.b.c.d`. */
 export function formatIpv4(number: number): string {
-  return [number >>> 24, (number >>> 16) & 0xff, (number >>> 8) & 0xff, number & 0xff].join('.')
+  return `${number >>> 24}.${(number >>> 16) & 0xff}.${(number >>> 8) & 0xff}.${number & 0xff}`
 }
 
 /** Formats a range as `a.b.c.d/n`. */

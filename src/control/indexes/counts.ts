@@ -14,6 +14,7 @@ export class Counts<K> {
   }
 
   get(key: K): number {
+    if (this.size === 0) return 0
     return this.#own?.get(key) ?? this.#base?.get(key) ?? 0
   }
 

@@ -13,7 +13,7 @@ import type { Plan } from '../plan.ts'
 import { isHeldByMove } from '../rebalancing/moves.ts'
 import { planRebalance } from '../rebalancing/rebalance.ts'
 import { restartInSlot } from './restarts.ts'
-import { changedSlots, type Orchestrator, type ServiceWork } from './service-work.ts'
+import type { Orchestrator, ServiceWork } from './service-work.ts'
 import { planUpdate, trackUpdate } from './rolling-update.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { replicasOf } from './service-mode.ts'
@@ -23,15 +23,7 @@ import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 
 export const replicatedOrchestrator: Orchestrator = {
   planSlots(work) {
-    const { plan, service, summary } = work
-    const freeSlots = (): Slot[] =>
-      changedSlots(work).filter((slot) => !isHeldByMove(plan, service, slot))
-    for (const slot of freeSlots()) restartInSlot(work, slot)
-    for (const slot of freeSlots()) trimSlot(plan, service, slot)
-    for (const key of work.slotKeys) {
-      const slot = plan.slots.get(service.id, key)
-      summary.occupied.set(key, slot !== undefined && isOccupied(slot))
-    }
+    for (const key of work.slotKeys) work.summary.occupied.set(key, planSlot(work, key))
     trackUpdate(work)
   },
 
@@ -42,6 +34,20 @@ export const replicatedOrchestrator: Orchestrator = {
     planUpdate(work)
     planRebalance(work)
   },
+}
+
+/** Reconciles one slot, and returns whether it is occupied. */
+function planSlot(work: ServiceWork, key: string): boolean {
+  const { plan, service } = work
+  const current = (): Slot | undefined => plan.slots.get(service.id, key)
+  const before = current()
+  if (before === undefined) return false
+  if (!isHeldByMove(plan, service, before)) restartInSlot(work, before)
+  const slot = current()
+  if (slot === undefined) return false
+  // Trimming always leaves one task.
+  if (!isHeldByMove(plan, service, slot)) trimSlot(plan, service, slot)
+  return isOccupied(slot)
 }
 
 function fillSlots({ plan, service, summary: { occupied } }: ServiceWork, missing: number): void {
