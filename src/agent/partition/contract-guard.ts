@@ -26,6 +26,12 @@ import { stopTimes } from './lease-times.ts'
 /** The exit code of a process that was killed with SIGKILL. */
 const KILLED = 137
 
+/**
+ * How long a starting task waits for the keeper, during which it holds up the start of other tasks.
+ * By then the keeper counts as unresponsive, so the task's successor moves to another node.
+ */
+const KEEPER_WAIT_MS = 15_000
+
 export interface GuardComponents {
   readonly renewer: LeaseRenewer
   readonly deadlines: TaskDeadlines
@@ -128,7 +134,8 @@ export class ContractGuard implements LeaseUser {
     const first = this.#deadlineFor(this.#lease.grantedMs)
     // Until the deadline is in place, any failure is the contract's and not the task's.
     this.#deadline = { ...first, isStopping: true }
-    using timeout = deadline(deadlines.clock, first.killAtMs - this.#nowMs(), 'keeper', signal)
+    const waitMs = Math.min(first.killAtMs - this.#nowMs(), KEEPER_WAIT_MS)
+    using timeout = deadline(deadlines.clock, waitMs, 'keeper', signal)
     await rejectOnAbort(timeout.signal, this.#enforce(first))
     if (this.#nowMs() >= this.#stopTime(first.grantedMs))
       throw new SwarmError('TIMED_OUT', 'the lease ran out before the task could start')
@@ -152,8 +159,10 @@ export class ContractGuard implements LeaseUser {
     const wasKilled = (exit?.exitCode ?? KILLED) === KILLED && exit?.outOfMemory !== true
     const wasDue = this.#hasExitedUnwatched || this.#nowMs() >= killAtMs
     if (!isStopping && !(wasKilled && wasDue)) return undefined
+    const startError = this.#phase === 'waiting' ? this.#keeperError : undefined
     const cause = this.#keeperError ?? this.#lease.rejection
-    return `stopped by its partition contract: ${describeExpiry(this.#task.contract, cause)}`
+    const reason = startError ?? describeExpiry(this.#task.contract, cause)
+    return `stopped by its partition contract: ${reason}`
   }
 
   /** Stops renewing. The deadline stays in force unless the task has ended. */

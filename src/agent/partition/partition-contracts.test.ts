@@ -103,6 +103,19 @@ class TestNode implements Leases {
     return stopKeeper(this.#directory)
   }
 
+  /** Makes the keeper leave the next deadline unanswered, and resolves when that is sent. */
+  ignoreNextDeadline(): Promise<void> {
+    const keeper = defined(this.#keeper, 'a keeper')
+    const setDeadline = keeper.setDeadline.bind(keeper)
+    return new Promise((resolve) => {
+      keeper.setDeadline = () => {
+        keeper.setDeadline = setDeadline
+        resolve()
+        return Promise.withResolvers<void>().promise
+      }
+    })
+  }
+
   /** Returns a task's status as the node sees it. */
   status(id: string): Task['status'] | undefined {
     return this.#agent?.tasks().find((task) => task.id === id)?.status
@@ -199,6 +212,18 @@ leaseTest('the keeper can kill a task whose daemon stalls just before starting i
   const id = await node.assign(SINGLE)
   await node.until(() => node.status(id)?.state === 'failed')
   t.regex(node.status(id)?.err ?? '', /^starting container failed/)
+})
+
+leaseTest('a starting task does not wait a whole lease for a frozen keeper', async (t) => {
+  const node = await TestNode.start(t)
+  const sent = node.ignoreNextDeadline()
+  const id = await node.assign({ mode: 'single', durationMs: 3_600_000 })
+  await node.until(() => node.status(id)?.state === 'starting')
+  await sent
+  await node.clock.advance(15_000)
+  await node.until(() => node.status(id)?.state === 'shutdown')
+  t.is(node.status(id)?.err, 'stopped by its partition contract: the keeper is not responding')
+  await node.untilRunning(successorTaskId(id))
 })
 
 suite.test('a node without a keeper rejects single, but enforces stop', async (t) => {
