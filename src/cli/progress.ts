@@ -20,6 +20,9 @@ import { taskNotice, taskReason } from './task-slots.ts'
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 100
 
+/** Makes polls less frequent once each one lists more than 500 tasks and nodes. */
+const POLLED_OBJECTS_PER_MS = 5
+
 /** Maximum number of tasks that are shown on separate lines. */
 const TASK_LINES_MAX = 20
 
@@ -88,6 +91,7 @@ export class ConvergenceWait {
    */
   readonly #failedTasks = new Map<string, readonly string[]>()
   #services: readonly ServiceProgress[] = []
+  #pollIntervalMs = POLL_INTERVAL_MS
   /** The tasks with which the services converged, and since when they have been unchanged. */
   #stable: { readonly taskIds: string; readonly sinceMs: number } | undefined
 
@@ -110,7 +114,7 @@ export class ConvergenceWait {
         signal.throwIfAborted()
         const exitCode = await this.#poll()
         if (exitCode !== undefined) return exitCode
-        await sleep(POLL_INTERVAL_MS, undefined, { signal })
+        await sleep(this.#pollIntervalMs, undefined, { signal })
       }
     } catch (error) {
       this.#screen.finish()
@@ -131,6 +135,8 @@ export class ConvergenceWait {
     const options = this.#options
     const { services, tasks, nodes } = await fetchProgress(this.#api, options.ids, options)
     this.#services = services
+    const objects = tasks.length + nodes.length
+    this.#pollIntervalMs = Math.max(POLL_INTERVAL_MS, objects / POLLED_OBJECTS_PER_MS)
     const nowMs = this.#context.now()
     // Scripts may read the progress lines, so only a terminal gets the hints while it waits.
     const hints = this.#context.console.isTerminal ? explainHints(services) : []
