@@ -23,7 +23,8 @@ const DIGIT_ZERO = 48
  */
 export function parseIpv4(text: string): number | undefined {
   if (!DOTTED_QUAD.test(text)) return undefined
-  let [number, octet] = [0, 0]
+  let number = 0
+  let octet = 0
   for (let index = 0; index < text.length; index += 1) {
     if (text[index] === '.') {
       number = number * 256 + octet

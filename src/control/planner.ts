@@ -269,8 +269,8 @@ export class Planner {
   #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
     this.observations.onTask(before, after, nowMs)
     this.#scheduler.onTask(before, after, nowMs)
-    for (const task of [before, after])
-      if (task) this.#worklist.markSlot(task.serviceId, slotKeyOf(task))
+    if (before !== undefined) this.#worklist.markSlot(before.serviceId, slotKeyOf(before))
+    if (after !== undefined) this.#worklist.markSlot(after.serviceId, slotKeyOf(after))
     if (this.#loadWatchers.size > 0 && (isPlaced(before, after) || isReleased(before, after)))
       this.#notify(this.#loadWatchers)
     if (after !== undefined || before === undefined) return

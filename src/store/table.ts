@@ -42,7 +42,8 @@ export class Table<T extends StoredObject> {
   /** Returns all objects sorted by ID. The list is shared and must not be modified. */
   all(): readonly T[] {
     this.#sorted ??= [...this.#objects.values()].toSorted(byId)
-    if (this.#stale.size > 0) this.#sorted = mergeChanges(this.#sorted, this.#stale, this.#objects)
+    if (this.#stale.size === 0) return this.#sorted
+    this.#sorted = mergeChanges(this.#sorted, this.#stale, this.#objects)
     this.#stale.clear()
     return this.#sorted
   }

@@ -74,7 +74,7 @@ function keyBytes(task: Task): number {
   const keys =
     (environmentKey === undefined ? 1 : 0) +
     (hasCredentials && accountKey === undefined ? 1 : 0) +
-    secretsWithoutKeys(task).length
+    (spec.ContainerSpec.Secrets === undefined ? 0 : secretsWithoutKeys(task).length)
   return keys * TASK_KEY_BYTES
 }
 

@@ -80,23 +80,25 @@ export class SlotIndex {
     const hasMoved =
       before !== undefined &&
       (after?.serviceId !== before.serviceId || slotKeyOf(after) !== slotKeyOf(before))
-    if (hasMoved) this.#replace(before, [])
-    if (after !== undefined) this.#replace(after, [after])
+    if (hasMoved) this.#replace(before, undefined)
+    if (after !== undefined) this.#replace(after, after)
   }
 
-  #replace(task: Task, replacement: readonly Task[]): void {
+  #replace(task: Task, replacement: Task | undefined): void {
     const { serviceId } = task
     const key = slotKeyOf(task)
-    const { all: current = [] } = this.get(serviceId, key) ?? {}
-    const isAlone = current.every(({ id }) => id === task.id)
-    const all = isAlone
-      ? replacement
-      : [...current.filter(({ id }) => id !== task.id), ...replacement].toSorted(byAge)
-    const slot = buildSlot(key, all)
+    const current = this.get(serviceId, key)?.all
+    const added = replacement === undefined ? [] : [replacement]
+    const isAlone = current === undefined || (current.length === 1 && current[0]?.id === task.id)
+    const slot = buildSlot(key, isAlone ? added : mergeTasks(current, task.id, added))
     const slots = this.#services.get(serviceId) ?? new Map<string, Slot | undefined>()
     if (slots.size === 0) this.#services.set(serviceId, slots)
     if (slot !== undefined || this.#base !== undefined) slots.set(key, slot)
     else slots.delete(key)
     if (slots.size === 0) this.#services.delete(serviceId)
   }
+}
+
+function mergeTasks(tasks: readonly Task[], removedId: string, added: readonly Task[]): Task[] {
+  return [...tasks.filter(({ id }) => id !== removedId), ...added].toSorted(byAge)
 }

@@ -39,11 +39,10 @@ export const replicatedOrchestrator: Orchestrator = {
 /** Reconciles one slot, and returns whether it is occupied. */
 function planSlot(work: ServiceWork, key: string): boolean {
   const { plan, service } = work
-  const current = (): Slot | undefined => plan.slots.get(service.id, key)
-  const before = current()
+  const before = plan.slots.get(service.id, key)
   if (before === undefined) return false
   if (!isHeldByMove(plan, service, before)) restartInSlot(work, before)
-  const slot = current()
+  const slot = plan.slots.get(service.id, key)
   if (slot === undefined) return false
   // Trimming always leaves one task.
   if (!isHeldByMove(plan, service, slot)) trimSlot(plan, service, slot)

@@ -22,14 +22,16 @@ export function reapTasks(plan: Plan, service: Service, slots: readonly Slot[]):
   const limit = historyLimit(plan, service)
   for (const slot of slots) {
     for (const task of slot.all) maybeReap(plan, task)
-    if (limit < 0 || slot.tasks.length - slot.live.length <= limit) continue
-    const finished = finishedTask(slot)
-    const ended = slot.tasks.filter(
-      (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id,
-    )
-    const surplus = ended.slice(0, Math.max(0, ended.length - limit))
-    for (const task of surplus) maybeDelete(plan, task)
+    if (limit >= 0 && slot.tasks.length - slot.live.length > limit) trimHistory(plan, slot, limit)
   }
+}
+
+function trimHistory(plan: Plan, slot: Slot, limit: number): void {
+  const finished = finishedTask(slot)
+  const ended = slot.tasks.filter(
+    (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id,
+  )
+  for (const task of ended.slice(0, Math.max(0, ended.length - limit))) maybeDelete(plan, task)
 }
 
 /** Stops and then deletes the tasks of a removed service. */

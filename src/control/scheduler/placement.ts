@@ -84,11 +84,11 @@ export class Placement {
   placeOnBest(group: Group, ranking: Ranking): void {
     const { allocations } = this.plan
     const { requirements, tasks } = group
-    for (const [index, task] of tasks.entries()) {
+    for (const task of tasks) {
       const usage = this.#choose(task, ranking)
       if (usage === undefined) {
         const reason = explainNoSuitableNode(requirements, allocations.usages())
-        this.markAllPending(tasks.slice(index), reason)
+        this.markAllPending(tasks.slice(tasks.indexOf(task)), reason)
         group.wait.room.push(requirements)
         // A home accepts its task even while it is paused, so a release there could help too.
         group.wait.release ||= hasLocalData(this.plan, task)
