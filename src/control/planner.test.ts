@@ -142,6 +142,17 @@ test('the work of creating, updating and scaling down grows in proportion to the
   for (const [step, reads] of large.entries()) t.true(reads < 5 * at(small, step), `step ${step}`)
 })
 
+test('an update that fits nowhere does not measure a node once for each of its replicas', (t) => {
+  const [small = 0, large = 0] = [100, 400].map((replicas) => {
+    const swarm = new Swarm()
+    swarm.create('web', replicas, { UpdateConfig: { Parallelism: 1, Order: 'start-first' } })
+    const reads = swarm.update('web', (spec) => ({ ...spec, ...OVERSIZED }))
+    t.is(swarm.tasks('web').length, replicas + 1)
+    return reads
+  })
+  t.true(large < 5 * small, `${small} and ${large} reads`)
+})
+
 test('a ranking that follows changes of load agrees with a new one', (t) => {
   const swarm = new Swarm()
   const Preferences = ['zone', 'rack'].map((key) => ({

@@ -32,6 +32,7 @@ import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import { newTaskContract } from './task-contract.ts'
 import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
+import { persistentMounts } from '../volumes/task-volumes.ts'
 import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
 
 /** Default time for which a new task is monitored: 5 s. */
@@ -224,12 +225,23 @@ function nextSlots(context: UpdateContext, update: UpdateProgress, limit: number
   const hasStuckSlot = update.unsettled
     .values()
     .some((key) => update.slots.get(key)?.state === 'stuck')
-  return update
-    .list(update.queued)
-    .values()
-    .filter((entry) => !hasStuckSlot || canUpdateSafely(context, entry))
-    .take(limit)
-    .toArray()
+  const queued = update.list(update.queued)
+  if (!hasStuckSlot) return queued.slice(0, limit)
+  // An update that fits nowhere checks every slot, so slots that are alike share one answer.
+  const answers = new Map<string, boolean>()
+  const hasVolumes = persistentMounts(context.service.spec.TaskTemplate).length > 0
+  const isSafe = (entry: SlotProgress): boolean => {
+    const key = hasVolumes ? entry.slot.key : entry.outdated.map(loadKey).join()
+    const answer = answers.get(key) ?? canUpdateSafely(context, entry)
+    answers.set(key, answer)
+    return answer
+  }
+  return queued.values().filter(isSafe).take(limit).toArray()
+}
+
+/** Tasks of one service that have the same key free the same room when they stop. */
+function loadKey({ nodeId, specVersion, desiredState, status }: Task): string {
+  return `${nodeId}/${specVersion}/${desiredState}/${status.state}`
 }
 
 /**
