@@ -548,3 +548,19 @@ test('following any suggestion makes the real control plane start the promised t
   await fc.assert(property, { numRuns: 40, seed: 1 })
   t.true(followed.size >= 6, `only these kinds of change were followed: ${[...followed].join()}`)
 })
+
+test('free memory is shown in the unit of the reservation', async (t) => {
+  const swarm = new FakeSwarm()
+  const { description } = nodeDraft('n0')
+  const resources = { ...description.resources, memoryBytes: 24_102 * 1024 ** 2 }
+  await swarm.start(1, { description: { ...description, hostname: 'big', resources } })
+  const texts = []
+  for (const mebibytes of [32_768, 24_200]) {
+    const id = await deploy(swarm, { ...web(1, memory(mebibytes)), Name: `web${mebibytes}` })
+    texts.push(rejections(await explainNow(swarm, id)))
+  }
+  t.deepEqual(texts, [
+    { big: ['needs 32GiB of memory, 23.54GiB of 23.54GiB free'] },
+    { big: ['needs 24200MiB of memory, 24102MiB of 23.54GiB free'] },
+  ])
+})

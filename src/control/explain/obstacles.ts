@@ -17,7 +17,7 @@ import { rejectingFilters, type TaskRequirements } from '../scheduler/filters.ts
 import { hostPortKeys } from '../scheduler/node-usage.ts'
 import { portText, type Change } from './changes.ts'
 import { slotName, type NodeLoad } from './node-load.ts'
-import { reservationsOf, totalHeld } from './resources.ts'
+import { reservationsOf, totalHeld, type Resource } from './resources.ts'
 
 /** One reason why a node cannot run a task. */
 export interface Obstacle {
@@ -111,6 +111,14 @@ function isolation({ node }: Rejected): Finding[] {
   return [finding(text, { type: 'install-runtime', node }, EFFORT.manual)]
 }
 
+/** Formats `free` like `needed`, but exactly if rounding would make them look equal. */
+function comparableText(resource: Resource, free: number, needed: number): string {
+  const amount = Math.max(0, free)
+  const [rounded, neededText] = [resource.roundedText(amount), resource.amountText(needed)]
+  const mayRound = neededText === resource.roundedText(needed) && rounded !== neededText
+  return mayRound ? rounded : resource.amountText(amount)
+}
+
 function resources({ requirements, node, tasks }: Rejected): Finding[] {
   const others = tasks.filter(({ serviceId }) => serviceId !== requirements.task.serviceId)
   return reservationsOf(requirements).flatMap(({ resource, needed }) => {
@@ -128,7 +136,7 @@ function resources({ requirements, node, tasks }: Rejected): Finding[] {
     if (amount <= amountLimit) {
       remedies.unshift({ change: { type: 'free', node, resource, amount }, effort, amountLimit })
     }
-    const freeText = `${resource.amountText(Math.max(0, free))} of ${resource.roundedText(total)}`
+    const freeText = `${comparableText(resource, free, needed)} of ${resource.roundedText(total)}`
     const supply = total === 0 ? 'the node has none' : `${freeText} free`
     return { text: `needs ${resource.text(needed)}, ${supply}`, remedies }
   })
