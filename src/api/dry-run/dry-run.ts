@@ -20,8 +20,8 @@ import type { DryRunProblem } from './steps.ts'
 export type DryRunJson = PredictionJson | { readonly Problem: DryRunProblem }
 
 const NO_FAILURE_COUNTS =
-  'The leader did not report its recent task failures, so it may choose other nodes for a ' +
-  'service whose tasks keep failing.'
+  'The leader did not answer, so this prediction may be out of date and does not take recent ' +
+  'task failures into account.'
 
 const INCOMPLETE =
   `The simulation was stopped after ${PREDICTION_LIMIT_MS / 1000} seconds. ` +
