@@ -8,6 +8,7 @@ import { LATEST_FORMAT } from '../../store/format.ts'
 import { anyCapacityEvent } from '../testing/capacity-events.ts'
 import { anyPartitionEvent } from '../testing/partition-events.ts'
 import { converge } from '../testing/random-world.ts'
+import { anyRebalanceEvent } from '../testing/rebalance-events.ts'
 import { anyCreation, anyEvent, type Event } from '../testing/world-events.ts'
 
 test('services converge and invariants hold under any sequence of events', async (t) => {
@@ -87,6 +88,49 @@ test('services that compete for room converge, however small the passes are', as
       },
     ),
     { numRuns: 15 },
+  )
+  t.pass()
+})
+
+test('rebalancing ends with an even service, within its parallelism and without moving data', async (t) => {
+  const disturbance = anyEvent.filter(({ type }) => type !== 'remove')
+  const pause: fc.Arbitrary<Event> = fc
+    .constantFrom(10, 40, 150)
+    .map((durationMs) => ({ type: 'wait', durationMs }))
+  await fc.assert(
+    fc.asyncProperty(
+      fc.record({
+        replicas: fc.integer({ min: 5, max: 9 }),
+        order: fc.constantFrom('start-first' as const, 'stop-first' as const),
+        hasData: fc.constantFrom(false, false, false, true),
+      }),
+      fc.constantFrom('request' as const, 'on' as const),
+      fc.array(fc.oneof(disturbance, disturbance, anyRebalanceEvent, pause), {
+        minLength: 8,
+        maxLength: 18,
+      }),
+      fc.tuple(fc.integer({ min: 1, max: 1_000_000 }), fc.constantFrom(0, 7, 35)),
+      ({ hasData, ...creation }, trigger, events, [seed, latencyMs]) => {
+        const setOthers = (availability: 'drain' | 'active'): Event[] =>
+          [1, 2].map((target) => ({ type: 'node', target, do: availability }))
+        const start: Event[] = [
+          ...setOthers('drain'),
+          {
+            type: 'create',
+            port: 0,
+            maxPerNode: 0,
+            ...creation,
+            ...(hasData && { data: 'movable' }),
+          },
+          { type: 'wait', durationMs: 500 },
+          ...setOthers('active'),
+          { type: 'rebalance', target: 0, do: trigger },
+          { type: 'rebalance', target: 0, do: 'stabilize' },
+        ]
+        return converge([...start, ...events], seed, latencyMs, LATEST_FORMAT)
+      },
+    ),
+    { numRuns: 8 },
   )
   t.pass()
 })

@@ -6,6 +6,7 @@ import { isUsable } from '../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { FakeSwarm } from './fake-swarm.ts'
 import { watchPlanner } from './planner-oracle.ts'
+import { RebalanceOracle } from './rebalance-oracle.ts'
 import { withImage } from './specs.ts'
 import { VolumeOracle } from './volume-oracle.ts'
 import { applyEvent, reservesProcessors, type Event } from './world-events.ts'
@@ -23,6 +24,7 @@ export async function converge(
   const swarm = new FakeSwarm(seed, 27, format)
   const oracle = new VolumeOracle(swarm, maxPerNode)
   watchPlanner(swarm)
+  const rebalancing = new RebalanceOracle(swarm)
   swarm.latencyMs = latencyMs
   await swarm.start(3)
   for (const event of events) {
@@ -42,6 +44,7 @@ export async function converge(
   }
   await swarm.settle(45_000)
   assertConverged(swarm)
+  await rebalancing.assertEndsBalanced()
   oracle.assertNoViolations()
   await swarm.depose()
   assert(swarm.clock.pending === 0, 'no timer is left')

@@ -8,6 +8,7 @@ import { serviceMode } from '../orchestrator/service-mode.ts'
 import { applyCapacityEvent, type CapacityEvent } from './capacity-events.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 import { applyPartitionEvent, type PartitionEvent } from './partition-events.ts'
+import { applyRebalanceEvent, type RebalanceEvent } from './rebalance-events.ts'
 import { withImage, withMounts, volume } from './specs.ts'
 
 /** A user action, node event or failure. */
@@ -41,6 +42,7 @@ export type Event =
   | { readonly type: 'wait'; readonly durationMs: number }
   | PartitionEvent
   | CapacityEvent
+  | RebalanceEvent
 
 const target = fc.nat(20)
 export const anyCreation = fc.record(
@@ -116,6 +118,9 @@ export async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> 
       return
     case 'partition':
       await applyPartitionEvent(swarm, event)
+      return
+    case 'rebalance':
+      await applyRebalanceEvent(swarm, event)
       return
     default:
       await onLeaderEvent(swarm, event.type)
