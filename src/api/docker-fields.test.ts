@@ -71,7 +71,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     `${TASK}.Resources.Reservations.MemoryBytes`,
     'node.Availability',
   ],
-  'control/scheduler/scheduler.ts': [`${TASK}.Placement.Preferences[].Spread.SpreadDescriptor`],
+  'control/scheduler/ranking.ts': [`${TASK}.Placement.Preferences[].Spread.SpreadDescriptor`],
   'control/orchestrator/task-template.ts': [`${TASK}.ForceUpdate`],
   'control/allocator/networks.ts': [
     ...[`${TASK}.Networks[]`, 'service.Networks[]'].flatMap((field) => [
