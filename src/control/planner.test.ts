@@ -84,6 +84,12 @@ class Swarm {
     )
   }
 
+  /** Applies `actions` and returns those of the next pass, without applying them. */
+  nextPass(actions: readonly Action[]) {
+    this.#apply(actions)
+    return this.#planner.plan().actions
+  }
+
   report(task: Task, state: TaskState) {
     const status = { state, timestamp: '', message: '' }
     return this.readsFor([{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }])
@@ -124,6 +130,21 @@ test('a task’s report and its removal do not touch other tasks, even pending o
     ]
   })
   t.deepEqual(reads[1], reads[0])
+})
+
+test('hundreds of services that fit nowhere do not delay a new one after a node changes', (t) => {
+  const swarm = new Swarm()
+  for (let number = 0; number < 520; number += 1) swarm.create(`large${number}`, 1, OVERSIZED)
+  const { meta, ...node } = at(swarm.store.list('nodes'), 0)
+  const object = { ...node, spec: { ...node.spec, Labels: { zone: 'a' } } }
+  const actions = swarm.nextPass([
+    { type: 'update', table: 'nodes', object, version: meta.version },
+    ...createService(swarm.store, { id: 'web', spec: serviceSpec('web') }),
+  ])
+  const states = actions.flatMap((action) =>
+    action.type === 'create' && action.table === 'tasks' ? action.object.status.state : [],
+  )
+  t.deepEqual(states, ['assigned'])
 })
 
 test('the work of creating, updating and scaling down grows in proportion to the replicas', (t) => {

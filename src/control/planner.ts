@@ -153,7 +153,7 @@ export class Planner {
     this.#isDirty = plan.truncated
     const reject = (): void => {
       this.#restore(plan, taken)
-      for (const serviceId of scheduledIds) this.#scheduler.queue.wake(serviceId)
+      this.#scheduler.onRejected(scheduledIds)
     }
     return { actions: plan.actions(), unstorable: plan.unstorable, reject }
   }
@@ -218,7 +218,6 @@ export class Planner {
     for (const id of plan.slots.serviceIds()) worklist.mark(id, plan.slots.keys(id))
     for (const serviceId of plan.changedIds('services')) this.#markService(serviceId)
     this.#nodes.requestSweep()
-    this.#scheduler.onSwarmChange()
   }
 
   #onCommit(commit: Commit): void {
@@ -245,7 +244,6 @@ export class Planner {
         this.observations.nodeStability.onNode(before, after, nowMs)
         if (after === undefined) this.#forgetNode(id)
         this.#markNode(id)
-        this.#scheduler.onSwarmChange()
         return
       case 'cluster':
         this.#markAllServices()
@@ -288,6 +286,7 @@ export class Planner {
   #markNode(nodeId: string): void {
     const worklist = this.#worklist
     worklist.nodes.add(nodeId)
+    this.#scheduler.onNode(nodeId)
     for (const task of this.#components.store.find('tasks', 'nodeId', nodeId)) {
       worklist.markSlot(task.serviceId, slotKeyOf(task))
     }

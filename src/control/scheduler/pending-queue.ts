@@ -13,6 +13,12 @@ import { fitsOn, type TaskRequirements } from './filters.ts'
  */
 const REASON_REFRESH_MS = 1_000
 
+/** Makes the interval longer while more than 20 services are waiting. */
+const REFRESH_MS_PER_SERVICE = 50
+
+/** Number of services whose reasons one pass refreshes, if it has nothing else to schedule. */
+const REFRESHES_PER_PASS = 5
+
 /** What a service's pending tasks are waiting for. */
 export interface Wait {
   /** Room on a node, for a task with any of these requirements. */
@@ -29,12 +35,14 @@ export class PendingQueue {
   readonly #waiting = new Map<string, Wait>()
   /** The subset of `#waiting` that waits for a handover. */
   readonly #handovers = new Set<string>()
-  /** Nodes on which resources were released since the last pass. */
+  /** Nodes that have changed, or on which resources were released, since the last pass. */
   readonly #releasedNodes = new Set<string>()
+  /** The subset of `#waiting` whose reasons are due to be refreshed, in turn. */
+  readonly #stale = new Set<string>()
   #refreshAtMs = Infinity
 
   get hasWork(): boolean {
-    return this.#ready.size > 0 || this.#releasedNodes.size > 0
+    return this.#ready.size > 0 || this.#releasedNodes.size > 0 || this.#stale.size > 0
   }
 
   get nextWakeMs(): number {
@@ -44,6 +52,7 @@ export class PendingQueue {
   wake(serviceId: string): void {
     this.#waiting.delete(serviceId)
     this.#handovers.delete(serviceId)
+    this.#stale.delete(serviceId)
     this.#ready.add(serviceId)
   }
 
@@ -62,16 +71,27 @@ export class PendingQueue {
     if (this.#waiting.size === 0) return
     if (before !== undefined && isReleased(before, after)) this.#releasedNodes.add(before.nodeId)
     for (const serviceId of this.#handovers) this.wake(serviceId)
-    this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + REASON_REFRESH_MS)
+    const delayMs = Math.max(REASON_REFRESH_MS, this.#waiting.size * REFRESH_MS_PER_SERVICE)
+    this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + delayMs)
+  }
+
+  /** A changed node may have room for some tasks, and may change the reasons of the others. */
+  onNode(nodeId: string): void {
+    if (this.#waiting.size === 0) return
+    this.#releasedNodes.add(nodeId)
+    this.#refreshAtMs = -Infinity
   }
 
   /** Removes and returns the services whose pending tasks may fit, or may need a new reason. */
   take(allocations: Allocations, nowMs: number): Set<string> {
     if (this.#refreshAtMs <= nowMs) {
       this.#refreshAtMs = Infinity
-      this.wakeAll()
+      for (const serviceId of this.#waiting.keys()) this.#stale.add(serviceId)
     }
     if (this.#releasedNodes.size > 0) this.#wakeForReleases(allocations)
+    if (this.#ready.size === 0) {
+      for (const serviceId of this.#stale.values().take(REFRESHES_PER_PASS)) this.wake(serviceId)
+    }
     if (this.#ready.size > 0) for (const serviceId of this.#handovers) this.wake(serviceId)
     const ready = new Set(this.#ready)
     this.#ready.clear()

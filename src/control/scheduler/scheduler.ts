@@ -57,7 +57,18 @@ export class Scheduler {
     if (after !== undefined) this.#last?.stale.add(after.nodeId)
   }
 
-  /** Call when anything other than a task or a service has changed. */
+  onNode(nodeId: string): void {
+    this.#last = undefined
+    this.queue.onNode(nodeId)
+  }
+
+  /** Call if a plan that looked at these services was not applied. */
+  onRejected(serviceIds: ReadonlySet<string>): void {
+    this.#last = undefined
+    for (const serviceId of serviceIds) this.queue.wake(serviceId)
+  }
+
+  /** Call when anything other than a task, a service or a node has changed. */
   onSwarmChange(): void {
     this.#last = undefined
     this.queue.wakeAll()
