@@ -102,7 +102,7 @@ export class Plan {
     return this.#overflows > 0
   }
 
-  /** How many times a change has not fitted. */
+  /** Number of changes that did not fit. */
   get overflows(): number {
     return this.#overflows
   }

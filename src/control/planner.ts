@@ -148,7 +148,7 @@ export class Planner {
     for (const timer of plan.timers) worklist.addTimer(timer)
     for (const serviceId of plan.watchers.nodes) this.#nodeWatchers.add(serviceId)
     for (const serviceId of plan.watchers.load) this.#loadWatchers.add(serviceId)
-    // The scheduler may have had no room to record why these services are blocked.
+    // The scheduler may have had no capacity to record why these services are blocked.
     if (plan.truncated) for (const serviceId of blocked.keys()) worklist.mark(serviceId)
     this.#isDirty = plan.truncated
     const reject = (): void => {

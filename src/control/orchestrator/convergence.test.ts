@@ -71,7 +71,7 @@ test('a single slot never runs twice, and ends up running', async (t) => {
   t.pass()
 })
 
-test('services that compete for room converge, however small the passes are', async (t) => {
+test('services that compete for capacity converge, however small the passes are', async (t) => {
   await fc.assert(
     fc.asyncProperty(
       fc.tuple(anyCreation, anyCreation, fc.option(fc.nat(2))),

@@ -1,4 +1,4 @@
-/** Which services can be rebalanced. */
+/** Decides whether a service can be rebalanced. */
 import { REBALANCE_LABEL, rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { isJob, serviceMode } from '../orchestrator/service-mode.ts'

@@ -16,8 +16,8 @@ import type { NodeUsage } from './node-usage.ts'
 export class FitCheck {
   readonly #plan: Plan
   readonly #service: Service
-  /** Spec version → whether any node has room. Thousands of slots may ask the same question. */
-  readonly #hasRoom = new Map<number, boolean>()
+  /** Spec version → whether any node has capacity. Thousands of slots may need the answer. */
+  readonly #hasCapacity = new Map<number, boolean>()
 
   constructor(plan: Plan, service: Service) {
     this.#plan = plan
@@ -41,21 +41,21 @@ export class FitCheck {
       return usage !== undefined && fitsOn(requirements, usage)
     }
     if (task.nodeId !== '') return accepts(task.nodeId)
-    return stopped.some(({ nodeId }) => accepts(nodeId)) || this.#anyNodeHasRoom(requirements)
+    return stopped.some(({ nodeId }) => accepts(nodeId)) || this.#anyNodeHasCapacity(requirements)
   }
 
-  #anyNodeHasRoom(requirements: TaskRequirements): boolean {
+  #anyNodeHasCapacity(requirements: TaskRequirements): boolean {
     const { allocations } = this.#plan
     const { specVersion } = requirements.task
-    const known = this.#hasRoom.get(specVersion)
+    const known = this.#hasCapacity.get(specVersion)
     if (known !== undefined) return known
     // The nodes on which the plan stops tasks are measured as they will be once it is committed.
     const changed = [...allocations.nodeIds()].flatMap((id) => this.#usageWithout(id, []) ?? [])
-    const hasRoom = [...changed, ...allocations.usages()].some((usage) =>
+    const hasCapacity = [...changed, ...allocations.usages()].some((usage) =>
       fitsOn(requirements, usage),
     )
-    this.#hasRoom.set(specVersion, hasRoom)
-    return hasRoom
+    this.#hasCapacity.set(specVersion, hasCapacity)
+    return hasCapacity
   }
 
   #usageWithout(nodeId: string, stopped: readonly Task[]): NodeUsage | undefined {

@@ -19,10 +19,10 @@ const REFRESH_MS_PER_SERVICE = 50
 /** Number of services whose reasons one pass refreshes, if it has nothing else to schedule. */
 const REFRESHES_PER_PASS = 5
 
-/** What a service's pending tasks are waiting for. */
+/** The conditions under which a service's pending tasks are retried. */
 export interface Wait {
-  /** Room on a node, for a task with any of these requirements. */
-  readonly room: TaskRequirements[]
+  /** Capacity on a node, for a task with any of these requirements. */
+  readonly capacity: TaskRequirements[]
   /** Any release of resources, because they need a network address or a particular node. */
   release: boolean
   /** A task to stop on the node with their data. Every pass must reserve capacity for them. */
@@ -75,7 +75,7 @@ export class PendingQueue {
     this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + delayMs)
   }
 
-  /** A changed node may have room for some tasks, and may change the reasons of the others. */
+  /** A changed node may have capacity for some tasks, and may change the reasons of the others. */
   onNode(nodeId: string): void {
     if (this.#waiting.size === 0) return
     this.#releasedNodes.add(nodeId)
@@ -101,10 +101,10 @@ export class PendingQueue {
   #wakeForReleases(allocations: Allocations): void {
     const usages = [...this.#releasedNodes].flatMap((nodeId) => allocations.usageOf(nodeId) ?? [])
     this.#releasedNodes.clear()
-    for (const [serviceId, { room, release }] of this.#waiting) {
-      const hasRoom = (requirements: TaskRequirements): boolean =>
+    for (const [serviceId, { capacity, release }] of this.#waiting) {
+      const hasCapacity = (requirements: TaskRequirements): boolean =>
         usages.some((usage) => fitsOn(requirements, usage))
-      if (release || room.some(hasRoom)) this.wake(serviceId)
+      if (release || capacity.some(hasCapacity)) this.wake(serviceId)
     }
   }
 }

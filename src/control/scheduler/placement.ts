@@ -80,7 +80,7 @@ export class Placement {
     for (const task of this.#awaitingHome) this.plan.allocations.reserve(task)
   }
 
-  /** Assigns each task to the best node that has room for it. */
+  /** Assigns each task to the best node that has capacity for it. */
   placeOnBest(group: Group, ranking: Ranking): void {
     const { allocations } = this.plan
     const { requirements, tasks } = group
@@ -89,7 +89,7 @@ export class Placement {
       if (usage === undefined) {
         const reason = explainNoSuitableNode(requirements, allocations.usages())
         this.markAllPending(tasks.slice(tasks.indexOf(task)), reason)
-        group.wait.room.push(requirements)
+        group.wait.capacity.push(requirements)
         // A home accepts its task even while it is paused, so a release there could help too.
         group.wait.release ||= hasLocalData(this.plan, task)
         return
@@ -99,7 +99,7 @@ export class Placement {
     }
   }
 
-  /** Assigns each task to the node that it names, if that node has room for it. */
+  /** Assigns each task to the node that it names, if that node has capacity for it. */
   placeOnNamed(group: Group): void {
     const { requirements, wait } = group
     for (const task of group.tasks) {
@@ -108,7 +108,7 @@ export class Placement {
         if (!this.#assign(group, task, usage)) return
         continue
       }
-      if (wait.room.at(-1) !== requirements) wait.room.push(requirements)
+      if (wait.capacity.at(-1) !== requirements) wait.capacity.push(requirements)
       const reason = explainNoSuitableNode(requirements, usage === undefined ? [] : [usage])
       if (!this.#markPending(task, reason)) return
     }
@@ -118,7 +118,7 @@ export class Placement {
     for (const task of tasks) if (!this.#markPending(task, reason)) return
   }
 
-  /** Avoids the nodes on which the slot has abandoned data, unless no other node has room. */
+  /** Avoids the nodes on which the slot has abandoned data, unless no other node has capacity. */
   #choose(task: Task, ranking: Ranking): NodeUsage | undefined {
     const abandoned = findSlotData(this.plan, task)?.abandoned
     return (

@@ -3,8 +3,8 @@
  * with one branch for each value of its label, and the nodes are the leaves. The children of each
  * branch form a heap, so choosing a node or recording a change of its load takes logarithmic time.
  *
- * The best node is in the branch with the fewest tasks of the service that has room for another.
- * Nodes in that branch are ordered by {@link Score}, and then by ID to keep the result
+ * Among the branches with capacity, the one with the fewest tasks of the service is chosen. Nodes
+ * in that branch are ordered by {@link Score}, and then by ID to keep the result
  * deterministic. The behaviour follows SwarmKit's `manager/scheduler/{nodeset,decision_tree}.go`.
  */
 import { Heap, NOT_IN_HEAP } from '../../base/heap.ts'
@@ -54,7 +54,7 @@ class Entry implements Score {
 }
 
 class Branch extends Entry {
-  /** The children that may have room. One that is found to be full is removed until it changes. */
+  /** The children that may have capacity. A full one is removed until its load changes. */
   readonly candidates = new Heap<Entry>(isBetter)
   readonly branches = new Map<string, Branch>()
 }
@@ -84,7 +84,7 @@ export class Ranking {
     }
   }
 
-  /** Returns the node that the next task should go to, or undefined if none has room. */
+  /** Returns the node that the next task should go to, or undefined if none has capacity. */
   best(): NodeUsage | undefined {
     for (;;) {
       let entry: Entry = this.#root

@@ -20,7 +20,7 @@ import { Ranking } from './ranking.ts'
  */
 const NODES_EXAMINED_MAX = 5_000
 
-/** What the orchestrators found out in this pass. */
+/** The orchestrators' results in this pass. */
 export interface SchedulerInput {
   /** Service ID → the reason why its endpoint could not be allocated. */
   readonly blocked: ReadonlyMap<string, string>
@@ -29,7 +29,7 @@ export interface SchedulerInput {
 }
 
 /** One service's pending tasks in one pass. */
-interface Job {
+interface Batch {
   readonly service: Service
   readonly wait: Wait
   /** The tasks without a home, in groups that can be placed alike, in slot order. */
@@ -81,26 +81,26 @@ export class Scheduler {
     const serviceIds = this.queue.take(plan.allocations, plan.context.nowMs)
     const placement = new Placement(plan, this.#observations)
     const services = [...serviceIds].flatMap((id) => plan.get('services', id) ?? [])
-    const jobs = services
+    const batches = services
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
       .flatMap((service) => this.#placeAtHome(placement, service, input) ?? [])
     // Tasks without a home node go last, so that they cannot take capacity that another task needs
     // on the node with its data.
     placement.reserveHomes()
     this.#nodesExamined = 0
-    for (const job of jobs) this.#place(placement, job, input)
+    for (const batch of batches) this.#place(placement, batch, input)
     // A ranking that has seen this plan's changes is wrong about them if the plan is rejected.
     if (!plan.truncated || plan.hasChanged('nodes')) this.#last = undefined
     for (const nodeId of plan.allocations.nodeIds()) this.#last?.stale.add(nodeId)
     return serviceIds
   }
 
-  #placeAtHome(placement: Placement, service: Service, input: SchedulerInput): Job | undefined {
+  #placeAtHome(placement: Placement, service: Service, input: SchedulerInput): Batch | undefined {
     const { plan } = placement
     const tasks = plan.pendingTasks(service.id)
     if (tasks.length === 0) return undefined
     const overflows = plan.overflows
-    const wait: Wait = { room: [], release: false, handover: false }
+    const wait: Wait = { capacity: [], release: false, handover: false }
     if (!isAllocated(service)) {
       const reason = input.blocked.get(service.id)
       if (reason !== undefined) placement.markAllPending(tasks, reason)
@@ -111,7 +111,7 @@ export class Scheduler {
     return { service, wait, groups: groupAlike(others) }
   }
 
-  #place(placement: Placement, { service, wait, groups }: Job, input: SchedulerInput): void {
+  #place(placement: Placement, { service, wait, groups }: Batch, input: SchedulerInput): void {
     const { plan } = placement
     const overflows = plan.overflows
     let isFinished = true
@@ -131,7 +131,7 @@ export class Scheduler {
       else placement.placeOnNamed(group)
     }
     if (!isFinished || plan.overflows > overflows) this.queue.wake(service.id)
-    else if (wait.release || wait.room.length > 0) this.queue.wait(service.id, wait)
+    else if (wait.release || wait.capacity.length > 0) this.queue.wait(service.id, wait)
   }
 
   #rank(plan: Plan, service: Service, requirements: TaskRequirements): Ranking {

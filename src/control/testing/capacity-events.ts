@@ -1,4 +1,4 @@
-/** Events that make services compete for room, or split the leader's work into small passes. */
+/** Events that make services compete for capacity, or split the leader's work into small passes. */
 import * as fc from 'fast-check'
 import { isPinned } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
