@@ -365,8 +365,10 @@ test('the resolver survives arbitrary input', async (t) => {
 
 test('the service retries until it can listen, and then answers queries', async (t) => {
   const store = createStore()
+  // On 127.0.0.1, a connection of another test may be using the TCP port with the same number.
+  const host = '127.0.53.1'
   const blocker = createSocket('udp4')
-  blocker.bind({ address: '127.0.0.1', port: 0 })
+  blocker.bind({ address: host, port: 0 })
   await once(blocker, 'listening')
   const { port } = blocker.address()
   const timerCallbacks: (() => void)[] = []
@@ -386,17 +388,17 @@ test('the service retries until it can listen, and then answers queries', async 
     { nodeId: 'here', hasVirtualAddresses: true, routed: true, port },
   )
   t.teardown(() => service.close({ permanently: true }))
-  await service.listen('127.0.0.1')
+  await service.listen(host)
   t.is(service.address, undefined)
   blocker.close()
   await once(blocker, 'close')
   timerCallbacks.splice(0)[0]?.()
-  await service.listen('127.0.0.1')
-  t.is(service.address, '127.0.0.1')
-  t.deepEqual(data(await sendQuery({ port }, FRONT, { name: 'web' })), ['10.96.0.3'])
+  await service.listen(host)
+  t.is(service.address, host)
+  t.deepEqual(data(await sendQuery({ host, port }, FRONT, { name: 'web' })), ['10.96.0.3'])
   const remove = { type: 'remove', table: 'services', id: 'web' } as const
   writeTo(store, remove)
-  t.is(rcode(await sendQuery({ port }, FRONT, { name: 'web' })), 'NXDOMAIN')
+  t.is(rcode(await sendQuery({ host, port }, FRONT, { name: 'web' })), 'NXDOMAIN')
 })
 
 test("the host's servers include those on loopback, even for the very first queries", async (t) => {
