@@ -53,7 +53,7 @@ export class Filters {
   labels(key: string, labels: Readonly<Record<string, string>> | undefined): boolean {
     return this.values(key).every((filter) => {
       const separator = filter.indexOf('=')
-      if (separator < 0) return labels?.[filter] !== undefined
+      if (separator < 0) return typeof labels?.[filter] === 'string'
       return labels?.[filter.slice(0, separator)] === filter.slice(separator + 1)
     })
   }

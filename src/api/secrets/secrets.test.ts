@@ -65,6 +65,7 @@ test('secrets and configs can be created, found, labelled and removed as in dock
     t.is((await update({ Labels: { c: 'd' }, Data: body.Data }, version)).status, 200)
     t.is((await update({}, version)).status, 409)
     t.is((await list({ label: ['c'] })).length, 1)
+    t.deepEqual(await list({ label: ['constructor'] }), [])
     t.is((await call('DELETE', `/${kind}/one`)).status, 204)
     const removed = await call('GET', `/${kind}/one`)
     t.is(removed.status, 404)

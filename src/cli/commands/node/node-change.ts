@@ -57,7 +57,7 @@ export const update: Command = withDryRun({
       labels[key] = value.join('=')
     }
     for (const key of args.list('label-rm')) {
-      if (labels[key] === undefined) {
+      if (!Object.hasOwn(labels, key)) {
         throw new CommandError(`key ${key} doesn't exist in node's labels`)
       }
       delete labels[key]
