@@ -10,6 +10,7 @@ import { pack, unpack } from './message-pack.ts'
 import { isRecord } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
 import { compactTaskRuns, expandTaskRuns } from './transactions/task-runs.ts'
+import { joinTextColumns, splitTextColumns } from './transactions/text-columns.ts'
 import { asEncodedTransaction } from './transactions/transaction-shape.ts'
 import type { TransactionRules } from './transactions/transaction-shape.ts'
 import { TRANSACTION_BYTES_MAX, type Transaction } from './transactions/transaction.ts'
@@ -26,7 +27,8 @@ export function encodeTransaction(
   const format = rules.format ?? FIRST_FORMAT
   const { actions } = transaction
   const encoded = featuresAt(format).taskRuns ? compactTaskRuns(actions) : actions
-  const body = pack(asEncodedTransaction({ ...transaction, actions: encoded }, rules))
+  const valid = asEncodedTransaction({ ...transaction, actions: encoded }, rules)
+  const body = pack(joinTextColumns(valid))
   const bytes = new Uint8Array(body.length + 1)
   bytes[0] = format
   bytes.set(body, 1)
@@ -47,7 +49,8 @@ export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions):
   assertSize(bytes)
   const format = readFormatByte(bytes)
   if (format < FIRST_FORMAT || format > LATEST_FORMAT) throw unknownFormatError(bytes)
-  const encoded = asEncodedTransaction(unpack(bytes.subarray(1)), { format, tables })
+  const body = splitTextColumns(unpack(bytes.subarray(1)))
+  const encoded = asEncodedTransaction(body, { format, tables })
   return { ...encoded, actions: expandTaskRuns(encoded.actions) }
 }
 

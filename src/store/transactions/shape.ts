@@ -36,11 +36,8 @@ export function oneOf(values: readonly string[]): Rule {
 export function listOf(rule: Rule): Rule {
   return (value) => {
     if (!Array.isArray(value)) return 'is not a list'
-    for (const item of value as readonly unknown[]) {
-      const problem = rule(item)
-      if (problem !== undefined) return `has an item that ${problem}`
-    }
-    return undefined
+    const position = value.findIndex((item) => rule(item) !== undefined)
+    return position < 0 ? undefined : `has an item that ${rule(value[position])}`
   }
 }
 
