@@ -1,7 +1,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
-import { base36, newIdentifier } from './identifiers.ts'
-import { systemRandom } from './random.ts'
+import { base36, newIdentifier, newIdentifiers } from './identifiers.ts'
+import { seededRandom, systemRandom } from './random.ts'
 
 test('bytes are formatted as a padded base-36 number', (t) => {
   const byte = fc.oneof(fc.constantFrom(0, 255), fc.nat(255))
@@ -23,4 +23,12 @@ test('random bytes never repeat, whatever the sizes of the requests', (t) => {
     seen.add(newIdentifier(systemRandom))
   }
   t.is(seen.size, 100 * (sizes.length + 1))
+})
+
+test('identifiers that are generated together are distinct and use every digit', (t) => {
+  const identifiers = newIdentifiers(seededRandom(1), 1_000)
+  t.is(new Set(identifiers).size, 1_000)
+  t.true(identifiers.every((identifier) => /^[0-9a-z]{25}$/.test(identifier)))
+  for (const position of [0, 24]) t.is(new Set(identifiers.map((id) => id[position])).size, 36)
+  t.deepEqual(newIdentifiers(systemRandom, 0), [])
 })

@@ -8,7 +8,7 @@ import type { Random } from './random.ts'
 /** Length of an object's identifier in base-36 digits. */
 export const IDENTIFIER_DIGITS = 25
 
-/** Number of random (or hashed) bytes in an identifier. 16 bytes fit in 25 digits. */
+/** Number of bytes of a hash from which an identifier is derived. 16 bytes fit in 25 digits. */
 export const IDENTIFIER_BYTES = 16
 
 /** Number of bytes that fit in a safe integer. Combining them first saves `bigint` operations. */
@@ -30,6 +30,26 @@ export function base36(bytes: Uint8Array, digits: number): string {
 
 export function newIdentifier(random: Random): string {
   return base36(random.bytes(IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
+}
+
+/** The character code of the digit that each byte value stands for. */
+const DIGIT_CODES = Buffer.alloc(256, '0123456789abcdefghijklmnopqrstuvwxyz')
+
+/**
+ * Generates many identifiers, several times as fast as {@link newIdentifier}. Each digit comes from
+ * one random byte, and none is more likely than 1 in 32, which gives at least 125 bits of entropy.
+ */
+export function newIdentifiers(random: Random, count: number): string[] {
+  const digits = Buffer.from(random.bytes(count * IDENTIFIER_DIGITS))
+  for (let position = 0; position < digits.length; position += 1) {
+    digits[position] = DIGIT_CODES[digits[position] ?? 0] ?? 0
+  }
+  const text = digits.toString('latin1')
+  const identifiers: string[] = []
+  for (let start = 0; start < text.length; start += IDENTIFIER_DIGITS) {
+    identifiers.push(text.slice(start, start + IDENTIFIER_DIGITS))
+  }
+  return identifiers
 }
 
 /**

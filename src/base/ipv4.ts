@@ -14,7 +14,7 @@ export interface Ipv4Range {
   readonly size: number
 }
 
-const DOTTED_QUAD = /^\d{1,3}(?:\.\d{1,3}){3}$/
+const DOT = 46
 const DIGIT_ZERO = 48
 
 /**
@@ -22,17 +22,25 @@ const DIGIT_ZERO = 48
  * are always decimal, even with leading zeros.
  */
 export function parseIpv4(text: string): number | undefined {
-  if (!DOTTED_QUAD.test(text)) return undefined
   let number = 0
+  let dots = 0
   let octet = 0
+  let digits = 0
   for (let index = 0; index < text.length; index += 1) {
-    if (text[index] === '.') {
+    const code = text.charCodeAt(index)
+    if (code === DOT && digits > 0) {
       number = number * 256 + octet
+      dots += 1
       octet = 0
-    } else octet = octet * 10 + text.charCodeAt(index) - DIGIT_ZERO
-    if (octet > 255) return undefined
+      digits = 0
+    } else {
+      const digit = code - DIGIT_ZERO
+      octet = octet * 10 + digit
+      digits += 1
+      if (digit < 0 || digit > 9 || digits > 3 || octet > 255) return undefined
+    }
   }
-  return number * 256 + octet
+  return dots === 3 && digits > 0 ? number * 256 + octet : undefined
 }
 
 /** Parses `a.b.c.d/n`, dropping the host bits. Returns undefined if the text is invalid. */

@@ -16,12 +16,12 @@ export function assert(condition: unknown, message: string): asserts condition {
 /** Returns the element at `index`, asserting that it exists. */
 export function at<T>(list: readonly T[], index: number): T {
   const value = list[index]
-  assert(value !== undefined, `index ${index} is out of range for length ${list.length}`)
-  return value
+  if (value !== undefined) return value
+  throw new AssertionError(`index ${index} is out of range for length ${list.length}`)
 }
 
 /** Returns `value`, asserting that it is defined. */
 export function defined<T>(value: T | undefined, description: string): T {
-  assert(value !== undefined, `${description} is undefined`)
-  return value
+  if (value !== undefined) return value
+  throw new AssertionError(`${description} is undefined`)
 }
