@@ -43,6 +43,9 @@ const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'TIMED_OUT',
 ])
 
+/** Encrypting a key is so slow that the clock is worth reading after every few actions. */
+const SEALING_STEPS = 4
+
 /** The subset of Raft that the proposer uses. */
 export type ProposerRaft = Pick<SwarmRaft, 'leader' | 'apply'>
 
@@ -117,7 +120,7 @@ export class RaftProposer implements Proposer {
     for (const action of actions) {
       const replacement = sealed([action])
       result.push(...replacement)
-      const pause = replacement[0] === action ? undefined : slices.maybeYield()
+      const pause = replacement[0] === action ? undefined : slices.maybeYield(SEALING_STEPS)
       if (pause !== undefined) await pause
     }
     return result

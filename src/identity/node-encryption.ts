@@ -104,11 +104,9 @@ function sharedKey(
   privateKey: KeyObject,
   keys: { readonly [K in 'other' | 'sender' | 'receiver']: Uint8Array },
 ): Uint8Array {
-  const publicKey = createPublicKey({
-    key: Buffer.concat([PUBLIC_KEY_PREFIX, keys.other]),
-    format: 'der',
-    type: 'spki',
-  })
+  // Importing the key as DER would take longer than the key agreement.
+  const x = Buffer.from(keys.other).toString('base64url')
+  const publicKey = createPublicKey({ key: { kty: 'OKP', crv: 'X25519', x }, format: 'jwk' })
   const secret = diffieHellman({ privateKey, publicKey })
   const salt = Buffer.concat([keys.sender, keys.receiver])
   return new Uint8Array(hkdfSync('sha256', secret, salt, 'skein node box', KEY_BYTES))
