@@ -1,5 +1,6 @@
 /* Tests what a leader keeps in memory, and for how long. */
 import test from 'ava'
+import { ipv4Number } from '../base/ipv4.ts'
 import type { Task, TaskState } from '../store/tables/tasks.ts'
 import { taskDraft } from '../store/testing/fixtures.ts'
 import { FAILURE_WINDOW_MS, Observations } from './observations.ts'
@@ -44,7 +45,7 @@ test('nothing is kept for removed tasks and nodes', (t) => {
     const nodeId = `n${number}`
     const running = task(`t${number}`, 'running', { nodeId })
     observations.onTask(undefined, running, number)
-    observations.recordAddress(nodeId, '10.0.0.2')
+    observations.recordAddress(nodeId, ipv4Number('10.0.0.2'))
     observations.onTask(running, undefined, number)
     observations.forgetNode(nodeId)
   }
@@ -56,7 +57,7 @@ test('the address of a task deleted before it finished is not reused immediately
   for (const address of ['10.0.0.4', '10.0.0.3']) {
     observations.delayAddressReuse(task(address, 'running', { address }))
   }
-  t.is(observations.lastAddress('n1'), '10.0.0.4')
+  t.is(observations.lastAddress('n1'), ipv4Number('10.0.0.4'))
   observations.delayAddressReuse(task('t', 'shutdown', { address: '10.0.0.9' }))
-  t.is(observations.lastAddress('n1'), '10.0.0.4')
+  t.is(observations.lastAddress('n1'), ipv4Number('10.0.0.4'))
 })

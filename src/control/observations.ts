@@ -40,7 +40,7 @@ export class Observations {
    */
   readonly #failures = new Map<string, number[]>()
   /** Node ID → the address most recently assigned on that node. */
-  readonly #lastAddress = new Map<string, string>()
+  readonly #lastAddress = new Map<string, number>()
 
   constructor(startedMs: number) {
     this.startedMs = startedMs
@@ -73,9 +73,10 @@ export class Observations {
     const { id } = after
     const isWaiting = after.desiredState === 'ready' || isUnassigned(after)
     if (isWaiting && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
-    const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
-    if (after.status.state === 'running' && isNew) this.#runningSinceMs.set(id, nowMs)
-    if (isTerminal(after.status.state) && !this.#endedAtMs.has(id)) {
+    if (after.status.state === 'running') {
+      const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
+      if (isNew) this.#runningSinceMs.set(id, nowMs)
+    } else if (isTerminal(after.status.state) && !this.#endedAtMs.has(id)) {
       this.#endedAtMs.set(id, nowMs)
       if (!this.#inherited.has(id)) this.#recordFailure(after, nowMs)
     }
@@ -128,11 +129,11 @@ export class Observations {
     }
   }
 
-  lastAddress(nodeId: string): string | undefined {
+  lastAddress(nodeId: string): number | undefined {
     return this.#lastAddress.get(nodeId)
   }
 
-  recordAddress(nodeId: string, address: string): void {
+  recordAddress(nodeId: string, address: number): void {
     this.#lastAddress.set(nodeId, address)
   }
 
@@ -145,9 +146,9 @@ export class Observations {
    * running when the node returns, until the agent stops it.
    */
   delayAddressReuse({ address, nodeId, status }: Task): void {
-    if (address === undefined || isTerminal(status.state)) return
-    const last = parseIpv4(this.#lastAddress.get(nodeId) ?? '') ?? 0
-    if ((parseIpv4(address) ?? 0) > last) this.recordAddress(nodeId, address)
+    const number = parseIpv4(address ?? '')
+    if (number === undefined || isTerminal(status.state)) return
+    if (number > (this.#lastAddress.get(nodeId) ?? 0)) this.recordAddress(nodeId, number)
   }
 
   #recordFailure(task: Task, nowMs: number): void {

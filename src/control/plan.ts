@@ -60,19 +60,19 @@ export class Plan {
   readonly context: PlanContext
   /** The indexes of the store, without this plan's changes. */
   readonly indexes: Indexes
-  /** The slots and the allocations, with this plan's changes. */
-  readonly slots: SlotIndex
+  /** The allocations, with this plan's changes. */
   readonly allocations: Allocations
   /** IDs of the services for which this plan has created tasks. */
   readonly servicesWithNewTasks = new Set<string>()
   /** IDs of the services to plan again after the next change of any node, or of any node's load. */
   readonly watchers = { nodes: new Set<string>(), load: new Set<string>() }
   readonly #decryptor: TaskDecryptor | undefined
-  readonly #overlay = new Overlay()
+  readonly #overlay: Overlay
+  readonly #slots: SlotIndex
+  /** The changes that `#slots` does not have yet. Most are never read in the same pass. */
+  #unindexed: { readonly before: Task | undefined; readonly after: Task | undefined }[] = []
   #changes = 0
   #bytes = 0
-  /** Object ID → approximate size of its action. IDs are unique across tables. */
-  readonly #bytesById = new Map<string, number>()
   #overflows = 0
   /** Message → the last status built with it. */
   readonly #statuses = new Map<string, TaskStatus>()
@@ -90,11 +90,20 @@ export class Plan {
     indexes = new Indexes(store),
   ) {
     this.indexes = indexes
-    this.slots = new SlotIndex(indexes.slots)
+    this.#overlay = new Overlay(store)
+    this.#slots = new SlotIndex(indexes.slots)
     this.allocations = new Allocations(indexes.allocations)
     this.#decryptor = decryptor
     this.store = store
     this.context = context
+  }
+
+  /** The slots, with this plan's changes. Read it again after each write. */
+  get slots(): SlotIndex {
+    if (this.#unindexed.length === 0) return this.#slots
+    for (const { before, after } of this.#unindexed) this.#slots.update(before, after)
+    this.#unindexed = []
+    return this.#slots
   }
 
   /** Whether some work did not fit, in which case another pass must follow this one. */
@@ -132,8 +141,7 @@ export class Plan {
   }
 
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
-    const overlay = this.#overlay.of(table)
-    return overlay.has(id) ? overlay.get(id) : this.store.get(table, id)
+    return this.#overlay.get(table, id)
   }
 
   list<T extends TableName>(table: T): Tables[T][] {
@@ -223,6 +231,25 @@ export class Plan {
     return isCreated
   }
 
+  /**
+   * Creates as many of the tasks as fit, and returns whether all did. They must be unassigned, and
+   * differ only in their IDs and slots.
+   */
+  maybeCreateReplicas(first: Task, others: readonly Task[]): boolean {
+    if (!this.maybeCreateTask(first)) return false
+    const { bytes } = this.#overlay.open('tasks', first.id)
+    for (const task of others) {
+      if (!this.#fits(1, bytes)) return false
+      const write = this.#overlay.open('tasks', task.id)
+      write.object = task
+      write.bytes = bytes
+      this.#changes += 1
+      this.#bytes += bytes
+      this.#unindexed.push({ before: undefined, after: task })
+    }
+    return true
+  }
+
   /** Metadata for an object that is not in the store yet. */
   newMeta(): Meta {
     const { at } = this.context
@@ -241,8 +268,9 @@ export class Plan {
       this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
       return false
     }
-    const changes = this.#overlay.of(table).has(object.id) ? extraActions : extraActions + 1
-    const addedBytes = bytes - (this.#bytesById.get(object.id) ?? 0)
+    const write = this.#overlay.of(table).get(object.id)
+    const changes = write === undefined ? extraActions + 1 : extraActions
+    const addedBytes = bytes - (write?.bytes ?? 0)
     if (!this.#fits(changes, addedBytes + extraActions * SMALL_ACTION_BYTES)) return false
     this.#put(table, object.id, object, bytes)
     return true
@@ -264,7 +292,7 @@ export class Plan {
       return
     }
     if (compareTaskStates(desiredState, current.desiredState) <= 0) return
-    const bytes = this.#bytesById.get(task.id) ?? SMALL_ACTION_BYTES
+    const bytes = this.#overlay.of('tasks').get(task.id)?.bytes ?? SMALL_ACTION_BYTES
     this.#put('tasks', task.id, { ...current, desiredState }, bytes)
   }
 
@@ -278,11 +306,9 @@ export class Plan {
 
   #tableActions<T extends TableName>(table: T): Action[] {
     const actions: Action[] = []
-    const overlay = this.#overlay.of(table)
-    for (const [id, object] of overlay) {
-      const stored = this.store.get(table, id)
+    for (const { stored, object } of this.#overlay.of(table).values()) {
       if (object === undefined) {
-        if (stored !== undefined) actions.push({ type: 'remove', table, id })
+        if (stored !== undefined) actions.push({ type: 'remove', table, id: stored.id })
         continue
       }
       // A table's draft always matches one member of the union.
@@ -309,21 +335,18 @@ export class Plan {
     object: Tables[T] | undefined,
     bytes: number,
   ): void {
-    const overlay = this.#overlay.of(table)
-    const stored = this.store.get(table, id)
-    const isWritten = overlay.has(id)
-    const before = isWritten ? overlay.get(id) : stored
+    const write = this.#overlay.open(table, id)
     // The table's name determines the type of the objects.
-    this.#index({ table, id, before, after: object } as Change, stored)
-    if (!isWritten) this.#changes += 1
-    this.#bytes += bytes - (this.#bytesById.get(id) ?? 0)
-    this.#bytesById.set(id, bytes)
-    overlay.set(id, object)
+    this.#index({ table, id, before: write.object, after: object } as Change, write.stored)
+    if (write.bytes === 0) this.#changes += 1
+    this.#bytes += bytes - write.bytes
+    write.bytes = bytes
+    write.object = object
   }
 
   #index({ table, before, after }: Change, stored: Tables[TableName] | undefined): void {
     if (table === 'tasks') {
-      this.slots.update(before, after)
+      this.#unindexed.push({ before, after })
       this.allocations.updateTask(before, after, stored as Task | undefined)
     } else if (table === 'services') this.allocations.updateService(before, after)
     else if (table === 'nodes' && after !== undefined) this.allocations.updateNode(after)
@@ -338,12 +361,12 @@ export class Plan {
     if (overlay.size === 0) return [...stored]
     const merged: Tables[T][] = []
     for (const object of stored) {
-      const current = overlay.has(object.id) ? overlay.get(object.id) : object
+      const write = overlay.get(object.id)
+      const current = write === undefined ? object : write.object
       if (current !== undefined && belongs(current)) merged.push(current)
     }
-    for (const object of overlay.values()) {
+    for (const { stored: before, object } of overlay.values()) {
       if (object === undefined || !belongs(object)) continue
-      const before = this.store.get(table, object.id)
       if (before === undefined || !belongs(before)) merged.push(object)
     }
     return merged

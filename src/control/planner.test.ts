@@ -42,12 +42,16 @@ class CountingStore extends Store {
   }
 }
 
+const LIMITS = { actions: 200, nodes: 50, services: 100, slots: 600, rankedNodes: 1_000 }
+
 /** A planner on 10 nodes, without agents. */
 class Swarm {
   store = new CountingStore()
+  passes = 0
+  taskWrites = 0
   readonly #planner: Planner
 
-  constructor() {
+  constructor(limits = LIMITS) {
     const cluster = clusterDraft({ format: LATEST_FORMAT, subnetSize: 22 })
     const nodes = Array.from({ length: 10 }, (_, number) => nodeDraft(`n${number}`))
     this.#apply([
@@ -56,7 +60,11 @@ class Swarm {
     ])
     const reachability = { lastReachableMs: () => 0 }
     const components = { store: this.store, clock: new ManualClock(), random: seededRandom(1) }
-    this.#planner = new Planner({ ...components, reachability }, { nodeId: 'n0' })
+    this.#planner = new Planner({ ...components, reachability }, { nodeId: 'n0', limits })
+    this.store.onCommit((commit) => {
+      if (commit.type !== 'changes') return
+      this.taskWrites += commit.changes.filter(({ table }) => table === 'tasks').length
+    })
     this.readsFor([])
   }
 
@@ -64,11 +72,23 @@ class Swarm {
   readsFor(actions: readonly Action[]) {
     const before = this.store.reads
     if (actions.length > 0) this.#apply(actions)
-    while (this.#planner.hasWork) {
-      const pass = this.#planner.plan()
-      if (pass.actions.length > 0) this.#apply(pass.actions)
+    for (this.passes = 0; this.#planner.hasWork; this.passes += 1) {
+      if (this.passes === 1_000) throw new Error('the planner does not come to rest')
+      this.applyPass()
     }
     return this.store.reads - before
+  }
+
+  applyPass(actions: readonly Action[] = []) {
+    if (actions.length > 0) this.#apply(actions)
+    const pass = this.#planner.plan()
+    if (pass.actions.length > 0) this.#apply(pass.actions)
+  }
+
+  setAvailability(id: string, Availability: 'active' | 'pause'): Action[] {
+    const { meta, ...node } = defined(this.store.get('nodes', id), id)
+    const object = { ...node, spec: { ...node.spec, Availability } }
+    return [{ type: 'update', table: 'nodes', object, version: meta.version }]
   }
 
   create(name: string, replicas: number, fields?: Partial<ServiceSpec>) {
@@ -174,7 +194,46 @@ test('an update that fits nowhere does not measure a node once for each of its r
   t.true(large < 5 * small, `${small} and ${large} reads`)
 })
 
-test('a ranking that follows changes of load agrees with a new one', (t) => {
+test('a ranking that takes several passes delays only the first tasks of each service', (t) => {
+  const swarm = new Swarm({ ...LIMITS, rankedNodes: 3 })
+  const names = ['a', 'b', 'c']
+  swarm.readsFor(
+    names.flatMap((id) => createService(swarm.store, { id, spec: serviceSpec(id, 1_000) })),
+  )
+  for (const name of names) {
+    const perNode = Map.groupBy(swarm.tasks(name), ({ nodeId }) => nodeId)
+    t.deepEqual(
+      [...perNode.values()].map(({ length }) => length),
+      Array(10).fill(100),
+    )
+  }
+  // A batch that waits for its ranking is written twice. Each service is ranked twice at most.
+  t.true(swarm.taskWrites <= 3_000 + 6 * LIMITS.actions, `${swarm.taskWrites} writes`)
+})
+
+test('a ranking finishes, and is up to date, although nodes change in each of its passes', (t) => {
+  const swarm = new Swarm({ ...LIMITS, rankedNodes: 3 })
+  swarm.applyPass(createService(swarm.store, { id: 'web', spec: serviceSpec('web', 14) }))
+  for (const id of ['n0', 'n9', 'n4']) swarm.applyPass(swarm.setAvailability(id, 'pause'))
+  const nodeIds = swarm.tasks('web').map(({ nodeId }) => nodeId)
+  t.deepEqual(
+    nodeIds.toSorted(),
+    [1, 2, 3, 5, 6, 7, 8].flatMap((n) => [`n${n}`, `n${n}`]),
+  )
+})
+
+test('the planner comes to rest when tasks of two spec versions fit nowhere', (t) => {
+  for (const rankedNodes of [3, 15]) {
+    const swarm = new Swarm({ ...LIMITS, rankedNodes })
+    swarm.create('web', 1, OVERSIZED)
+    swarm.update('web', (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 2 } } }))
+    const tasks = swarm.tasks('web')
+    t.is(new Set(tasks.map(({ specVersion }) => specVersion)).size, 2)
+    t.true(tasks.every(({ status }) => status.err?.includes('insufficient resources')))
+  }
+})
+
+test('a ranking that follows changes of nodes and their load agrees with a new one', (t) => {
   const swarm = new Swarm()
   const Preferences = ['zone', 'rack'].map((key) => ({
     Spread: { SpreadDescriptor: `node.labels.${key}` },
@@ -186,7 +245,11 @@ test('a ranking that follows changes of load agrees with a new one', (t) => {
     zone: fc.constantFrom('a', 'b'),
     rack: fc.constantFrom('1', '2', ''),
   })
-  const anyChange = fc.tuple(fc.constantFrom('place', 'place', 'stop', 'other'), fc.nat(30))
+  const anyChange = fc.tuple(
+    fc.constantFrom('place', 'place', 'place', 'stop', 'other', 'label', 'pause', 'remove'),
+    fc.nat(30),
+    anyNode,
+  )
   const failuresOn = (nodeId: string) => (nodeId === 'n1' ? 5 : 0)
   fc.assert(
     fc.property(
@@ -197,12 +260,24 @@ test('a ranking that follows changes of load agrees with a new one', (t) => {
           const node = at(swarm.store.list('nodes'), 0)
           return new NodeUsage({ ...node, id: `n${number}`, spec: { ...node.spec, Labels } })
         })
-        const ranking = new Ranking(requirements, usages, failuresOn)
-        for (const [kind, number] of changes) {
+        const ranking = new Ranking(requirements, failuresOn)
+        for (const usage of usages) ranking.update(usage)
+        for (const [kind, number, Labels] of changes) {
           const best = ranking.best()
           t.is(best?.node.id, rankNodes(requirements, usages, failuresOn)[0]?.usage.node.id)
-          const usage = (kind === 'place' && best) || at(usages, number % usages.length)
-          if (kind === 'other') usage.add({ ...task, serviceId: 'other' })
+          const position = number % usages.length
+          let usage = (kind === 'place' && best) || at(usages, position)
+          if (kind === 'remove' && usages.length > 1) {
+            usages.splice(position, 1)
+            ranking.remove(usage.node.id)
+            continue
+          }
+          if (kind === 'label' || kind === 'pause') {
+            const Availability = kind === 'pause' ? 'pause' : 'active'
+            const spec = { ...usage.node.spec, Labels, Availability } as const
+            usage = new NodeUsage({ ...usage.node, spec }, usage)
+            usages[position] = usage
+          } else if (kind === 'other') usage.add({ ...task, serviceId: 'other' })
           else if (kind === 'place') usage.add(task)
           else if (usage.countOf('web') > 0) usage.remove(task)
           ranking.update(usage)

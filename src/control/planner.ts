@@ -16,7 +16,7 @@ import type { Change, Commit, StoreView } from '../store/view.ts'
 import { allocateNetworks } from './allocator/networks.ts'
 import { reapNetworks } from './commands/network-commands.ts'
 import { Indexes } from './indexes/indexes.ts'
-import { slotKeyOf } from './indexes/slot-index.ts'
+import { slotKeyOf, type SlotKey } from './indexes/slot-index.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Observations } from './observations.ts'
 import { ServiceSummary } from './orchestrator/service-work.ts'
@@ -33,6 +33,8 @@ interface PassLimits {
   readonly nodes: number
   readonly services: number
   readonly slots: number
+  /** Nodes that are examined to rank them for pending tasks. */
+  readonly rankedNodes: number
 }
 
 const PASS_LIMITS: PassLimits = {
@@ -40,6 +42,7 @@ const PASS_LIMITS: PassLimits = {
   nodes: 50,
   services: 100,
   slots: 600,
+  rankedNodes: 1_000,
 }
 
 /** Dependencies of the planner. */
@@ -74,7 +77,7 @@ export interface Pass {
 interface Taken {
   readonly nodeIds: readonly string[]
   /** Service ID → slot keys. */
-  readonly slots: Map<string, ReadonlySet<string>>
+  readonly slots: Map<string, ReadonlySet<SlotKey>>
 }
 
 /** Follows the store from construction until `close` is called. */
@@ -102,7 +105,7 @@ export class Planner {
     this.#limits = options.limits ?? PASS_LIMITS
     this.observations = new Observations(components.clock.monotonicMs())
     this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
-    this.#scheduler = new Scheduler(this.observations)
+    this.#scheduler = new Scheduler(this.observations, this.#limits)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#indexes = new Indexes(components.store)
     this.#markEverything()
@@ -180,6 +183,8 @@ export class Planner {
   #planServices(plan: Plan, taken: Taken): Map<string, string> {
     const worklist = this.#worklist
     const blocked = new Map<string, string>()
+    // More new tasks would leave no room in the plan for those that are waiting for the ranking.
+    if (this.#scheduler.rankings.isUnfinished) return blocked
     const serviceIds = worklist.services((id) => plan.get('services', id)?.meta.createdVersion ?? 0)
     let slotsLeft = this.#limits.slots
     for (const serviceId of serviceIds.slice(0, this.#limits.services)) {
@@ -200,7 +205,7 @@ export class Planner {
     return blocked
   }
 
-  #planService(plan: Plan, serviceId: string, slotKeys: ReadonlySet<string>): ServiceResult {
+  #planService(plan: Plan, serviceId: string, slotKeys: ReadonlySet<SlotKey>): ServiceResult {
     const isLastBatch = !this.#worklist.isMarked(serviceId)
     const service = plan.get('services', serviceId)
     if (service === undefined) return planRemovedService(plan, { serviceId, slotKeys }, isLastBatch)
@@ -256,8 +261,9 @@ export class Planner {
         this.#scheduler.onSwarmChange()
         return
       case 'attachments':
-        // A task may be waiting for the attachment's address.
-        this.#scheduler.onSwarmChange()
+        for (const attachment of [before, after]) {
+          if (attachment !== undefined) this.#scheduler.onAttachment(attachment.nodeId)
+        }
         return
       default:
       // No planner follows the other tables.

@@ -3,15 +3,18 @@
  * a whole, and its task history.
  */
 import type { Service } from '../store/tables/services.ts'
+import { isTerminal } from '../store/tables/tasks.ts'
 import { allocateEndpoint } from './allocator/endpoints.ts'
 import { globalOrchestrator } from './orchestrator/global.ts'
 import { jobOrchestrator } from './orchestrator/jobs.ts'
 import { replicatedOrchestrator } from './orchestrator/replicated.ts'
 import { serviceMode } from './orchestrator/service-mode.ts'
 import { changedSlots, type Orchestrator, type ServiceWork } from './orchestrator/service-work.ts'
+import { isLost } from './orchestrator/slots.ts'
 import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
 import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
+import type { SlotKey } from './indexes/slot-index.ts'
 
 export interface ServiceResult {
   /** The part of the work that did not fit in the plan, if any. */
@@ -21,8 +24,9 @@ export interface ServiceResult {
 }
 
 /** `isLastBatch` is false while more of the service's slots are waiting for a later pass. */
-export function planService(stored: ServiceWork, isLastBatch: boolean): ServiceResult {
-  const { plan } = stored
+export function planService(marked: ServiceWork, isLastBatch: boolean): ServiceResult {
+  const { plan } = marked
+  const stored = { ...marked, slotKeys: skipHealthySlots(marked) }
   // No task may be replaced or reaped until the location of its data has been recorded.
   if (!recordVolumes(plan, stored.service, stored.slotKeys)) return { remaining: 'slots' }
   const overflows = plan.overflows
@@ -38,10 +42,36 @@ export function planService(stored: ServiceWork, isLastBatch: boolean): ServiceR
   return { remaining: isServicePlanned ? undefined : 'service', blocked }
 }
 
+/**
+ * Records the slots that need nothing as occupied, and returns the others. Most marked slots need
+ * nothing, because their only task has just been created or has made progress towards running.
+ */
+function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
+  const { plan, service, summary, slotKeys } = work
+  if (summary.update !== undefined || orchestratorOf(service) !== replicatedOrchestrator) {
+    return slotKeys
+  }
+  const { slots } = plan
+  const others = new Set<SlotKey>()
+  for (const key of slotKeys) {
+    const tasks = slots.get(service.id, key)?.all
+    const task = tasks?.length === 1 ? tasks[0] : undefined
+    const isHealthy =
+      task?.desiredState === 'running' &&
+      task.specVersion === service.specVersion &&
+      task.spec.ContainerSpec.Mounts === undefined &&
+      !isTerminal(task.status.state) &&
+      !isLost(plan, task)
+    if (isHealthy) summary.occupied.set(key, true)
+    else others.add(key)
+  }
+  return others
+}
+
 /** Stops and deletes the tasks that a removed service has left in the given slots. */
 export function planRemovedService(
   plan: Plan,
-  { serviceId, slotKeys }: { readonly serviceId: string; readonly slotKeys: ReadonlySet<string> },
+  { serviceId, slotKeys }: { readonly serviceId: string; readonly slotKeys: ReadonlySet<SlotKey> },
   isLastBatch: boolean,
 ): ServiceResult {
   const tasks = [...slotKeys].flatMap((key) => plan.slots.get(serviceId, key)?.all ?? [])

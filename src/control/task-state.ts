@@ -1,15 +1,15 @@
 /** Questions about a task, or a change to it, that need nothing else. */
-import { compareTaskStates, holdsResources } from '../store/tables/tasks.ts'
+import { holdsResources, isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
 /** Whether the task has not been assigned to a node, so that only the leader can end it. */
-export function isUnassigned(task: Task): boolean {
-  return compareTaskStates(task.status.state, 'assigned') < 0
+export function isUnassigned({ status: { state } }: Task): boolean {
+  return state === 'pending' || state === 'new'
 }
 
 /** Whether the task should be running, now or after a delay. */
 export function shouldRun(task: Task): boolean {
-  return compareTaskStates(task.desiredState, 'running') <= 0
+  return !isTerminal(task.desiredState)
 }
 
 /** Whether the task is waiting for the scheduler. */

@@ -1,9 +1,10 @@
 /** The slots, services and nodes that may need reconciling, now or at a later time. */
 import { Heap, NOT_IN_HEAP } from '../base/heap.ts'
+import type { SlotKey } from './indexes/slot-index.ts'
 
 /** The work that is outstanding for one service. */
 interface Entry {
-  readonly slotKeys: Set<string>
+  readonly slotKeys: Set<SlotKey>
   /** Whether the service has already overflowed a plan, so that other services go first. */
   isBacklog: boolean
 }
@@ -11,7 +12,7 @@ interface Entry {
 /** A request to plan a service, and optionally one of its slots, at a monotonic time. */
 export interface Timer {
   readonly serviceId: string
-  readonly slotKey: string | undefined
+  readonly slotKey: SlotKey | undefined
   readonly atMs: number
 }
 
@@ -35,17 +36,17 @@ export class Worklist {
   }
 
   /** Marks a service, and the given slots of it. */
-  mark(serviceId: string, slotKeys: Iterable<string> = []): void {
+  mark(serviceId: string, slotKeys: Iterable<SlotKey> = []): void {
     const entry = this.#entry(serviceId)
     for (const key of slotKeys) entry.slotKeys.add(key)
   }
 
-  markSlot(serviceId: string, slotKey: string): void {
+  markSlot(serviceId: string, slotKey: SlotKey): void {
     this.#entry(serviceId).slotKeys.add(slotKey)
   }
 
   /** Marks a service whose changes did not all fit in a plan. */
-  markBacklog(serviceId: string, slotKeys: Iterable<string>): void {
+  markBacklog(serviceId: string, slotKeys: Iterable<SlotKey>): void {
     this.mark(serviceId, slotKeys)
     this.#entry(serviceId).isBacklog = true
   }
@@ -56,17 +57,23 @@ export class Worklist {
 
   /**
    * Returns the marked services. The oldest come first, so that the older one wins when two request
-   * the same port. Services with a backlog come last, so that they do not delay small changes.
+   * the same port. Services with a backlog come last, so that they do not delay small changes, and
+   * always in the same order, so that consecutive passes can share a ranking.
    */
   services(createdVersion: (serviceId: string) => number): string[] {
-    return [...this.#services]
-      .map(([id, { isBacklog }]) => ({ id, isBacklog, version: createdVersion(id) }))
-      .toSorted((a, b) => Number(a.isBacklog) - Number(b.isBacklog) || a.version - b.version)
-      .map(({ id }) => id)
+    const fresh: string[] = []
+    const backlog: string[] = []
+    for (const [id, { isBacklog }] of this.#services) (isBacklog ? backlog : fresh).push(id)
+    return [fresh, backlog.toSorted()].flatMap((ids) =>
+      ids
+        .map((id) => ({ id, version: createdVersion(id) }))
+        .toSorted((a, b) => a.version - b.version)
+        .map(({ id }) => id),
+    )
   }
 
   /** Removes and returns up to `limit` slots. The service stays marked while it has more. */
-  take(serviceId: string, limit: number): Set<string> {
+  take(serviceId: string, limit: number): Set<SlotKey> {
     const { slotKeys } = this.#entry(serviceId)
     if (slotKeys.size <= limit) {
       this.#services.delete(serviceId)
@@ -98,7 +105,7 @@ export class Worklist {
   #entry(serviceId: string): Entry {
     const existing = this.#services.get(serviceId)
     if (existing !== undefined) return existing
-    const entry = { slotKeys: new Set<string>(), isBacklog: false }
+    const entry = { slotKeys: new Set<SlotKey>(), isBacklog: false }
     this.#services.set(serviceId, entry)
     return entry
   }

@@ -29,7 +29,9 @@ test('addresses and CIDR blocks are parsed and formatted', (t) => {
   }
   t.is(formatCidr(cidr('192.168.77.1/20')), '192.168.64.0/20')
   t.is(cidr('0.0.0.0/0').size, 2 ** 32)
-  for (const text of ['1.2.3', '1.2.3.256', '1.2.3.4.5', 'a.b.c.d', '1.2.3.-4', '']) {
+  t.is(parseIpv4('010.001.0.09'), parseIpv4('10.1.0.9'))
+  const malformed = ['1.2.3', '1.2.3.', '.1.2.3', '1..2.3', '1.2.3.4.', '1.2.3.4.5', '1.2.3.4 ', '']
+  for (const text of [...malformed, '1.2.3.256', '1.2.3.0004', 'a.b.c.d', '1.2.3.-4', '1.2.3.:']) {
     t.is(parseIpv4(text), undefined, text)
   }
   for (const text of ['10.0.0.0', '10.0.0.0/33', '10.0.0.0/', 'x/8']) {
@@ -77,32 +79,21 @@ test('an allocated subnet never overlaps a range in use', (t) => {
 })
 
 test('addresses are allocated round-robin so that reuse is delayed', (t) => {
-  const held = new Set<string>()
-  const allocated: string[] = []
-  let last: string | undefined
+  const subnet = cidr('0.0.0.8/29')
+  const held = new Set<number>()
+  let last: number | undefined
   for (let round = 0; round < 6; round += 1) {
-    const address = nextAddress(cidr('10.0.0.8/29'), { held, recent: new Set(), last })
-    if (address === undefined) break
-    last = address
-    allocated.push(address)
-    held.add(address)
+    last = nextAddress(subnet, { held, recent: new Set(), last })
+    if (last !== undefined) held.add(last)
   }
-  t.deepEqual(allocated, ['10.0.0.10', '10.0.0.11', '10.0.0.12', '10.0.0.13', '10.0.0.14'])
-  held.delete('10.0.0.11')
-  held.delete('10.0.0.13')
-  const addressUsage = { held, recent: new Set(['10.0.0.11']), last: '10.0.0.14' }
-  t.is(
-    nextAddress(cidr('10.0.0.8/29'), addressUsage),
-    '10.0.0.13',
-    'a recently used address is skipped',
-  )
-  held.add('10.0.0.13')
-  t.is(
-    nextAddress(cidr('10.0.0.8/29'), addressUsage),
-    '10.0.0.11',
-    'unless it is the only free one',
-  )
-  t.is(nextAddress(cidr('10.0.0.8/31'), { ...addressUsage, held: new Set() }), undefined)
+  t.deepEqual([[...held], last], [[10, 11, 12, 13, 14], undefined])
+  held.delete(11)
+  held.delete(13)
+  const usage = { held, recent: new Set([11]), last: 14 }
+  t.is(nextAddress(subnet, usage), 13, 'a recently used address is skipped')
+  held.add(13)
+  t.is(nextAddress(subnet, usage), 11, 'unless it is the only free one')
+  t.is(nextAddress(cidr('0.0.0.8/31'), { ...usage, held: new Set() }), undefined)
 })
 
 test('a finished task keeps its address while its node may restart it', (t) => {
@@ -112,7 +103,7 @@ test('a finished task keeps its address while its node may restart it', (t) => {
   for (const host of [2, 3, 4]) usage.add(task(`10.0.0.${host}`, {}))
   usage.add(task('10.0.0.5', { status: failed, desiredState: 'running' }))
   usage.add(task('10.0.0.6', { status: failed, desiredState: 'shutdown' }))
-  t.is(usage.freeAddress(undefined), '10.0.0.6')
+  t.is(usage.freeAddress(undefined), parseIpv4('10.0.0.6'))
   usage.add(task('10.0.0.6', {}))
   t.is(usage.freeAddress(undefined), undefined)
   t.is(usage.tasks, 5)

@@ -2,7 +2,7 @@
  * Allocates container subnets to nodes and addresses to tasks. In each subnet, `.0` is the network
  * address, `.1` is the gateway and the last address is the broadcast address.
  */
-import { formatIpv4, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
+import { parseIpv4Range } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 
 /** Addresses in each subnet that tasks cannot use: network, gateway and broadcast. */
@@ -38,25 +38,25 @@ export function hostCount({ size }: Ipv4Range): number {
 /** The addresses in use in a node's subnet. */
 interface AddressUsage {
   /** Addresses of tasks that are running or that their node may restart. Never reassigned. */
-  readonly held: Pick<ReadonlySet<string>, 'has'>
+  readonly held: Pick<ReadonlySet<number>, 'has'>
   /**
    * Addresses of finished tasks that are still in the store. They are reassigned only if no other
    * address is free.
    */
-  readonly recent: Pick<ReadonlySet<string>, 'has'>
+  readonly recent: Pick<ReadonlySet<number>, 'has'>
   /** The most recently assigned address. The search starts after it, which delays reuse. */
-  readonly last: string | undefined
+  readonly last: number | undefined
 }
 
 /** Returns the next address for a task in `subnet`, or undefined if all are held. */
-export function nextAddress(subnet: Ipv4Range, usage: AddressUsage): string | undefined {
+export function nextAddress(subnet: Ipv4Range, usage: AddressUsage): number | undefined {
   const first = subnet.base + 2
   const count = hostCount(subnet)
-  const last = usage.last === undefined ? undefined : parseIpv4(usage.last)
+  const { last } = usage
   const start = last !== undefined && last >= first && last - first < count ? last - first + 1 : 0
-  let fallback: string | undefined
+  let fallback: number | undefined
   for (let step = 0; step < count; step += 1) {
-    const address = formatIpv4(first + ((start + step) % count))
+    const address = first + ((start + step) % count)
     if (usage.held.has(address)) continue
     if (!usage.recent.has(address)) return address
     fallback ??= address

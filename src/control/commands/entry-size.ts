@@ -47,6 +47,8 @@ const SHORT_TEXT_LENGTH = 32
  * Returns `object` in the form used in an action, without the fields that the state machine sets.
  */
 export function toDraft(object: Tables[TableName]): object {
+  // Undefined fields are not encoded, and a spread copies a task much faster than a rest pattern.
+  if ('desiredState' in object) return { ...object, meta: undefined }
   const { meta: _meta, ...draft } = object
   if (!('previousSpec' in draft)) return draft
   const { previousSpec: _previousSpec, ...rest } = draft

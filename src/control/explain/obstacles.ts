@@ -10,7 +10,7 @@ import { shouldRun } from '../task-state.ts'
 import {
   maybeParseConstraints,
   meetsConstraints,
-  nodeProperty,
+  propertyReader,
   type Constraint,
 } from '../scheduler/constraints.ts'
 import { rejectingFilters, type TaskRequirements } from '../scheduler/filters.ts'
@@ -157,7 +157,7 @@ function constraints({ requirements, node }: Rejected): Finding[] {
 }
 
 function actualValue({ key }: Constraint, node: Node): string {
-  const actual = key.toLowerCase() === 'node.ip' ? node.advertiseHost : nodeProperty(key, node)
+  const actual = key.toLowerCase() === 'node.ip' ? node.advertiseHost : propertyReader(key)(node)
   if (actual === '') return 'the label is not set'
   if (actual !== undefined) return `it is ${JSON.stringify(actual)}`
   const label = key.replace(/^(?:node\.)?(?:labels?\.)?/i, '')
@@ -165,7 +165,7 @@ function actualValue({ key }: Constraint, node: Node): string {
 }
 
 function labelRemedies({ key: fullKey, operator, value }: Constraint, node: Node): Remedy[] {
-  const actual = nodeProperty(fullKey, node)
+  const actual = propertyReader(fullKey)(node)
   if (actual === undefined || !fullKey.toLowerCase().startsWith(NODE_LABELS)) return []
   const key = fullKey.slice(NODE_LABELS.length)
   const change = { type: 'label', node, key, value: operator === '==' ? value : undefined } as const

@@ -62,7 +62,7 @@ function fill(
   { endpoint }: Service,
 ): number {
   const { resources } = requirements
-  let address: string | undefined
+  let address: number | undefined
   let count = 0
   for (; count < limit && passes(LOAD_FILTERS, requirements, usage); count += 1) {
     usage.add({

@@ -3,6 +3,7 @@
  * that a pass never has to read all tasks or services. They depend on nothing but the store's
  * contents, and always equal indexes that are built from scratch.
  */
+import { parseIpv4 } from '../../base/ipv4.ts'
 import { setMember } from '../../base/set-member.ts'
 import { TABLES, tableNames, type TableName } from '../../store/tables.ts'
 import type { Network } from '../../store/tables/networks.ts'
@@ -104,7 +105,8 @@ export class Indexes {
       if (!isUnassigned(task)) usage.add(task)
     }
     for (const { address } of this.#store.find('attachments', 'nodeId', nodeId)) {
-      usage.holdAddress(address)
+      const number = parseIpv4(address)
+      if (number !== undefined) usage.holdAddress(number)
     }
     this.allocations.setUsage(usage)
   }

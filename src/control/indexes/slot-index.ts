@@ -5,10 +5,12 @@
 import type { Task } from '../../store/tables/tasks.ts'
 import { byAge, shouldRun } from '../task-state.ts'
 
+/** The slot number, or the node ID in a global service. */
+export type SlotKey = number | string
+
 /** The tasks of one slot. */
 export interface Slot {
-  /** The slot number, or the node ID for a global service. */
-  readonly key: string
+  readonly key: SlotKey
   readonly number: number
   /** The slot's node in a global service. Empty in a replicated service. */
   readonly nodeId: string
@@ -20,8 +22,8 @@ export interface Slot {
   readonly live: readonly Task[]
 }
 
-export function slotKeyOf({ slot, nodeId }: Pick<Task, 'slot' | 'nodeId'>): string {
-  return slot === 0 ? nodeId : String(slot)
+export function slotKeyOf({ slot, nodeId }: Pick<Task, 'slot' | 'nodeId'>): SlotKey {
+  return slot === 0 ? nodeId : slot
 }
 
 export function bySlotOrder(a: Slot, b: Slot): number {
@@ -29,13 +31,13 @@ export function bySlotOrder(a: Slot, b: Slot): number {
 }
 
 /** Builds a slot from its tasks, oldest first. Returns undefined if there are none. */
-export function buildSlot(key: string, all: readonly Task[]): Slot | undefined {
+export function buildSlot(key: SlotKey, all: readonly Task[]): Slot | undefined {
   const number = all[0]?.slot
   if (number === undefined) return undefined
   // Most slots hold a single running task, and then the three lists share one array.
   const tasks = all.every(isKept) ? all : all.filter(isKept)
   const live = tasks.every(shouldRun) ? tasks : tasks.filter(shouldRun)
-  return { key, number, nodeId: number === 0 ? key : '', all, tasks, live }
+  return { key, number, nodeId: typeof key === 'string' ? key : '', all, tasks, live }
 }
 
 function isKept(task: Task): boolean {
@@ -45,14 +47,14 @@ function isKept(task: Task): boolean {
 export class SlotIndex {
   readonly #base: SlotIndex | undefined
   /** Service ID → slot key → slot. Undefined hides a slot of `#base`. */
-  readonly #services = new Map<string, Map<string, Slot | undefined>>()
+  readonly #services = new Map<string, Map<SlotKey, Slot | undefined>>()
 
   /** Starts with the slots of `base`, which must not change while this object is in use. */
   constructor(base?: SlotIndex) {
     this.#base = base
   }
 
-  get(serviceId: string, key: string): Slot | undefined {
+  get(serviceId: string, key: SlotKey): Slot | undefined {
     const slots = this.#services.get(serviceId)
     const slot = slots?.get(key)
     return slot !== undefined || slots?.has(key) === true ? slot : this.#base?.get(serviceId, key)
@@ -60,7 +62,7 @@ export class SlotIndex {
 
   /** Returns a service's slots in no particular order. */
   list(serviceId: string): Slot[] {
-    const own = this.#services.get(serviceId) ?? new Map<string, undefined>()
+    const own = this.#services.get(serviceId) ?? new Map<SlotKey, undefined>()
     const unchanged = (this.#base?.list(serviceId) ?? []).filter(({ key }) => !own.has(key))
     return [...unchanged, ...own.values()].filter((slot) => slot !== undefined)
   }
@@ -71,7 +73,7 @@ export class SlotIndex {
   }
 
   /** Returns the keys of the slots that differ from the base, or all keys if there is no base. */
-  keys(serviceId: string): Iterable<string> {
+  keys(serviceId: string): Iterable<SlotKey> {
     return this.#services.get(serviceId)?.keys() ?? []
   }
 
@@ -91,7 +93,7 @@ export class SlotIndex {
     const added = replacement === undefined ? [] : [replacement]
     const isAlone = current === undefined || (current.length === 1 && current[0]?.id === task.id)
     const slot = buildSlot(key, isAlone ? added : mergeTasks(current, task.id, added))
-    const slots = this.#services.get(serviceId) ?? new Map<string, Slot | undefined>()
+    const slots = this.#services.get(serviceId) ?? new Map<SlotKey, Slot | undefined>()
     if (slots.size === 0) this.#services.set(serviceId, slots)
     if (slot !== undefined || this.#base !== undefined) slots.set(key, slot)
     else slots.delete(key)

@@ -22,7 +22,8 @@ import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask } from './slots
 export const globalOrchestrator: Orchestrator = {
   planSlots(work) {
     const { plan, service } = work
-    for (const nodeId of work.slotKeys) {
+    for (const key of work.slotKeys) {
+      const nodeId = String(key)
       const slot = plan.slots.get(service.id, nodeId)
       if (slot !== undefined) reconcileGlobalSlot(work, slot)
       const current = plan.slots.get(service.id, nodeId)

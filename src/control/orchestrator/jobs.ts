@@ -14,13 +14,14 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
-import { buildSlot, type Slot } from '../indexes/slot-index.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
+import { buildSlot, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { reconcileGlobalSlot, startOnNode } from './global.ts'
 import { restartInSlot } from './restarts.ts'
 import { isGlobal, iterationOf } from './service-mode.ts'
 import type { Orchestrator, ServiceWork } from './service-work.ts'
-import { maybeCreateTask } from './slots.ts'
+import { createReplicas } from './slots.ts'
 
 export const jobOrchestrator: Orchestrator = {
   planSlots(work) {
@@ -31,7 +32,7 @@ export const jobOrchestrator: Orchestrator = {
   },
 }
 
-function planSlot(work: ServiceWork, key: string): void {
+function planSlot(work: ServiceWork, key: SlotKey): void {
   const { plan, service, summary } = work
   stopPreviousIterations(work, key)
   const before = currentSlot(work, key)
@@ -41,7 +42,7 @@ function planSlot(work: ServiceWork, key: string): void {
     else restartInSlot(work, before)
   }
   const slot = currentSlot(work, key)
-  if (slot === undefined && isGlobal(service.spec)) startOnNode(work, key)
+  if (slot === undefined && isGlobal(service.spec)) startOnNode(work, String(key))
   summary.occupied.set(key, slot !== undefined)
   setMember(summary.active, key, slot !== undefined && !isCompleted(slot) && slot.live.length > 0)
 }
@@ -65,7 +66,7 @@ export function completedCount(service: Service, tasks: readonly Task[]): number
 }
 
 /** Returns the slot with only the tasks of the current iteration, or undefined if it has none. */
-function currentSlot({ plan, service }: ServiceWork, key: string): Slot | undefined {
+function currentSlot({ plan, service }: ServiceWork, key: SlotKey): Slot | undefined {
   const { tasks = [] } = plan.slots.get(service.id, key) ?? {}
   return buildSlot(
     key,
@@ -73,7 +74,7 @@ function currentSlot({ plan, service }: ServiceWork, key: string): Slot | undefi
   )
 }
 
-function stopPreviousIterations({ plan, service }: ServiceWork, key: string): void {
+function stopPreviousIterations({ plan, service }: ServiceWork, key: SlotKey): void {
   for (const task of plan.slots.get(service.id, key)?.tasks ?? []) {
     if (task.jobIteration === iterationOf(service) || isTerminal(task.status.state)) continue
     if (plan.hasCapacity()) plan.setDesiredState(task, 'remove')
@@ -83,12 +84,9 @@ function stopPreviousIterations({ plan, service }: ServiceWork, key: string): vo
 /** Starts new slots, up to the concurrency limit. */
 function fillSlots({ plan, service, summary }: ServiceWork): void {
   const { concurrent, completions } = jobSize(service.spec)
-  for (const number of summary.occupied
-    .gaps()
-    .take(Math.max(0, concurrent - summary.active.size))) {
-    const seed = { number, nodeId: '', desiredState: 'running' } as const
-    if (number > completions || !maybeCreateTask(plan, service, seed)) return
-  }
+  const count = Math.min(concurrent - summary.active.size, TRANSACTION_ACTIONS_MAX + 1)
+  const numbers = summary.occupied.gaps(count).filter((number) => number <= completions)
+  createReplicas(plan, service, numbers)
 }
 
 function isCompleted({ tasks }: Slot): boolean {

@@ -17,8 +17,8 @@ import type { Orchestrator, ServiceWork } from './service-work.ts'
 import { planUpdate, trackUpdate } from './rolling-update.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { replicasOf } from './service-mode.ts'
-import { finishedTask, isOccupied, isLost, isServing, maybeCreateTask, listSlots } from './slots.ts'
-import type { Slot } from '../indexes/slot-index.ts'
+import { finishedTask, isOccupied, isLost, isServing, createReplicas, listSlots } from './slots.ts'
+import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 
 export const replicatedOrchestrator: Orchestrator = {
@@ -37,7 +37,7 @@ export const replicatedOrchestrator: Orchestrator = {
 }
 
 /** Reconciles one slot, and returns whether it is occupied. */
-function planSlot(work: ServiceWork, key: string): boolean {
+function planSlot(work: ServiceWork, key: SlotKey): boolean {
   const { plan, service } = work
   const before = plan.slots.get(service.id, key)
   if (before === undefined) return false
@@ -51,16 +51,10 @@ function planSlot(work: ServiceWork, key: string): boolean {
 
 function fillSlots({ plan, service, summary: { occupied } }: ServiceWork, missing: number): void {
   const preferred = new Set(slotsWithData(plan, service))
-  const numbers = [
-    ...[...preferred].filter((number) => !occupied.has(String(number))),
-    ...occupied
-      .gaps()
-      .filter((number) => !preferred.has(number))
-      .take(Math.min(missing, TRANSACTION_ACTIONS_MAX + 1)),
-  ]
-  for (const number of numbers.slice(0, missing)) {
-    if (!maybeCreateTask(plan, service, { number, nodeId: '', desiredState: 'running' })) return
-  }
+  const count = Math.min(missing, TRANSACTION_ACTIONS_MAX + 1)
+  const free = [...preferred].filter((number) => !occupied.has(number))
+  const others = occupied.gaps(count).filter((number) => !preferred.has(number))
+  createReplicas(plan, service, [...free, ...others].slice(0, count))
 }
 
 /** Removes `count` slots. They are chosen once, even if removing them takes several passes. */

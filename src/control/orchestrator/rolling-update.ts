@@ -29,7 +29,7 @@ import { changedSlots, type ServiceContext, type ServiceWork } from './service-w
 import { UpdateProgress, type SlotProgress } from './update-progress.ts'
 import { FitCheck } from '../scheduler/fit-check.ts'
 import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
-import type { Slot } from '../indexes/slot-index.ts'
+import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { newTaskContract } from './task-contract.ts'
 import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
 import { persistentMounts } from '../volumes/task-volumes.ts'
@@ -118,7 +118,11 @@ function updateContext({ plan, service, observations }: ServiceContext): UpdateC
   return { plan, service, observations, settings, fit }
 }
 
-function recordSlots(context: UpdateContext, update: UpdateProgress, keys: Iterable<string>): void {
+function recordSlots(
+  context: UpdateContext,
+  update: UpdateProgress,
+  keys: Iterable<SlotKey>,
+): void {
   const { plan, service } = context
   for (const key of keys) {
     const slot = plan.slots.get(service.id, key)
@@ -228,7 +232,7 @@ function nextSlots(context: UpdateContext, update: UpdateProgress, limit: number
   const queued = update.list(update.queued)
   if (!hasStuckSlot) return queued.slice(0, limit)
   // An update that fits nowhere checks every slot, so slots that are alike share one answer.
-  const answers = new Map<string, boolean>()
+  const answers = new Map<SlotKey, boolean>()
   const hasVolumes = persistentMounts(context.service.spec.TaskTemplate).length > 0
   const isSafe = (entry: SlotProgress): boolean => {
     const key = hasVolumes ? entry.slot.key : entry.outdated.map(loadKey).join()

@@ -4,7 +4,7 @@
  */
 import { setMember } from '../../base/set-member.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Slot } from '../indexes/slot-index.ts'
+import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan } from '../plan.ts'
 import type { UpdateProgress } from './update-progress.ts'
@@ -19,7 +19,7 @@ export interface ServiceContext {
 /** One service in one pass. */
 export interface ServiceWork extends ServiceContext {
   /** The slots to reconcile, including those that no longer have, or do not yet have, any tasks. */
-  readonly slotKeys: ReadonlySet<string>
+  readonly slotKeys: ReadonlySet<SlotKey>
   readonly summary: ServiceSummary
 }
 
@@ -39,16 +39,16 @@ export class ServiceSummary {
   /** The slots that need no new task. */
   readonly occupied = new SlotNumbers()
   /** The slots of a job that have started and not finished. */
-  readonly active = new Set<string>()
+  readonly active = new Set<SlotKey>()
   /** The slots that a scale-down has chosen but could not fit in a plan. */
-  surplus: readonly string[] = []
+  surplus: readonly SlotKey[] = []
   /** Exists only while tasks are being updated. */
   update: UpdateProgress | undefined
 }
 
 /** A set of numbered slots that finds the gaps quickly. */
 class SlotNumbers {
-  readonly #keys = new Set<string>()
+  readonly #keys = new Set<SlotKey>()
   /** All lower numbers are in the set. */
   #firstGap = 1
 
@@ -56,20 +56,23 @@ class SlotNumbers {
     return this.#keys.size
   }
 
-  has(key: string): boolean {
+  has(key: SlotKey): boolean {
     return this.#keys.has(key)
   }
 
-  set(key: string, isMember: boolean): void {
+  set(key: SlotKey, isMember: boolean): void {
     setMember(this.#keys, key, isMember)
-    const number = Number(key)
-    if (!isMember && number >= 1 && number < this.#firstGap) this.#firstGap = number
+    if (!isMember && typeof key === 'number' && key < this.#firstGap) this.#firstGap = key
   }
 
-  /** @yields the numbers that are not in the set, in ascending order and without end. */
-  *gaps(): Generator<number> {
-    while (this.has(String(this.#firstGap))) this.#firstGap += 1
-    for (let number = this.#firstGap; ; number += 1) if (!this.has(String(number))) yield number
+  /** Returns the lowest `count` numbers that are not in the set, in ascending order. */
+  gaps(count: number): number[] {
+    while (this.#keys.has(this.#firstGap)) this.#firstGap += 1
+    const gaps: number[] = []
+    for (let number = this.#firstGap; gaps.length < count; number += 1) {
+      if (!this.#keys.has(number)) gaps.push(number)
+    }
+    return gaps
   }
 }
 

@@ -3,6 +3,8 @@
  * has a task that should run, or while its newest task has ended and the restart policy allows no
  * successor.
  */
+import { at } from '../../base/assert.ts'
+import { newIdentifiers } from '../../base/identifiers.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -105,6 +107,24 @@ export function maybeCreateTask(
   seed: TaskSeed,
   extraActions = 0,
 ): boolean {
+  return plan.maybeCreateTask(buildTask(plan, service, seed), extraActions)
+}
+
+/** Creates a pending task in each of the numbered slots, for as long as the plan has capacity. */
+export function createReplicas(plan: Plan, service: Service, numbers: readonly number[]): void {
+  const [number] = numbers
+  if (number === undefined) return
+  const first = buildTask(plan, service, { number, nodeId: '', desiredState: 'running' })
+  const { partition } = first
+  const others = newIdentifiers(plan.context.random, numbers.length - 1).map((id, position) => {
+    const task = { ...first, id, slot: at(numbers, position + 1) }
+    if (partition !== undefined) task.partition = { ...partition, leaseId: id }
+    return task
+  })
+  plan.maybeCreateReplicas(first, others)
+}
+
+function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {
   const id = seed.id ?? plan.newId()
   const task: Writable<Task> = {
     id,
@@ -128,7 +148,7 @@ export function maybeCreateTask(
   if (logDriver !== undefined) task.logDriver = logDriver
   const partition = newTaskContract(plan.store, service.spec, id)
   if (partition !== undefined) task.partition = partition
-  return plan.maybeCreateTask(task, extraActions)
+  return task
 }
 
 function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver'] {

@@ -1,7 +1,7 @@
 /** The state of each slot during a rolling update (`rolling-update.ts`), kept between passes. */
 import { setMember } from '../../base/set-member.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { bySlotOrder, type Slot } from '../indexes/slot-index.ts'
+import { bySlotOrder, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import { isUnassigned } from '../task-state.ts'
 
 /** The update progress of one slot. */
@@ -18,23 +18,23 @@ export interface SlotProgress {
 
 export class UpdateProgress {
   /** The slots that take part in the update. */
-  readonly slots = new Map<string, SlotProgress>()
+  readonly slots = new Map<SlotKey, SlotProgress>()
   /** The dirty slots that are waiting for their turn. */
-  readonly queued = new Set<string>()
+  readonly queued = new Set<SlotKey>()
   /**
    * The slots whose state depends on the time or on other services' tasks, or is not known yet. The
    * state of any other slot changes only with its own tasks and their nodes.
    */
-  readonly unsettled: Set<string>
+  readonly unsettled: Set<SlotKey>
   /** Slot key → IDs of its new tasks that count as failures. */
-  readonly failures = new Map<string, readonly string[]>()
+  readonly failures = new Map<SlotKey, readonly string[]>()
 
-  constructor(slotKeys: Iterable<string>) {
+  constructor(slotKeys: Iterable<SlotKey>) {
     this.unsettled = new Set(slotKeys)
   }
 
   /** `progress` is undefined if the slot does not take part in the update. */
-  record(key: string, progress: SlotProgress | undefined, failedIds: readonly string[]): void {
+  record(key: SlotKey, progress: SlotProgress | undefined, failedIds: readonly string[]): void {
     const isQueued = progress?.state === 'dirty' && !progress.outdated.every(isUnassigned)
     const isDone =
       progress === undefined || (progress.state === 'done' && !progress.outdated.length)
@@ -47,7 +47,7 @@ export class UpdateProgress {
   }
 
   /** Returns the progress of the given slots, in slot order. */
-  list(keys: Iterable<string>): SlotProgress[] {
+  list(keys: Iterable<SlotKey>): SlotProgress[] {
     const entries = [...keys].flatMap((key) => this.slots.get(key) ?? [])
     return entries.toSorted(({ slot: a }, { slot: b }) => bySlotOrder(a, b))
   }

@@ -12,7 +12,7 @@
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { ServiceContext } from '../orchestrator/service-work.ts'
-import { nodeProperty } from '../scheduler/constraints.ts'
+import { propertyReader } from '../scheduler/constraints.ts'
 import { STATIC_FILTERS, buildRequirements, passes, rejectionReason } from '../scheduler/filters.ts'
 import type { TaskRequirements } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
@@ -99,7 +99,8 @@ export class MoveChooser {
   #children(branch: Branch, level: number): Branch[] {
     const descriptor = this.#descriptors[level]
     if (descriptor === undefined) return branch.map((leaf) => [leaf])
-    return [...Map.groupBy(branch, ({ node }) => nodeProperty(descriptor, node) ?? '').values()]
+    const read = propertyReader(descriptor)
+    return [...Map.groupBy(branch, ({ node }) => read(node) ?? '').values()]
   }
 
   /** Removes a replica from the branch, following the fullest child at each level. */
@@ -118,11 +119,10 @@ export class MoveChooser {
       return obstacle !== undefined
     })
     const { plan, observations } = this.#context
-    const ranking = new Ranking(
-      this.#requirements,
-      leaves.map((leaf) => this.#usageOf(leaf)),
-      (nodeId) => observations.recentFailures(nodeId, this.#requirements.task, plan.context.nowMs),
+    const ranking = new Ranking(this.#requirements, (nodeId) =>
+      observations.recentFailures(nodeId, this.#requirements.task, plan.context.nowMs),
     )
+    for (const leaf of leaves) ranking.update(this.#usageOf(leaf))
     const chosen = ranking.bestExcept(excluded.map(({ node }) => node.id))
     return leaves.find(({ node }) => node === chosen?.node)
   }

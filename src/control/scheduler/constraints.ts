@@ -18,6 +18,11 @@ type NodeFacts = Pick<Node, 'id' | 'spec' | 'advertiseHost'> & {
   readonly description: Pick<Node['description'], 'hostname' | 'platform' | 'engineLabels'>
 }
 
+export type NodeMatcher = (node: NodeFacts) => boolean
+
+/** Returns a node's value for one key, or undefined if the key is unknown. */
+export type PropertyReader = (node: NodeFacts) => string | undefined
+
 /** A parsed constraint. */
 export interface Constraint {
   readonly key: string
@@ -55,7 +60,13 @@ function invalidArgument(message: string): SwarmError {
 
 /** Whether `node` meets all of `constraints`. */
 export function meetsConstraints(constraints: readonly Constraint[], node: NodeFacts): boolean {
-  return constraints.every((constraint) => meets(constraint, node))
+  return constraintMatcher(constraints)(node)
+}
+
+/** Like {@link meetsConstraints}, but interprets the constraints only once for many nodes. */
+export function constraintMatcher(constraints: readonly Constraint[]): NodeMatcher {
+  const matchers = constraints.map(matcherOf)
+  return (node) => matchers.every((matches) => matches(node))
 }
 
 /** Whether `node` meets the constraints in `expressions`. No node meets an invalid constraint. */
@@ -80,50 +91,42 @@ export function maybeParseConstraints(
   }
 }
 
-function meets(constraint: Constraint, node: NodeFacts): boolean {
-  if (constraint.key.toLowerCase() === 'node.ip') return meetsAddress(constraint, node)
-  const actual = nodeProperty(constraint.key, node)
-  if (actual === undefined) return false
-  const equal = actual.toLowerCase() === constraint.value.toLowerCase()
-  return equal === (constraint.operator === '==')
-}
-
-function meetsAddress(constraint: Constraint, node: NodeFacts): boolean {
-  const address = parseIpv4(node.advertiseHost)
-  const range = parseIpv4Range(
-    constraint.value.includes('/') ? constraint.value : `${constraint.value}/32`,
-  )
-  if (range === undefined) return false
-  return isInRange(address, range) === (constraint.operator === '==')
-}
-
-/** Returns the node's value for a constraint or spread key, or undefined for an unknown key. */
-export function nodeProperty(key: string, node: NodeFacts): string | undefined {
-  const { description, spec } = node
-  switch (key.toLowerCase()) {
-    case 'node.id':
-      return node.id
-    case 'node.hostname':
-      return description.hostname
-    case 'node.role':
-      return spec.Role
-    case 'node.platform.os':
-      return description.platform.os
-    case 'node.platform.arch':
-      return description.platform.architecture
-    default:
-      return (
-        lookUpLabel(key, 'node.labels.', spec.Labels) ??
-        lookUpLabel(key, 'engine.labels.', description.engineLabels)
-      )
+function matcherOf({ key, operator, value }: Constraint): NodeMatcher {
+  const wantsEqual = operator === '=='
+  if (key.toLowerCase() === 'node.ip') {
+    const range = parseIpv4Range(value.includes('/') ? value : `${value}/32`)
+    return (node) =>
+      range !== undefined && isInRange(parseIpv4(node.advertiseHost), range) === wantsEqual
+  }
+  const read = propertyReader(key)
+  const expected = value.toLowerCase()
+  return (node) => {
+    const actual = read(node)
+    if (actual === undefined) return false
+    return (actual === expected || actual.toLowerCase() === expected) === wantsEqual
   }
 }
 
-function lookUpLabel(
-  key: string,
-  prefix: string,
-  labels: Readonly<Record<string, string>> | undefined,
-): string | undefined {
-  if (key.length <= prefix.length || !key.toLowerCase().startsWith(prefix)) return undefined
-  return labels?.[key.slice(prefix.length)] ?? ''
+/** Returns a function that reads the property with a constraint or spread key. */
+export function propertyReader(key: string): PropertyReader {
+  const lowerKey = key.toLowerCase()
+  const [, owner, label] = /^(node|engine)\.labels\.(.+)$/is.exec(key) ?? []
+  if (label === undefined) return PROPERTIES.get(lowerKey) ?? (() => undefined)
+  return owner?.toLowerCase() === 'node'
+    ? ({ spec }) => labelValue(spec.Labels, label)
+    : ({ description }) => labelValue(description.engineLabels, label)
 }
+
+/** A name such as `constructor` must not find a member of every object. */
+function labelValue(labels: Readonly<Record<string, string>> | undefined, name: string): string {
+  const value = labels?.[name]
+  return typeof value === 'string' ? value : ''
+}
+
+const PROPERTIES: ReadonlyMap<string, PropertyReader> = new Map<string, PropertyReader>([
+  ['node.id', ({ id }) => id],
+  ['node.hostname', ({ description }) => description.hostname],
+  ['node.role', ({ spec }) => spec.Role],
+  ['node.platform.os', ({ description }) => description.platform.os],
+  ['node.platform.arch', ({ description }) => description.platform.architecture],
+])

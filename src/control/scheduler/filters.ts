@@ -14,15 +14,15 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { maybeParseConstraints, meetsConstraints, type Constraint } from './constraints.ts'
+import { constraintMatcher, maybeParseConstraints, type NodeMatcher } from './constraints.ts'
 import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
 export interface TaskRequirements {
   readonly task: Task
   readonly features: Features
-  /** Undefined if a constraint is invalid, in which case no node qualifies. */
-  readonly constraints: readonly Constraint[] | undefined
+  /** Matches no node if a constraint is invalid. */
+  readonly meetsConstraints: NodeMatcher
   readonly hostPorts: readonly string[]
   readonly resources: readonly GenericResource[]
   /** Whether any of the service's networks is encrypted. */
@@ -43,11 +43,12 @@ export function buildRequirements(
 ): TaskRequirements {
   const { ports = [], networks = [] } = service.endpoint ?? {}
   const raisedVersion = store.cluster()?.raisedVersion ?? Number.MAX_SAFE_INTEGER
+  const parsed = maybeParseConstraints(task.spec.Placement?.Constraints ?? [])
   return {
     task,
     features: features(store),
     predatesUpgrade: service.meta.createdVersion < raisedVersion,
-    constraints: maybeParseConstraints(task.spec.Placement?.Constraints ?? []),
+    meetsConstraints: parsed === undefined ? () => false : constraintMatcher(parsed),
     hostPorts: hostPortKeys({ ports }),
     resources: reservedResources(task, store),
     isEncrypted: networks.some(({ networkId }) => {
@@ -67,6 +68,8 @@ interface Rejection {
 export interface Filter {
   /** Identifies the filter in the output of `skein explain`. */
   readonly name: string
+  /** Returns false if the filter accepts every node for these requirements. */
+  isRelevant?(requirements: TaskRequirements): boolean
   accepts(requirements: TaskRequirements, usage: NodeUsage): boolean
   /** Returns the explanation to show when this filter has rejected `nodes` nodes. */
   explain(nodes: number, rejection: Rejection): string
@@ -108,6 +111,7 @@ const [allowsChroot, allowsCopy] = (['chroot', 'copy'] as const).map((level): Fi
  */
 const encryption: Filter = {
   name: 'encryption',
+  isRelevant: (requirements) => requirements.isEncrypted,
   accepts: (requirements, { node }) =>
     !requirements.isEncrypted || node.description.encrypts === true,
   explain: (nodes) =>
@@ -117,6 +121,7 @@ const encryption: Filter = {
 /** Keeps `single` tasks off nodes on which they could outlive their lease. */
 const leases: Filter = {
   name: 'keeper',
+  isRelevant: ({ task }) => task.partition !== undefined,
   accepts: ({ task }, { node }) =>
     task.partition?.mode !== 'single' || node.description.enforcesLeases === true,
   explain: (nodes) =>
@@ -125,6 +130,8 @@ const leases: Filter = {
 
 const resources: Filter = {
   name: 'resources',
+  isRelevant: ({ task, resources: generic }) =>
+    task.spec.Resources?.Reservations !== undefined || generic.length > 0,
   accepts({ task, resources: generic }, usage) {
     const requested = task.spec.Resources?.Reservations
     const total = usage.node.description.resources
@@ -169,8 +176,8 @@ function fits(reserved: number, requested: number | undefined, total: number): b
 
 const constraints: Filter = {
   name: 'constraint',
-  accepts: (requirements, { node }) =>
-    requirements.constraints !== undefined && meetsConstraints(requirements.constraints, node),
+  isRelevant: ({ task }) => (task.spec.Placement?.Constraints ?? []).length > 0,
+  accepts: (requirements, { node }) => requirements.meetsConstraints(node),
   explain: (nodes) => `scheduling constraints not satisfied on ${nodeCount(nodes)}`,
 }
 
@@ -183,6 +190,7 @@ const platform: Filter = {
 
 const hostPort: Filter = {
   name: 'host-port',
+  isRelevant: ({ hostPorts }) => hostPorts.length > 0,
   accepts: (requirements, usage) =>
     requirements.hostPorts.every((key) => !usage.hostPorts.has(key)),
   explain: (nodes) => `host-mode port already in use on ${nodeCount(nodes)}`,
@@ -190,6 +198,7 @@ const hostPort: Filter = {
 
 const maxReplicas: Filter = {
   name: 'max-replicas',
+  isRelevant: ({ task }) => task.spec.Placement?.MaxReplicas !== undefined,
   accepts({ task }, usage) {
     const limit = task.spec.Placement?.MaxReplicas ?? 0
     return limit === 0 || usage.replicaCount(task.serviceId) < limit
@@ -250,6 +259,14 @@ export function rejectionReason(
 /** Returns every filter that rejects the node, in order. */
 export function rejectingFilters(requirements: TaskRequirements, usage: NodeUsage): Filter[] {
   return ALL_FILTERS.filter((filter) => !filter.accepts(requirements, usage))
+}
+
+/** Leaves out the filters that cannot reject any node, before many nodes are examined. */
+export function relevantFilters(
+  filters: readonly Filter[],
+  requirements: TaskRequirements,
+): Filter[] {
+  return filters.filter((filter) => filter.isRelevant?.(requirements) ?? true)
 }
 
 /** Whether all of `filters` accept the node. */

@@ -3,7 +3,7 @@
  * should no longer run, because until then its node may start a successor without asking the
  * leader.
  */
-import { parseIpv4Range, type Ipv4Range } from '../../base/ipv4.ts'
+import { parseIpv4, parseIpv4Range, type Ipv4Range } from '../../base/ipv4.ts'
 import { FreeResources, type GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources } from '../../store/tables/tasks.ts'
@@ -23,9 +23,9 @@ export class NodeUsage {
   /** The host-mode ports in use on this node, as `<protocol>/<port>`. */
   readonly hostPorts: Counts<string>
   /** Addresses of tasks that are running or may be restarted, and of attached containers. */
-  readonly heldAddresses: Counts<string>
+  readonly heldAddresses: Counts<number>
   /** Addresses of finished tasks that are still in the store. */
-  readonly recentAddresses: Counts<string>
+  readonly recentAddresses: Counts<number>
   /** Service ID → number of its tasks that this plan stops but the node may still restart. */
   readonly #stopping: Counts<string>
   /** The generic resources of each task that holds any. */
@@ -64,7 +64,8 @@ export class NodeUsage {
   #count(task: Task, stored: Task, amount: number): void {
     const isHolding = holdsResources(task) || holdsResources(stored)
     const addresses = isHolding ? this.heldAddresses : this.recentAddresses
-    if (task.address !== undefined) addresses.add(task.address, amount)
+    const address = parseIpv4(task.address ?? '')
+    if (address !== undefined) addresses.add(address, amount)
     if (!isHolding) return
     this.#countReservations(task, amount)
     if (shouldRun(task)) {
@@ -82,7 +83,7 @@ export class NodeUsage {
   }
 
   /** Marks an address as unavailable to tasks. */
-  holdAddress(address: string): void {
+  holdAddress(address: number): void {
     this.heldAddresses.add(address, 1)
   }
 
@@ -110,7 +111,7 @@ export class NodeUsage {
   }
 
   /** Returns an address for a new task, or undefined if the subnet is full or missing. */
-  freeAddress(last: string | undefined): string | undefined {
+  freeAddress(last: number | undefined): number | undefined {
     if (this.#subnet === undefined) return undefined
     return nextAddress(this.#subnet, {
       held: this.heldAddresses,

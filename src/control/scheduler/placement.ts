@@ -1,4 +1,5 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
+import { formatIpv4 } from '../../base/ipv4.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
@@ -22,6 +23,8 @@ import type { TaskRequirements } from './filters.ts'
 import type { NodeUsage } from './node-usage.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
+
+const NONE: readonly never[] = []
 
 /** Pending tasks with the same spec. */
 interface Group {
@@ -136,10 +139,10 @@ export class Placement {
   /** Assigns the task to the node. Returns false if the plan is full. */
   #assign(group: Omit<Group, 'tasks'>, task: Task, usage: NodeUsage): boolean {
     const { plan } = this
-    const { ports = [], networks: attachments = [] } = group.service.endpoint ?? {}
+    const { ports = NONE, networks: attachments = NONE } = group.service.endpoint ?? {}
     const { resources } = group.requirements
     const nodeId = usage.node.id
-    const networks = withTaskAddresses(plan, attachments)
+    const networks = attachments.length === 0 ? NONE : withTaskAddresses(plan, attachments)
     if (typeof networks === 'string') {
       group.wait.release = true
       return this.#markPending(task, networks)
@@ -151,7 +154,7 @@ export class Placement {
     const assigned: Writable<Task> = { ...task, nodeId, ports, status }
     if (networks.length > 0) assigned.networks = networks
     if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
-    if (address !== undefined) assigned.address = address
+    if (address !== undefined) assigned.address = formatIpv4(address)
     if (!plan.maybePut('tasks', assigned)) return false
     if (address !== undefined) this.#observations.recordAddress(nodeId, address)
     return true

@@ -8,8 +8,9 @@
  * deterministic. The behaviour follows SwarmKit's `manager/scheduler/{nodeset,decision_tree}.go`.
  */
 import { Heap, NOT_IN_HEAP } from '../../base/heap.ts'
-import { nodeProperty } from './constraints.ts'
-import { LOAD_FILTERS, STATIC_FILTERS, passes, type TaskRequirements } from './filters.ts'
+import { propertyReader, type PropertyReader } from './constraints.ts'
+import { LOAD_FILTERS, STATIC_FILTERS, passes, relevantFilters } from './filters.ts'
+import type { Filter, TaskRequirements } from './filters.ts'
 import type { NodeUsage } from './node-usage.ts'
 
 /** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
@@ -67,21 +68,23 @@ function isBetter(a: Entry, b: Entry): boolean {
 export class Ranking {
   readonly #requirements: TaskRequirements
   readonly #failuresOn: FailuresOn
+  readonly #staticFilters: readonly Filter[]
+  readonly #loadFilters: readonly Filter[]
+  /** One for each spread preference. */
+  readonly #readers: readonly PropertyReader[]
   readonly #root = new Branch('', undefined)
   /** Node ID → leaf, for the nodes that pass the static filters. */
   readonly #leaves = new Map<string, Entry>()
 
-  constructor(requirements: TaskRequirements, usages: Iterable<NodeUsage>, failuresOn: FailuresOn) {
+  /** Starts without any nodes. */
+  constructor(requirements: TaskRequirements, failuresOn: FailuresOn) {
     this.#requirements = requirements
     this.#failuresOn = failuresOn
+    this.#staticFilters = relevantFilters(STATIC_FILTERS, requirements)
+    this.#loadFilters = relevantFilters(LOAD_FILTERS, requirements)
     const preferences = requirements.task.spec.Placement?.Preferences ?? []
     const descriptors = preferences.flatMap(({ Spread }) => Spread?.SpreadDescriptor ?? [])
-    for (const usage of usages) {
-      if (!passes(STATIC_FILTERS, requirements, usage)) continue
-      const leaf = new Entry(usage.node.id, this.#branchOf(usage, descriptors))
-      this.#leaves.set(leaf.name, leaf)
-      this.#score(leaf, usage)
-    }
+    this.#readers = descriptors.map(propertyReader)
   }
 
   /** Returns the node that the next task should go to, or undefined if none has capacity. */
@@ -91,7 +94,7 @@ export class Ranking {
       while (entry instanceof Branch && entry.candidates.first) entry = entry.candidates.first
       const { usage, parent } = entry
       if (parent === undefined) return undefined
-      if (usage !== undefined && passes(LOAD_FILTERS, this.#requirements, usage)) return usage
+      if (usage !== undefined && passes(this.#loadFilters, this.#requirements, usage)) return usage
       parent.candidates.remove(entry)
     }
   }
@@ -105,10 +108,27 @@ export class Ranking {
     return best
   }
 
-  /** Records a change of a node's load. A change of the node itself requires a new ranking. */
+  /** Adds a node, or records a change of the node or its load. */
   update(usage: NodeUsage): void {
-    const leaf = this.#leaves.get(usage.node.id)
-    if (leaf !== undefined) this.#score(leaf, usage)
+    const { node } = usage
+    const existing = this.#leaves.get(node.id)
+    if (existing?.usage?.node === node) {
+      this.#score(existing, usage)
+      return
+    }
+    if (existing !== undefined) this.remove(node.id)
+    if (!passes(this.#staticFilters, this.#requirements, usage)) return
+    const leaf = new Entry(node.id, this.#branchOf(usage))
+    this.#leaves.set(node.id, leaf)
+    this.#score(leaf, usage)
+  }
+
+  remove(nodeId: string): void {
+    const leaf = this.#leaves.get(nodeId)
+    if (leaf === undefined) return
+    this.#leaves.delete(nodeId)
+    addReplicas(leaf, -leaf.replicas)
+    leaf.parent?.candidates.remove(leaf)
   }
 
   /** Removes and returns the best node. */
@@ -125,10 +145,10 @@ export class Ranking {
     return { usage, score: { failures, replicas, tasks }, branches }
   }
 
-  #branchOf({ node }: NodeUsage, descriptors: readonly string[]): Branch {
+  #branchOf({ node }: NodeUsage): Branch {
     let parent = this.#root
-    for (const descriptor of descriptors) {
-      const value = nodeProperty(descriptor, node) ?? ''
+    for (const read of this.#readers) {
+      const value = read(node) ?? ''
       const branch = parent.branches.get(value) ?? new Branch(value, parent)
       parent.branches.set(value, branch)
       parent = branch
@@ -145,10 +165,15 @@ export class Ranking {
     if (isSame && leaf.position !== NOT_IN_HEAP) return
     leaf.failures = failures
     leaf.tasks = usage.tasks
-    for (let entry = leaf; entry.parent !== undefined; entry = entry.parent) {
-      entry.replicas += added
-      entry.parent.candidates.put(entry)
-    }
+    addReplicas(leaf, added)
+  }
+}
+
+/** Changes the count of a leaf and of its branches, and makes each of them a candidate. */
+function addReplicas(leaf: Entry, added: number): void {
+  for (let entry = leaf; entry.parent !== undefined; entry = entry.parent) {
+    entry.replicas += added
+    entry.parent.candidates.put(entry)
   }
 }
 
@@ -158,7 +183,8 @@ export function rankNodes(
   usages: Iterable<NodeUsage>,
   failuresOn: FailuresOn,
 ): RankedNode[] {
-  const ranking = new Ranking(requirements, usages, failuresOn)
+  const ranking = new Ranking(requirements, failuresOn)
+  for (const usage of usages) ranking.update(usage)
   const ranked: RankedNode[] = []
   for (let next = ranking.take(); next !== undefined; next = ranking.take()) ranked.push(next)
   return ranked

@@ -9,16 +9,10 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan } from '../plan.ts'
-import { buildRequirements, type TaskRequirements } from './filters.ts'
+import { buildRequirements } from './filters.ts'
 import { PendingQueue, type Wait } from './pending-queue.ts'
 import { Placement } from './placement.ts'
-import { Ranking } from './ranking.ts'
-
-/**
- * Ranking a group of tasks examines every node. To keep a pass short, it starts no further service
- * once it has examined this many.
- */
-const NODES_EXAMINED_MAX = 5_000
+import { RankingCache } from './ranking-cache.ts'
 
 /** The orchestrators' results in this pass. */
 export interface SchedulerInput {
@@ -39,38 +33,41 @@ interface Batch {
 /** One instance exists per leadership term. */
 export class Scheduler {
   readonly queue = new PendingQueue()
+  readonly rankings: RankingCache
   readonly #observations: Observations
-  /**
-   * The ranking of the last group, which is reused while a large service takes several passes. The
-   * load of the nodes in `stale` may have changed since.
-   */
-  #last: { readonly key: string; readonly ranking: Ranking; stale: Set<string> } | undefined
-  #nodesExamined = 0
+  /** Service ID → its position among the services that the last pass had no time to rank. */
+  #deferred = new Map<string, number>()
 
-  constructor(observations: Observations) {
+  constructor(observations: Observations, limits: { readonly rankedNodes: number }) {
     this.#observations = observations
+    this.rankings = new RankingCache(observations, { nodesMax: limits.rankedNodes })
   }
 
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
     this.queue.onTask(before, after, nowMs)
-    if (before !== undefined) this.#last?.stale.add(before.nodeId)
-    if (after !== undefined) this.#last?.stale.add(after.nodeId)
+    if (before !== undefined) this.rankings.markStale(before.nodeId)
+    if (after !== undefined) this.rankings.markStale(after.nodeId)
   }
 
   onNode(nodeId: string): void {
-    this.#last = undefined
+    this.rankings.markStale(nodeId)
     this.queue.onNode(nodeId)
+  }
+
+  /** A task may be waiting for the address of the attached container. */
+  onAttachment(nodeId: string): void {
+    this.rankings.markStale(nodeId)
+    this.queue.wakeAll()
   }
 
   /** Call if a plan that looked at these services was not applied. */
   onRejected(serviceIds: ReadonlySet<string>): void {
-    this.#last = undefined
     for (const serviceId of serviceIds) this.queue.wake(serviceId)
   }
 
-  /** Call when anything other than a task, a service or a node has changed. */
+  /** Call when a network or the cluster object has changed. */
   onSwarmChange(): void {
-    this.#last = undefined
+    this.rankings.clear()
     this.queue.wakeAll()
   }
 
@@ -87,11 +84,13 @@ export class Scheduler {
     // Tasks without a home node go last, so that they cannot take capacity that another task needs
     // on the node with its data.
     placement.reserveHomes()
-    this.#nodesExamined = 0
-    for (const batch of batches) this.#place(placement, batch, input)
-    // A ranking that has seen this plan's changes is wrong about them if the plan is rejected.
-    if (!plan.truncated || plan.hasChanged('nodes')) this.#last = undefined
-    for (const nodeId of plan.allocations.nodeIds()) this.#last?.stale.add(nodeId)
+    const deferred = this.#deferred
+    const turn = ({ service }: Batch): number => deferred.get(service.id) ?? deferred.size
+    this.#deferred = new Map()
+    for (const batch of batches.toSorted((a, b) => turn(a) - turn(b))) {
+      this.#place(placement, batch, input)
+    }
+    this.rankings.finishPass(plan)
     return serviceIds
   }
 
@@ -120,39 +119,27 @@ export class Scheduler {
       if (first === undefined) continue
       // The orchestrator may be about to replace the tasks of an earlier spec.
       const isOutdated = first.specVersion !== service.specVersion && input.isUnplanned(service.id)
-      if (isOutdated || this.#nodesExamined >= NODES_EXAMINED_MAX) {
+      if (isOutdated) {
         isFinished = false
         continue
       }
       const requirements = buildRequirements(first, service, plan.store)
       const group = { service, requirements, tasks, wait }
       // Tasks of global services, and replicas that are being moved, already name their node.
-      if (first.nodeId === '') placement.placeOnBest(group, this.#rank(plan, service, requirements))
-      else placement.placeOnNamed(group)
+      if (first.nodeId !== '') {
+        placement.placeOnNamed(group)
+        continue
+      }
+      const ranking = this.rankings.get(plan, service, requirements)
+      if (ranking === undefined) {
+        this.#deferred.set(service.id, this.#deferred.size)
+        isFinished = false
+        break
+      }
+      placement.placeOnBest(group, ranking)
     }
     if (!isFinished || plan.overflows > overflows) this.queue.wake(service.id)
     else if (wait.release || wait.capacity.length > 0) this.queue.wait(service.id, wait)
-  }
-
-  #rank(plan: Plan, service: Service, requirements: TaskRequirements): Ranking {
-    const { allocations, context } = plan
-    const { task } = requirements
-    const key = `${service.id}/${service.specVersion}/${task.specVersion}`
-    if (this.#last?.key === key && !plan.hasChanged('nodes')) {
-      const { ranking, stale } = this.#last
-      for (const nodeId of [...stale, ...allocations.nodeIds()]) {
-        const usage = allocations.usageOf(nodeId)
-        if (usage !== undefined) ranking.update(usage)
-      }
-      stale.clear()
-      return ranking
-    }
-    this.#nodesExamined += allocations.nodeCount
-    const failuresOn = (nodeId: string): number =>
-      this.#observations.recentFailures(nodeId, task, context.nowMs)
-    const ranking = new Ranking(requirements, allocations.usages(), failuresOn)
-    this.#last = { key, ranking, stale: new Set() }
-    return ranking
   }
 }
 

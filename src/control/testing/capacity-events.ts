@@ -47,7 +47,13 @@ export async function applyCapacityEvent(swarm: FakeSwarm, event: CapacityEvent)
   switch (event.do) {
     case 'smallPasses':
       await swarm.depose()
-      swarm.options.limits = { actions: 4 + (event.target % 3), nodes: 1, services: 2, slots: 3 }
+      swarm.options.limits = {
+        actions: 4 + (event.target % 3),
+        nodes: 1,
+        services: 2,
+        slots: 3,
+        rankedNodes: 2,
+      }
       swarm.control.start()
       return
     case 'addNode':

@@ -147,19 +147,22 @@ function naiveLoad(store: StoreView, node: Node): Load {
       .map(({ serviceId }) => serviceId)
       .toSorted(),
     hostPorts: holding.flatMap(hostPortKeys).toSorted(),
-    held: [...holding, ...containers].flatMap(({ address }) => address ?? []).toSorted(),
-    recent: tasks.flatMap((task) => (holdsResources(task) ? [] : (task.address ?? []))).toSorted(),
+    held: addressesOf([...holding, ...containers]),
+    recent: addressesOf(tasks.filter((task) => !holdsResources(task))),
   }
 }
 
 function naiveAddresses(store: StoreView): string[] {
-  const holders = [
+  return addressesOf([
     ...store.list('services').flatMap(({ endpoint }) => endpoint?.virtualAddresses ?? []),
     ...store
       .list('tasks')
       .filter(holdsResources)
       .flatMap(({ networks = [] }) => networks),
-  ]
+  ])
+}
+
+function addressesOf(holders: readonly { readonly address?: string }[]): string[] {
   return holders.flatMap(({ address = '' }) => parseIpv4(address)?.toString() ?? []).toSorted()
 }
 

@@ -17,6 +17,7 @@ import type { Plan } from '../plan.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import { byAge, shouldRun } from '../task-state.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
+import type { SlotKey } from '../indexes/slot-index.ts'
 
 /**
  * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces
@@ -123,7 +124,7 @@ function withCurrentLocation(before: SlotData | undefined, current: VolumeLocati
 export function recordVolumes(
   plan: Plan,
   service: Service,
-  slotKeys: ReadonlySet<string>,
+  slotKeys: ReadonlySet<SlotKey>,
 ): boolean {
   if (!features(plan.store).slotVolumes) return true
   return slotKeys.values().every((key) => {

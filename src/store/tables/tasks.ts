@@ -45,6 +45,8 @@ const TASK_STATE_RANK: ReadonlyMap<TaskState, number> = new Map(
   TASK_STATES.map((state, rank) => [state, rank]),
 )
 
+const RUNNING_RANK = TASK_STATES.indexOf('running')
+
 /** Returns a negative number, zero or a positive number if `a` is before, equal to or after `b`. */
 export function compareTaskStates(a: TaskState, b: TaskState): number {
   return (TASK_STATE_RANK.get(a) ?? 0) - (TASK_STATE_RANK.get(b) ?? 0)
@@ -52,7 +54,7 @@ export function compareTaskStates(a: TaskState, b: TaskState): number {
 
 /** Whether a task in this observed state will never run again. */
 export function isTerminal(state: TaskState): boolean {
-  return compareTaskStates(state, 'running') > 0
+  return (TASK_STATE_RANK.get(state) ?? 0) > RUNNING_RANK
 }
 
 /** The state that the task's node observed. */

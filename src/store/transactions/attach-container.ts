@@ -53,8 +53,9 @@ export function attachContainer(staging: Staging, endpoint: ContainerEndpoint): 
 
 /** @throws OUT_OF_SEQUENCE if the task is being given the address of an attached container */
 export function assertNotAttached(staging: Staging, { id, address }: Draft<Task>): void {
-  if (address === undefined || staging.get('tasks', id)?.address === address) return
-  if (staging.stored('attachments', 'address', address).length > 0) throw addressTakenError(address)
+  if (address === undefined || staging.stored('attachments', 'address', address).length === 0)
+    return
+  if (staging.get('tasks', id)?.address !== address) throw addressTakenError(address)
 }
 
 /** Removes the attachments of a node that is being removed. */

@@ -1,17 +1,48 @@
 /** Uncommitted writes on top of a store, for a transaction in progress or for a plan. */
 import type { StoredObject } from '../table-definition.ts'
 import type { TableName, Tables } from '../tables.ts'
+import type { StoreView } from '../view.ts'
 
-/** Written objects by table and ID. */
+/** An object that has been created, updated or removed. */
+export interface Write<T> {
+  /** The object in the store, or undefined if it has none. */
+  readonly stored: T | undefined
+  /** The latest version, or undefined if the object has been removed. */
+  object: T | undefined
+  /** The size of the write, for an owner that has a limit to observe. */
+  bytes: number
+}
+
+const NO_WRITES: ReadonlyMap<string, never> = new Map<string, never>()
+
 export class Overlay {
-  readonly #tables = new Map<TableName, Map<string, StoredObject | undefined>>()
+  readonly #store: Pick<StoreView, 'get'>
+  readonly #tables = new Map<TableName, Map<string, Write<StoredObject>>>()
 
-  /** Returns the writes to `table`, in write order. An undefined value is a removal. */
-  of<T extends TableName>(table: T): Map<string, Tables[T] | undefined> {
-    const existing = this.#tables.get(table)
-    const written = existing ?? new Map<string, StoredObject | undefined>()
-    if (existing === undefined) this.#tables.set(table, written)
+  constructor(store: Pick<StoreView, 'get'>) {
+    this.#store = store
+  }
+
+  get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
+    const write = this.of(table).get(id)
+    return write === undefined ? this.#store.get(table, id) : write.object
+  }
+
+  /** Returns the writes to `table` by ID, in write order. */
+  of<T extends TableName>(table: T): ReadonlyMap<string, Write<Tables[T]>> {
     // Each map only ever holds objects of its own table.
-    return written as Map<string, Tables[T] | undefined>
+    return (this.#tables.get(table) ?? NO_WRITES) as ReadonlyMap<string, Write<Tables[T]>>
+  }
+
+  /** Returns the object's write for the caller to modify. A new one holds the stored object. */
+  open<T extends TableName>(table: T, id: string): Write<Tables[T]> {
+    let writes = this.#tables.get(table)
+    if (writes === undefined) this.#tables.set(table, (writes = new Map()))
+    let write = writes.get(id)
+    if (write === undefined) {
+      const stored = this.#store.get(table, id)
+      writes.set(id, (write = { stored, object: stored, bytes: 0 }))
+    }
+    return write as Write<Tables[T]>
   }
 }

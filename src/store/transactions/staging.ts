@@ -4,7 +4,7 @@
  * thrown and the store is left unchanged.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { Overlay } from './overlay.ts'
+import { Overlay, type Write } from './overlay.ts'
 import type { Meta } from '../table-definition.ts'
 import { definitionOf, tableNames } from '../tables.ts'
 import type { TableDefinitions, TableName, Tables } from '../tables.ts'
@@ -33,29 +33,34 @@ export interface EntryStamp {
 export class Staging {
   readonly #source: StagingSource
   readonly stamp: EntryStamp
-  readonly #staged = new Overlay()
+  readonly #staged: Overlay
   /** Shared by all the objects that the transaction creates. */
   readonly #createdMeta: Meta
 
   constructor(source: StagingSource, stamp: EntryStamp) {
     this.#source = source
+    this.#staged = new Overlay(source)
     this.stamp = stamp
     const { index, at } = stamp
-    this.#createdMeta = { version: index, createdVersion: index, createdAt: at, updatedAt: at }
+    this.#createdMeta = Object.freeze({
+      version: index,
+      createdVersion: index,
+      createdAt: at,
+      updatedAt: at,
+    })
   }
 
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
-    const staged = this.#staged.of(table)
-    return staged.has(id) ? staged.get(id) : this.#source.get(table, id)
+    return this.#staged.get(table, id)
   }
 
   /** @throws ALREADY_EXISTS, FAILED_PRECONDITION */
   create<T extends TableName>(table: T, draft: Draft<Tables[T]>): void {
-    const id = draft.id
-    if (this.get(table, id) !== undefined) {
-      throw new SwarmError('ALREADY_EXISTS', `${table} ${id}: the object exists`)
+    const write = this.#staged.open(table, draft.id)
+    if (write.object !== undefined) {
+      throw new SwarmError('ALREADY_EXISTS', `${table} ${draft.id}: the object exists`)
     }
-    this.#put(table, draft, this.#createdMeta, undefined)
+    this.#put(table, draft, this.#createdMeta, write)
   }
 
   /** @throws NOT_FOUND, OUT_OF_SEQUENCE, FAILED_PRECONDITION */
@@ -67,7 +72,8 @@ export class Staging {
   /** Writes `draft` over the object that `meta` came from, without a version check. */
   write<T extends TableName>(table: T, draft: Draft<Tables[T]>, meta: Meta): void {
     const { index, at } = this.stamp
-    this.#put(table, draft, { ...meta, version: index, updatedAt: at }, this.get(table, draft.id))
+    const updated = Object.freeze({ ...meta, version: index, updatedAt: at })
+    this.#put(table, draft, updated, this.#staged.open(table, draft.id))
   }
 
   /**
@@ -77,7 +83,7 @@ export class Staging {
   rewrite<T extends TableName>(table: T, object: Tables[T]): void {
     const meta = Object.freeze({ ...object.meta, version: this.stamp.index })
     const written = Object.freeze({ ...object, meta }) as unknown as Tables[T]
-    this.#staged.of(table).set(object.id, written)
+    this.#staged.open(table, object.id).object = written
   }
 
   /** Returns the committed objects whose key in the index `by` is `key`, ignoring staged writes. */
@@ -88,8 +94,8 @@ export class Staging {
   /** Returns the number of objects in `table`, including staged writes. */
   count(table: TableName): number {
     let count = this.#source.list(table).length
-    for (const [id, object] of this.#staged.of(table)) {
-      count += Number(object !== undefined) - Number(this.#source.get(table, id) !== undefined)
+    for (const { stored, object } of this.#staged.of(table).values()) {
+      count += Number(object !== undefined) - Number(stored !== undefined)
     }
     return count
   }
@@ -97,7 +103,7 @@ export class Staging {
   /** @throws NOT_FOUND, OUT_OF_SEQUENCE */
   remove(table: TableName, id: string, version: number | undefined): void {
     this.expect(table, id, version)
-    this.#staged.of(table).set(id, undefined)
+    this.#staged.open(table, id).object = undefined
   }
 
   /** Returns the object, which must exist and must have `version` if one is given. */
@@ -124,20 +130,20 @@ export class Staging {
     table: T,
     draft: Draft<Tables[T]>,
     meta: Meta,
-    before: Tables[T] | undefined,
+    write: Write<Tables[T]>,
   ): void {
     // This is the only place where a draft is converted to a stored object.
-    const object = { ...draft, meta: Object.freeze(meta) } as unknown as Tables[T]
+    const object = Object.assign({}, draft, { meta }) as unknown as Tables[T]
     const { complete } = definitionOf(this.#source.tables, table)
-    const completed = complete?.(object, before, this.stamp.format) ?? object
-    this.#staged.of(table).set(draft.id, Object.freeze(completed) as unknown as Tables[T])
+    const completed = complete?.(object, write.object, this.stamp.format) ?? object
+    write.object = Object.freeze(completed) as unknown as Tables[T]
   }
 
   #changesOf<T extends TableName>(table: T): Change[] {
     const changes: Change[] = []
-    for (const [id, after] of this.#staged.of(table)) {
-      const before = this.#source.get(table, id)
-      if (before === undefined && after === undefined) continue
+    for (const { stored: before, object: after } of this.#staged.of(table).values()) {
+      const id = (after ?? before)?.id
+      if (id === undefined) continue
       changes.push(Object.freeze(buildChange(table, id, before, after)) as Change)
     }
     return changes
@@ -145,9 +151,11 @@ export class Staging {
 
   #check<T extends TableName>(table: T): void {
     const source = this.#source
-    const written = this.#staged.of(table)
-    if (written.size === 0) return
-    definitionOf(source.tables, table).check?.({
+    const writes = this.#staged.of(table)
+    const { check, unique } = definitionOf(source.tables, table)
+    if (writes.size === 0 || (check === undefined && unique === undefined)) return
+    const written = new Map([...writes].map(([id, { object }]) => [id, object]))
+    check?.({
       written,
       stored: (id) => source.get(table, id),
       allStored: () => source.list(table),

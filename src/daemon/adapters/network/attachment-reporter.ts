@@ -11,6 +11,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { formatIpv4, ipv4Number } from '../../../base/ipv4.ts'
 import { isSwarmEndpoint } from '../../../network/local/local-network.ts'
 import type { JoiningContainer } from '../../../network/local/local-network.ts'
 import type { Logger } from '../../../base/log.ts'
@@ -49,7 +50,7 @@ export class AttachmentReporter {
   readonly #unsubscribe: () => void
   /** The last queued change of each container that has one. These promises never reject. */
   readonly #queues = new Map<string, Promise<unknown>>()
-  #lastAddress: string | undefined
+  #lastAddress: number | undefined
 
   constructor(components: ReporterComponents) {
     this.#components = components
@@ -122,9 +123,9 @@ export class AttachmentReporter {
     const usage = node && new NodeUsage(node)
     for (const task of store.find('tasks', 'nodeId', nodeId)) usage?.add(task)
     for (const { address } of store.find('attachments', 'nodeId', nodeId))
-      usage?.holdAddress(address)
+      usage?.holdAddress(ipv4Number(address))
     this.#lastAddress = usage?.freeAddress(this.#lastAddress)
-    if (this.#lastAddress !== undefined) return this.#lastAddress
+    if (this.#lastAddress !== undefined) return formatIpv4(this.#lastAddress)
     const message = `node ${nodeId}: no free address for a container; stop containers or move tasks`
     throw new SwarmError('RESOURCE_EXHAUSTED', message)
   }

@@ -1,0 +1,93 @@
+/**
+ * Builds rankings within a budget of nodes for each pass, and keeps the latest one for as long as
+ * it is needed. In a swarm with more nodes than the budget, one ranking takes several passes.
+ */
+import type { Service } from '../../store/tables/services.ts'
+import type { Observations } from '../observations.ts'
+import type { Plan } from '../plan.ts'
+import type { TaskRequirements } from './filters.ts'
+import { Ranking } from './ranking.ts'
+
+interface Cached {
+  /** The service and the spec versions that the ranking is for. */
+  readonly key: string
+  readonly ranking: Ranking
+  /** IDs of the nodes that the ranking has not seen yet. */
+  readonly unranked: string[]
+  /** IDs of the nodes that may have changed since the ranking saw them. */
+  readonly stale: Set<string>
+}
+
+export class RankingCache {
+  readonly #observations: Observations
+  readonly #nodesMax: number
+  #cached: Cached | undefined
+  /** Number of nodes that the current pass has added to rankings. */
+  #nodesRanked = 0
+  /** The service that the current pass has last returned a ranking for. */
+  #servedId: string | undefined
+
+  constructor(observations: Observations, options: { readonly nodesMax: number }) {
+    this.#observations = observations
+    this.#nodesMax = options.nodesMax
+  }
+
+  /** Whether a ranking has been started and needs another pass. */
+  get isUnfinished(): boolean {
+    return this.#cached !== undefined && this.#cached.unranked.length > 0
+  }
+
+  /** Call when a node or its load has changed. */
+  markStale(nodeId: string): void {
+    this.#cached?.stale.add(nodeId)
+  }
+
+  clear(): void {
+    this.#cached = undefined
+  }
+
+  /** Returns the ranking for a group of tasks, or undefined if it must wait for a later pass. */
+  get(plan: Plan, service: Service, requirements: TaskRequirements): Ranking | undefined {
+    const key = `${service.id}/${service.specVersion}/${requirements.task.specVersion}`
+    // A service is only finished by a pass that ranks all of its groups. It rarely has several.
+    const budget = this.#servedId === service.id ? Infinity : this.#nodesMax - this.#nodesRanked
+    if (this.#cached?.key !== key) {
+      const isTooLate = this.#nodesRanked > 0 && plan.allocations.nodeCount > budget
+      if (this.isUnfinished || isTooLate) return undefined
+      this.#cached = this.#start(plan, key, requirements)
+    }
+    const { ranking, unranked, stale } = this.#cached
+    const added = unranked.splice(0, budget)
+    this.#nodesRanked += added.length
+    for (const nodeId of [...added, ...stale, ...plan.allocations.nodeIds()]) {
+      const usage = plan.allocations.usageOf(nodeId)
+      if (usage === undefined) ranking.remove(nodeId)
+      else ranking.update(usage)
+    }
+    stale.clear()
+    if (unranked.length > 0) return undefined
+    this.#servedId = service.id
+    return ranking
+  }
+
+  /** Call at the end of each pass. */
+  finishPass(plan: Plan): void {
+    const isLarge = plan.allocations.nodeCount > this.#nodesMax
+    const isStillBuilding = isLarge && this.#nodesRanked > 0
+    // An unfinished ranking that made no progress has lost its tasks, and would block the others.
+    const isNeeded = isStillBuilding || (plan.truncated && !this.isUnfinished)
+    if (!isNeeded) this.clear()
+    // The ranking has seen the plan's own copies of these nodes.
+    for (const nodeId of plan.allocations.nodeIds()) this.markStale(nodeId)
+    this.#nodesRanked = 0
+    this.#servedId = undefined
+  }
+
+  #start(plan: Plan, key: string, requirements: TaskRequirements): Cached {
+    const { nowMs } = plan.context
+    const ranking = new Ranking(requirements, (nodeId) =>
+      this.#observations.recentFailures(nodeId, requirements.task, nowMs),
+    )
+    return { key, ranking, unranked: [...plan.indexes.allocations.nodeIds()], stale: new Set() }
+  }
+}
