@@ -22,6 +22,7 @@ const NODE_FLAGS = [
   '--max-semi-space-size=4',
   '--heap-growing-percent=100',
   '--external-memory-accounted-in-global-limit',
+  '--invocation-count-for-turbofan=30000',
   // The warning is about how the bundle is loaded, which users cannot change.
   '--disable-warning=ExperimentalWarning',
   '--',
