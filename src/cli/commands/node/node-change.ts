@@ -51,20 +51,17 @@ export const update: Command = withDryRun({
     const api = new SwarmApi(context.client)
     const [reference = ''] = args.positionals
     const node = await api.node(await api.resolveNodeReference(reference))
-    const labels: Record<string, string> = { ...node.Spec.Labels }
+    const labels = new Map(Object.entries(node.Spec.Labels ?? {}))
     for (const text of args.list('label-add')) {
       const [key = '', ...value] = text.split('=')
-      labels[key] = value.join('=')
+      labels.set(key, value.join('='))
     }
     for (const key of args.list('label-rm')) {
-      if (!Object.hasOwn(labels, key)) {
-        throw new CommandError(`key ${key} doesn't exist in node's labels`)
-      }
-      delete labels[key]
+      if (!labels.delete(key)) throw new CommandError(`key ${key} doesn't exist in node's labels`)
     }
     await api.updateNode(node, {
       ...node.Spec,
-      Labels: labels,
+      Labels: Object.fromEntries(labels),
       Availability:
         parseChoice('availability', args.text('availability'), AVAILABILITIES) ??
         node.Spec.Availability,
