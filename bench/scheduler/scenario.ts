@@ -17,7 +17,7 @@ const USAGE = `Usage: node bench/scheduler/scenario.ts SCENARIO [--tasks N] [--n
   plain     Place tasks without constraints
   spread    Place tasks with constraints, reservations and a spread preference
   pending   Create tasks that fit on no node
-  create    Create one service in an empty swarm, beside --services N others, and beside
+  create    Create one service in an empty swarm, next to --services N others, and next to
             --tasks N pending tasks, --samples N times each
   skein     Place tasks with a real daemon, which has Raft on disk
   nomad     Place tasks with a Nomad server

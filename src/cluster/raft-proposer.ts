@@ -43,7 +43,7 @@ const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'TIMED_OUT',
 ])
 
-/** Encrypting a key is so slow that the clock is worth reading after every few actions. */
+/** The weight of one sealed action in {@link TimeSlices}. Encrypting a key is unusually slow. */
 const SEALING_STEPS = 4
 
 /** The subset of Raft that the proposer uses. */

@@ -232,14 +232,14 @@ export class Plan {
   }
 
   /**
-   * Creates as many of the tasks as fit, and returns whether all did. They must be unassigned, and
-   * differ only in their IDs and slots.
+   * Creates `first` and then `others`, for as long as they fit. All must be unassigned and have the
+   * same size.
    */
-  maybeCreateReplicas(first: Task, others: readonly Task[]): boolean {
-    if (!this.maybeCreateTask(first)) return false
+  createReplicas(first: Task, others: readonly Task[]): void {
+    if (!this.maybeCreateTask(first)) return
     const { bytes } = this.#overlay.open('tasks', first.id)
     for (const task of others) {
-      if (!this.#fits(1, bytes)) return false
+      if (!this.#fits(1, bytes)) return
       const write = this.#overlay.open('tasks', task.id)
       write.object = task
       write.bytes = bytes
@@ -247,7 +247,6 @@ export class Plan {
       this.#bytes += bytes
       this.#unindexed.push({ before: undefined, after: task })
     }
-    return true
   }
 
   /** Metadata for an object that is not in the store yet. */

@@ -47,7 +47,6 @@ const LIMITS = { actions: 200, nodes: 50, services: 100, slots: 600, rankedNodes
 /** A planner on 10 nodes, without agents. */
 class Swarm {
   store = new CountingStore()
-  passes = 0
   taskWrites = 0
   readonly #planner: Planner
 
@@ -72,8 +71,8 @@ class Swarm {
   readsFor(actions: readonly Action[]) {
     const before = this.store.reads
     if (actions.length > 0) this.#apply(actions)
-    for (this.passes = 0; this.#planner.hasWork; this.passes += 1) {
-      if (this.passes === 1_000) throw new Error('the planner does not come to rest')
+    for (let passes = 0; this.#planner.hasWork; passes += 1) {
+      if (passes === 1_000) throw new Error('the planner does not come to rest')
       this.applyPass()
     }
     return this.store.reads - before
@@ -220,6 +219,67 @@ test('a ranking finishes, and is up to date, although nodes change in each of it
     nodeIds.toSorted(),
     [1, 2, 3, 5, 6, 7, 8].flatMap((n) => [`n${n}`, `n${n}`]),
   )
+})
+
+test('small services do not wait for a large one if a pass cannot rank them all', (t) => {
+  const swarm = new Swarm({ ...LIMITS, rankedNodes: 15 })
+  const create = (id: string, replicas = 1) =>
+    createService(swarm.store, { id, spec: serviceSpec(id, replicas) })
+  swarm.applyPass(create('large', 2_000))
+  swarm.applyPass([...create('a'), ...create('b')])
+  swarm.applyPass()
+  const states = ['a', 'b'].map((id) => at(swarm.tasks(id), 0).status.state)
+  t.deepEqual(states, ['assigned', 'assigned'])
+  swarm.readsFor([])
+  t.true(swarm.taskWrites <= 2_003 + LIMITS.actions, `${swarm.taskWrites} writes`)
+})
+
+test('reports do not restart the ranking for a pending task of an earlier spec', (t) => {
+  const swarm = new Swarm({ ...LIMITS, rankedNodes: 3 })
+  swarm.readsFor(swarm.setAvailability('n0', 'pause'))
+  swarm.create('web', 10, { TaskTemplate: taskSpec({ Placement: { MaxReplicas: 1 } }) })
+  swarm.update('web', (spec) => ({ ...spec, Labels: { team: 'a' } }))
+  const { id, nodeId } = defined(
+    swarm.tasks('web').find((task) => task.nodeId === 'n1'),
+    'task',
+  )
+  swarm.applyPass(swarm.setAvailability('n0', 'active'))
+  for (const message of ['a', 'b', 'c']) {
+    const status = { state: 'running', timestamp: '', message } as const
+    swarm.applyPass([{ type: 'observeTask', id, nodeId, status }])
+  }
+  t.is(new Set(swarm.tasks('web').flatMap((task) => task.nodeId || [])).size, 10)
+})
+
+test('the planner comes to rest while several services wait for a volume’s handover', (t) => {
+  const swarm = new Swarm({ ...LIMITS, rankedNodes: 15 })
+  const Mounts = [{ Type: 'volume', Source: '{{.Service.Name}}', Target: '/data' }] as const
+  const TaskTemplate = taskSpec({
+    ContainerSpec: { Image: 'db', Mounts },
+    Placement: { Constraints: ['node.id==n1'], MaxReplicas: 1 },
+  })
+  for (const name of ['a', 'b']) {
+    swarm.create(name, 1, { TaskTemplate })
+    swarm.report(at(swarm.tasks(name), 0), 'running')
+    swarm.readsFor(removeService(swarm.store, name))
+    const spec = serviceSpec(name, 2, { TaskTemplate })
+    swarm.readsFor(createService(swarm.store, { id: `new-${name}`, spec }))
+  }
+  const [first, second] = swarm.tasks('new-b').toSorted((a, b) => a.slot - b.slot)
+  t.regex(first?.status.err ?? '', /^waiting for node .* a previous task/)
+  t.regex(second?.status.err ?? '', /^no suitable node/)
+  swarm.report(at(swarm.tasks('b'), 0), 'shutdown')
+  t.is(swarm.store.get('tasks', first?.id ?? '')?.nodeId, 'n1')
+})
+
+test('a slot is refilled as soon as its only task has been told to stop', (t) => {
+  const swarm = new Swarm()
+  swarm.create('web', 1)
+  const task = at(swarm.tasks('web'), 0)
+  swarm.report(task, 'running')
+  swarm.readsFor([{ type: 'desireTask', id: task.id, desiredState: 'shutdown' }])
+  const desired = swarm.tasks('web').map(({ desiredState }) => desiredState)
+  t.deepEqual(desired.toSorted(), ['running', 'shutdown'])
 })
 
 test('the planner comes to rest when tasks of two spec versions fit nowhere', (t) => {

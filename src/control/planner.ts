@@ -183,12 +183,12 @@ export class Planner {
   #planServices(plan: Plan, taken: Taken): Map<string, string> {
     const worklist = this.#worklist
     const blocked = new Map<string, string>()
-    // More new tasks would leave no room in the plan for those that are waiting for the ranking.
-    if (this.#scheduler.rankings.isUnfinished) return blocked
     const serviceIds = worklist.services((id) => plan.get('services', id)?.meta.createdVersion ?? 0)
     let slotsLeft = this.#limits.slots
     for (const serviceId of serviceIds.slice(0, this.#limits.services)) {
       if (plan.truncated || slotsLeft <= 0) break
+      // A large service would fill the plan again, and the deferred tasks would never fit.
+      if (this.#scheduler.hasDeferred && worklist.isBacklog(serviceId)) break
       // The constraint enforcer may already have changed some slots.
       const slotKeys = worklist.take(serviceId, slotsLeft)
       slotsLeft -= slotKeys.size

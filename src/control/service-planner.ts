@@ -5,6 +5,7 @@
 import type { Service } from '../store/tables/services.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import { allocateEndpoint } from './allocator/endpoints.ts'
+import type { SlotKey } from './indexes/slot-index.ts'
 import { globalOrchestrator } from './orchestrator/global.ts'
 import { jobOrchestrator } from './orchestrator/jobs.ts'
 import { replicatedOrchestrator } from './orchestrator/replicated.ts'
@@ -14,7 +15,6 @@ import { isLost } from './orchestrator/slots.ts'
 import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
 import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
-import type { SlotKey } from './indexes/slot-index.ts'
 
 export interface ServiceResult {
   /** The part of the work that did not fit in the plan, if any. */

@@ -55,6 +55,10 @@ export class Worklist {
     return this.#services.has(serviceId)
   }
 
+  isBacklog(serviceId: string): boolean {
+    return this.#services.get(serviceId)?.isBacklog === true
+  }
+
   /**
    * Returns the marked services. The oldest come first, so that the older one wins when two request
    * the same port. Services with a backlog come last, so that they do not delay small changes, and

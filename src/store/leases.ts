@@ -16,7 +16,7 @@ export interface LeaseRequest {
   readonly isHeld: boolean
 }
 
-/** A refusal does not shorten a lease that was granted earlier. */
+/** A denied request does not shorten a lease that was granted earlier. */
 export type LeaseAnswer =
   | { readonly type: 'granted' }
   | {

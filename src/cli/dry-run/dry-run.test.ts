@@ -123,7 +123,7 @@ test('a new service is shown with the tasks that start and those that fit nowher
   })
 })
 
-test('a rebalance is shown with its moves, and is no change once the service is even', async (t) => {
+test('a rebalance is shown with its moves, and changes nothing once the service is even', async (t) => {
   const { swarm, apply, dryRun } = await setUp(t)
   swarm.setAvailability('n2', 'pause')
   await apply(create, '-d --name web --replicas 4 --update-monitor 100ms web:1')

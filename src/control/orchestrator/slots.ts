@@ -121,7 +121,7 @@ export function createReplicas(plan: Plan, service: Service, numbers: readonly n
     if (partition !== undefined) task.partition = { ...partition, leaseId: id }
     return task
   })
-  plan.maybeCreateReplicas(first, others)
+  plan.createReplicas(first, others)
 }
 
 function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {

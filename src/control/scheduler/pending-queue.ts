@@ -29,12 +29,20 @@ export interface Wait {
   handover: boolean
 }
 
+/** The services that one pass looks at. */
+interface Turn {
+  /** Their pending tasks may fit, or may need a new reason. */
+  readonly ready: ReadonlySet<string>
+  /** They only need capacity to be reserved for a handover, and otherwise keep waiting. */
+  readonly handovers: ReadonlyMap<string, Wait>
+}
+
 export class PendingQueue {
   /** IDs of the services to look at in the next pass. */
   readonly #ready = new Set<string>()
   readonly #waiting = new Map<string, Wait>()
   /** The subset of `#waiting` that waits for a handover. */
-  readonly #handovers = new Set<string>()
+  readonly #handovers = new Map<string, Wait>()
   /** Nodes that have changed, or on which resources were released, since the last pass. */
   readonly #releasedNodes = new Set<string>()
   /** The subset of `#waiting` whose reasons are due to be refreshed, in turn. */
@@ -62,7 +70,8 @@ export class PendingQueue {
 
   wait(serviceId: string, wait: Wait): void {
     this.#waiting.set(serviceId, wait)
-    if (wait.handover) this.#handovers.add(serviceId)
+    if (wait.handover) this.#handovers.set(serviceId, wait)
+    else this.#handovers.delete(serviceId)
   }
 
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -70,7 +79,7 @@ export class PendingQueue {
     else if (before !== undefined && isPending(before)) this.wake(before.serviceId)
     if (this.#waiting.size === 0) return
     if (before !== undefined && isReleased(before, after)) this.#releasedNodes.add(before.nodeId)
-    for (const serviceId of this.#handovers) this.wake(serviceId)
+    for (const serviceId of this.#handovers.keys()) this.wake(serviceId)
     const delayMs = Math.max(REASON_REFRESH_MS, this.#waiting.size * REFRESH_MS_PER_SERVICE)
     this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + delayMs)
   }
@@ -82,8 +91,8 @@ export class PendingQueue {
     this.#refreshAtMs = -Infinity
   }
 
-  /** Removes and returns the services whose pending tasks may fit, or may need a new reason. */
-  take(allocations: Allocations, nowMs: number): Set<string> {
+  /** Removes and returns the services for the next pass. */
+  take(allocations: Allocations, nowMs: number): Turn {
     if (this.#refreshAtMs <= nowMs) {
       this.#refreshAtMs = Infinity
       for (const serviceId of this.#waiting.keys()) this.#stale.add(serviceId)
@@ -92,10 +101,10 @@ export class PendingQueue {
     if (this.#ready.size === 0) {
       for (const serviceId of this.#stale.values().take(REFRESHES_PER_PASS)) this.wake(serviceId)
     }
-    if (this.#ready.size > 0) for (const serviceId of this.#handovers) this.wake(serviceId)
     const ready = new Set(this.#ready)
     this.#ready.clear()
-    return ready
+    const handovers = ready.size > 0 ? [...this.#handovers] : []
+    return { ready, handovers: new Map(handovers.filter(([id]) => !ready.has(id))) }
   }
 
   #wakeForReleases(allocations: Allocations): void {

@@ -24,7 +24,7 @@ export class RankingCache {
   #cached: Cached | undefined
   /** Number of nodes that the current pass has added to rankings. */
   #nodesRanked = 0
-  /** The service that the current pass has last returned a ranking for. */
+  /** ID of the last service that received a ranking in the current pass. */
   #servedId: string | undefined
 
   constructor(observations: Observations, options: { readonly nodesMax: number }) {
@@ -33,7 +33,7 @@ export class RankingCache {
   }
 
   /** Whether a ranking has been started and needs another pass. */
-  get isUnfinished(): boolean {
+  get #isUnfinished(): boolean {
     return this.#cached !== undefined && this.#cached.unranked.length > 0
   }
 
@@ -49,11 +49,11 @@ export class RankingCache {
   /** Returns the ranking for a group of tasks, or undefined if it must wait for a later pass. */
   get(plan: Plan, service: Service, requirements: TaskRequirements): Ranking | undefined {
     const key = `${service.id}/${service.specVersion}/${requirements.task.specVersion}`
-    // A service is only finished by a pass that ranks all of its groups. It rarely has several.
+    // A service's other groups ignore the budget, because one pass must rank all of them.
     const budget = this.#servedId === service.id ? Infinity : this.#nodesMax - this.#nodesRanked
     if (this.#cached?.key !== key) {
       const isTooLate = this.#nodesRanked > 0 && plan.allocations.nodeCount > budget
-      if (this.isUnfinished || isTooLate) return undefined
+      if (this.#isUnfinished || isTooLate) return undefined
       this.#cached = this.#start(plan, key, requirements)
     }
     const { ranking, unranked, stale } = this.#cached
@@ -74,8 +74,8 @@ export class RankingCache {
   finishPass(plan: Plan): void {
     const isLarge = plan.allocations.nodeCount > this.#nodesMax
     const isStillBuilding = isLarge && this.#nodesRanked > 0
-    // An unfinished ranking that made no progress has lost its tasks, and would block the others.
-    const isNeeded = isStillBuilding || (plan.truncated && !this.isUnfinished)
+    // An unfinished ranking that made no progress is no longer wanted, and would block others.
+    const isNeeded = isStillBuilding || (plan.truncated && !this.#isUnfinished)
     if (!isNeeded) this.clear()
     // The ranking has seen the plan's own copies of these nodes.
     for (const nodeId of plan.allocations.nodeIds()) this.markStale(nodeId)

@@ -33,30 +33,35 @@ interface Batch {
 /** One instance exists per leadership term. */
 export class Scheduler {
   readonly queue = new PendingQueue()
-  readonly rankings: RankingCache
+  readonly #rankings: RankingCache
   readonly #observations: Observations
-  /** Service ID → its position among the services that the last pass had no time to rank. */
+  /** Service ID → its position among the services whose tasks exceeded the last pass's limits. */
   #deferred = new Map<string, number>()
 
   constructor(observations: Observations, limits: { readonly rankedNodes: number }) {
     this.#observations = observations
-    this.rankings = new RankingCache(observations, { nodesMax: limits.rankedNodes })
+    this.#rankings = new RankingCache(observations, { nodesMax: limits.rankedNodes })
+  }
+
+  /** Whether the last pass left tasks pending only because it reached one of its limits. */
+  get hasDeferred(): boolean {
+    return this.#deferred.size > 0
   }
 
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
     this.queue.onTask(before, after, nowMs)
-    if (before !== undefined) this.rankings.markStale(before.nodeId)
-    if (after !== undefined) this.rankings.markStale(after.nodeId)
+    if (before !== undefined) this.#rankings.markStale(before.nodeId)
+    if (after !== undefined) this.#rankings.markStale(after.nodeId)
   }
 
   onNode(nodeId: string): void {
-    this.rankings.markStale(nodeId)
+    this.#rankings.markStale(nodeId)
     this.queue.onNode(nodeId)
   }
 
   /** A task may be waiting for the address of the attached container. */
   onAttachment(nodeId: string): void {
-    this.rankings.markStale(nodeId)
+    this.#rankings.markStale(nodeId)
     this.queue.wakeAll()
   }
 
@@ -67,7 +72,7 @@ export class Scheduler {
 
   /** Call when a network or the cluster object has changed. */
   onSwarmChange(): void {
-    this.rankings.clear()
+    this.#rankings.clear()
     this.queue.wakeAll()
   }
 
@@ -75,12 +80,14 @@ export class Scheduler {
   plan(plan: Plan, input: SchedulerInput): ReadonlySet<string> {
     for (const serviceId of plan.servicesWithNewTasks) this.queue.wake(serviceId)
     for (const serviceId of input.blocked.keys()) this.queue.wake(serviceId)
-    const serviceIds = this.queue.take(plan.allocations, plan.context.nowMs)
+    const { ready, handovers } = this.queue.take(plan.allocations, plan.context.nowMs)
+    const serviceIds = new Set([...ready, ...handovers.keys()])
     const placement = new Placement(plan, this.#observations)
     const services = [...serviceIds].flatMap((id) => plan.get('services', id) ?? [])
     const batches = services
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
       .flatMap((service) => this.#placeAtHome(placement, service, input) ?? [])
+      .map((batch) => withoutRetries(batch, handovers.get(batch.service.id)))
     // Tasks without a home node go last, so that they cannot take capacity that another task needs
     // on the node with its data.
     placement.reserveHomes()
@@ -90,7 +97,7 @@ export class Scheduler {
     for (const batch of batches.toSorted((a, b) => turn(a) - turn(b))) {
       this.#place(placement, batch, input)
     }
-    this.rankings.finishPass(plan)
+    this.#rankings.finishPass(plan)
     return serviceIds
   }
 
@@ -114,6 +121,7 @@ export class Scheduler {
     const { plan } = placement
     const overflows = plan.overflows
     let isFinished = true
+    let isDeferred = false
     for (const tasks of groups) {
       const [first] = tasks
       if (first === undefined) continue
@@ -130,17 +138,22 @@ export class Scheduler {
         placement.placeOnNamed(group)
         continue
       }
-      const ranking = this.rankings.get(plan, service, requirements)
-      if (ranking === undefined) {
-        this.#deferred.set(service.id, this.#deferred.size)
-        isFinished = false
-        break
-      }
+      const ranking = this.#rankings.get(plan, service, requirements)
+      isDeferred = ranking === undefined
+      if (ranking === undefined) break
       placement.placeOnBest(group, ranking)
     }
-    if (!isFinished || plan.overflows > overflows) this.queue.wake(service.id)
+    isDeferred ||= plan.overflows > overflows
+    if (isDeferred) this.#deferred.set(service.id, this.#deferred.size)
+    if (isDeferred || !isFinished) this.queue.wake(service.id)
     else if (wait.release || wait.capacity.length > 0) this.queue.wait(service.id, wait)
   }
+}
+
+/** Leaves out the tasks without a home if nothing has happened that they were waiting for. */
+function withoutRetries(batch: Batch, earlier: Wait | undefined): Batch {
+  if (earlier === undefined) return batch
+  return { ...batch, groups: [], wait: { ...earlier, handover: batch.wait.handover } }
 }
 
 /** Groups tasks by spec version, and by whether they name their node. */

@@ -13,11 +13,11 @@ import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volume
 import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import { byAge, shouldRun } from '../task-state.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
-import type { SlotKey } from '../indexes/slot-index.ts'
 
 /**
  * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces

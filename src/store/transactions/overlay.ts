@@ -9,7 +9,7 @@ export interface Write<T> {
   readonly stored: T | undefined
   /** The latest version, or undefined if the object has been removed. */
   object: T | undefined
-  /** The size of the write, for an owner that has a limit to observe. */
+  /** Estimated size of the action. Only plans set it, and it is 0 until then. */
   bytes: number
 }
 

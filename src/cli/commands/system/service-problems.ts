@@ -37,7 +37,7 @@ export function serviceProblem(service: ServiceJson, state: ServiceState): Probl
   return problem && { ...subject, ...problem }
 }
 
-/** A paused request has already been reported to its user, but the label has nobody watching. */
+/** A paused request has already been reported to its client, but no client watches the label. */
 function rebalanceProblem(service: ServiceJson): Pick<Problem, 'Reason' | 'Advice'> | undefined {
   const { SkeinRebalance: rebalance, Spec } = service
   if (rebalance?.State !== 'paused' || !rebalancesAutomatically(Spec.Labels)) return undefined
