@@ -12,10 +12,11 @@ const SERVERS = 3
 const serverProgram = new URL('kv-server.ts', import.meta.url).pathname
 
 /**
- * The same flags as in the `skein` script, except that the young generation may grow to 3 × 8 MiB,
- * which performs as well as having no limit. The old generation at most doubles between
- * collections, and buffers count towards its limit (otherwise 64 MiB of unreachable buffers could
- * accumulate). `NODE_ENVIRONMENT` makes all threads share one malloc arena.
+ * The flags of the `skein` script, adapted to sustained load: V8 optimises code as early as by
+ * default, and the young generation may grow to 3 × 8 MiB, which performs as well as having no
+ * limit. The old generation at most doubles between collections, and buffers count towards its
+ * limit (otherwise 64 MiB of unreachable buffers could accumulate). `NODE_ENVIRONMENT` makes all
+ * threads share one malloc arena.
  */
 const NODE_FLAGS = [
   '--max-semi-space-size=8',
