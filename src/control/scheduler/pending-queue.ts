@@ -31,9 +31,9 @@ export interface Wait {
 
 /** The services that one pass looks at. */
 interface Turn {
-  /** Their pending tasks may fit, or may need a new reason. */
+  /** Services whose pending tasks may fit, or may need a new reason. */
   readonly ready: ReadonlySet<string>
-  /** They only need capacity to be reserved for a handover, and otherwise keep waiting. */
+  /** Services that only need capacity to be reserved for a handover, and otherwise keep waiting. */
   readonly handovers: ReadonlyMap<string, Wait>
 }
 
