@@ -16,5 +16,6 @@ const others = [
 export default {
   ...all,
   files: [...all.files, ...others.map((files) => `!${files}`)],
-  match: [`!*${LONG_TAG}`],
+  // The tag is not always last: a missing prerequisite is appended to the title.
+  match: [`!*${LONG_TAG}*`],
 }

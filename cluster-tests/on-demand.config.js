@@ -2,7 +2,7 @@
 import { globSync, readFileSync } from 'node:fs'
 import all from './ava.config.js'
 
-/** CI skips any test whose title ends with this tag. */
+/** CI skips any test whose title contains this tag. */
 export const LONG_TAG = ' (long)'
 
 const tagged = globSync('cluster-tests/**/*.test.ts').filter((file) =>
