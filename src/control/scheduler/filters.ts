@@ -291,11 +291,13 @@ export function explainNoSuitableNode(
   const byFilter = Map.groupBy(usages, (usage) =>
     ALL_FILTERS.find((filter) => !filter.accepts(requirements, usage)),
   )
-  const reasons = [...byFilter]
-    .toSorted(([, a], [, b]) => b.length - a.length)
-    .flatMap(([filter, rejected]) => {
-      return filter?.explain(rejected.length, { requirements, usages: rejected }) ?? []
-    })
+  // Ties keep the order of the filters, because each leader lists the nodes in a different order.
+  const reasons = ALL_FILTERS.map((filter) => ({ filter, rejected: byFilter.get(filter) ?? [] }))
+    .filter(({ rejected }) => rejected.length > 0)
+    .toSorted((a, b) => b.rejected.length - a.rejected.length)
+    .map(({ filter, rejected }) =>
+      filter.explain(rejected.length, { requirements, usages: rejected }),
+    )
   return reasons.length === 0 ? 'no suitable node' : `no suitable node (${reasons.join('; ')})`
 }
 

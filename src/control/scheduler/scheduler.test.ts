@@ -40,6 +40,22 @@ test('constraints and resources select the node, and a pending task reports why 
   t.is(reason(unfit), undefined)
 })
 
+test('equally frequent reasons are listed in the same order, whichever node has which', async (t) => {
+  for (const paused of ['n0', 'n1']) {
+    const swarm = new FakeSwarm()
+    await swarm.start(2)
+    swarm.setAvailability(paused, 'pause')
+    const Placement = { Constraints: ['node.labels.disk==tape'] }
+    const id = swarm.createService(withTemplate(serviceSpec('unfit'), { Placement }))
+    await swarm.settle()
+    t.is(
+      swarm.tasks(id)[0]?.status.err,
+      'no suitable node (1 node not available for new tasks; ' +
+        'scheduling constraints not satisfied on 1 node)',
+    )
+  }
+})
+
 test('tasks get declared generic resources, and no unit is granted twice', async (t) => {
   const swarm = new FakeSwarm(1, 24, 2)
   await swarm.start(3)
