@@ -234,6 +234,24 @@ test('small services do not wait for a large one if a pass cannot rank them all'
   t.true(swarm.taskWrites <= 2_003 + LIMITS.actions, `${swarm.taskWrites} writes`)
 })
 
+test('a large service makes progress while others are retried in every pass', (t) => {
+  const swarm = new Swarm({ ...LIMITS, rankedNodes: 15 })
+  const Mounts = [{ Type: 'volume', Source: '{{.Service.Name}}', Target: '/data' }] as const
+  const TaskTemplate = taskSpec({
+    ContainerSpec: { Image: 'db', Mounts },
+    Placement: { Constraints: ['node.labels.ssd==yes'] },
+  })
+  for (const name of ['a', 'b', 'c']) swarm.create(name, 1, { TaskTemplate })
+  swarm.create('batch', 50, { TaskTemplate: taskSpec({ RestartPolicy: { Condition: 'none' } }) })
+  swarm.applyPass(createService(swarm.store, { id: 'large', spec: serviceSpec('large', 1_000) }))
+  // Each task that ends releases resources, which makes the scheduler retry the three services.
+  const status = { state: 'complete', timestamp: '', message: '' } as const
+  for (const { id, nodeId } of swarm.tasks('batch')) {
+    swarm.applyPass([{ type: 'observeTask', id, nodeId, status }])
+  }
+  t.is(swarm.tasks('large').filter(({ nodeId }) => nodeId !== '').length, 1_000)
+})
+
 test('reports do not restart the ranking for a pending task of an earlier spec', (t) => {
   const swarm = new Swarm({ ...LIMITS, rankedNodes: 3 })
   swarm.readsFor(swarm.setAvailability('n0', 'pause'))

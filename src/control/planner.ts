@@ -188,7 +188,7 @@ export class Planner {
     for (const serviceId of serviceIds.slice(0, this.#limits.services)) {
       if (plan.truncated || slotsLeft <= 0) break
       // A large service would fill the plan again, and the deferred tasks would never fit.
-      if (this.#scheduler.hasDeferred && worklist.isBacklog(serviceId)) break
+      if (this.#scheduler.isCatchingUp && worklist.isBacklog(serviceId)) break
       // The constraint enforcer may already have changed some slots.
       const slotKeys = worklist.take(serviceId, slotsLeft)
       slotsLeft -= slotKeys.size

@@ -37,15 +37,20 @@ export class Scheduler {
   readonly #observations: Observations
   /** Service ID → its position among the services whose tasks exceeded the last pass's limits. */
   #deferred = new Map<string, number>()
+  /**
+   * The services that were deferred when the current round began, and still are. Services that are
+   * deferred later do not extend the round, because those that fit nowhere are retried without end.
+   */
+  #round = new Set<string>()
 
   constructor(observations: Observations, limits: { readonly rankedNodes: number }) {
     this.#observations = observations
     this.#rankings = new RankingCache(observations, { nodesMax: limits.rankedNodes })
   }
 
-  /** Whether the last pass left tasks pending only because it reached one of its limits. */
-  get hasDeferred(): boolean {
-    return this.#deferred.size > 0
+  /** Whether a round of deferred services is under way. One pass separates any two rounds. */
+  get isCatchingUp(): boolean {
+    return this.#round.size > 0
   }
 
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -97,6 +102,8 @@ export class Scheduler {
     for (const batch of batches.toSorted((a, b) => turn(a) - turn(b))) {
       this.#place(placement, batch, input)
     }
+    const deferredIds = new Set(this.#deferred.keys())
+    this.#round = this.isCatchingUp ? this.#round.intersection(deferredIds) : deferredIds
     this.#rankings.finishPass(plan)
     return serviceIds
   }
