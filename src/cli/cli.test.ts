@@ -52,6 +52,17 @@ test('Node does not treat the --env-file of a container as its own', async (t) =
   t.regex(err, /^skein: .*\/no\/file/)
 })
 
+test('a variable named like a member of Object is unset unless the shell sets it', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const flags = ['--detach', '--name', 'web', '--env', 'constructor', '--env', 'toString']
+  const environment = { SKEIN_HOST: `unix://${fixture.socketPath}`, toString: 'set' }
+  await runSkein({ args: ['service', 'create', ...flags, 'web:1'], environment })
+  const format = '{{json .Spec.TaskTemplate.ContainerSpec.Env}}'
+  const { out } = await skein(fixture, 'service', 'inspect', '--format', format, 'web')
+  t.is(out, '["toString=set"]\n')
+})
+
 test('the program, groups and commands all have help', async (t) => {
   t.regex(
     (await runSkein({ args: [] })).out,

@@ -1,4 +1,5 @@
 /** Connects the CLI to its process: the terminal, environment variables, the clock and Ctrl-C. */
+import { copyVariables } from '../base/copy-variables.ts'
 import type { CommandContext, Console } from './parser/command.ts'
 
 /** Everything a command needs except the API client. */
@@ -8,7 +9,7 @@ export type CliEnvironment = Omit<CommandContext, 'client'>
 export function processEnvironment(): CliEnvironment {
   return {
     console: processConsole(),
-    environment: process.env,
+    environment: copyVariables(process.env),
     now: () => Date.now(),
     interruption: abortOnInterrupt,
   }

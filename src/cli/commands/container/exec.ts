@@ -4,7 +4,7 @@
  */
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
 import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 
 export const exec: Command = {
@@ -27,14 +27,14 @@ export const exec: Command = {
     { name: 'user', short: 'u', kind: 'string', value: 'USER[:GROUP]', help: 'Username or UID' },
     { name: 'workdir', short: 'w', kind: 'string', help: 'Working directory inside the container' },
   ],
-  async run({ client }, args) {
+  async run({ client, environment }, args) {
     const [container = '', ...argv] = args.positionals
     const hasTerminal = args.flag('tty')
     const isDetached = args.flag('detach')
     const hasInput = args.flag('interactive') && !isDetached
     if (hasTerminal && hasInput) assertTerminal()
     const path = `/containers/${encodeURIComponent(container)}/exec`
-    const body = buildExecRequest(args, { argv, hasTerminal, hasInput, isDetached })
+    const body = buildExecRequest(args, { argv, hasTerminal, hasInput, isDetached, environment })
     const { Id: id } = (await client.call('POST', path, { body })) as { readonly Id: string }
     const startRequest = { Detach: isDetached, Tty: hasTerminal }
     if (isDetached) {
@@ -67,12 +67,13 @@ function buildExecRequest(
     readonly hasTerminal: boolean
     readonly hasInput: boolean
     readonly isDetached: boolean
+    readonly environment: CommandContext['environment']
   },
 ): object {
   const { isTTY, rows, columns } = process.stdout
   const env = args.list('env').flatMap((entry) => {
     if (entry.startsWith('=')) throw new CommandError(`invalid environment variable: ${entry}`)
-    const value = process.env[entry]
+    const value = options.environment[entry]
     // A variable given without a value takes its value from the CLI's own environment, if it is set
     // there.
     if (entry.includes('=')) return [entry]
