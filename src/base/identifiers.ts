@@ -8,7 +8,7 @@ import type { Random } from './random.ts'
 /** Length of an object's identifier in base-36 digits. */
 export const IDENTIFIER_DIGITS = 25
 
-/** Number of bytes of a hash from which an identifier is derived. 16 bytes fit in 25 digits. */
+/** Number of hashed or random bytes in an identifier. 16 bytes fit in 25 digits. */
 export const IDENTIFIER_BYTES = 16
 
 /** Number of bytes that fit in a safe integer. Combining them first saves `bigint` operations. */
