@@ -234,7 +234,7 @@ test('small services do not wait for a large one if a pass cannot rank them all'
   t.true(swarm.taskWrites <= 2_003 + LIMITS.actions, `${swarm.taskWrites} writes`)
 })
 
-test('a large service makes progress while others are retried in every pass', (t) => {
+test('large services make progress while others are retried in every pass', (t) => {
   const swarm = new Swarm({ ...LIMITS, rankedNodes: 15 })
   const Mounts = [{ Type: 'volume', Source: '{{.Service.Name}}', Target: '/data' }] as const
   const TaskTemplate = taskSpec({
@@ -243,13 +243,17 @@ test('a large service makes progress while others are retried in every pass', (t
   })
   for (const name of ['a', 'b', 'c']) swarm.create(name, 1, { TaskTemplate })
   swarm.create('batch', 50, { TaskTemplate: taskSpec({ RestartPolicy: { Condition: 'none' } }) })
-  swarm.applyPass(createService(swarm.store, { id: 'large', spec: serviceSpec('large', 1_000) }))
+  for (const [id, replicas] of Object.entries({ older: 5_000, younger: 600 })) {
+    swarm.applyPass(createService(swarm.store, { id, spec: serviceSpec(id, replicas) }))
+  }
   // Each task that ends releases resources, which makes the scheduler retry the three services.
   const status = { state: 'complete', timestamp: '', message: '' } as const
   for (const { id, nodeId } of swarm.tasks('batch')) {
     swarm.applyPass([{ type: 'observeTask', id, nodeId, status }])
   }
-  t.is(swarm.tasks('large').filter(({ nodeId }) => nodeId !== '').length, 1_000)
+  const placed = (id: string) => swarm.tasks(id).filter(({ nodeId }) => nodeId !== '').length
+  t.is(placed('younger'), 600)
+  t.true(placed('older') >= 1_000, `${placed('older')} placed`)
 })
 
 test('reports do not restart the ranking for a pending task of an earlier spec', (t) => {

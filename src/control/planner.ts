@@ -144,10 +144,14 @@ export class Planner {
     worklist.markExpiredTimers(context.nowMs)
     const taken = { nodeIds: this.#planNodes(plan), slots: new Map() }
     const blocked = this.#planServices(plan, taken)
+    const isBetweenRounds = this.#scheduler.round.size === 0
     const scheduledIds = this.#scheduler.plan(plan, {
       blocked,
       isUnplanned: (id) => worklist.isMarked(id),
     })
+    // Ranking another service evicts the cached ranking anyway, so taking turns costs nothing.
+    const hasOthers = this.#scheduler.round.values().some((id) => !worklist.isBacklog(id))
+    if (isBetweenRounds && hasOthers) worklist.rotateBacklog()
     for (const timer of plan.timers) worklist.addTimer(timer)
     for (const serviceId of plan.watchers.nodes) this.#nodeWatchers.add(serviceId)
     for (const serviceId of plan.watchers.load) this.#loadWatchers.add(serviceId)
@@ -188,7 +192,7 @@ export class Planner {
     for (const serviceId of serviceIds.slice(0, this.#limits.services)) {
       if (plan.truncated || slotsLeft <= 0) break
       // A large service would fill the plan again, and the deferred tasks would never fit.
-      if (this.#scheduler.isCatchingUp && worklist.isBacklog(serviceId)) break
+      if (this.#scheduler.round.size > 0 && worklist.isBacklog(serviceId)) break
       // The constraint enforcer may already have changed some slots.
       const slotKeys = worklist.take(serviceId, slotsLeft)
       slotsLeft -= slotKeys.size

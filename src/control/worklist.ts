@@ -26,6 +26,7 @@ export class Worklist {
   readonly #timers = new Heap<QueuedTimer>((a, b) => a.atMs < b.atMs)
   /** The earliest timer of each service and slot. */
   readonly #timersByKey = new Map<string, QueuedTimer>()
+  #rotations = 0
 
   get hasWork(): boolean {
     return this.#services.size > 0 || this.nodes.size > 0
@@ -59,21 +60,28 @@ export class Worklist {
     return this.#services.get(serviceId)?.isBacklog === true
   }
 
+  /** Lets the next service with a backlog go first. */
+  rotateBacklog(): void {
+    this.#rotations += 1
+  }
+
   /**
    * Returns the marked services. The oldest come first, so that the older one wins when two request
    * the same port. Services with a backlog come last, so that they do not delay small changes, and
-   * always in the same order, so that consecutive passes can share a ranking.
+   * keep their order until it is rotated, so that consecutive passes can share a ranking.
    */
   services(createdVersion: (serviceId: string) => number): string[] {
     const fresh: string[] = []
     const backlog: string[] = []
     for (const [id, { isBacklog }] of this.#services) (isBacklog ? backlog : fresh).push(id)
-    return [fresh, backlog.toSorted()].flatMap((ids) =>
+    const byAge = (ids: readonly string[]): string[] =>
       ids
         .map((id) => ({ id, version: createdVersion(id) }))
         .toSorted((a, b) => a.version - b.version)
-        .map(({ id }) => id),
-    )
+        .map(({ id }) => id)
+    const sorted = byAge(backlog.toSorted())
+    const first = this.#rotations % Math.max(sorted.length, 1)
+    return [...byAge(fresh), ...sorted.slice(first), ...sorted.slice(0, first)]
   }
 
   /** Removes and returns up to `limit` slots. The service stays marked while it has more. */

@@ -48,9 +48,9 @@ export class Scheduler {
     this.#rankings = new RankingCache(observations, { nodesMax: limits.rankedNodes })
   }
 
-  /** Whether a round of deferred services is under way. One pass separates any two rounds. */
-  get isCatchingUp(): boolean {
-    return this.#round.size > 0
+  /** The deferred services left in the current round. One pass separates any two rounds. */
+  get round(): ReadonlySet<string> {
+    return this.#round
   }
 
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -103,7 +103,7 @@ export class Scheduler {
       this.#place(placement, batch, input)
     }
     const deferredIds = new Set(this.#deferred.keys())
-    this.#round = this.isCatchingUp ? this.#round.intersection(deferredIds) : deferredIds
+    this.#round = this.#round.size > 0 ? this.#round.intersection(deferredIds) : deferredIds
     this.#rankings.finishPass(plan)
     return serviceIds
   }
