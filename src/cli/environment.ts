@@ -1,5 +1,4 @@
 /** Connects the CLI to its process: the terminal, environment variables, the clock and Ctrl-C. */
-import { copyVariables } from '../base/copy-variables.ts'
 import type { CommandContext, Console } from './parser/command.ts'
 
 /** Everything a command needs except the API client. */
@@ -9,10 +8,16 @@ export type CliEnvironment = Omit<CommandContext, 'client'>
 export function processEnvironment(): CliEnvironment {
   return {
     console: processConsole(),
-    environment: copyVariables(process.env),
+    environment: new Proxy(process.env, { get: readVariable }),
     now: () => Date.now(),
     interruption: abortOnInterrupt,
   }
+}
+
+/** Ignores inherited members, so that names such as `constructor` are unset. */
+function readVariable(variables: NodeJS.ProcessEnv, name: string | symbol): string | undefined {
+  const value: unknown = Reflect.get(variables, name)
+  return typeof value === 'string' ? value : undefined
 }
 
 function processConsole(): Console {

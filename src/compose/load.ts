@@ -5,7 +5,6 @@
  */
 import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { copyVariables } from '../base/copy-variables.ts'
 import { toTypedData } from './document.ts'
 import { withEnvironment } from './environment.ts'
 import { extendedServices } from './extends.ts'
@@ -23,7 +22,7 @@ import type { Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
 import { errorAtPath, readStackSource } from './stack-source.ts'
 import type { StackSource } from './stack-source.ts'
-import { withDotEnv } from './variable-files.ts'
+import { copyVariables, withDotEnv } from './variable-files.ts'
 
 /** A stack after all of its files have been merged. */
 export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {

@@ -4,7 +4,6 @@
  * listed in `env_file` are passed to containers verbatim, so quotes are part of the value. `docker
  * stack deploy` and `docker run` treat such files in the same way.
  */
-import { copyVariables } from '../base/copy-variables.ts'
 import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
 import { sourceError } from './errors.ts'
@@ -58,6 +57,11 @@ export function withDotEnv(
     variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
   return variables
+}
+
+/** Returns a copy without a prototype, so that names such as `constructor` are unset. */
+export function copyVariables(variables: Variables): Record<string, string | undefined> {
+  return Object.assign(Object.create(null) as Record<string, string | undefined>, variables)
 }
 
 function* parseAssignments(file: string): Generator<Assignment> {
