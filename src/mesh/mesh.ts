@@ -63,6 +63,8 @@ interface MeshComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+  /** Starts the transport. Defaults to libp2p, which simulations replace. */
+  readonly startHost?: typeof startHost
 }
 
 export interface MeshOptions {
@@ -174,7 +176,8 @@ class NodeMesh implements MeshHost {
   }
 
   async start(): Promise<void> {
-    const host = await startHost(this.#components, this.#options, {
+    const start = this.#components.startHost ?? startHost
+    const host = await start(this.#components, this.#options, {
       isMember: (peerId) => this.#linksByPeerId.has(peerId),
       admitsNonMembers: () => this.#joins !== undefined,
     })

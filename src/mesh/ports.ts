@@ -12,13 +12,26 @@ export interface Member {
   readonly addresses: readonly string[]
   /** Whether traffic to or from the member is metered. Defaults to false. */
   readonly isMetered?: boolean
+  /**
+   * Two workers are linked only while they need to be. Omit the role to keep a permanent link,
+   * which nodes on older releases require.
+   */
+  readonly role?: 'manager' | 'worker'
+  /** The member's site label. Workers prefer neighbours at their own site. */
+  readonly site?: string
 }
 
 /** Whether a member is reachable, and since when (monotonic milliseconds). */
 export interface PeerState {
   readonly nodeId: string
+  /** Whether this node has a link to the member, or expects that it could open one. */
   readonly reachable: boolean
   readonly sinceMs: number
+  /**
+   * `none` means that this node does not need a link at the moment. A request to such a member
+   * first opens one, which costs both nodes a handshake.
+   */
+  readonly link: 'up' | 'connecting' | 'none'
   /** Smoothed round-trip time of the link's pings. */
   readonly rttMs?: number | undefined
   /** The member that relays the link. Undefined if the link is direct or down. */

@@ -154,6 +154,7 @@ export class Link {
       nodeId: this.#member.nodeId,
       reachable: this.#current !== undefined,
       sinceMs: this.#sinceMs,
+      link: this.#current === undefined ? 'connecting' : 'up',
       rttMs,
       via,
       address,
