@@ -10,7 +10,7 @@ import { DAEMON_OPTIONS } from '../network/daemon-options.ts'
 import { progress, record, recordEnvironment } from '../session.ts'
 import { markdownTable, summarise } from '../statistics.ts'
 import { nomadVersion } from './nomad.ts'
-import { plot, type Series } from './plot.ts'
+import { plot, type Series } from '../plot.ts'
 import type { Size } from './workloads.ts'
 
 /** One line of `scenario.ts`'s output. */
@@ -122,12 +122,12 @@ function measurePlacement(): string {
     })
     for (const state of ['cold', 'warm'] as const) {
       const points = measured.map(({ tasks, [state]: results }) => {
-        return { tasks, microseconds: (summarise(field(results, 'cpuMs')).median * 1_000) / tasks }
+        return { size: tasks, cost: (summarise(field(results, 'cpuMs')).median * 1_000) / tasks }
       })
       series.push({ label: `${label}, ${state}`, colour, isDashed: state === 'cold', points })
     }
   }
-  writeFileSync(values.plot, plot('CPU time per task (µs)', series))
+  writeFileSync(values.plot, plot('CPU time per task (µs)', 'Tasks', series))
   rows.push(
     placementRow(`${describe(STANDARD)}, none of which fit`, coldAndWarm('pending', STANDARD)),
   )

@@ -41,7 +41,7 @@ SwarmMember.prototype.connect = function (this: SwarmMember): void {
 RoleReconciler.prototype.start = (): void => {}
 
 function simulateLinks(mesh: Mesh, nodeIds: readonly string[]): void {
-  const link = { reachable: true, sinceMs: 0, format: LATEST_FORMAT }
+  const link = { reachable: true, sinceMs: 0, link: 'up', format: LATEST_FORMAT } as const
   const peers = new Map<string, PeerState>(nodeIds.map((nodeId) => [nodeId, { nodeId, ...link }]))
   mesh.setMembers = () => {}
   mesh.peers = () => [...peers.values()]

@@ -1,10 +1,10 @@
-/** Draws the CPU time per task against the number of tasks, as an SVG line chart. */
+/** Draws a cost against the size of a workload, as an SVG line chart. */
 
 export interface Series {
   readonly label: string
   readonly colour: string
   readonly isDashed: boolean
-  readonly points: readonly { readonly tasks: number; readonly microseconds: number }[]
+  readonly points: readonly { readonly size: number; readonly cost: number }[]
 }
 
 const [WIDTH, HEIGHT] = [720, 400]
@@ -12,14 +12,16 @@ const AREA = { left: 60, right: 680, top: 84, bottom: 344 }
 const LEGEND = { top: 46, rowHeight: 18, columnWidth: 310 }
 const GRID_LINES_MAX = 6
 
-/** Returns the SVG document. The horizontal axis is logarithmic, and the vertical one starts at 0. */
-export function plot(title: string, series: readonly Series[]): string {
+/**
+ * Returns the SVG document. The horizontal axis is logarithmic, and the vertical one starts at 0.
+ */
+export function plot(title: string, sizeLabel: string, series: readonly Series[]): string {
   const points = series.flatMap((line) => line.points)
-  const sizes = [...new Set(points.map(({ tasks }) => tasks))]
+  const sizes = [...new Set(points.map(({ size }) => size))]
   const [least, most] = [Math.min(...sizes), Math.max(...sizes)]
-  const ticks = gridValues(Math.max(...points.map(({ microseconds }) => microseconds)))
-  const x = (tasks: number): number =>
-    between(AREA.left, AREA.right, Math.log(tasks / least) / (Math.log(most / least) || 1))
+  const ticks = gridValues(Math.max(...points.map(({ cost }) => cost)))
+  const x = (size: number): number =>
+    between(AREA.left, AREA.right, Math.log(size / least) / (Math.log(most / least) || 1))
   const y = (value: number): number => between(AREA.bottom, AREA.top, value / Math.max(...ticks))
 
   const elements = [
@@ -27,14 +29,14 @@ export function plot(title: string, series: readonly Series[]): string {
     text(AREA.left, 24, title, 'font-size="15" font-weight="bold"'),
     ...ticks.flatMap((value) => [
       `<path d="M${AREA.left} ${y(value)}H${AREA.right}" stroke="${value === 0 ? '#888' : '#ddd'}"/>`,
-      text(AREA.left - 10, y(value) + 4, String(value), 'text-anchor="end"'),
+      text(AREA.left - 10, y(value) + 4, value.toLocaleString('en'), 'text-anchor="end"'),
     ]),
-    ...sizes.map((tasks) =>
-      text(x(tasks), AREA.bottom + 20, tasks.toLocaleString('en'), 'text-anchor="middle"'),
+    ...sizes.map((size) =>
+      text(x(size), AREA.bottom + 20, size.toLocaleString('en'), 'text-anchor="middle"'),
     ),
-    text((AREA.left + AREA.right) / 2, HEIGHT - 14, 'Tasks', 'text-anchor="middle"'),
+    text((AREA.left + AREA.right) / 2, HEIGHT - 14, sizeLabel, 'text-anchor="middle"'),
     ...series.flatMap((line, index) => {
-      const dots = line.points.map(({ tasks, microseconds }) => [x(tasks), y(microseconds)])
+      const dots = line.points.map(({ size, cost }) => [x(size), y(cost)])
       return [
         `<polyline points="${dots.join(' ')}" ${stroke(line)}/>`,
         ...dots.map(([cx, cy]) => `<circle cx="${cx}" cy="${cy}" r="3" fill="${line.colour}"/>`),
@@ -42,9 +44,9 @@ export function plot(title: string, series: readonly Series[]): string {
       ]
     }),
   ]
-  const size = `width="${WIDTH}" height="${HEIGHT}" viewBox="0 0 ${WIDTH} ${HEIGHT}"`
+  const frame = `width="${WIDTH}" height="${HEIGHT}" viewBox="0 0 ${WIDTH} ${HEIGHT}"`
   const font = 'font-family="sans-serif" font-size="13" fill="#222"'
-  return `<svg xmlns="http://www.w3.org/2000/svg" ${size} ${font}>\n${elements.join('\n')}\n</svg>\n`
+  return `<svg xmlns="http://www.w3.org/2000/svg" ${frame} ${font}>\n${elements.join('\n')}\n</svg>\n`
 }
 
 /** Returns round values from 0 to at least `highest`. */

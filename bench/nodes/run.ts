@@ -1,0 +1,157 @@
+/**
+ * Grows a swarm of real daemons, and measures at several sizes what a worker and the leader use
+ * while idle and for one more join. At the largest size it runs a global service and kills the
+ * leader. The daemons run in network namespaces, so this requires root.
+ *
+ * `node bench/nodes/run.ts [--sizes 5,20,40,60] [--rest 120] [--seconds 60] [--program FILE]
+ * [--plots DIRECTORY] [--profile DIRECTORY]`
+ */
+import { writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
+import { SKEIN, skeinOk } from '../../scripts/daemon-process.ts'
+import { plot } from '../plot.ts'
+import { markdownTable, summarise } from '../statistics.ts'
+import { GrowingSwarm, MANAGERS, type Usage } from './growing-swarm.ts'
+
+/** A join is measured for this long, to include its aftermath on the other nodes. */
+const JOIN_SECONDS = 5
+/** Number of joins measured on the way to each size. */
+const JOINS_MEASURED = 3
+const SERVICE_TIMEOUT_MS = 300_000
+const ELECTED = /"this node is the leader"/
+const LOST_LINK = /"reachable":false.*"peer reachability changed"/
+
+const { values } = parseArgs({
+  options: {
+    sizes: { type: 'string', default: '5,20,40,60' },
+    // V8 compiles code and releases memory in the first minutes of idleness.
+    rest: { type: 'string', default: '120' },
+    seconds: { type: 'string', default: '60' },
+    program: { type: 'string', default: SKEIN },
+    plots: { type: 'string', default: import.meta.dirname },
+    profile: { type: 'string' },
+  },
+})
+const sizes = values.sizes.split(',').map(Number)
+const seconds = Number(values.seconds)
+
+/** The costs of one kind of node at one size. */
+interface Costs {
+  readonly bytesPerSecond: number
+  readonly cpuMsPerSecond: number
+  readonly joinCpuMs: number
+}
+
+interface Result {
+  readonly size: number
+  readonly worker: Costs
+  readonly leader: Costs
+}
+
+function progress(text: string): void {
+  process.stderr.write(`${new Date().toISOString().slice(11, 19)} ${text}\n`)
+}
+
+function median(usages: readonly Usage[], field: 'cpuMs' | 'bytes'): number {
+  return summarise(usages.map((usage) => usage[field])).median
+}
+
+/** Grows the swarm to `size`, and returns what the other nodes used during the last joins. */
+async function growTo(growing: GrowingSwarm, size: number): Promise<Usage[]> {
+  const usages: Usage[] = []
+  while (growing.members.length < size) {
+    await growing.startNext()
+    if (size - growing.members.length > JOINS_MEASURED) await growing.joinNext()
+    else usages.push(...(await growing.measure(JOIN_SECONDS, () => growing.joinNext())))
+  }
+  return usages
+}
+
+async function measureSize(growing: GrowingSwarm, size: number): Promise<Result> {
+  const joins = await growTo(growing, size)
+  await sleep(1_000 * Number(values.rest))
+  const idle = await growing.measure(seconds)
+  const leader = await growing.swarm.leader(growing.members.slice(0, MANAGERS))
+  const workers = growing.members.slice(MANAGERS)
+  const costsOf = (isIncluded: (usage: Usage) => boolean): Costs => ({
+    bytesPerSecond: median(idle.filter(isIncluded), 'bytes') / seconds,
+    cpuMsPerSecond: median(idle.filter(isIncluded), 'cpuMs') / seconds,
+    joinCpuMs: median(joins.filter(isIncluded), 'cpuMs'),
+  })
+  return {
+    size,
+    worker: costsOf(({ daemon }) => workers.includes(daemon)),
+    leader: costsOf(({ daemon }) => daemon === leader),
+  }
+}
+
+/** Runs a global service, kills the leader, and has the new leader start another service. */
+async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
+  const { swarm, members } = growing
+  const managers = members.slice(0, MANAGERS)
+  const leader = await swarm.leader(managers)
+  await swarm.loadImage(leader)
+  const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
+  const startMs = performance.now()
+  await skeinOk(leader, ...create, 'before', '--publish', '8080:80', IMAGE)
+  await swarm.untilRunning(leader, members.length, SERVICE_TIMEOUT_MS)
+  const runningMs = performance.now()
+  const lostLinks = growing.countLogLines(LOST_LINK)
+  await swarm.cutPower(leader)
+  const successor = await swarm.leader(managers.filter((daemon) => daemon !== leader))
+  await skeinOk(successor, ...create, 'after', IMAGE)
+  await swarm.untilRunning(successor, 2 * (members.length - 1), SERVICE_TIMEOUT_MS)
+  const changes = growing.countLogLines(ELECTED) - 1
+  if (changes !== 1) process.exitCode = 1
+  return [
+    `A global service ran on all ${members.length} nodes after`,
+    `${((runningMs - startMs) / 1_000).toFixed(1)} s. Links lost until then: ${lostLinks}.`,
+    `Leader changes, including the one for the killed leader: ${changes}.`,
+  ].join(' ')
+}
+
+function formatTable(results: readonly Result[]): string {
+  const row = (label: string, digits: number, read: (result: Result) => number): string[] => [
+    label,
+    ...results.map((result) => read(result).toFixed(digits)),
+  ]
+  const rows = (['worker', 'leader'] as const).flatMap((kind) => [
+    row(`Idle ${kind}, traffic (kB/s)`, 2, (result) => result[kind].bytesPerSecond / 1_000),
+    row(`Idle ${kind}, CPU (ms/s)`, 2, (result) => result[kind].cpuMsPerSecond),
+    row(`One join, CPU of the ${kind} (ms)`, 0, (result) => result[kind].joinCpuMs),
+  ])
+  return markdownTable([row('Nodes', 0, ({ size }) => size), ...rows])
+}
+
+function writePlot(results: readonly Result[], name: string, title: string, field: keyof Costs) {
+  const line = (kind: 'worker' | 'leader', label: string, colour: string) => ({
+    label,
+    colour,
+    isDashed: false,
+    points: results.map((result) => ({ size: result.size, cost: result[kind][field] })),
+  })
+  const series = [line('worker', 'Worker', '#1f77b4'), line('leader', 'Leader', '#d62728')]
+  writeFileSync(join(values.plots, name), plot(title, 'Nodes', series))
+}
+
+const env =
+  values.profile === undefined
+    ? {}
+    : { NODE_OPTIONS: `--cpu-prof --cpu-prof-dir=${values.profile}` }
+const program = { command: [resolve(values.program)], flags: ['--isolation', 'copy'] }
+await using growing = new GrowingSwarm(Math.max(...sizes), { env, program })
+await growing.startManagers()
+const results: Result[] = []
+for (const size of sizes) {
+  results.push(await measureSize(growing, size))
+  progress(JSON.stringify(results.at(-1)))
+}
+process.stdout.write(`${formatTable(results)}\n\n`)
+writePlot(results, 'idle-traffic.svg', 'Idle traffic (bytes/s)', 'bytesPerSecond')
+writePlot(results, 'idle-cpu.svg', 'Idle CPU time (ms/s)', 'cpuMsPerSecond')
+// A profile is only written when its daemon exits normally.
+if (values.profile === undefined) process.stdout.write(`${await surviveLeaderDeath(growing)}\n`)
+else await Promise.all(growing.members.map((daemon) => daemon.kill('SIGTERM')))
