@@ -160,10 +160,13 @@ function decodeAdmission(value: unknown): AdmissionRecord | undefined {
 function decodeMember(value: unknown): Member {
   if (!isRecord(value)) throw new Error('a member is not an object')
   const addresses = addressList(value['addresses'])
+  const { role } = value
   return {
     nodeId: requiredString(value, 'nodeId'),
     peerId: requiredString(value, 'peerId'),
     addresses,
+    ...(role === 'manager' || role === 'worker' ? { role } : {}),
+    ...withoutUndefined({ locality: optionalString(value, 'locality') }),
   }
 }
 

@@ -1,19 +1,18 @@
 /**
- * One node's mesh: a libp2p host, a link to every member, and the traffic on those links (requests,
- * byte streams and Raft frames). It also serves the join protocol to non-members.
+ * One node's mesh: a libp2p host, the links to other members, and the traffic on those links
+ * (requests, byte streams and Raft frames). It also serves the join protocol to non-members.
  *
  * `createMesh` starts listening immediately, but only members are accepted and there are none until
  * `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
  */
 import { assert } from '../base/assert.ts'
-import type { Clock, Timer } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
 import { MESH_PROTOCOL_VERSION } from './streams/control-message.ts'
-import { deadline, type Deadline } from '../base/deadline.ts'
+import { deadline } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { base36 } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import { Semaphore } from '../base/semaphore.ts'
 import { nodeKey } from '../identity/node-key.ts'
 import { DuplexStream, type StreamHeader } from './streams/duplex-stream.ts'
 import { startHost, UPGRADE_TIMEOUT_MS, type Host, type StreamHandler } from './transport/host.ts'
@@ -21,9 +20,7 @@ import { INQUIRY_PROTOCOL, InquiryServer, inquire } from './join/inquiry.ts'
 import type { InquiryHandler, Inquiry } from './join/inquiry.ts'
 import { JOIN_PROTOCOL } from './join/join-message.ts'
 import { JoinServer, type JoinAuthority } from './join/join-server.ts'
-import { Link } from './links/link.ts'
 import { DEFAULT_LINK_TIMERS, type LinkSelf, type LinkTimers } from './links/link-interfaces.ts'
-import { meteredHeartbeatMs } from './links/heartbeat-intervals.ts'
 import {
   type Duplex,
   type Member,
@@ -33,31 +30,16 @@ import {
   type RequestOptions,
 } from './ports.ts'
 import type { RaftLane, RaftReceiver } from './raft/raft-lane.ts'
-import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from './links/session.ts'
+import { CONTROL_PROTOCOL, RAFT_PROTOCOL, type Session } from './links/session.ts'
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { readTcpStats, type TcpStats } from './transport/tcp-options.ts'
-import { type TunnelTransport, Tunnels } from './tunnel/tunnels.ts'
+import { HandshakePacer } from './links/handshake-pacer.ts'
+import { LinkManager, notMemberError } from './topology/link-manager.ts'
+import { unreachableError, type Peer } from './topology/peer.ts'
 import { shouldCompressFor } from './links/peer-features.ts'
 
 /** Size of the random value that distinguishes one start of a node from the next. */
 const INCARNATION_BYTES = 8
-/**
- * Number of times that the links are checked per `deadAfterMs`, the time after which a silent peer
- * is declared dead.
- */
-const TICKS_PER_DEADLINE = 6
-
-/**
- * Maximum number of concurrent dials. Without a limit, the nodes of a site that comes back after a
- * power cut would spend their CPU time on handshakes that time out.
- */
-const PARALLEL_DIALS_MAX = 8
-
-/**
- * If more members than this are unreachable, they are not redialled early and each waits for its
- * own backoff timer. Otherwise this node would do nothing but dial.
- */
-const EARLY_REDIAL_LINKS_MAX = 32
 
 interface MeshComponents {
   readonly clock: Clock
@@ -89,7 +71,12 @@ export interface MeshHost extends Mesh, AsyncDisposable {
    * link.
    */
   measure(nodeId: string): TcpStats | undefined
-  /** Returns the number of open connections, roughly one per reachable peer. */
+  /**
+   * Opens a link to a reachable member, unless there is one.
+   * @throws UNAVAILABLE, TIMED_OUT
+   */
+  connect(nodeId: string): Promise<void>
+  /** Returns the number of open connections, roughly one per link. */
   connectionCount(): number
   /**
    * Starts serving join requests from non-members. A node that is not a manager replies with an
@@ -135,19 +122,12 @@ class NodeMesh implements MeshHost {
   readonly #handlers = new Map<string, Parameters<Mesh['handle']>[1]>()
   readonly #streamHandlers = new Map<string, Parameters<Mesh['handleStream']>[1]>()
   readonly #listeners = new Set<(peer: PeerState) => void>()
-  /** Links by node ID, and the same links by peer ID. */
-  readonly #links = new Map<string, Link>()
-  readonly #linksByPeerId = new Map<string, Link>()
-  readonly #dialSlots = new Semaphore(PARALLEL_DIALS_MAX)
-  readonly #tunnelSlots = new Semaphore(PARALLEL_DIALS_MAX)
-  #tunnels: Tunnels | undefined
+  readonly #handshakes: HandshakePacer
+  #links: LinkManager | undefined
   #host: Host | undefined
   #raftReceiver: RaftReceiver | undefined
   #joins: JoinServer | undefined
   #inquiries: InquiryServer | undefined
-  #tickTimer: Timer | undefined
-  /** Whether this node's own connection is metered, which makes all of its links metered. */
-  #isMetered = false
   #status: 'running' | 'closed' = 'running'
 
   constructor(components: MeshComponents, options: MeshOptions) {
@@ -159,13 +139,15 @@ class NodeMesh implements MeshHost {
     const incarnation = base36(components.random.bytes(INCARNATION_BYTES), 1)
     const { format = 1, version = MESH_PROTOCOL_VERSION } = options
     this.#self = { version, nodeId, peerId, incarnation, format }
+    this.#handshakes = new HandshakePacer(components.clock)
+    const linkTo = (id: string): Peer['link'] => this.#links?.linkTo(id)
     this.raft = {
       setReceiver: (receiver) => (this.#raftReceiver = receiver),
-      send: (to, body) => this.#links.get(to)?.raft?.write(body) ?? false,
-      sendLatest: (to, key, body) => this.#links.get(to)?.raft?.writeLatest(key, body) ?? false,
-      lineOf: (id) => this.#links.get(id)?.line,
-      formatOf: (id) => this.#links.get(id)?.session?.format,
-      shouldCompress: (id) => shouldCompressFor(this.#links.get(id)?.session),
+      send: (to, body) => linkTo(to)?.raft?.write(body) ?? false,
+      sendLatest: (to, key, body) => linkTo(to)?.raft?.writeLatest(key, body) ?? false,
+      lineOf: (id) => linkTo(id)?.line,
+      formatOf: (id) => linkTo(id)?.session?.format,
+      shouldCompress: (id) => shouldCompressFor(linkTo(id)?.session),
     }
   }
 
@@ -178,8 +160,9 @@ class NodeMesh implements MeshHost {
   async start(): Promise<void> {
     const start = this.#components.startHost ?? startHost
     const host = await start(this.#components, this.#options, {
-      isMember: (peerId) => this.#linksByPeerId.has(peerId),
+      isMember: (peerId) => this.#links?.withPeerId(peerId) !== undefined,
       admitsNonMembers: () => this.#joins !== undefined,
+      admitHandshake: (isOpen) => this.#handshakes.admit(isOpen),
     })
     this.#host = host
     await host.handle(RAFT_PROTOCOL, (stream, connection) => {
@@ -202,38 +185,21 @@ class NodeMesh implements MeshHost {
       else void this.#inquiries.onStream(stream, connection)
     }
     await host.handle(INQUIRY_PROTOCOL, onInquiry, 1)
-    const { clock } = this.#components
-    const onLinksChanged = (): void =>
-      this.#unreachableLinks().forEach((link) => link.retryTunnelSoon())
-    const transport = this.#tunnelTransport()
-    const dependencies = { clock, log: this.#log, transport, host, onLinksChanged }
-    this.#tunnels = new Tunnels(this.#self, dependencies)
+    this.#links = this.#createLinkManager(host)
     this.#log.info({ ...this.self }, 'mesh is listening')
   }
 
   setMembers(members: readonly Member[]): void {
-    if (this.#status === 'closed') return
-    const desired = new Map(members.map((member) => [member.nodeId, member]))
-    this.#isMetered = desired.get(this.#self.nodeId)?.isMetered === true
-    desired.delete(this.#self.nodeId)
-    for (const [nodeId, link] of this.#links) {
-      if (desired.get(nodeId)?.peerId !== link.member.peerId) this.#removeLink(link)
-    }
-    for (const member of desired.values()) {
-      const link = this.#links.get(member.nodeId)
-      if (link === undefined) this.#addLink(member)
-      else link.update(member)
-    }
-    for (const link of this.#links.values()) link.updateHeartbeatInterval()
-    this.#tunnels?.changed()
+    assert(this.#links !== undefined, 'the mesh must be started before it gets members')
+    this.#links.setMembers(members)
   }
 
   peers(): readonly PeerState[] {
-    return [...this.#links.values()].map((link) => link.state)
+    return [...(this.#links?.peers.values() ?? [])].map((peer) => peer.state)
   }
 
   peer(nodeId: string): PeerState | undefined {
-    return this.#links.get(nodeId)?.state
+    return this.#links?.peers.get(nodeId)?.state
   }
 
   onPeer(listener: (peer: PeerState) => void): () => void {
@@ -245,11 +211,34 @@ class NodeMesh implements MeshHost {
     nodeId: string,
     method: string,
     body: unknown,
-    options?: RequestOptions,
+    options: RequestOptions = {},
   ): Promise<unknown> {
-    const control = this.#links.get(nodeId)?.control
-    if (control === undefined) throw this.#unreachableError(nodeId)
-    return control.request(method, body, options)
+    return this.#withSession(nodeId, options, async ({ control }, remaining) => {
+      if (control === undefined) throw unreachableError(nodeId)
+      return control.request(method, body, remaining)
+    })
+  }
+
+  async connect(nodeId: string): Promise<void> {
+    await this.#withSession(nodeId, {}, () => Promise.resolve())
+  }
+
+  /** Calls `use` as soon as there is a session, with what is left of the timeout. */
+  async #withSession<T>(
+    nodeId: string,
+    options: RequestOptions,
+    use: (session: Session, remaining: RequestOptions) => Promise<T>,
+  ): Promise<T> {
+    const peer = this.#links?.peers.get(nodeId)
+    if (peer === undefined) throw notMemberError(nodeId)
+    const existing = peer.use()
+    if (existing !== undefined) return use(existing, options)
+    const { clock } = this.#components
+    const { timeoutMs = REQUEST_TIMEOUT_MS, signal } = options
+    const dueMs = clock.monotonicMs() + timeoutMs
+    using timeout = deadline(clock, timeoutMs, `link to node ${nodeId}`, signal)
+    const session = await peer.connect(timeout.signal)
+    return await use(session, { ...options, timeoutMs: Math.ceil(dueMs - clock.monotonicMs()) })
   }
 
   handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void {
@@ -263,9 +252,9 @@ class NodeMesh implements MeshHost {
     header: unknown,
     options: RequestOptions = {},
   ): Promise<Duplex> {
-    const session = this.#links.get(nodeId)?.session
-    if (session === undefined) throw this.#unreachableError(nodeId)
-    return this.#openStreamOn(session, { method, header }, options)
+    return this.#withSession(nodeId, options, (session, remaining) =>
+      this.#openStreamOn(session, { method, header }, remaining),
+    )
   }
 
   async #openStreamOn(
@@ -305,7 +294,7 @@ class NodeMesh implements MeshHost {
   }
 
   measure(nodeId: string): TcpStats | undefined {
-    const socket = this.#links.get(nodeId)?.direct?.socket
+    const socket = this.#links?.linkTo(nodeId)?.direct?.socket
     return socket && readTcpStats(socket)
   }
 
@@ -325,7 +314,7 @@ class NodeMesh implements MeshHost {
 
   async inquire(member: Member, inquiry: Inquiry): Promise<unknown> {
     const host = this.#host
-    if (host === undefined || this.#status === 'closed') throw this.#unreachableError(member.nodeId)
+    if (host === undefined || this.#status === 'closed') throw unreachableError(member.nodeId)
     return inquire({ host, clock: this.#components.clock }, member, inquiry)
   }
 
@@ -348,13 +337,10 @@ class NodeMesh implements MeshHost {
   async close(): Promise<void> {
     if (this.#status === 'closed') return
     this.#status = 'closed'
-    this.#tickTimer?.cancel()
-    this.#dialSlots.close()
-    this.#tunnelSlots.close()
-    this.#tunnels?.close()
+    this.#handshakes.close()
     this.#joins = undefined
     this.#inquiries = undefined
-    for (const link of this.#links.values()) this.#removeLink(link, 'this node is stopping')
+    this.#links?.close()
     await this.#host?.stop()
     this.#log.info({}, 'mesh stopped')
   }
@@ -363,83 +349,22 @@ class NodeMesh implements MeshHost {
     await this.close()
   }
 
-  #addLink(member: Member): void {
-    const host = this.#host
-    assert(host !== undefined, 'the mesh must be started before it gets members')
-    const components = {
+  #createLinkManager(host: Host): LinkManager {
+    const components: ConstructorParameters<typeof LinkManager>[0] = {
       ...this.#components,
       log: this.#log,
+      host,
       handlers: this.#handlers,
-      slots: this.#dialSlots,
-      dial: (peerId: string, address: string, { signal, extend }: Deadline) =>
-        host.dial(address, peerId, signal, extend),
-      tunnel: async (nodeId: string) => this.#tunnels?.open(nodeId),
-      tunnelSlots: this.#tunnelSlots,
-      heartbeatMs: ({ isMetered = false }: Member) =>
-        isMetered || this.#isMetered ? meteredHeartbeatMs(this.#links.size) : 0,
-      disconnect: (peerId: string) => host.hangUp(peerId, 'no longer a member'),
-    }
-    const link = new Link(member, this.#self, components, {
-      timers: this.#timers,
-      events: {
-        onReachable: (state, reason) => this.#onReachable(state, reason),
-        onPathChange: (state) => this.#onPathChange(state),
-        onRaftFrame: (nodeId, body) => this.#raftReceiver?.onFrame(nodeId, body),
-        onBusy: () => this.#scheduleTick(),
+      raft: {
+        onFrame: (nodeId, body) => this.#raftReceiver?.onFrame(nodeId, body),
+        onLost: (nodeId, reason) => this.#raftReceiver?.onLost(nodeId, reason),
       },
-    })
-    this.#links.set(member.nodeId, link)
-    this.#linksByPeerId.set(member.peerId, link)
-  }
-
-  #removeLink(link: Link, cause = 'no longer a member'): void {
-    this.#links.delete(link.member.nodeId)
-    this.#linksByPeerId.delete(link.member.peerId)
-    link.close(cause)
-  }
-
-  #onReachable(state: PeerState, reason: LossReason | undefined): void {
-    if (!state.reachable && reason !== undefined) this.#raftReceiver?.onLost(state.nodeId, reason)
-    if (state.reachable) this.#redialOthers()
-  }
-
-  #onPathChange(state: PeerState): void {
-    this.#tunnels?.changed()
-    for (const listener of this.#listeners) listener(state)
-  }
-
-  /** Returns the transport that tunnels run on: the direct links to members. */
-  #tunnelTransport(): TunnelTransport {
-    const directSession = (nodeId: string): Session => {
-      const session = this.#links.get(nodeId)?.direct
-      if (session === undefined) throw this.#unreachableError(nodeId)
-      return session
-    }
-    return {
-      members: () => [...this.#links.keys()],
-      peerIdOf: (nodeId) => this.#links.get(nodeId)?.member.peerId,
-      neighbours: () => [...this.#links.values()].flatMap((link) => link.neighbour ?? []),
-      request: async (nodeId, method, body, options) =>
-        directSession(nodeId).control?.request(method, body, options),
-      openStream: async (nodeId, method, header, options) =>
-        this.#openStreamOn(directSession(nodeId), { method, header }, options),
       handle: (method, handler) => this.handle(method, handler),
       handleStream: (method, handler) => this.handleStream(method, handler),
+      openStream: (session, header, options) => this.#openStreamOn(session, header, options),
+      onPeer: (state) => this.#listeners.forEach((listener) => listener(state)),
     }
-  }
-
-  /**
-   * Redials the other members early when one peer returns, because those behind the same uplink may
-   * have returned too.
-   */
-  #redialOthers(): void {
-    const links = [...this.#links.values()].filter((link) => link.direct === undefined)
-    if (links.length > EARLY_REDIAL_LINKS_MAX) return
-    for (const link of links) link.retrySoon()
-  }
-
-  #unreachableLinks(): readonly Link[] {
-    return [...this.#links.values()].filter((link) => link.session === undefined)
+    return new LinkManager(components, this.#self, this.#timers)
   }
 
   /** Returns the caller's session, or aborts the stream if the caller is not a member. */
@@ -447,8 +372,8 @@ class NodeMesh implements MeshHost {
     stream: Parameters<Session['attachRaft']>[0],
     connection: Session['connection'],
   ): Session | undefined {
-    const link = this.#linksByPeerId.get(connection.remotePeer.toString())
-    if (link !== undefined) return link.getOrCreateSession(connection)
+    const peer = this.#links?.withPeerId(connection.remotePeer.toString())
+    if (peer !== undefined) return peer.open().getOrCreateSession(connection)
     stream.abort(notMember())
     return undefined
   }
@@ -467,26 +392,6 @@ class NodeMesh implements MeshHost {
     })
     void session.trackDuplex(duplex.closed())
     return duplex
-  }
-
-  /** Schedules the next check of the links. The checks repeat until every connection is idle. */
-  #scheduleTick(): void {
-    if (this.#tickTimer !== undefined || this.#status === 'closed') return
-    const { clock } = this.#components
-    const intervalMs = this.#timers.deadAfterMs / TICKS_PER_DEADLINE
-    const dueMs = clock.monotonicMs() + intervalMs
-    this.#tickTimer = clock.after(intervalMs, () => {
-      this.#tickTimer = undefined
-      const stalledMs = Math.max(0, clock.monotonicMs() - dueMs)
-      const links = [...this.#links.values()]
-      for (const link of links) link.tick(stalledMs)
-      if (links.some((link) => !link.isIdle)) this.#scheduleTick()
-    })
-  }
-
-  #unreachableError(nodeId: string): SwarmError {
-    const reason = this.#links.has(nodeId) ? 'is currently unreachable' : 'is not a member'
-    return new SwarmError('UNAVAILABLE', `node ${nodeId} ${reason}`)
   }
 }
 

@@ -17,8 +17,8 @@ export interface Member {
    * which nodes on older releases require.
    */
   readonly role?: 'manager' | 'worker'
-  /** The member's site label. Workers prefer neighbours at their own site. */
-  readonly site?: string
+  /** Sorts members by where they are. Workers that are adjacent in this order become neighbours. */
+  readonly locality?: string
 }
 
 /** Whether a member is reachable, and since when (monotonic milliseconds). */
@@ -32,6 +32,8 @@ export interface PeerState {
    * first opens one, which costs both nodes a handshake.
    */
   readonly link: 'up' | 'connecting' | 'none'
+  /** For a reachable member without a link, a linked member that does have a link to it. */
+  readonly hub?: string | undefined
   /** Smoothed round-trip time of the link's pings. */
   readonly rttMs?: number | undefined
   /** The member that relays the link. Undefined if the link is direct or down. */
@@ -96,7 +98,7 @@ export interface Duplex {
 /** The running mesh. Implemented by `mesh/mesh.ts`. */
 export interface Mesh {
   readonly self: Member
-  /** Replaces the set of members, opening links to new ones and closing links to removed ones. */
+  /** Replaces the set of members, which should include this node, and updates the links. */
   setMembers(members: readonly Member[]): void
   /** Returns the state of every member except this node. */
   peers(): readonly PeerState[]
@@ -108,9 +110,9 @@ export interface Mesh {
    */
   onPeer(listener: (peer: PeerState) => void): () => void
   /**
-   * Sends a request to one member. An error thrown by the remote handler arrives as the same
-   * SwarmError.
-   * @throws UNAVAILABLE (no link), TIMED_OUT, ABORTED, or the remote handler's code
+   * Sends a request to one member, opening a link first if necessary. An error thrown by the remote
+   * handler arrives as the same SwarmError.
+   * @throws UNAVAILABLE (unreachable), TIMED_OUT, ABORTED, or the remote handler's code
    */
   request(nodeId: string, method: string, body: unknown, options?: RequestOptions): Promise<unknown>
   /**

@@ -92,6 +92,8 @@ const FIRST_FORMATS = {
   slotVolumes: 3,
   /** A snapshot holds each distinct task template only once. */
   snapshotTemplates: 3,
+  /** Workers keep links to only a few other workers. Older nodes expect a link to everyone. */
+  sparseMesh: 3,
   /** Services can set their swap limit and swappiness. Older nodes allow no swap. */
   swapLimits: 3,
   /** A log entry holds the fields that consecutive tasks have in common only once. */

@@ -5,7 +5,7 @@
 import { createPublicKey } from 'node:crypto'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
-import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
+import { isStillManager, type Node, type NodeDescription } from '../../store/tables/nodes.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { LinkState, SwarmControl } from '../ports.ts'
 import { PLUGINS } from '../system/plugins.ts'
@@ -166,12 +166,4 @@ export function driverLabels(description: NodeDescription): Record<string, strin
     'skein.balancer': description.balancer.name,
     'skein.balancer.reason': description.balancer.reason,
   }
-}
-
-/**
- * Reports whether the node still acts as a manager. A demoted node keeps voting until its
- * certificate is removed, and must not be switched off before then.
- */
-function isStillManager({ spec, certificate }: Node): boolean {
-  return spec.Role === 'manager' || certificate !== undefined
 }

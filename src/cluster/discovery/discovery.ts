@@ -1,7 +1,7 @@
 /**
  * Searches for unreachable members by announcing this node on the local networks and querying the
- * configured seeds. The search starts as soon as a member becomes unreachable, backs off over time,
- * and does not run while all members are reachable. A node that receives an announcement from a
+ * configured seeds. The search starts as soon as one of this node's links is down, backs off over
+ * time, and does not run while all of them are up. A node that receives an announcement from a
  * member that it has lost contact with dials the announcement's source address, so one announcement
  * reconnects both sides.
  *
@@ -91,7 +91,8 @@ export class Discovery {
         ? BeaconListener.open(components, (bytes, from) => this.#onDatagram(bytes, from))
         : undefined
     this.#loop = new RetryLoop(components, BACKOFF, {
-      isNeeded: () => mesh.peers().some(({ reachable }) => !reachable),
+      isNeeded: () =>
+        mesh.peers().some(({ reachable, link }) => !reachable && link === 'connecting'),
       attempt: () => this.#search(),
     })
     const nudge = (): void => this.#loop.nudge()

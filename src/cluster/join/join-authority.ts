@@ -20,6 +20,7 @@ import { formatOf } from '../../store/format.ts'
 import { currentCluster } from '../keys/cluster-keys.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
+import { membersOf } from '../links/members.ts'
 import type { AdmissionRecord } from '../membership-file.ts'
 
 /**
@@ -59,15 +60,6 @@ interface Components {
  * token.
  */
 const JOIN_REQUESTER = { user: '', command: 'swarm join' }
-
-/** Returns the swarm's members with their peer IDs and addresses. */
-export function membersOf(store: StoreView): Member[] {
-  return store.list('nodes').map((node) => ({
-    nodeId: node.id,
-    peerId: node.peerId,
-    addresses: node.addresses,
-  }))
-}
 
 /** Builds the join authority of the manager `nodeId`. */
 export function joinAuthority(components: Components, nodeId: string): JoinAuthority {

@@ -40,7 +40,9 @@ class TestNetwork {
   }
 
   watch(id: string, store: Store, canRead = true): RemovalWatch {
-    const peers = (): PeerState[] => [{ nodeId: 'm', reachable: this.reachable, sinceMs: 0 }]
+    const peers = (): PeerState[] => [
+      { nodeId: 'm', reachable: this.reachable, sinceMs: 0, link: 'up' },
+    ]
     const mesh = {
       peers,
       onPeer: (listener: (peer: PeerState) => void) => {
@@ -123,7 +125,8 @@ test('a node missing from a restored swarm keeps its data and warns until it rec
   t.regex(watch.notice ?? '', /^manager host-m does not recognize this node/)
   t.deepEqual(network.removed, [])
   network.reachable = true
-  for (const listener of network.listeners) listener({ nodeId: 'm', reachable: true, sinceMs: 0 })
+  for (const listener of network.listeners)
+    listener({ nodeId: 'm', reachable: true, sinceMs: 0, link: 'up' })
   t.is(watch.notice, undefined)
 })
 

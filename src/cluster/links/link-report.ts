@@ -2,6 +2,8 @@
 import type { LinkReport } from '../../api/ports.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import type { PeerState } from '../../mesh/ports.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { probePath } from '../../mesh/links/path-probe.ts'
 
@@ -13,7 +15,8 @@ export async function reportLinks(
 ): Promise<readonly LinkReport[]> {
   const peers = mesh.peers().filter((peer) => nodeId === undefined || peer.nodeId === nodeId)
   return await Promise.all(
-    peers.map(async (peer) => {
+    peers.map(async (listed) => {
+      const peer = await withLink(mesh, listed)
       const { reachable, via, address, rttMs } = peer
       const route = via === undefined ? 'direct' : 'relayed'
       const line = mesh.measure(peer.nodeId)
@@ -23,4 +26,15 @@ export async function reportLinks(
       return { nodeId: peer.nodeId, way: reachable ? route : 'none', ...details }
     }),
   )
+}
+
+/** Opens a link to the member if it has none, and returns its state afterwards. */
+async function withLink(mesh: MeshHost, peer: PeerState): Promise<PeerState> {
+  try {
+    await mesh.connect(peer.nodeId)
+    return mesh.peer(peer.nodeId) ?? peer
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    return { ...peer, reachable: false }
+  }
 }

@@ -7,7 +7,7 @@ import type { Member } from '../../mesh/ports.ts'
 import { Store } from '../../store/store.ts'
 import { nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { create } from '../../store/testing/replica.ts'
-import { membersOf } from '../join/join-authority.ts'
+import { membersOf } from './members.ts'
 import { MemberLinks } from './member-links.ts'
 
 test('a node that finds its leader before catching up still drops links to removed nodes', async (t) => {

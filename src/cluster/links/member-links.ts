@@ -11,10 +11,10 @@ import type { Member, Mesh, PeerState } from '../../mesh/ports.ts'
 import { formatOf } from '../../store/format.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
-import { membersOf } from '../join/join-authority.ts'
 import { KnownAddresses } from '../discovery/known-addresses.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { writeMembership } from '../membership-file.ts'
+import { membersOf } from './members.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import type { MembershipRecord } from '../membership-file.ts'
 
@@ -91,7 +91,7 @@ export class MemberLinks {
     return this.#members.some((member) => member.nodeId === nodeId)
   }
 
-  /** Whether there is a direct link to the member. */
+  /** Whether there is a direct link to the member, or no reason to doubt that one would open. */
   hasDirectLink(nodeId: string | undefined): boolean {
     const peer = nodeId === undefined ? undefined : this.#components.mesh.peer(nodeId)
     return peer?.reachable === true && peer.via === undefined
@@ -161,9 +161,11 @@ export class MemberLinks {
     this.#isCaughtUp ||= raft.leader !== undefined && raft.appliedIndex >= raft.commitIndex
     if (!this.#isCaughtUp) {
       if (raft.leader !== undefined && !this.#isCatchingUp) void this.#syncWhenCaughtUp()
-      const memberIds = new Set(members.map((member) => member.nodeId))
-      const hints = this.#options.record.members.filter((member) => !memberIds.has(member.nodeId))
-      this.#members = [...members, ...hints]
+      const byId = new Map(this.#options.record.members.map((hint) => [hint.nodeId, hint]))
+      // A hint's role also stays in effect while the replica is still in a format without roles.
+      for (const member of members)
+        byId.set(member.nodeId, { ...byId.get(member.nodeId), ...member })
+      this.#members = [...byId.values()]
       this.#updateMesh()
       return
     }

@@ -296,7 +296,7 @@ export class MixedSwarm {
     const peers = () =>
       this.nodes.flatMap(({ id, raft, format }) => {
         if (id === self.id || raft === undefined) return []
-        return { nodeId: id, reachable: true, sinceMs: 0, format }
+        return { nodeId: id, reachable: true, sinceMs: 0, link: 'up' as const, format }
       })
     const mesh = { peers, raft: { formatOf: linked } }
     const { store } = self.machine

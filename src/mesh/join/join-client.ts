@@ -55,6 +55,8 @@ interface JoinComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+  /** Starts the transport. Defaults to libp2p, which simulations replace. */
+  readonly startHost?: typeof startHost
 }
 
 /** The result of a successful join. */
@@ -84,7 +86,8 @@ export async function join(components: JoinComponents, options: JoinOptions): Pr
   const addresses = options.addresses.map(normaliseAddress)
   const gate = { isMember: () => false, admitsNonMembers: () => false }
   const { privateKeySeed } = options
-  const host = await startHost(components, { privateKeySeed, listenAddresses: [] }, gate)
+  const start = components.startHost ?? startHost
+  const host = await start(components, { privateKeySeed, listenAddresses: [] }, gate)
   try {
     const attempt = new JoinAttempt(components, host, token, options)
     return await joinFirstAvailable(attempt, addresses, options.areHints === true)

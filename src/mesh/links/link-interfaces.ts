@@ -7,7 +7,7 @@ import type { Random } from '../../base/random.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
 import type { Hello } from '../streams/control-message.ts'
 import type { RequestHandlers } from '../streams/control-lane.ts'
-import type { Member, PeerState } from '../ports.ts'
+import type { Member } from '../ports.ts'
 import type { LossReason } from './session.ts'
 
 /** A link's intervals and timeouts. */
@@ -35,6 +35,8 @@ export interface LinkTimers {
    * more than 2^32.
    */
   readonly renewAfterMessages: number
+  /** A link that was opened on demand closes after it has been unused for this long. */
+  readonly releaseAfterMs: number
 }
 
 /** Safe on a LAN with event-loop stalls up to 0.1 s. */
@@ -46,6 +48,7 @@ export const DEFAULT_LINK_TIMERS: LinkTimers = {
   backoffMaxMs: 5_000,
   dialYieldMs: 100,
   renewAfterMessages: 2 ** 31,
+  releaseAfterMs: 60_000,
 }
 
 /** Dependencies of a link. */
@@ -56,14 +59,18 @@ export interface LinkComponents {
   readonly handlers: RequestHandlers
   readonly slots: Semaphore
   /** Connects to `address` and verifies that the remote peer is `peerId`. */
-  dial(peerId: string, address: string, limit: Deadline): Promise<Connection>
+  dial(
+    peerId: string,
+    address: string,
+    limit: Pick<Deadline, 'signal' | 'extend'>,
+  ): Promise<Connection>
   /** Connects through other members. Resolves to undefined if no route to the member is known. */
   tunnel(nodeId: string): Promise<Connection | undefined>
   readonly tunnelSlots: Semaphore
   /** Returns the heartbeat interval for this member if the link is metered, otherwise 0. */
   heartbeatMs(member: Member): number
   /** Aborts every connection to `peerId`. */
-  disconnect(peerId: string): void
+  disconnect(peerId: string, cause: string): void
 }
 
 /** This node's identity, as sent in its hello. */
@@ -72,13 +79,14 @@ export type LinkSelf = Pick<Hello, 'version' | 'nodeId' | 'incarnation' | 'forma
 
 /** The events that a link reports to the mesh. */
 export interface LinkEvents {
-  /** `reason` is set when the member became unreachable. */
-  onReachable(state: PeerState, reason?: LossReason): void
   /**
-   * The path to the member or its direct sessions changed, or a duplicate identity was detected.
+   * The link has a new session, or its member's status changed in another way. `isNews` is set if
+   * the member restarted or a duplicate identity was detected.
    */
-  onPathChange(state: PeerState): void
-  onRaftFrame(nodeId: string, body: Uint8Array): void
+  onChange(isNews: boolean): void
+  /** The link has lost its last session. */
+  onLost(reason: LossReason): void
+  onRaftFrame(body: Uint8Array): void
   /** The link is no longer idle and needs `tick` again. */
   onBusy(): void
 }

@@ -1,6 +1,6 @@
 /**
  * The link to one member. It dials until there is a session, keeps only one if both sides dialled,
- * detects a silent peer, and reconnects until the member is removed. While direct dials fail, it
+ * detects a silent peer, and reconnects until it is closed. While direct dials fail, it
  * tunnels through other members (`tunnel/`), and it returns to a direct session when it can.
  *
  * Invariants:
@@ -21,11 +21,8 @@
  * This lets a busy process detect a dead peer too.
  */
 import type { Connection } from '@libp2p/interface'
-import { errorText, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
 import type { ControlLane } from '../streams/control-lane.ts'
-import { deadline } from '../../base/deadline.ts'
 import type { FrameChannel } from '../streams/frame-channel.ts'
 import { heartbeatIntervals, keepaliveIntervals } from './heartbeat-intervals.ts'
 import type { HeartbeatIntervals } from './heartbeat-intervals.ts'
@@ -34,23 +31,12 @@ import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from './link-in
 import type { Member, PeerState } from '../ports.ts'
 import type { Line } from '../../raft/runtime/ports.ts'
 import { RttEstimator } from './rtt-estimator.ts'
-import { HELLO_TIMEOUT_MS, Session, type LossReason } from './session.ts'
+import { LinkDialler } from './link-dialler.ts'
+import { Session, type LossReason } from './session.ts'
 import type { Neighbour } from '../tunnel/link-states.ts'
 import { DuplicateDetector } from './duplicate-identity.ts'
 import { peerSupports } from './peer-features.ts'
 
-/** A session that lasted this long counts as stable, so its loss resets the backoff. */
-const STABLE_SESSION_MS = 2_000
-/**
- * Maximum number of times that the dial timeout is extended, for slow hardware, busy hosts and long
- * links.
- */
-const DIAL_TIMEOUT_EXTENSIONS_MAX = 3
-/**
- * Number of addresses tried before other links get a turn to dial. The next turn continues with the
- * remaining addresses.
- */
-const DIALS_PER_TURN = 2
 /** A connection goes idle after this long without a frame. */
 const IDLE_AFTER_MS = 1_000
 /**
@@ -65,32 +51,17 @@ const LONG_IDLE_MS = 10_000
 const IDLE_MEASURE_MS = 120_000
 /** How long a duplicate session stays open, so that responses in flight can arrive. */
 const DUPLICATE_GRACE_MS = 2_000
-/**
- * Head start that a direct dial gets before a tunnel is tried. The node with the larger peer ID
- * waits twice as long.
- */
-const TUNNEL_DELAY_MS = 300
-/**
- * The maximum backoff for tunnel attempts is this many times that for dials, because link updates
- * from other members trigger a retry anyway.
- */
-const TUNNEL_BACKOFF_FACTOR = 3
 /** Maximum time that a slow relay adds to the liveness timeout. */
 const RELAYED_ALLOWANCE_MAX_MS = 500
-/**
- * Overall timeout for opening a tunnel and its streams. Each step also has its own, shorter
- * timeout.
- */
-const TUNNEL_STREAMS_TIMEOUT_MS = 8_000
 
 export class Link {
+  readonly dialler: LinkDialler
   readonly #components: LinkComponents
   readonly #self: LinkSelf
   readonly #timers: LinkTimers
   readonly #events: LinkEvents
   readonly #log: Logger
   #member: Member
-  #closed = false
   /** Sessions that are opening or up, by connection ID. */
   readonly #sessions = new Map<string, Session>()
   #current: Session | undefined
@@ -101,7 +72,8 @@ export class Link {
   /** The member's protocol version, while it differs from ours. */
   #foreignVersion: number | undefined
   readonly #duplicates = new DuplicateDetector()
-  #sinceMs: number
+  /** Whether another member has lost this one, which has not answered a ping since. */
+  #isSuspected = false
   #lastPingMs = 0
   /** The value of `meteredMs` when the connection last went idle. */
   #idleMeteredMs = 0
@@ -111,12 +83,6 @@ export class Link {
   #lastReceivedMs: number
   /** Kept across sessions, because the next one usually takes the same network path. */
   readonly #roundTrips = new RttEstimator()
-  /** Dials the member's addresses while there is no direct session. */
-  readonly #dialLoop: RetryLoop
-  /** Addresses already tried in this round. */
-  readonly #dialled = new Set<string>()
-  /** Tries to open a tunnel through other members while there is no session. */
-  readonly #tunnelLoop: RetryLoop
 
   constructor(
     member: Member,
@@ -130,31 +96,24 @@ export class Link {
     this.#timers = options.timers
     this.#events = options.events
     this.#log = components.log.child({ peer: member.nodeId })
-    this.#sinceMs = components.clock.monotonicMs()
-    this.#lastReceivedMs = this.#sinceMs
-    this.#dialLoop = new RetryLoop(components, this.#timers, {
-      isNeeded: () => !this.#freshSessions().some((session) => session.via === undefined),
-      attempt: (failures) => this.#dialAddresses(failures),
-    })
-    const tunnelComponents = { ...components, slots: components.tunnelSlots }
-    const { backoffMinMs, backoffMaxMs } = this.#timers
-    const tunnelTimers = { backoffMinMs, backoffMaxMs: TUNNEL_BACKOFF_FACTOR * backoffMaxMs }
-    this.#tunnelLoop = new RetryLoop(tunnelComponents, tunnelTimers, {
-      isNeeded: () =>
-        this.direct === undefined && this.#freshSessions().every(({ via }) => via === undefined),
-      attempt: () => this.#openTunnel(),
-    })
-    this.#dialLoop.schedule(this.#dialDelayMs())
-    this.#tunnelLoop.schedule(this.#tunnelDelayMs())
+    this.#lastReceivedMs = components.clock.monotonicMs()
+    this.dialler = new LinkDialler(
+      { ...components, log: this.#log },
+      {
+        member: () => this.#member,
+        needsDial: () => !this.#freshSessions().some(({ via }) => via === undefined),
+        needsTunnel: () =>
+          this.direct === undefined && this.#freshSessions().every(({ via }) => via === undefined),
+        isDirect: () => this.direct !== undefined && !this.#needsRenewal(this.direct),
+        createSession: (connection) => this.getOrCreateSession(connection),
+      },
+      { timers: options.timers, goesFirst: self.peerId < member.peerId },
+    )
   }
 
-  get state(): PeerState {
+  get details(): Omit<PeerState, 'nodeId' | 'reachable' | 'sinceMs' | 'link'> {
     const { rttMs, via, address, dialledAddress: dialled } = this.#current ?? {}
     return {
-      nodeId: this.#member.nodeId,
-      reachable: this.#current !== undefined,
-      sinceMs: this.#sinceMs,
-      link: this.#current === undefined ? 'connecting' : 'up',
       rttMs,
       via,
       address,
@@ -164,10 +123,6 @@ export class Link {
       foreignVersion: this.#foreignVersion,
       duplicateAddresses: this.#duplicates.duplicateAddresses(this.#components.clock.monotonicMs()),
     }
-  }
-
-  get member(): Member {
-    return this.#member
   }
 
   /** The current control lane, or undefined while the member is unreachable. */
@@ -190,12 +145,12 @@ export class Link {
     return this.#current?.via === undefined ? this.#current : undefined
   }
 
-  /** The member as a possible relay for tunnels, or undefined if it is not directly connected. */
+  /** The link as it is announced to other members, or undefined while it is down. */
   get neighbour(): Neighbour | undefined {
-    const session = this.direct
-    if (session === undefined) return undefined
-    const { rttMs, incarnation = '' } = session
-    return { nodeId: this.#member.nodeId, incarnation, rttMs }
+    if (this.#current === undefined) return undefined
+    const { rttMs, via, connection } = this.#current
+    const { nodeId } = this.#member
+    return { nodeId, sessionId: connection.id, rttMs, via, isSuspected: this.#isSuspected }
   }
 
   /** The link timing from which Raft derives its timeouts. */
@@ -241,9 +196,7 @@ export class Link {
   update(member: Member): void {
     const changed = member.addresses.join() !== this.#member.addresses.join()
     this.#member = member
-    if (!changed) return
-    this.#dialled.clear()
-    this.#dialLoop.schedule(this.#dialDelayMs())
+    if (changed) this.dialler.onAddressesChanged()
   }
 
   /** Applies a new heartbeat interval after the number of links or their metering has changed. */
@@ -252,15 +205,16 @@ export class Link {
     for (const session of this.#sessions.values()) session.endIdle()
   }
 
-  /** Dials soon regardless of backoff, because the network seems to be back. */
-  retrySoon(): void {
-    this.#dialLoop.nudge()
-    this.#tunnelLoop.nudge()
-  }
-
-  /** Tries a tunnel soon, because other members have new links. */
-  retryTunnelSoon(): void {
-    this.#tunnelLoop.nudge()
+  /**
+   * Handles another member's report that it has lost this one. A slow or metered link would take
+   * much longer to notice, so it is not announced until the member answers a ping.
+   */
+  suspect(): void {
+    const isSlow = this.#intervals.deadAfterMs > this.#timers.deadAfterMs
+    if (this.#current === undefined || this.#isSuspected || !isSlow) return
+    this.#isSuspected = true
+    this.#ping(this.#current)
+    this.#events.onChange(false)
   }
 
   /** Returns the session of `connection`, creating it for the connection's first stream. */
@@ -274,9 +228,10 @@ export class Link {
       this.#components,
       {
         onUp: (opened) => this.#onUp(opened),
-        onRaftFrame: (body) => this.#events.onRaftFrame(nodeId, body),
+        onRaftFrame: (body) => this.#events.onRaftFrame(body),
         onRoundTrip: (rttMs) => {
           this.#roundTrips.record(rttMs)
+          this.#clearSuspicion()
           this.#checkDuplicate(session)
         },
         onVersionMismatch: (version) => this.#onVersionMismatch(version),
@@ -298,11 +253,9 @@ export class Link {
 
   /** Closes the link permanently and aborts every connection to the peer. */
   close(cause: string): void {
-    this.#closed = true
-    this.#dialLoop.stop()
-    this.#tunnelLoop.stop()
+    this.dialler.stop()
     for (const session of this.#sessions.values()) session.close('closed', cause)
-    this.#components.disconnect(this.#member.peerId)
+    this.#components.disconnect(this.#member.peerId, cause)
   }
 
   #checkLiveness(session: Session, stalledMs: number): void {
@@ -374,8 +327,7 @@ export class Link {
     if (current === undefined || current === this.#renewing || !this.#needsRenewal(current)) return
     this.#renewing = current
     this.#updateCurrent()
-    const attempts = current.via === undefined ? this.#dialLoop : this.#tunnelLoop
-    attempts.restart(this.#dialDelayMs())
+    this.dialler.renew(current)
   }
 
   /**
@@ -419,12 +371,17 @@ export class Link {
       const stale = other.incarnation !== undefined && other.incarnation !== session.incarnation
       if (stale) other.close('closed', 'the peer restarted')
     }
-    this.#tunnelLoop.pause()
-    if (session.via === undefined) this.#dialLoop.pause()
+    this.dialler.onUp(session)
     this.#updateCurrent()
     // The response provides the first RTT sample, which sets the liveness timeout.
     this.#ping(session)
     this.#events.onBusy()
+  }
+
+  #clearSuspicion(): void {
+    if (!this.#isSuspected || this.#current === undefined) return
+    this.#isSuspected = false
+    this.#events.onChange(false)
   }
 
   #checkDuplicate({ incarnation = '', address }: Session): void {
@@ -433,41 +390,29 @@ export class Link {
     const places = this.#duplicates.duplicateAddresses(now)
     const message = 'two machines are running as this peer; its disk may have been cloned'
     this.#log.warn({ places }, message)
-    this.#events.onPathChange(this.state)
+    if (this.#current !== undefined) this.#events.onChange(true)
   }
 
   #onClosed(session: Session, reason: LossReason, cause: string): void {
     this.#sessions.delete(session.connection.id)
     const nowMs = this.#components.clock.monotonicMs()
     if (session.upSinceMs > 0) this.#lastReceivedMs = nowMs - session.silence(0).silentMs
-    const livedMs = nowMs - session.upSinceMs
-    const wasStable = session.upSinceMs > 0 && livedMs >= STABLE_SESSION_MS
     this.#log.debug({ reason, cause, dialled: session.dialled }, 'session closed')
     // The way a relayed session ended says nothing about the member behind the relay.
     this.#updateCurrent(session.via === undefined ? reason : 'timeout')
-    if (session.via === undefined) {
-      if (wasStable) this.#dialLoop.restart(this.#dialDelayMs())
-      else this.#dialLoop.failed()
-      this.#tunnelLoop.scheduleWithin(this.#tunnelDelayMs())
-    } else if (wasStable) this.#tunnelLoop.restart(this.#dialDelayMs())
-    else this.#tunnelLoop.failed()
+    this.dialler.onClosed(session)
   }
 
   /** Selects `#current` and reports any change. No other method assigns it. */
-  #updateCurrent(reason?: LossReason): void {
+  #updateCurrent(reason: LossReason = 'closed'): void {
     const before = this.#current
     const now = this.#bestSession()
     this.#current = now
     this.#format = now?.format ?? this.#format
-    const reachable = now !== undefined
-    const reachabilityChanged = reachable !== (before !== undefined)
-    if (reachabilityChanged) this.#sinceMs = this.#components.clock.monotonicMs()
-    const pathChanged = now?.via !== before?.via || now?.incarnation !== before?.incarnation
-    if (reachabilityChanged || pathChanged) {
-      this.#log.info({ reachable, via: now?.via, reason }, 'peer reachability changed')
-      this.#events.onPathChange(this.state)
-    }
-    if (reachabilityChanged) this.#events.onReachable(this.state, reason)
+    if (now === before) return
+    this.#isSuspected = false
+    if (now === undefined) this.#events.onLost(reason)
+    else this.#events.onChange(before !== undefined && now.incarnation !== before.incarnation)
   }
 
   #bestSession(): Session | undefined {
@@ -483,72 +428,6 @@ export class Link {
 
   #sessionList(): Session[] {
     return [...this.#sessions.values()]
-  }
-
-  #dialDelayMs(): number {
-    return this.#self.peerId < this.#member.peerId ? 0 : this.#timers.dialYieldMs
-  }
-
-  /** The node with the smaller peer ID goes first, so that only one tunnel is opened. */
-  #tunnelDelayMs(): number {
-    return this.#self.peerId < this.#member.peerId ? TUNNEL_DELAY_MS : 2 * TUNNEL_DELAY_MS
-  }
-
-  async #dialAddresses(failures: number): Promise<void> {
-    const factor = 1 + Math.min(failures, DIAL_TIMEOUT_EXTENSIONS_MAX)
-    const timeoutMs = this.#timers.dialTimeoutMs * factor
-    for (let dials = 0; dials < DIALS_PER_TURN; dials += 1) {
-      // Reread the list each time, so that newly learnt addresses come first.
-      const address = this.#member.addresses.find((candidate) => !this.#dialled.has(candidate))
-      if (address === undefined) break
-      this.#dialled.add(address)
-      if (this.#closed || (this.direct !== undefined && !this.#needsRenewal(this.direct))) return
-      using timeout = deadline(this.#components.clock, timeoutMs, `dial ${address}`)
-      const { peerId } = this.#member
-      const dial = (): Promise<Connection> => this.#components.dial(peerId, address, timeout)
-      if (await this.#connect(dial, address)) {
-        this.#dialled.clear()
-        return
-      }
-    }
-    if (this.#member.addresses.every((entry) => this.#dialled.has(entry))) this.#dialled.clear()
-  }
-
-  async #openTunnel(): Promise<void> {
-    const { clock } = this.#components
-    const connect = (): Promise<Connection | undefined> =>
-      this.#components.tunnel(this.#member.nodeId)
-    using timeout = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
-    await this.#connect(connect, 'tunnel', timeout.signal)
-  }
-
-  /**
-   * Opens a connection and a session on it, and returns false on failure. Once the connection is
-   * established, the hello gets a timeout long enough for a slow link. Otherwise the two sides
-   * would keep dropping each other's dials.
-   */
-  async #connect(
-    connect: () => Promise<Connection | undefined>,
-    how: string,
-    signal?: AbortSignal,
-  ): Promise<boolean> {
-    let session: Session | undefined
-    try {
-      const connection = await connect()
-      if (connection === undefined) return false
-      if (this.#closed) {
-        connection.abort(new SwarmError('ABORTED', 'link: closed while dialling'))
-        return false
-      }
-      session = this.getOrCreateSession(connection)
-      using hello = deadline(this.#components.clock, HELLO_TIMEOUT_MS, `hello to ${how}`, signal)
-      await session.openStreams(hello.signal)
-      return session.status !== 'closed'
-    } catch (error) {
-      this.#log.debug({ how, err: errorText(error) }, 'dial failed')
-      session?.close('closed', `failed to open streams: ${errorText(error)}`)
-      return false
-    }
   }
 }
 

@@ -15,7 +15,7 @@ export interface RaftLane {
   send(nodeId: string, body: Uint8Array): boolean
   /** Like `send`, but replaces a queued frame with the same `key`. */
   sendLatest(nodeId: string, key: string, body: Uint8Array): boolean
-  /** Returns the link's timing, for choosing timeouts, or undefined for a non-member. */
+  /** Returns the link's timing, for choosing timeouts, or undefined if there is none. */
   lineOf(nodeId: string): Link['line'] | undefined
   /** Returns the newest log format that the member can read, or undefined if there is no link. */
   formatOf(nodeId: string): number | undefined

@@ -75,6 +75,8 @@ interface HostOptions {
 interface Gate extends Membership {
   /** Whether non-members may connect to use the join protocol. */
   admitsNonMembers(): boolean
+  /** Waits until an inbound handshake may start. Returns false if the connection should close. */
+  admitHandshake?(isOpen: () => boolean): Promise<boolean>
 }
 
 /** Handles a stream that a peer opened. The connection's `remotePeer` is authenticated. */
@@ -215,7 +217,9 @@ type GateHooks = Required<
 function gateHooks(gate: Gate, nonMembers: NonMembers): GateHooks {
   const handshakes = new Handshakes()
   return {
-    denyInboundConnection: (raw) => !handshakes.begin(raw),
+    denyInboundConnection: async (raw) =>
+      !handshakes.begin(raw) ||
+      (await gate.admitHandshake?.(() => raw.status === 'open')) === false,
     denyInboundEncryptedConnection: (peerId, raw) => {
       handshakes.end(raw)
       if (gate.isMember(peerId.toString())) return false

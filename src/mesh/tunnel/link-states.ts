@@ -4,25 +4,39 @@
  * has no direct link, or the members to which it has one. In a full mesh the list is empty, and one
  * dead node among a thousand adds just one ID to each announcement.
  *
- * An announcement stays valid for as long as the direct session with its sender lasts. That
- * session's liveness is checked several times a second. An announcement is only a hint: if it is
- * wrong, a tunnel just fails with an error.
+ * In a sparse mesh, announcements also tell workers which members are alive (`topology/`). They
+ * then list relayed links too, and are sent over those links as well.
+ *
+ * An announcement stays valid for as long as the session with its sender lasts. That session's
+ * liveness is checked several times a second. An announcement is only a hint: if it is wrong, a
+ * dial or a tunnel just fails with an error.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { asFields, integerField, stringField } from '../streams/control-message.ts'
 
-/** A member with a direct session. */
+/** A member with a session. */
 export interface Neighbour {
   readonly nodeId: string
-  /** Identifies the member's current run, and changes when it restarts. */
-  readonly incarnation: string
+  /** A new session gets the announcement again, since the member may have dropped it. */
+  readonly sessionId: string
   readonly rttMs: number | undefined
+  /** The member that relays the session. Undefined if it is direct. */
+  readonly via?: string | undefined
+  /**
+   * A member that is suspected of having failed receives announcements but is not listed in them.
+   */
+  readonly isSuspected?: boolean
 }
 
 /** Changes within this time are combined into one announcement. */
 const ANNOUNCE_COALESCE_MS = 50
+/**
+ * Unless a link was lost, each recipient of an announcement delays the next one by this much. This
+ * bounds the share of a manager's time that announcements take while hundreds of nodes connect.
+ */
+const ANNOUNCE_GAP_PER_NEIGHBOUR_MS = 5
 /** Delay before a failed announcement is resent. */
 const ANNOUNCE_RETRY_MS = 2_000
 /** Maximum number of IDs in one announcement. A node with more links omits the rest. */
@@ -37,8 +51,8 @@ type SendAnnouncement = (nodeId: string, body: unknown) => Promise<unknown>
 interface LinkStatesComponents {
   readonly clock: Clock
   readonly log: Logger
-  /** Returns the members that currently have a direct session. */
-  neighbours(): readonly Pick<Neighbour, 'nodeId' | 'incarnation'>[]
+  /** Returns the links to announce, whose members also receive the announcements. */
+  neighbours(): readonly Neighbour[]
   /** Returns the IDs of all members except this node. */
   members(): readonly string[]
   readonly send: SendAnnouncement
@@ -53,7 +67,11 @@ interface Announcement {
    */
   readonly kind: 'only' | 'allBut'
   readonly ids: ReadonlySet<string>
+  /** The members that the sender reaches through a relay, each with the first relay. */
+  readonly relayed: ReadonlyMap<string, string>
 }
+
+const NONE_RELAYED: ReadonlyMap<string, string> = new Map()
 
 /** Sends this node's announcements and stores those of its neighbours. */
 export class LinkStates {
@@ -61,14 +79,15 @@ export class LinkStates {
   /** Identifies this node's current run, and changes when it restarts. */
   readonly #epoch: string
   readonly #announcements = new Map<string, Announcement>()
-  /** The last announcement sent to each neighbour, and the incarnation that it was sent to. */
-  readonly #lastSent = new Map<
-    string,
-    { readonly incarnation: string; readonly sequence: number }
-  >()
+  /** The last announcement sent to each neighbour, and the session that it was sent on. */
+  readonly #lastSent = new Map<string, { readonly sessionId: string; readonly sequence: number }>()
   #sequence = 0
   #announced = ''
-  #timer: Timer | undefined
+  /** The members that the last announcement listed as linked. */
+  #listed: ReadonlySet<string> = new Set()
+  /** The earliest time for an announcement that reports no lost link. */
+  #pacedUntilMs = 0
+  #next: { readonly timer: Timer; readonly dueMs: number } | undefined
   #closed = false
 
   constructor(epoch: string, components: LinkStatesComponents) {
@@ -78,11 +97,14 @@ export class LinkStates {
 
   /** Call when links or members have changed. */
   changed(): void {
-    const neighbours = this.#neighbourIds()
+    const all = this.#components.neighbours()
+    const neighbours = idsOf(all)
     for (const id of this.#announcements.keys())
       if (!neighbours.has(id)) this.#announcements.delete(id)
     for (const id of this.#lastSent.keys()) if (!neighbours.has(id)) this.#lastSent.delete(id)
-    this.#schedule(ANNOUNCE_COALESCE_MS)
+    const isUrgent = !this.#listed.isSubsetOf(idsOf(all.filter(isListed)))
+    const pacedMs = isUrgent ? 0 : this.#pacedUntilMs - this.#components.clock.monotonicMs()
+    this.#schedule(Math.max(ANNOUNCE_COALESCE_MS, pacedMs))
   }
 
   /**
@@ -105,29 +127,47 @@ export class LinkStates {
     return announcement.ids.has(target) === (announcement.kind === 'only')
   }
 
+  /** Returns the members that `neighbour` reaches through a relay, each with the first relay. */
+  relayedBy(neighbour: string): ReadonlyMap<string, string> {
+    return this.#announcements.get(neighbour)?.relayed ?? NONE_RELAYED
+  }
+
+  /** Returns how many direct links `neighbour` has announced, out of `possible`. */
+  linkCountOf(neighbour: string, possible: number): number {
+    const { kind = 'only', ids } = this.#announcements.get(neighbour) ?? {}
+    const count = ids?.size ?? 0
+    return kind === 'only' ? count : possible - count
+  }
+
   close(): void {
     this.#closed = true
-    this.#timer?.cancel()
+    this.#next?.timer.cancel()
   }
 
   #schedule(delayMs: number): void {
-    if (this.#closed) return
-    this.#timer ??= this.#components.clock.after(delayMs, () => {
-      this.#timer = undefined
-      this.#announce()
-    })
+    const { clock } = this.#components
+    const dueMs = clock.monotonicMs() + delayMs
+    if (this.#closed || dueMs >= (this.#next?.dueMs ?? Infinity)) return
+    this.#next?.timer.cancel()
+    this.#next = { dueMs, timer: clock.after(delayMs, () => this.#announce()) }
   }
 
   #announce(): void {
-    const links = this.#localLinks()
+    this.#next = undefined
+    const neighbours = this.#components.neighbours()
+    const listed = neighbours.filter(isListed)
+    this.#listed = idsOf(listed)
+    const links = this.#describe(listed)
     const content = JSON.stringify(links)
     if (content !== this.#announced) this.#sequence += 1
     this.#announced = content
     const body = { epoch: this.#epoch, sequence: this.#sequence, ...links }
-    for (const { nodeId, incarnation } of this.#components.neighbours()) {
+    this.#pacedUntilMs = this.#components.clock.monotonicMs()
+    for (const { nodeId, sessionId } of neighbours) {
       const lastSent = this.#lastSent.get(nodeId)
-      if (lastSent?.sequence === this.#sequence && lastSent.incarnation === incarnation) continue
-      this.#lastSent.set(nodeId, { incarnation, sequence: this.#sequence })
+      if (lastSent?.sequence === this.#sequence && lastSent.sessionId === sessionId) continue
+      this.#lastSent.set(nodeId, { sessionId, sequence: this.#sequence })
+      this.#pacedUntilMs += ANNOUNCE_GAP_PER_NEIGHBOUR_MS
       // This promise settles by the request's deadline and handles every operational error.
       void this.#send(nodeId, body)
     }
@@ -148,33 +188,46 @@ export class LinkStates {
     }
   }
 
-  #neighbourIds(): ReadonlySet<string> {
-    return new Set(this.#components.neighbours().map(({ nodeId }) => nodeId))
+  #describe(listed: readonly Neighbour[]): object {
+    const direct = idsOf(listed.filter(({ via }) => via === undefined))
+    const missing = this.#components.members().filter((id) => !direct.has(id))
+    const links =
+      missing.length <= direct.size
+        ? { kind: 'allBut', ids: missing.toSorted() }
+        : { kind: 'only', ids: [...direct].toSorted().slice(0, ANNOUNCED_IDS_MAX) }
+    const relayed = listed.flatMap(({ nodeId, via }) => (via === undefined ? [] : [[nodeId, via]]))
+    return relayed.length === 0 ? links : { ...links, relayed: relayed.slice(0, ANNOUNCED_IDS_MAX) }
   }
+}
 
-  #localLinks(): { readonly kind: Announcement['kind']; readonly ids: readonly string[] } {
-    const linked = this.#neighbourIds()
-    const missing = this.#components.members().filter((id) => !linked.has(id))
-    if (missing.length <= linked.size) return { kind: 'allBut', ids: missing.toSorted() }
-    return { kind: 'only', ids: [...linked].toSorted().slice(0, ANNOUNCED_IDS_MAX) }
-  }
+function idsOf(neighbours: readonly Neighbour[]): ReadonlySet<string> {
+  return new Set(neighbours.map(({ nodeId }) => nodeId))
+}
+
+function isListed({ isSuspected = false }: Neighbour): boolean {
+  return !isSuspected
 }
 
 function decodeAnnouncement(body: unknown): Announcement {
   const fields = asFields(body)
-  const { kind, ids } = fields
+  const { kind, ids, relayed = [] } = fields
   if (kind !== 'only' && kind !== 'allBut') {
     throw new SwarmError('INVALID_ARGUMENT', 'announcement: unknown kind')
   }
-  if (!Array.isArray(ids) || ids.length > ANNOUNCED_IDS_MAX) {
-    throw new SwarmError('INVALID_ARGUMENT', 'announcement: the node list is malformed or too long')
-  }
-  const nodeIds = new Set<string>()
-  for (const id of ids) if (typeof id === 'string') nodeIds.add(id)
   return {
     epoch: stringField(fields, 'epoch'),
     sequence: integerField(fields, 'sequence'),
     kind,
-    ids: nodeIds,
+    ids: new Set(decodeList(ids).filter((id) => typeof id === 'string')),
+    relayed: new Map(decodeList(relayed).filter(isIdPair)),
   }
+}
+
+function decodeList(value: unknown): readonly unknown[] {
+  if (Array.isArray(value) && value.length <= ANNOUNCED_IDS_MAX) return value
+  throw new SwarmError('INVALID_ARGUMENT', 'announcement: the node list is malformed or too long')
+}
+
+function isIdPair(value: unknown): value is readonly [string, string] {
+  return Array.isArray(value) && value.length === 2 && value.every((id) => typeof id === 'string')
 }

@@ -8,8 +8,8 @@ import { parsePosition } from './path.ts'
 import { RouteFinder } from './route-finder.ts'
 import type { Neighbour } from './link-states.ts'
 
-function neighbour(nodeId: string, rttMs = 1, incarnation = '1'): Neighbour {
-  return { nodeId, incarnation, rttMs }
+function neighbour(nodeId: string, rttMs = 1, sessionId = '1'): Neighbour {
+  return { nodeId, sessionId, rttMs }
 }
 
 interface SentAnnouncement {

@@ -41,13 +41,14 @@ export interface TunnelTransport extends Pick<Mesh, 'handle' | 'handleStream'> {
   members(): readonly string[]
   /** Returns undefined unless `nodeId` is another member. */
   peerIdOf(nodeId: string): string | undefined
-  /** Returns the members that have a direct session. */
+  /** Returns the links to announce. Only the direct ones can carry tunnels. */
   neighbours(): readonly Neighbour[]
   /**
-   * Like the mesh's method, but uses only a direct session.
-   * @throws UNAVAILABLE if there is none
+   * Like the mesh's method, but never opens a link or keeps one from being released.
+   * @throws UNAVAILABLE if there is no session
    */
   request(nodeId: string, method: string, body: unknown, options: RequestOptions): Promise<unknown>
+  /** Like `request`, and uses only a direct session. */
   openStream(
     nodeId: string,
     method: string,
@@ -68,15 +69,15 @@ interface TunnelsComponents {
   readonly transport: TunnelTransport
   readonly host: WireHost
   /** Called when a neighbour's links have changed, which may make more members reachable. */
-  onLinksChanged(): void
+  onLinksChanged(neighbour: string): void
 }
 
 /** The tunnels of one node: those that it uses and those that it relays. */
 export class Tunnels {
   readonly relay: Relay
+  readonly links: LinkStates
   readonly #self: string
   readonly #components: TunnelsComponents
-  readonly #links: LinkStates
   readonly #routes: RouteFinder
 
   /** `incarnation` identifies this node's current run, and changes when it restarts. */
@@ -87,7 +88,7 @@ export class Tunnels {
     const { clock, log, transport } = components
     this.#self = self.nodeId
     this.#components = components
-    this.#links = new LinkStates(self.incarnation, {
+    this.links = new LinkStates(self.incarnation, {
       clock,
       log,
       neighbours: () => transport.neighbours(),
@@ -97,8 +98,8 @@ export class Tunnels {
     this.#routes = new RouteFinder(self.nodeId, {
       clock,
       log,
-      links: this.#links,
-      neighbours: () => transport.neighbours(),
+      links: this.links,
+      neighbours: () => transport.neighbours().filter(({ via }) => via === undefined),
       queryRelays: (neighbour, target) => this.#queryRelays(neighbour, target),
     })
     this.relay = new Relay({
@@ -112,7 +113,7 @@ export class Tunnels {
 
   /** Call when links or members have changed. */
   changed(): void {
-    this.#links.changed()
+    this.links.changed()
     this.relay.prune()
   }
 
@@ -129,13 +130,13 @@ export class Tunnels {
   }
 
   close(): void {
-    this.#links.close()
+    this.links.close()
   }
 
   #register(): void {
     const { transport } = this.#components
     transport.handle(LINKS_METHOD, (body, from) => {
-      if (this.#links.record(from, body)) this.#components.onLinksChanged()
+      if (this.links.record(from, body)) this.#components.onLinksChanged(from)
       return Promise.resolve(null)
     })
     transport.handle(RELAYS_METHOD, (body, from) => {

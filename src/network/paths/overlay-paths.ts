@@ -2,7 +2,7 @@
  * Chooses the path by which this node's kernel reaches the tasks on each other node. The default is
  * the overlay tunnel. If the tunnel is blocked (by NAT, by a firewall, or because two sites use the
  * same private range), packets are sent over the mesh instead. A tunnel is probed
- * (`tunnel-prober.ts`) only while the two nodes have a mesh link. Without a link there is no
+ * (`tunnel-prober.ts`) only while the mesh can reach the node. Otherwise there is no
  * alternative to the tunnel, so the path is left unchanged.
  *
  * This class wraps the mesh's links, and reports a path change to their listeners as a link change.
@@ -29,6 +29,8 @@ export interface PathLinks extends PeerLinks, PeerRelays {
   answersEcho(nodeId: string): boolean
   /** The keepalive interval of an idle metered link, or 0 if the link is not metered. */
   meteredMs(nodeId: string): number
+  /** Makes sure that there is a link to the peer, which shows whether it needs a relay. */
+  checkLink(nodeId: string): void
 }
 
 export interface PathComponents {
@@ -156,6 +158,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       clock: this.#components.clock,
       sendProbe: (bytes) => this.#openedEcho?.send(peer.tunnelAddress, bytes),
       changed: () => this.#onProbeResult(nodeId),
+      onDoubt: () => this.#components.links.checkLink(nodeId),
+      tunnelCount: () => this.#peers.size,
       minIntervalMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
     const peer: Peer = { prober, tunnelAddress, pathKey: '' }

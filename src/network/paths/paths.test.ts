@@ -37,6 +37,7 @@ class Fixture {
   link: LinkState = 'direct'
   changes = 0
   meteredMs = 0
+  readonly checkedLinks: string[] = []
   #linkListener: () => void = () => {}
 
   constructor() {
@@ -54,6 +55,7 @@ class Fixture {
       relayTo: () => undefined,
       answersEcho: () => true,
       meteredMs: () => this.meteredMs,
+      checkLink: (nodeId: string) => void this.checkedLinks.push(nodeId),
       onChange: (listener: () => void) => {
         this.#linkListener = listener
         return () => {}

@@ -36,6 +36,12 @@ const SMALL_PROBE_ATTEMPTS = 3
  * seconds on average.
  */
 export const OPEN_CHECK_MS = 20_000
+/** The interval grows with the number of tunnels, so that a node checks at most one per second. */
+const OPEN_CHECK_PER_TUNNEL_MS = 1_000
+/**
+ * Number of unanswered attempts after which a node that has only just started would have replied.
+ */
+const DOUBT_ATTEMPTS = 10
 /** Interval between checks of a blocked tunnel. It doubles while only small packets pass. */
 export const BLOCKED_CHECK_MS = 10_000
 export const BLOCKED_CHECK_MS_MAX = 320_000
@@ -53,6 +59,10 @@ interface ProberComponents {
   readonly sendProbe: (bytes: number) => void
   /** Called when `reachability` changes. */
   readonly changed: () => void
+  /** Called when a tunnel that was thought to work has not replied for a few seconds. */
+  readonly onDoubt?: () => void
+  /** Returns the number of tunnels that this node probes. */
+  readonly tunnelCount: () => number
   /** Returns the minimum interval between checks, for metered links. */
   readonly minIntervalMs: () => number
 }
@@ -106,13 +116,13 @@ export class TunnelProber {
     if (bytes >= this.#largeBytes) {
       this.#backoffSteps = 0
       this.#setReachability('all')
-      this.#scheduleCheck(OPEN_CHECK_MS)
+      this.#scheduleOpenCheck()
       return
     }
     this.#hasSmallReply = true
     if (this.#probing?.size === 'large') return
     if (this.#reachability !== 'all') this.#probe('large')
-    else if (this.#probing !== undefined) this.#scheduleCheck(OPEN_CHECK_MS)
+    else if (this.#probing !== undefined) this.#scheduleOpenCheck()
   }
 
   #probe(size: 'small' | 'large'): void {
@@ -133,6 +143,8 @@ export class TunnelProber {
       this.#onTimeout(probing.size)
       return
     }
+    const isInDoubt = PROBE_ATTEMPTS - probing.remaining === DOUBT_ATTEMPTS
+    if (isInDoubt && this.#reachability === 'all') this.#components.onDoubt?.()
     probing.remaining -= 1
     if (probing.size === 'large' && isPowerOfTwo(PROBE_ATTEMPTS - probing.remaining))
       sendProbe(this.#largeBytes)
@@ -148,6 +160,11 @@ export class TunnelProber {
       backoffMs(this.#backoffSteps, { minMs: BLOCKED_CHECK_MS, maxMs: BLOCKED_CHECK_MS_MAX }),
     )
     if (this.#hasSmallReply) this.#backoffSteps += 1
+  }
+
+  #scheduleOpenCheck(): void {
+    const sharedMs = OPEN_CHECK_PER_TUNNEL_MS * this.#components.tunnelCount()
+    this.#scheduleCheck(Math.max(OPEN_CHECK_MS, sharedMs))
   }
 
   #scheduleCheck(delayMs: number): void {

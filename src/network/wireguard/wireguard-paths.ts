@@ -146,6 +146,7 @@ export class WireguardPaths {
         log.info({ peer: nodeId, isOpen: this.isOpen(nodeId) }, 'WireGuard tunnel state changed')
         changed()
       },
+      tunnelCount: () => this.#peers.size,
       minIntervalMs: () => 0,
     }
     const peer: Peer = {

@@ -144,3 +144,11 @@ function assertManagerRemains({ written, stored, allStored }: TableWrites<Node>)
 function isManager(node: Node | undefined): boolean {
   return node?.spec.Role === 'manager'
 }
+
+/**
+ * Reports whether the node still acts as a manager. A demoted node keeps voting until its
+ * certificate is removed, and must not be switched off before then.
+ */
+export function isStillManager({ spec, certificate }: Node): boolean {
+  return spec.Role === 'manager' || certificate !== undefined
+}

@@ -1,15 +1,19 @@
 /** Exposes the state of the mesh's links in the terms that `network/` uses. */
-import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
+import { isSwarmError } from '../../../base/errors.ts'
+import type { MeshHost } from '../../../mesh/mesh.ts'
+import type { RequestOptions } from '../../../mesh/ports.ts'
 import type { DrainPeers } from '../../../network/drain/peer-progress.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
 import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { featuresAt } from '../../../store/features.ts'
 
-export class MeshPeerLinks implements PathLinks, DrainPeers {
-  readonly #mesh: Pick<Mesh, 'peers' | 'peer' | 'onPeer' | 'request'>
+type LinkSource = Pick<MeshHost, 'peers' | 'peer' | 'onPeer' | 'request' | 'connect'>
 
-  constructor(mesh: Pick<Mesh, 'peers' | 'peer' | 'onPeer' | 'request'>) {
+export class MeshPeerLinks implements PathLinks, DrainPeers {
+  readonly #mesh: LinkSource
+
+  constructor(mesh: LinkSource) {
     this.#mesh = mesh
   }
 
@@ -37,8 +41,16 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
   }
 
   answersEcho(nodeId: string): boolean {
-    const format = this.#mesh.peer(nodeId)?.format
-    return format !== undefined && featuresAt(format).meshPackets
+    const { format, reachable = false } = this.#mesh.peer(nodeId) ?? {}
+    // Only a sparse mesh has reachable members of an unknown format, and those all answer.
+    return format === undefined ? reachable : featuresAt(format).meshPackets
+  }
+
+  checkLink(nodeId: string): void {
+    this.#mesh.connect(nodeId).catch((error: unknown) => {
+      // The mesh reports the outcome to its listeners.
+      if (!isSwarmError(error)) throw error
+    })
   }
 
   onChange(listener: () => void): () => void {

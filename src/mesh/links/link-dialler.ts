@@ -1,0 +1,225 @@
+/**
+ * Opens the sessions of one link. It dials the member's addresses while there is no direct session,
+ * and tries tunnels through other members while there is no session at all. Both back off with
+ * jitter, and share their slots with the node's other links.
+ */
+import type { Connection } from '@libp2p/interface'
+import { deadline } from '../../base/deadline.ts'
+import { errorText, SwarmError } from '../../base/errors.ts'
+import { RetryLoop } from '../../base/retry-loop.ts'
+import type { Member } from '../ports.ts'
+import type { LinkComponents, LinkTimers } from './link-interfaces.ts'
+import { HELLO_TIMEOUT_MS, type Session } from './session.ts'
+
+/** A session that lasted this long counts as stable, so its loss resets the backoff. */
+const STABLE_SESSION_MS = 2_000
+/**
+ * Maximum number of times that the dial timeout is extended, for slow hardware, busy hosts and long
+ * links.
+ */
+const DIAL_TIMEOUT_EXTENSIONS_MAX = 3
+/**
+ * Number of addresses tried before other links get a turn to dial. The next turn continues with the
+ * remaining addresses.
+ */
+const DIALS_PER_TURN = 2
+/**
+ * Head start that a direct dial gets before a tunnel is tried. The node with the larger peer ID
+ * waits twice as long.
+ */
+const TUNNEL_DELAY_MS = 300
+/** Maximum time that tunnels are held back for a first dial that is queued or making progress. */
+const FIRST_DIAL_WAIT_MS = 10_000
+/**
+ * The maximum backoff for tunnel attempts is this many times that for dials, because link updates
+ * from other members trigger a retry anyway.
+ */
+const TUNNEL_BACKOFF_FACTOR = 3
+/**
+ * Overall timeout for opening a tunnel and its streams. Each step also has its own, shorter
+ * timeout.
+ */
+const TUNNEL_STREAMS_TIMEOUT_MS = 8_000
+
+/** What the dialler needs to know about its link. */
+interface DialledLink {
+  member(): Member
+  needsDial(): boolean
+  needsTunnel(): boolean
+  /** Whether a direct session is up and is not due for renewal. */
+  isDirect(): boolean
+  createSession(connection: Connection): Session
+}
+
+interface DiallerOptions {
+  readonly timers: LinkTimers
+  /** True on the node with the smaller peer ID, which goes first so that duplicates are rare. */
+  readonly goesFirst: boolean
+}
+
+export class LinkDialler {
+  readonly #components: LinkComponents
+  readonly #link: DialledLink
+  readonly #timers: LinkTimers
+  readonly #dialDelayMs: number
+  readonly #tunnelDelayMs: number
+  readonly #createdMs: number
+  readonly #dialLoop: RetryLoop
+  readonly #tunnelLoop: RetryLoop
+  /** Addresses already tried in this round. */
+  readonly #dialled = new Set<string>()
+  #firstDial: 'queued' | 'unanswered' | 'answered' | 'over' = 'queued'
+  #hasTriedAllAddresses = false
+  #isStopped = false
+
+  constructor(components: LinkComponents, link: DialledLink, options: DiallerOptions) {
+    const { timers, goesFirst } = options
+    this.#components = components
+    this.#link = link
+    this.#timers = timers
+    this.#dialDelayMs = goesFirst ? 0 : timers.dialYieldMs
+    this.#tunnelDelayMs = goesFirst ? TUNNEL_DELAY_MS : 2 * TUNNEL_DELAY_MS
+    this.#createdMs = components.clock.monotonicMs()
+    this.#dialLoop = new RetryLoop(components, timers, {
+      isNeeded: () => link.needsDial(),
+      attempt: async (failures) => {
+        await this.#dialAddresses(failures)
+        if (this.#firstDial === 'answered') this.#tunnelLoop.nudge()
+        this.#firstDial = 'over'
+      },
+    })
+    const backoffMaxMs = TUNNEL_BACKOFF_FACTOR * timers.backoffMaxMs
+    this.#tunnelLoop = new RetryLoop(
+      { ...components, slots: components.tunnelSlots },
+      { backoffMinMs: timers.backoffMinMs, backoffMaxMs },
+      { isNeeded: () => link.needsTunnel(), attempt: () => this.#openTunnel() },
+    )
+    this.#dialLoop.schedule(this.#dialDelayMs)
+    this.#tunnelLoop.schedule(this.#tunnelDelayMs)
+  }
+
+  /** Whether a dial to each of the member's addresses has failed since the last session. */
+  get hasTriedAllAddresses(): boolean {
+    return this.#hasTriedAllAddresses
+  }
+
+  /** Dials without yielding to the member, which has no reason to dial at the same time. */
+  dialNow(): void {
+    this.#dialLoop.schedule(0)
+  }
+
+  /** Dials soon regardless of backoff, because the network seems to be back. */
+  retrySoon(): void {
+    this.#dialLoop.nudge()
+    this.#tunnelLoop.nudge()
+  }
+
+  /** Tries a tunnel soon, because other members have new links. */
+  retryTunnelSoon(): void {
+    this.#tunnelLoop.nudge()
+  }
+
+  onAddressesChanged(): void {
+    this.#dialled.clear()
+    this.#dialLoop.schedule(this.#dialDelayMs)
+  }
+
+  /** Opens a session of the same kind to replace `session`. */
+  renew({ via }: Session): void {
+    const attempts = via === undefined ? this.#dialLoop : this.#tunnelLoop
+    attempts.restart(this.#dialDelayMs)
+  }
+
+  onUp({ via }: Session): void {
+    this.#firstDial = 'over'
+    this.#hasTriedAllAddresses = false
+    this.#tunnelLoop.pause()
+    if (via === undefined) this.#dialLoop.pause()
+  }
+
+  onClosed({ via, upSinceMs }: Session): void {
+    const livedMs = this.#components.clock.monotonicMs() - upSinceMs
+    const attempts = via === undefined ? this.#dialLoop : this.#tunnelLoop
+    if (upSinceMs > 0 && livedMs >= STABLE_SESSION_MS) attempts.restart(this.#dialDelayMs)
+    else attempts.failed()
+    if (via === undefined) this.#tunnelLoop.scheduleWithin(this.#tunnelDelayMs)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#dialLoop.stop()
+    this.#tunnelLoop.stop()
+  }
+
+  async #dialAddresses(failures: number): Promise<void> {
+    const factor = 1 + Math.min(failures, DIAL_TIMEOUT_EXTENSIONS_MAX)
+    // Reread the list each time, so that newly learnt addresses come first.
+    const nextAddress = (): string | undefined =>
+      this.#link.member().addresses.find((address) => !this.#dialled.has(address))
+    for (let dials = 0; dials < DIALS_PER_TURN; dials += 1) {
+      const address = nextAddress()
+      if (address === undefined) break
+      this.#dialled.add(address)
+      if (this.#isStopped || this.#link.isDirect()) return
+      if (await this.#dial(address, factor * this.#timers.dialTimeoutMs)) {
+        this.#dialled.clear()
+        return
+      }
+    }
+    if (nextAddress() !== undefined) return
+    this.#dialled.clear()
+    this.#hasTriedAllAddresses = true
+  }
+
+  async #dial(address: string, timeoutMs: number): Promise<boolean> {
+    using timeout = deadline(this.#components.clock, timeoutMs, `dial ${address}`)
+    const extend = (): void => {
+      timeout.extend()
+      if (this.#firstDial !== 'over') this.#firstDial = 'answered'
+    }
+    if (this.#firstDial !== 'over') this.#firstDial = 'unanswered'
+    const { peerId } = this.#link.member()
+    const limit = { signal: timeout.signal, extend }
+    return await this.#connect(() => this.#components.dial(peerId, address, limit), address)
+  }
+
+  async #openTunnel(): Promise<void> {
+    const { clock } = this.#components
+    // A first dial that is merely slow means that one end is busy, and a tunnel would add to that.
+    const isDialling = this.#firstDial === 'queued' || this.#firstDial === 'answered'
+    if (isDialling && clock.monotonicMs() - this.#createdMs < FIRST_DIAL_WAIT_MS) return
+    const connect = (): Promise<Connection | undefined> =>
+      this.#components.tunnel(this.#link.member().nodeId)
+    using timeout = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
+    await this.#connect(connect, 'tunnel', timeout.signal)
+  }
+
+  /**
+   * Opens a connection and a session on it, and returns false on failure. Once the connection is
+   * established, the hello gets a timeout long enough for a slow link. Otherwise the two sides
+   * would keep dropping each other's dials.
+   */
+  async #connect(
+    connect: () => Promise<Connection | undefined>,
+    how: string,
+    signal?: AbortSignal,
+  ): Promise<boolean> {
+    let session: Session | undefined
+    try {
+      const connection = await connect()
+      if (connection === undefined) return false
+      if (this.#isStopped) {
+        connection.abort(new SwarmError('ABORTED', 'link: closed while dialling'))
+        return false
+      }
+      session = this.#link.createSession(connection)
+      using hello = deadline(this.#components.clock, HELLO_TIMEOUT_MS, `hello to ${how}`, signal)
+      await session.openStreams(hello.signal)
+      return session.status !== 'closed'
+    } catch (error) {
+      this.#components.log.debug({ how, err: errorText(error) }, 'dial failed')
+      session?.close('closed', `failed to open streams: ${errorText(error)}`)
+      return false
+    }
+  }
+}

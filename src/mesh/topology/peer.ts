@@ -1,0 +1,251 @@
+/**
+ * Another member, and the link to it if there is one. A member without a link counts as reachable
+ * while a hub has a link to it, and the first request then opens one.
+ *
+ *   no link ──needed, or the member dials──► link ──both ends agree──► releasing ──► no link
+ *
+ * Invariants:
+ * - A hub's word counts only until this node's own link has failed.
+ * - Nothing new is sent on a link that is being released, so closing it loses no request. Callers
+ *   wait, and then get a new link.
+ */
+import type { Clock, Timer } from '../../base/clock.ts'
+import { rejectOnAbort } from '../../base/deadline.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Link } from '../links/link.ts'
+import type { LossReason, Session } from '../links/session.ts'
+import { REQUEST_TIMEOUT_MS, type Member, type PeerState } from '../ports.ts'
+
+/** Method that asks whether the callee also has no use for the link. The caller then closes it. */
+export const RELEASE_METHOD = 'mesh.release'
+
+/** A member counts as unreachable if a new link to it has not come up within this time. */
+const CONNECT_TIMEOUT_MS = REQUEST_TIMEOUT_MS
+
+export interface PeerComponents {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Creates a link that reports to `peer`. */
+  createLink(peer: Peer): Link
+  /** The member became reachable or unreachable, or its path changed. */
+  onChange(state: PeerState): void
+}
+
+export class Peer {
+  readonly #components: PeerComponents
+  #member: Member
+  #link: Link | undefined
+  #isPermanent = false
+  /** A linked member that has a link to this one. */
+  #hub: string | undefined
+  /** Whether the link has been down since it last lost a session or took too long to open. */
+  #hasFailed = false
+  #isReleasing = false
+  /** Limits the time that connecting or releasing may take. */
+  #timer: Timer | undefined
+  /** Resolves at the next change, for callers that are waiting for a session. */
+  #changed: PromiseWithResolvers<void> | undefined
+  #lastUsedMs: number
+  /** The state that listeners were last told about. */
+  #reported: Pick<PeerState, 'reachable' | 'sinceMs' | 'via'>
+  /** The format that the member advertised on an earlier link. */
+  #format: number | undefined
+
+  constructor(member: Member, components: PeerComponents) {
+    this.#member = member
+    this.#components = components
+    this.#lastUsedMs = components.clock.monotonicMs()
+    this.#reported = { reachable: false, sinceMs: this.#lastUsedMs }
+  }
+
+  get member(): Member {
+    return this.#member
+  }
+
+  get link(): Link | undefined {
+    return this.#link
+  }
+
+  get isPermanent(): boolean {
+    return this.#isPermanent
+  }
+
+  /** Whether a hub has a link to the member. */
+  get isAnnounced(): boolean {
+    return this.#hub !== undefined
+  }
+
+  get isReachable(): boolean {
+    return this.#link?.session !== undefined || (this.isAnnounced && !this.#hasFailed)
+  }
+
+  /** The time since this node last sent something to the member, or saw the link in use. */
+  get unusedMs(): number {
+    return this.#components.clock.monotonicMs() - this.#lastUsedMs
+  }
+
+  get state(): PeerState {
+    const link = this.#link
+    const isUp = link?.session !== undefined
+    const details = link?.details
+    return {
+      ...details,
+      nodeId: this.#member.nodeId,
+      reachable: this.isReachable,
+      sinceMs: this.#reported.sinceMs,
+      link: isUp ? 'up' : link === undefined ? 'none' : 'connecting',
+      hub: isUp || this.#hasFailed ? undefined : this.#hub,
+      format: details?.format ?? this.#format,
+    }
+  }
+
+  update(member: Member): void {
+    this.#member = member
+    this.#link?.update(member)
+  }
+
+  /** A permanent link is opened immediately and never released. */
+  setPermanent(isPermanent: boolean): void {
+    this.#isPermanent = isPermanent
+    if (isPermanent) this.open()
+  }
+
+  setHub(hub: string | undefined): void {
+    const wasAnnounced = this.isAnnounced
+    this.#hub = hub
+    if (this.isAnnounced === wasAnnounced) return
+    if (this.isAnnounced) this.#link?.dialler.retrySoon()
+    this.#report()
+  }
+
+  /** Returns the link, which is created if necessary. */
+  open(): Link {
+    if (this.#link !== undefined) return this.#link
+    this.#hasFailed = !this.isReachable
+    this.markUsed()
+    this.#link = this.#components.createLink(this)
+    if (!this.#hasFailed) this.#startTimer(() => this.#onFailed('timeout'))
+    return this.#link
+  }
+
+  /** Postpones the release of the link. */
+  markUsed(): void {
+    this.#lastUsedMs = this.#components.clock.monotonicMs()
+  }
+
+  /** Returns the session to send on, or undefined if the caller must use `connect`. */
+  use(): Session | undefined {
+    this.markUsed()
+    return this.#isReleasing ? undefined : this.#link?.session
+  }
+
+  /**
+   * Waits for a session, and opens the link if necessary.
+   * @throws UNAVAILABLE, or the signal's reason
+   */
+  async connect(signal: AbortSignal): Promise<Session> {
+    for (;;) {
+      const session = this.use()
+      if (session !== undefined) return session
+      if (!this.isReachable) throw unreachableError(this.#member.nodeId)
+      if (this.#link === undefined) this.open().dialler.dialNow()
+      this.#changed ??= Promise.withResolvers()
+      await rejectOnAbort(signal, this.#changed.promise)
+    }
+  }
+
+  /** Closes the link if the member agrees. Never rejects. */
+  async release(): Promise<void> {
+    const link = this.#link
+    if (link?.control === undefined || this.#isReleasing) return
+    this.#isReleasing = true
+    const isAgreed = await link.control.request(RELEASE_METHOD, null).catch((error: unknown) => {
+      if (!isSwarmError(error)) throw error
+      const fields = { peer: this.#member.nodeId, err: errorText(error) }
+      this.#components.log.debug(fields, 'could not release a link')
+      return false
+    })
+    if (link !== this.#link) return
+    if (isAgreed === true) return this.closeLink('released')
+    this.#isReleasing = false
+    this.markUsed()
+    this.#report()
+  }
+
+  /** Stops using the link, because the member is about to close it. */
+  expectRelease(): void {
+    this.#isReleasing = true
+    this.#startTimer(() => this.closeLink('released'))
+  }
+
+  /** Closes the link. The member stays reachable if a hub has a link to it. */
+  closeLink(cause: string): void {
+    const link = this.#link
+    if (link === undefined) return
+    this.#format = link.details.format ?? this.#format
+    this.#link = undefined
+    this.#isReleasing = false
+    this.#hasFailed = false
+    this.#timer?.cancel()
+    link.close(cause)
+    if (this.#isPermanent) this.open()
+    this.#report()
+  }
+
+  /** Closes the link for good. */
+  close(cause: string): void {
+    this.#isPermanent = false
+    this.#hub = undefined
+    this.closeLink(cause)
+    this.#report()
+  }
+
+  /** Handles `LinkEvents.onChange`. Returns true if the member was unreachable until now. */
+  onLinkUp(isNews: boolean): boolean {
+    const hasReturned = !this.#reported.reachable
+    this.#hasFailed = false
+    if (!this.#isReleasing) this.#timer?.cancel()
+    this.#report({ isForced: isNews })
+    return hasReturned
+  }
+
+  /** Handles the loss of the link's last session. Returns false if that was expected. */
+  onLinkDown(reason: LossReason): boolean {
+    if (this.#isReleasing || this.#link === undefined) {
+      this.closeLink('released')
+      return false
+    }
+    this.#onFailed(reason)
+    return true
+  }
+
+  #onFailed(reason: LossReason): void {
+    this.#hasFailed = true
+    this.#report({ reason })
+  }
+
+  #startTimer(onTimeout: () => void): void {
+    this.#timer?.cancel()
+    this.#timer = this.#components.clock.after(CONNECT_TIMEOUT_MS, onTimeout)
+  }
+
+  /** Wakes the waiting callers, and notifies listeners if the member's path has changed. */
+  #report({ reason, isForced = false }: { reason?: LossReason; isForced?: boolean } = {}): void {
+    const { clock, log } = this.#components
+    this.#changed?.resolve()
+    this.#changed = undefined
+    const before = this.#reported
+    const [reachable, via] = [this.isReachable, this.#link?.session?.via]
+    if (reachable !== before.reachable || via !== before.via || isForced) {
+      const sinceMs = reachable === before.reachable ? before.sinceMs : clock.monotonicMs()
+      this.#reported = { reachable, sinceMs, via }
+      log.info({ peer: this.#member.nodeId, reachable, via, reason }, 'peer reachability changed')
+      this.#components.onChange(this.state)
+    }
+  }
+}
+
+export function unreachableError(nodeId: string): SwarmError {
+  return new SwarmError('UNAVAILABLE', `node ${nodeId} is currently unreachable`)
+}
