@@ -22,7 +22,9 @@ import type { AttachedServices } from '../cluster/swarm-state.ts'
 import type { Images } from '../image/ports.ts'
 import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
 import { DrainBarrier } from '../network/drain/drain-barrier.ts'
+import type { DrainComponents } from '../network/drain/drain-barrier.ts'
 import { PROGRAMMED_METHOD, ProgressServer } from '../network/drain/drain-request.ts'
+import { PEERS_PROGRAMMED_METHOD } from '../network/drain/hub-progress.ts'
 import { DIAL_METHOD, DialServer, StreamDialer } from '../network/remote-dial.ts'
 import type { OverlayPath } from '../network/underlay.ts'
 import { KEYS_METHOD } from '../network/wireguard/wireguard-paths.ts'
@@ -98,9 +100,7 @@ export class MemberServices implements AttachedServices {
     const shared = { store, proposer, clock, random, log }
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
-    const programmed = new ProgressServer({ clock, own })
-    mesh.handle(PROGRAMMED_METHOD, (body) => programmed.handle(body))
-    this.#drainBarrier = new DrainBarrier({ store, clock, log, own, peers: links })
+    this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
     this.agent = new Agent(
       {
         ...shared,
@@ -236,6 +236,15 @@ export class MemberServices implements AttachedServices {
     await imageNames.detach()
     if (options.purge) imageNames.onNotInSwarm()
   }
+}
+
+/** Answers other nodes' drain requests, and returns the barrier for this node's tasks. */
+function serveDraining(mesh: SwarmMember['mesh'], components: DrainComponents): DrainBarrier {
+  const barrier = new DrainBarrier(components)
+  const programmed = new ProgressServer(components)
+  mesh.handle(PROGRAMMED_METHOD, (body) => programmed.handle(body))
+  mesh.handle(PEERS_PROGRAMMED_METHOD, (body) => barrier.hubServer.handle(body))
+  return barrier
 }
 
 /**

@@ -1,10 +1,10 @@
 /**
  * Holds back a task's stop signal until no balancer routes new connections to the task. That is the
- * case once this node's balancers have applied the current store index, and every node with a live
- * link has confirmed the same (`peer-progress.ts`). A fixed delay would be either too long for a
+ * case once this node's balancers have applied the current store index, and every reachable node
+ * has confirmed the same (`peer-progress.ts`). A fixed delay would be either too long for a
  * healthy cluster or too short for an overloaded host.
  *
- * All linked nodes are queried, because every node balances published ports and any node may start
+ * All of them are queried, because every node balances published ports and any node may start
  * balancing a virtual address. A *round* queries each of these nodes once, on behalf of all tasks
  * that stop within `BATCH_WINDOW_MS`. It costs one request and one response of about forty bytes
  * per node, measured at 70 µs of CPU time at each end. At most `CONCURRENT_ROUNDS_MAX` rounds are
@@ -15,11 +15,14 @@
  * million requests, or 150 ms per node. Removing a service sends none, because its ports refuse
  * connections anyway (`agent/quiesce.ts`).
  *
+ * A worker in a large swarm has links to only a few nodes. It queries those itself, and sends the
+ * IDs of the others to a hub, which queries them on its behalf (`hub-progress.ts`).
+ *
  * Invariants:
  * - A task waits at most `ACK_TIMEOUT_MS` from the start of its round. That is twice the time
  *   needed to detect a dead link, so a crashed node never causes a timeout, but an overloaded node
  *   can.
- * - Nodes without a link are not waited for. A lone or partitioned node waits only for its own
+ * - Unreachable nodes are not waited for. A lone or partitioned node waits only for its own
  *   balancers.
  * - A connection that was already in flight gets `GRACE_MS_MIN` to reach the task.
  */
@@ -28,8 +31,9 @@ import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
-import { PeerProgressTracker } from './peer-progress.ts'
-import type { DrainPeers, IndexWaiter } from './peer-progress.ts'
+import { HubProgressServer, confirmThroughHub } from './hub-progress.ts'
+import { PeerProgressTracker, REQUEST_RETRY_MS } from './peer-progress.ts'
+import type { DrainPeers, ProgressQuery } from './peer-progress.ts'
 import type { AppliedProgress } from './progress.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 
@@ -57,7 +61,7 @@ const GRACE_FACTOR = 4
 /** Maximum number of nodes listed in a log line. */
 const LOGGED_NODES_MAX = 8
 
-interface DrainComponents {
+export interface DrainComponents {
   readonly store: Pick<StoreView, 'index'>
   readonly clock: Clock
   readonly log: Logger
@@ -79,19 +83,22 @@ interface Round {
 
 /** Delays stopping tasks until they have been drained. */
 export class DrainBarrier {
+  /** Serves other nodes' rounds, which share their queries with this node's own rounds. */
+  readonly hubServer: HubProgressServer
   readonly #components: DrainComponents
   readonly #tracker: PeerProgressTracker
   /** The round that is still collecting tasks. */
   #pendingRound: Round | undefined
   #activeRounds = 0
-  #closed = false
+  readonly #closing = new AbortController()
 
   constructor(components: DrainComponents) {
     this.#components = components
     this.#tracker = new PeerProgressTracker(components)
+    this.hubServer = new HubProgressServer(components.clock, this.#tracker)
   }
 
-  /** Whether this node has a link to any other node. */
+  /** Whether this node can reach any other node. */
   hasPeers(): boolean {
     return this.#components.peers.connectedPeers().length > 0
   }
@@ -112,7 +119,7 @@ export class DrainBarrier {
 
   /** Stops waiting for other nodes. */
   close(): void {
-    this.#closed = true
+    this.#closing.abort()
     this.#tracker.close()
   }
 
@@ -131,7 +138,7 @@ export class DrainBarrier {
   }
 
   #joinRound(index: number): Promise<void> {
-    if (this.#closed) return Promise.resolve()
+    if (this.#closing.signal.aborted) return Promise.resolve()
     const { clock } = this.#components
     const joined = this.#pendingRound
     if (joined !== undefined) {
@@ -150,40 +157,55 @@ export class DrainBarrier {
     if (round === undefined || this.#activeRounds >= CONCURRENT_ROUNDS_MAX) return
     this.#pendingRound = undefined
     this.#activeRounds += 1
-    this.#runRound(round)
+    const { ended } = round
+    this.#runRound(round.index)
+      .finally(() => {
+        this.#activeRounds -= 1
+        this.#maybeStart()
+      })
+      .then(ended.resolve, ended.reject)
   }
 
-  #runRound({ index, ended }: Round): void {
+  async #runRound(index: number): Promise<void> {
     const { clock, log, peers } = this.#components
     const startMs = clock.monotonicMs()
-    const waiting = new Map<string, IndexWaiter>()
-    const nodes = this.#closed ? [] : peers.connectedPeers()
-    const end = (): void => {
-      timer.cancel()
-      for (const [nodeId, waiter] of waiting) this.#tracker.remove(nodeId, waiter)
-      const waitedMs = clock.monotonicMs() - startMs
-      log.debug({ index, nodes: nodes.length, waitedMs }, 'other nodes have drained stopping tasks')
-      this.#activeRounds -= 1
-      ended.resolve()
-      this.#maybeStart()
-    }
-    const timer = clock.after(ACK_TIMEOUT_MS, () => {
-      const unresponsive = [...waiting.keys()]
+    const nodeIds = peers.connectedPeers()
+    using limit = deadline(clock, ACK_TIMEOUT_MS, 'other nodes', this.#closing.signal)
+    const unresponsive = await this.#confirm({ index, nodeIds, signal: limit.signal })
+    if (unresponsive.length > 0 && !this.#closing.signal.aborted) {
       log.warn(
         { count: unresponsive.length, nodes: unresponsive.slice(0, LOGGED_NODES_MAX), index },
         TIMEOUT_MESSAGE,
       )
-      end()
-    })
-    for (const nodeId of nodes) {
-      const settle = (): void => {
-        waiting.delete(nodeId)
-        if (waiting.size === 0) end()
-      }
-      waiting.set(nodeId, { index, settle })
     }
-    for (const [nodeId, waiter] of waiting) this.#tracker.add(nodeId, waiter)
-    if (waiting.size === 0) end()
+    const waitedMs = clock.monotonicMs() - startMs
+    log.debug({ index, nodes: nodeIds.length, waitedMs }, 'other nodes have drained stopping tasks')
+  }
+
+  /**
+   * Waits until each node has reached the index or is unreachable. Returns the nodes that had done
+   * neither when the signal aborted.
+   */
+  async #confirm(query: ProgressQuery): Promise<readonly string[]> {
+    if (query.signal.aborted) return query.nodeIds
+    const { clock, peers } = this.#components
+    const byHub = Map.groupBy(query.nodeIds, (nodeId) => peers.hubOf(nodeId))
+    const groups = [...byHub].map(async ([hub, nodeIds]) => {
+      const unconfirmed = await (hub === undefined
+        ? this.#tracker.confirm({ ...query, nodeIds })
+        : confirmThroughHub(this.#components, hub, { ...query, nodeIds }))
+      const remaining = this.#reachable(unconfirmed)
+      if (remaining.length === 0 || query.signal.aborted) return remaining
+      // A link or a hub has failed, or a node is slow. The next attempt may take another route.
+      await delay(clock, REQUEST_RETRY_MS)
+      return await this.#confirm({ ...query, nodeIds: this.#reachable(remaining) })
+    })
+    return (await Promise.all(groups)).flat()
+  }
+
+  #reachable(nodeIds: readonly string[]): readonly string[] {
+    const connected = new Set(this.#components.peers.connectedPeers())
+    return nodeIds.filter((nodeId) => connected.has(nodeId))
   }
 }
 

@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
+import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -13,7 +14,9 @@ import {
   BATCH_WINDOW_MS,
   CONCURRENT_ROUNDS_MAX,
 } from './drain-barrier.ts'
+import { HUB_WAIT_MS } from './hub-progress.ts'
 import { CONCURRENT_REQUESTS_MAX, REQUEST_RETRY_MS, FALLBACK_DELAY_MS } from './peer-progress.ts'
+import type { DrainPeers } from './peer-progress.ts'
 import { Progress, combineProgress } from './progress.ts'
 import { RESPONSE_TIMEOUT_MS, ProgressServer } from './drain-request.ts'
 
@@ -156,6 +159,10 @@ class FakePeers {
   open: PendingRequest[] = []
   requests = 0
   maxConcurrent = 0
+  /** The hub of each node that has no link. */
+  readonly hubs = new Map<string, string>()
+  requestHub: DrainPeers['requestHub'] = () =>
+    Promise.reject(new SwarmError('UNIMPLEMENTED', 'no such method'))
 
   constructor(count: number) {
     this.nodes = new Set(Array.from({ length: count }, (_, index) => `n${index}`))
@@ -163,6 +170,10 @@ class FakePeers {
 
   connectedPeers(): readonly string[] {
     return [...this.nodes]
+  }
+
+  hubOf(nodeId: string): string | undefined {
+    return this.hubs.get(nodeId)
   }
 
   request(
@@ -194,8 +205,7 @@ class FakePeers {
   }
 }
 
-function createFixture(count: number) {
-  const clock = new ManualClock()
+function createFixture(count: number, clock = new ManualClock()) {
   const peers = new FakePeers(count)
   const { store, progress } = createProgress(9)
   const warnings: object[] = []
@@ -373,4 +383,103 @@ test('an abort takes effect immediately, and closing releases all waiters and ti
   t.true(await isSettled(Promise.all([waiting, after])))
   t.is(peers.open.length, 0)
   t.is(clock.pending, 0)
+})
+
+/** A worker that is linked only to the hubs n0 and n1, and at first reaches the rest through n0. */
+function createSparseFixture(count: number) {
+  const worker = createFixture(count)
+  const hubs = [createFixture(count, worker.clock), createFixture(count, worker.clock)] as const
+  const useHub = (hub: string): void => {
+    for (let node = 2; node < count; node += 1) worker.peers.hubs.set(`n${node}`, hub)
+  }
+  useHub('n0')
+  const firstHubDeath = Promise.withResolvers<never>()
+  worker.peers.requestHub = (hub, body, { signal }) =>
+    rejectOnAbort(
+      signal,
+      hub === 'n0'
+        ? Promise.race([hubs[0].barrier.hubServer.handle(body), firstHubDeath.promise])
+        : hubs[1].barrier.hubServer.handle(body),
+    )
+  return { ...worker, hubs, useHub, firstHubDeath }
+}
+
+/** Responds to all requests, except those to `slowNode`. */
+async function respondToAll(peers: FakePeers, slowNode?: string): Promise<void> {
+  const answerable = (): PendingRequest[] => peers.open.filter(({ nodeId }) => nodeId !== slowNode)
+  while (answerable().length > 0) {
+    for (const request of answerable()) request.respond()
+    await setImmediate()
+  }
+}
+
+test('a worker queries only its linked peers, and a hub queries the rest once', async (t) => {
+  const { clock, peers, hubs, waitForDrain, warnings } = createSparseFixture(300)
+  const first = waitForDrain(9)
+  await clock.advance(BATCH_WINDOW_MS)
+  const second = waitForDrain(9)
+  await clock.advance(BATCH_WINDOW_MS)
+  await respondToAll(peers)
+  await respondToAll(hubs[0].peers, 'n7')
+  await clock.advance(2 * HUB_WAIT_MS)
+  t.false(await isSettled(Promise.race([first, second])))
+  await respondToAll(hubs[0].peers)
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(Promise.all([first, second])))
+  t.deepEqual([peers.requests, hubs[0].peers.requests, warnings], [2, 298, []])
+})
+
+test('another hub takes over if a hub dies, stops or loses its link to a node', async (t) => {
+  for (const failure of ['dies', 'stops', 'loses a link']) {
+    const { clock, peers, hubs, useHub, firstHubDeath, waitForDrain } = createSparseFixture(4)
+    const waiting = waitForDrain(9)
+    await clock.advance(BATCH_WINDOW_MS)
+    await respondToAll(peers)
+    await respondToAll(hubs[0].peers, 'n3')
+    if (failure === 'dies') firstHubDeath.reject(new SwarmError('UNAVAILABLE', 'link lost'))
+    if (failure === 'stops') hubs[0].barrier.close()
+    if (failure === 'loses a link') {
+      hubs[0].peers.hubs.set('n3', 'n1')
+      hubs[0].peers.requestTo('n3').fail('UNAVAILABLE')
+    }
+    await clock.advance(GRACE_MS_MAX + 2 * REQUEST_RETRY_MS)
+    t.false(await isSettled(waiting), failure)
+    if (failure === 'loses a link') t.deepEqual(hubs[0].peers.open, [], 'a hub opens no link')
+    useHub('n1')
+    await clock.advance(REQUEST_RETRY_MS)
+    hubs[1].peers.requestTo('n3').respond()
+    await respondToAll(hubs[1].peers)
+    await clock.advance(GRACE_MS_MAX)
+    t.true(await isSettled(waiting), failure)
+  }
+})
+
+test('a node whose link closes is confirmed by a hub, unless it is unreachable', async (t) => {
+  const { clock, peers, hubs, waitForDrain, warnings } = createSparseFixture(3)
+  const waiting = waitForDrain(9)
+  await clock.advance(BATCH_WINDOW_MS)
+  peers.requestTo('n0').respond()
+  peers.hubs.set('n1', 'n0')
+  peers.requestTo('n1').fail('UNAVAILABLE')
+  for (const view of [peers, hubs[0].peers]) view.nodes.delete('n2')
+  hubs[0].peers.requestTo('n2').fail('UNAVAILABLE')
+  await clock.advance(GRACE_MS_MAX + 2 * REQUEST_RETRY_MS)
+  t.false(await isSettled(waiting))
+  hubs[0].peers.requestTo('n1').respond()
+  await clock.advance(GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
+  t.deepEqual([peers.requests, warnings], [2, []])
+})
+
+test('a timeout names the slow node behind a hub', async (t) => {
+  const { clock, peers, hubs, waitForDrain, warnings } = createSparseFixture(5)
+  const waiting = waitForDrain(9)
+  await clock.advance(BATCH_WINDOW_MS)
+  await respondToAll(peers)
+  await respondToAll(hubs[0].peers, 'n3')
+  await clock.advance(ACK_TIMEOUT_MS + GRACE_MS_MAX)
+  t.true(await isSettled(waiting))
+  t.deepEqual(warnings, [{ count: 1, nodes: ['n3'], index: 9 }])
+  for (const body of [{ index: 1 }, { index: 1, nodeIds: [1] }, { nodeIds: [] }])
+    t.is(await errorCode(hubs[0].barrier.hubServer.handle(body)), 'INVALID_ARGUMENT')
 })

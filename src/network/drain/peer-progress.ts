@@ -6,10 +6,12 @@
  *
  * Invariants:
  * - A node has a wait queue only while it has waiters.
- * - We wait for a node only while it is connected. A disconnect settles all of its waiters.
+ * - We query a node only while it is linked. Losing the link settles all of its waiters as
+ *   unconfirmed.
  * - A node that cannot respond, because it is older or broken, is assumed to be ready after the
  *   fixed delay `FALLBACK_DELAY_MS`.
  */
+import { addAbortListener } from 'node:events'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -29,21 +31,33 @@ export const REQUEST_RETRY_MS = 100
 
 /** The part of the mesh that is needed to query peers. */
 export interface DrainPeers {
-  /** Returns the nodes that have a live link. */
+  /** Returns the reachable nodes, whether or not this node has a link to them. */
   connectedPeers(): readonly string[]
+  /** Returns the hub of a reachable node that this node has no link to. */
+  hubOf(nodeId: string): string | undefined
   /** Calls `PROGRAMMED_METHOD`. @throws UNAVAILABLE, TIMED_OUT or UNIMPLEMENTED, among others */
-  request(
-    nodeId: string,
-    body: unknown,
-    options: { readonly signal: AbortSignal; readonly timeoutMs: number },
-  ): Promise<unknown>
+  request(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown>
+  /** Calls `PEERS_PROGRAMMED_METHOD`, and throws the same errors as `request`. */
+  requestHub(hub: string, body: unknown, options: RequestOptions): Promise<unknown>
+}
+
+interface RequestOptions {
+  readonly signal: AbortSignal
+  readonly timeoutMs: number
+}
+
+/** Asks whether nodes have reached an index. The signal ends the wait without an error. */
+export interface ProgressQuery {
+  readonly index: number
+  readonly nodeIds: readonly string[]
+  readonly signal: AbortSignal
 }
 
 /** Waits for a node to reach an index. */
-export interface IndexWaiter {
+interface IndexWaiter {
   readonly index: number
-  /** Called once, when the node has reached the index or has become unreachable. */
-  settle(): void
+  /** Called once, when the node has reached the index or can no longer be queried. */
+  settle(isConfirmed: boolean): void
 }
 
 interface PeerWaitQueue {
@@ -55,7 +69,10 @@ interface PeerWaitQueue {
  * The result of a request. After `pauseMs`, the waiters up to `settledIndex` are released, or the
  * request is retried if `settledIndex` is undefined.
  */
-type Outcome = { readonly settledIndex: number | undefined; readonly pauseMs: number }
+type Outcome =
+  | { readonly settledIndex: number | undefined; readonly pauseMs: number }
+  /** The node can no longer be queried, so all of its waiters are released as unconfirmed. */
+  | 'unlinked'
 
 /** Tracks the nodes that have waiters. */
 export class PeerProgressTracker {
@@ -75,8 +92,42 @@ export class PeerProgressTracker {
     return this.#waitQueues.size
   }
 
+  /**
+   * Waits for nodes to reach an index. Returns the nodes that did not, because they have no link or
+   * the wait ended early.
+   */
+  async confirm({ index, nodeIds, signal }: ProgressQuery): Promise<readonly string[]> {
+    const { peers } = this.#components
+    const connected = new Set(peers.connectedPeers())
+    const unconfirmed = new Set(nodeIds)
+    const waiting = new Map<string, IndexWaiter>()
+    const ended = Promise.withResolvers<void>()
+    for (const nodeId of unconfirmed) {
+      if (!connected.has(nodeId) || peers.hubOf(nodeId) !== undefined) continue
+      const onSettled = (isConfirmed: boolean): void => {
+        if (isConfirmed) unconfirmed.delete(nodeId)
+        waiting.delete(nodeId)
+        if (waiting.size === 0) ended.resolve()
+      }
+      waiting.set(nodeId, { index, settle: onSettled })
+    }
+    if (waiting.size === 0 || signal.aborted) return nodeIds
+    for (const [nodeId, waiter] of waiting) this.#add(nodeId, waiter)
+    using _ = addAbortListener(signal, () => ended.resolve())
+    await ended.promise
+    // Requests in flight are left to finish.
+    for (const [nodeId, waiter] of waiting) this.#waitQueues.get(nodeId)?.waiters.delete(waiter)
+    return [...unconfirmed]
+  }
+
+  /** Settles all waiters and aborts the requests in flight. */
+  close(): void {
+    this.#closing.abort(new Error('drain: this node is stopping'))
+    for (const peer of this.#waitQueues.values()) settle(peer, Infinity, false)
+  }
+
   /** Adds a waiter and queries the node if needed. The waiter is never settled synchronously. */
-  add(nodeId: string, waiter: IndexWaiter): void {
+  #add(nodeId: string, waiter: IndexWaiter): void {
     const existing = this.#waitQueues.get(nodeId)
     if (existing !== undefined) {
       existing.waiters.add(waiter)
@@ -86,17 +137,6 @@ export class PeerProgressTracker {
     this.#waitQueues.set(nodeId, peer)
     this.#backlog.push(peer)
     this.#startQueuedRequests()
-  }
-
-  /** Removes a waiter without settling it. A request in flight is left to finish. */
-  remove(nodeId: string, waiter: IndexWaiter): void {
-    this.#waitQueues.get(nodeId)?.waiters.delete(waiter)
-  }
-
-  /** Settles all waiters and aborts the requests in flight. */
-  close(): void {
-    this.#closing.abort(new Error('drain: this node is stopping'))
-    for (const peer of this.#waitQueues.values()) settle(peer, Infinity)
   }
 
   #startQueuedRequests(): void {
@@ -110,11 +150,17 @@ export class PeerProgressTracker {
   }
 
   async #poll(peer: PeerWaitQueue): Promise<void> {
-    const { settledIndex, pauseMs } = await this.#queryPeer(peer)
+    const outcome = await this.#queryPeer(peer)
     this.#inFlight -= 1
     this.#startQueuedRequests()
-    if (pauseMs > 0) await this.#pause(pauseMs)
-    if (settledIndex !== undefined) settle(peer, settledIndex)
+    if (outcome === 'unlinked') {
+      settle(peer, Infinity, false)
+    } else {
+      if (outcome.pauseMs > 0) await this.#pause(outcome.pauseMs)
+      if (outcome.settledIndex !== undefined) settle(peer, outcome.settledIndex, true)
+      // The response may have let a queued round start, which should share the next request.
+      if (outcome.pauseMs === 0 && peer.waiters.size > 0) await this.#pause(0)
+    }
     if (peer.waiters.size === 0) {
       this.#waitQueues.delete(peer.nodeId)
       return
@@ -124,9 +170,10 @@ export class PeerProgressTracker {
   }
 
   async #queryPeer({ nodeId, waiters }: PeerWaitQueue): Promise<Outcome> {
-    if (waiters.size === 0 || this.#closing.signal.aborted) return UNREACHABLE
-    const index = Math.max(...[...waiters].map((waiter) => waiter.index))
     const { peers } = this.#components
+    if (this.#closing.signal.aborted || peers.hubOf(nodeId) !== undefined) return 'unlinked'
+    if (waiters.size === 0) return { settledIndex: undefined, pauseMs: 0 }
+    const index = Math.max(...[...waiters].map((waiter) => waiter.index))
     const options = { signal: this.#closing.signal, timeoutMs: RESPONSE_TIMEOUT_MS }
     try {
       const response = decodeProgressMessage(await peers.request(nodeId, { index }, options))
@@ -134,8 +181,9 @@ export class PeerProgressTracker {
       if (response.index >= index) return { settledIndex: response.index, pauseMs: 0 }
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      if (!peers.connectedPeers().includes(nodeId) || error.code === 'SHUTTING_DOWN')
-        return UNREACHABLE
+      if (!peers.connectedPeers().includes(nodeId)) return 'unlinked'
+      // A node that is stopping will report no further progress.
+      if (error.code === 'SHUTTING_DOWN') return { settledIndex: Infinity, pauseMs: 0 }
       if (TRANSIENT_CODES.has(error.code))
         return { settledIndex: undefined, pauseMs: REQUEST_RETRY_MS }
     }
@@ -152,21 +200,18 @@ export class PeerProgressTracker {
   }
 }
 
-/** The node has disconnected or is stopping, so it will report no further progress. */
-const UNREACHABLE: Outcome = { settledIndex: Infinity, pauseMs: 0 }
-
 /** Error codes that are worth retrying. */
-const TRANSIENT_CODES: ReadonlySet<string> = new Set([
+export const TRANSIENT_CODES: ReadonlySet<string> = new Set([
   'UNAVAILABLE',
   'TIMED_OUT',
   'ABORTED',
   'RESOURCE_EXHAUSTED',
 ])
 
-function settle(peer: PeerWaitQueue, index: number): void {
+function settle(peer: PeerWaitQueue, index: number, isConfirmed: boolean): void {
   for (const waiter of peer.waiters) {
     if (waiter.index > index) continue
     peer.waiters.delete(waiter)
-    waiter.settle()
+    waiter.settle(isConfirmed)
   }
 }

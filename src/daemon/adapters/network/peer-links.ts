@@ -4,6 +4,7 @@ import type { MeshHost } from '../../../mesh/mesh.ts'
 import type { RequestOptions } from '../../../mesh/ports.ts'
 import type { DrainPeers } from '../../../network/drain/peer-progress.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
+import { PEERS_PROGRAMMED_METHOD } from '../../../network/drain/hub-progress.ts'
 import type { PathLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { featuresAt } from '../../../store/features.ts'
@@ -23,6 +24,14 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
 
   request(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown> {
     return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, options)
+  }
+
+  hubOf(nodeId: string): string | undefined {
+    return this.#mesh.peer(nodeId)?.hub
+  }
+
+  requestHub(hub: string, body: unknown, options: RequestOptions): Promise<unknown> {
+    return this.#mesh.request(hub, PEERS_PROGRAMMED_METHOD, body, options)
   }
 
   /** Returns `none` for non-members, and as soon as a link is considered dead. */
