@@ -24,20 +24,28 @@ interface ScheduledEvent {
  */
 const EVENTS_PER_TURN = 512
 
+interface EventLoopOptions {
+  readonly timersFirst: boolean
+  /** Turns off the determinism guard, for libraries that read the system time. */
+  readonly allowsSystemTime?: boolean
+}
+
 /** Runs events in virtual time. */
 export class EventLoop {
   readonly #heap = new EventHeap()
   #order = 0
   /** Whether timers run before network events after a stall, as in libuv. */
   readonly #timersFirst: boolean
+  readonly #block: typeof blockNondeterminism
   nowMs = 0
   /** The process that the current event runs in. */
   currentHost: Host | undefined
   /** Number of events run so far. */
   count = 0
 
-  constructor(options: { readonly timersFirst: boolean }) {
+  constructor(options: EventLoopOptions) {
     this.#timersFirst = options.timersFirst
+    this.#block = options.allowsSystemTime === true ? () => () => {} : blockNondeterminism
   }
 
   /** Schedules `run` on `host`, or outside any process if there is no host. */
@@ -70,7 +78,7 @@ export class EventLoop {
   run(untilMs: number, observe: (host: Host | undefined) => boolean): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     let event: SimEvent | undefined
-    let unblock = blockNondeterminism()
+    let unblock = this.#block()
     const settled = Promise.resolve()
     const finish = (end: () => void): void => {
       unblock()
@@ -88,7 +96,7 @@ export class EventLoop {
       if (this.count % EVENTS_PER_TURN === 0) {
         unblock()
         setImmediate(() => {
-          unblock = blockNondeterminism()
+          unblock = this.#block()
           step()
         })
       } else void settled.then(barrier)
