@@ -21,9 +21,9 @@ export class GrowingSwarm implements AsyncDisposable {
   #size = 0
   #workerToken = ''
 
-  constructor(capacity: number, settings: DaemonSettings) {
+  constructor(capacity: number, settings: (index: number) => DaemonSettings) {
     this.hosts = new TestHosts('skb-n', '172.31.88', capacity)
-    const all = this.hosts.names.map(() => settings)
+    const all = this.hosts.names.map((_, index) => settings(index))
     this.swarm = new HostSwarm(this.hosts, capacity, all)
   }
 

@@ -137,12 +137,15 @@ function writePlot(results: readonly Result[], name: string, title: string, fiel
   writeFileSync(join(values.plots, name), plot(title, 'Nodes', series))
 }
 
-const env =
-  values.profile === undefined
-    ? {}
-    : { NODE_OPTIONS: `--cpu-prof --cpu-prof-dir=${values.profile}` }
+/** Only the first manager and the first worker are profiled, because sampling costs CPU time. */
+const isProfiled = (index: number): boolean =>
+  values.profile !== undefined && (index === 0 || index === MANAGERS)
+const profiling = { NODE_OPTIONS: `--cpu-prof --cpu-prof-dir=${values.profile}` }
 const program = { command: [resolve(values.program)], flags: ['--isolation', 'copy'] }
-await using growing = new GrowingSwarm(Math.max(...sizes), { env, program })
+await using growing = new GrowingSwarm(Math.max(...sizes), (index) => ({
+  program,
+  env: isProfiled(index) ? profiling : {},
+}))
 await growing.startManagers()
 const results: Result[] = []
 for (const size of sizes) {

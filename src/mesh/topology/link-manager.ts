@@ -108,8 +108,9 @@ export class LinkManager {
     const { nodeId } = this.#self
     this.#isMetered = members.some((member) => member.nodeId === nodeId && member.isMetered)
     this.#topology.setMembers(members)
+    this.#tunnels.membersChanged()
+    this.#topology.plan()
     for (const link of this.#links()) link.updateHeartbeatInterval()
-    this.#tunnels.changed()
   }
 
   close(): void {
@@ -157,7 +158,7 @@ export class LinkManager {
 
   #onLinkChanged(): void {
     if (this.#isClosed) return
-    this.#tunnels.changed()
+    this.#tunnels.links.changed()
     this.#topology.onLinkChanged()
   }
 

@@ -47,6 +47,8 @@ export class Peer {
   /** Resolves at the next change, for callers that are waiting for a session. */
   #changed: PromiseWithResolvers<void> | undefined
   #lastUsedMs: number
+  /** When the member last refused to release the link. */
+  #refusedMs = Number.NEGATIVE_INFINITY
   /** The state that listeners were last told about. */
   #reported: Pick<PeerState, 'reachable' | 'sinceMs' | 'via'>
   /** The format that the member advertised on an earlier link. */
@@ -155,21 +157,23 @@ export class Peer {
     }
   }
 
-  /** Closes the link if the member agrees. Never rejects. */
-  async release(): Promise<void> {
+  /** Closes the link if the member agrees, asking at most once per `retryMs`. Never rejects. */
+  async release(retryMs: number): Promise<void> {
+    const { clock, log } = this.#components
     const link = this.#link
     if (link?.control === undefined || this.#isReleasing) return
+    if (clock.monotonicMs() - this.#refusedMs < retryMs) return
     this.#isReleasing = true
     const isAgreed = await link.control.request(RELEASE_METHOD, null).catch((error: unknown) => {
       if (!isSwarmError(error)) throw error
       const fields = { peer: this.#member.nodeId, err: errorText(error) }
-      this.#components.log.debug(fields, 'could not release a link')
+      log.debug(fields, 'could not release a link')
       return false
     })
     if (link !== this.#link) return
     if (isAgreed === true) return this.closeLink('released')
     this.#isReleasing = false
-    this.markUsed()
+    this.#refusedMs = clock.monotonicMs()
     this.#report()
   }
 

@@ -91,6 +91,7 @@ export class Topology {
     return this.#peersByPeerId.get(peerId)
   }
 
+  /** Takes effect at the next `plan`. */
   setMembers(members: readonly Member[]): void {
     const { self } = this.#options
     const desired = new Map(members.map((member) => [member.nodeId, member]))
@@ -102,13 +103,12 @@ export class Topology {
     }
     for (const member of desired.values()) this.#addOrUpdate(member)
     this.#ring = this.isSparse && this.#role === 'worker' ? new Ring(members, self) : undefined
-    this.#plan()
   }
 
   /** Call when a link has opened, closed or changed its session. */
   onLinkChanged(): void {
     if (this.#role === undefined || this.#isClosed) return
-    this.#planTimer ??= this.#components.clock.after(PLAN_DELAY_MS, () => this.#plan())
+    this.#planTimer ??= this.#components.clock.after(PLAN_DELAY_MS, () => this.plan())
   }
 
   onAnnouncement(from: Peer): void {
@@ -151,7 +151,8 @@ export class Topology {
     peer.close(cause)
   }
 
-  #plan(): void {
+  /** Opens the links that this node needs, and updates which members are reachable. */
+  plan(): void {
     this.#planTimer?.cancel()
     this.#planTimer = undefined
     const peers = [...this.#peers.values()]
@@ -256,7 +257,7 @@ export class Topology {
     // relay.
     this.#gateways = this.#findGateways()
     if (this.#linkedManagers > 0 || this.#maySubstitute) this.#probeNext()
-    this.#plan()
+    this.plan()
   }
 
   #checkLink(peer: Peer): void {
@@ -265,7 +266,7 @@ export class Topology {
     if (link.session === undefined) {
       if (link.dialler.hasTriedAllAddresses && !peer.isAnnounced) peer.closeLink('unreachable')
     } else if (!link.session.idle) peer.markUsed()
-    else if (this.isUnneeded(peer)) void peer.release()
+    else if (this.isUnneeded(peer)) void peer.release(this.#options.releaseAfterMs)
   }
 
   /**

@@ -11,6 +11,7 @@
  * liveness is checked several times a second. An announcement is only a hint: if it is wrong, a
  * dial or a tunnel just fails with an error.
  */
+import { crc32 } from 'node:zlib'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -37,6 +38,8 @@ const ANNOUNCE_COALESCE_MS = 50
  * bounds the share of a manager's time that announcements take while hundreds of nodes connect.
  */
 const ANNOUNCE_GAP_PER_NEIGHBOUR_MS = 5
+/** A new member usually connects within this time, so that one announcement covers both changes. */
+const NEW_MEMBER_WAIT_MS = 2_000
 /** Delay before a failed announcement is resent. */
 const ANNOUNCE_RETRY_MS = 2_000
 /** Maximum number of IDs in one announcement. A node with more links omits the rest. */
@@ -53,7 +56,7 @@ interface LinkStatesComponents {
   readonly log: Logger
   /** Returns the links to announce, whose members also receive the announcements. */
   neighbours(): readonly Neighbour[]
-  /** Returns the IDs of all members except this node. */
+  /** Returns the IDs of all members except this node. It is read again by `membersChanged`. */
   members(): readonly string[]
   readonly send: SendAnnouncement
 }
@@ -69,6 +72,8 @@ interface Announcement {
   readonly ids: ReadonlySet<string>
   /** The members that the sender reaches through a relay, each with the first relay. */
   readonly relayed: ReadonlyMap<string, string>
+  /** A checksum of the sender's member list. Older releases omit it. */
+  readonly checksum: number | undefined
 }
 
 const NONE_RELAYED: ReadonlyMap<string, string> = new Map()
@@ -78,7 +83,15 @@ export class LinkStates {
   readonly #components: LinkStatesComponents
   /** Identifies this node's current run, and changes when it restarts. */
   readonly #epoch: string
+  readonly #nodeId: string
   readonly #announcements = new Map<string, Announcement>()
+  /** The other members, and a checksum that is the same on all nodes with the same member list. */
+  #members = { ids: new Set<string>(), checksum: 0 }
+  /**
+   * For each neighbour, the members that it is known to have heard of. `allBut` says nothing about
+   * a member that joined later.
+   */
+  readonly #covered = new Map<string, ReadonlySet<string>>()
   /** The last announcement sent to each neighbour, and the session that it was sent on. */
   readonly #lastSent = new Map<string, { readonly sessionId: string; readonly sequence: number }>()
   #sequence = 0
@@ -90,18 +103,32 @@ export class LinkStates {
   #next: { readonly timer: Timer; readonly dueMs: number } | undefined
   #closed = false
 
-  constructor(epoch: string, components: LinkStatesComponents) {
-    this.#epoch = epoch
+  constructor(
+    self: { readonly nodeId: string; readonly incarnation: string },
+    components: LinkStatesComponents,
+  ) {
+    this.#epoch = self.incarnation
+    this.#nodeId = self.nodeId
     this.#components = components
   }
 
-  /** Call when links or members have changed. */
+  /** Call when the members may have changed. */
+  membersChanged(): void {
+    const ids = this.#components.members()
+    const checksum = ids.reduce((sum, id) => sum + crc32(id), crc32(this.#nodeId))
+    if (checksum === this.#members.checksum) return
+    this.#members = { ids: new Set(ids), checksum }
+    for (const [nodeId, announcement] of this.#announcements) this.#cover(nodeId, announcement)
+    this.#schedule(NEW_MEMBER_WAIT_MS)
+  }
+
+  /** Call when links have changed. */
   changed(): void {
     const all = this.#components.neighbours()
     const neighbours = idsOf(all)
-    for (const id of this.#announcements.keys())
-      if (!neighbours.has(id)) this.#announcements.delete(id)
-    for (const id of this.#lastSent.keys()) if (!neighbours.has(id)) this.#lastSent.delete(id)
+    for (const byNeighbour of [this.#announcements, this.#covered, this.#lastSent]) {
+      for (const id of byNeighbour.keys()) if (!neighbours.has(id)) byNeighbour.delete(id)
+    }
     const isUrgent = !this.#listed.isSubsetOf(idsOf(all.filter(isListed)))
     const pacedMs = isUrgent ? 0 : this.#pacedUntilMs - this.#components.clock.monotonicMs()
     this.#schedule(Math.max(ANNOUNCE_COALESCE_MS, pacedMs))
@@ -116,15 +143,18 @@ export class LinkStates {
     const previous = this.#announcements.get(nodeId)
     const stale =
       previous?.epoch === announcement.epoch && previous.sequence >= announcement.sequence
-    if (!stale) this.#announcements.set(nodeId, announcement)
-    return !stale
+    if (stale) return false
+    this.#announcements.set(nodeId, announcement)
+    this.#cover(nodeId, announcement)
+    return true
   }
 
   /** Whether `neighbour` has announced a direct link to `target`. */
   claims(neighbour: string, target: string): boolean {
     const announcement = this.#announcements.get(neighbour)
     if (announcement === undefined || neighbour === target) return false
-    return announcement.ids.has(target) === (announcement.kind === 'only')
+    if (announcement.kind === 'only') return announcement.ids.has(target)
+    return !announcement.ids.has(target) && this.#covered.get(neighbour)?.has(target) === true
   }
 
   /** Returns the members that `neighbour` reaches through a relay, each with the first relay. */
@@ -142,6 +172,11 @@ export class LinkStates {
   close(): void {
     this.#closed = true
     this.#next?.timer.cancel()
+  }
+
+  #cover(nodeId: string, { checksum = this.#members.checksum }: Announcement): void {
+    if (checksum !== this.#members.checksum && this.#covered.has(nodeId)) return
+    this.#covered.set(nodeId, this.#members.ids)
   }
 
   #schedule(delayMs: number): void {
@@ -190,10 +225,10 @@ export class LinkStates {
 
   #describe(listed: readonly Neighbour[]): object {
     const direct = idsOf(listed.filter(({ via }) => via === undefined))
-    const missing = this.#components.members().filter((id) => !direct.has(id))
+    const missing = [...this.#members.ids.difference(direct)]
     const links =
       missing.length <= direct.size
-        ? { kind: 'allBut', ids: missing.toSorted() }
+        ? { kind: 'allBut', ids: missing.toSorted(), checksum: this.#members.checksum }
         : { kind: 'only', ids: [...direct].toSorted().slice(0, ANNOUNCED_IDS_MAX) }
     const relayed = listed.flatMap(({ nodeId, via }) => (via === undefined ? [] : [[nodeId, via]]))
     return relayed.length === 0 ? links : { ...links, relayed: relayed.slice(0, ANNOUNCED_IDS_MAX) }
@@ -219,6 +254,7 @@ function decodeAnnouncement(body: unknown): Announcement {
     sequence: integerField(fields, 'sequence'),
     kind,
     ids: new Set(decodeList(ids).filter((id) => typeof id === 'string')),
+    checksum: fields['checksum'] === undefined ? undefined : integerField(fields, 'checksum'),
     relayed: new Map(decodeList(relayed).filter(isIdPair)),
   }
 }

@@ -25,16 +25,20 @@ function createFixture(members: readonly string[]): {
 } {
   const sent: SentAnnouncement[] = []
   const state = { neighbours: [] as Neighbour[], fails: false }
-  const links = new LinkStates('run', {
-    ...components,
-    neighbours: () => state.neighbours,
-    members: () => members,
-    send: (to, body) => {
-      if (state.fails) return Promise.reject(new SwarmError('UNAVAILABLE', 'link: lost'))
-      sent.push({ to, body: body as SentAnnouncement['body'] })
-      return Promise.resolve(null)
+  const links = new LinkStates(
+    { nodeId: 'a', incarnation: 'run' },
+    {
+      ...components,
+      neighbours: () => state.neighbours,
+      members: () => members,
+      send: (to, body) => {
+        if (state.fails) return Promise.reject(new SwarmError('UNAVAILABLE', 'link: lost'))
+        sent.push({ to, body: body as SentAnnouncement['body'] })
+        return Promise.resolve(null)
+      },
     },
-  })
+  )
+  links.membersChanged()
   return Object.assign(state, { links, sent })
 }
 

@@ -88,7 +88,7 @@ export class Tunnels {
     const { clock, log, transport } = components
     this.#self = self.nodeId
     this.#components = components
-    this.links = new LinkStates(self.incarnation, {
+    this.links = new LinkStates(self, {
       clock,
       log,
       neighbours: () => transport.neighbours(),
@@ -111,9 +111,9 @@ export class Tunnels {
     this.#register()
   }
 
-  /** Call when links or members have changed. */
-  changed(): void {
-    this.links.changed()
+  /** Call when the members may have changed. */
+  membersChanged(): void {
+    this.links.membersChanged()
     this.relay.prune()
   }
 

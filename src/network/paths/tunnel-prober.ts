@@ -119,8 +119,13 @@ export class TunnelProber {
       this.#scheduleOpenCheck()
       return
     }
+    const isFirstReply = !this.#hasSmallReply
     this.#hasSmallReply = true
-    if (this.#probing?.size === 'large') return
+    if (this.#probing?.size === 'large') {
+      // The peer may have come up only after the last large probe.
+      if (isFirstReply) this.#components.sendProbe(this.#largeBytes)
+      return
+    }
     if (this.#reachability !== 'all') this.#probe('large')
     else if (this.#probing !== undefined) this.#scheduleOpenCheck()
   }

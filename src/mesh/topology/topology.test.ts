@@ -1,0 +1,254 @@
+/* Tests the sparse mesh with real meshes on a simulated network and a virtual clock. */
+import test from 'ava'
+import { TEST_SEED } from '../../base/testing/seed.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { DEFAULT_LINK_TIMERS } from '../links/link-interfaces.ts'
+import type { Member } from '../ports.ts'
+import { SimulatedMeshes, type SimulatedMesh } from '../testing/simulation/simulated-meshes.ts'
+import { Ring } from './ring.ts'
+import { FULL_MESH_MEMBERS_MAX } from './topology.ts'
+
+/** Shorter than the default, because simulating minutes takes seconds. */
+const releaseAfterMs = 6_000
+/** The time within which a full mesh notices a silent node, plus one announcement. */
+const DETECTION_MS = DEFAULT_LINK_TIMERS.deadAfterMs + 400
+
+/**
+ * Nodes are named by their index. The first ones are managers, and the ring follows the indexes.
+ */
+class Swarm {
+  readonly #meshes = new SimulatedMeshes(TEST_SEED)
+  readonly simulation = this.#meshes.simulation
+  readonly nodes: SimulatedMesh[] = []
+  /** Every change that a listener was told about, as `observer member reachable`. */
+  readonly changes: string[] = []
+  describe: (index: number) => Partial<Member>
+
+  constructor(managers: number) {
+    this.describe = (index) => ({ role: index < managers ? 'manager' : 'worker' })
+  }
+
+  static async formed(size: number, managers = 3, prepare = (_: Swarm) => {}) {
+    const swarm = new Swarm(managers)
+    while (swarm.nodes.length < size) await swarm.add()
+    prepare(swarm)
+    swarm.publish()
+    await swarm.untilAllReach(swarm.all, 60_000)
+    await swarm.simulation.runFor(5_000)
+    swarm.changes.length = 0
+    return swarm
+  }
+
+  get all() {
+    return [...this.nodes.keys()]
+  }
+
+  async add() {
+    const node = await this.#meshes.add({ format: LATEST_FORMAT, timers: { releaseAfterMs } })
+    const index = this.nodes.push(node) - 1
+    node.mesh.handle('echo', async (body) => body)
+    node.mesh.onPeer(({ nodeId, reachable }) => {
+      this.changes.push(`${index} ${this.indexOf(nodeId)} ${reachable}`)
+    })
+  }
+
+  publish() {
+    const members = this.nodes.map(({ mesh, ip }, index) => {
+      return { ...mesh.self, locality: ip, ...this.describe(index) }
+    })
+    for (const { mesh } of this.nodes) mesh.setMembers(members)
+  }
+
+  id = (index: number) => this.nodes[index]!.mesh.self.nodeId
+  indexOf = (nodeId?: string) => this.nodes.findIndex(({ mesh }) => mesh.self.nodeId === nodeId)
+  peer = (from: number, to: number) => this.nodes[from]!.mesh.peer(this.id(to))
+
+  linksOf(index: number) {
+    return this.all.filter((other) => this.peer(index, other)?.link === 'up')
+  }
+
+  block(isBlocked: (from: number, to: number) => boolean) {
+    const indexes = new Map(this.nodes.map(({ ip }, index) => [ip, index]))
+    this.#meshes.network.partition((a, b) => isBlocked(indexes.get(a)!, indexes.get(b)!))
+  }
+
+  echo(from: number, to: number) {
+    const request = this.nodes[from]!.mesh.request(this.id(to), 'echo', 'hello')
+    return this.simulation.complete(`${from} calls ${to}`, request, 20_000)
+  }
+
+  untilAllReach(group: number[], timeoutMs: number) {
+    const reachesAll = (a: number) => group.every((b) => a === b || this.peer(a, b)?.reachable)
+    return this.simulation.runUntil('all are reachable', () => group.every(reachesAll), timeoutMs)
+  }
+
+  /** Cuts the power of one node, and waits until the observers have noticed. */
+  kill(victim: number, observers: number[]) {
+    this.nodes[victim]!.process.kill()
+    const hasNoticed = (index: number) => index === victim || !this.peer(index, victim)?.reachable
+    return this.simulation.runUntil('all notice', () => observers.every(hasNoticed), DETECTION_MS)
+  }
+}
+
+test('the ring is sorted by site and numerically by address, and metered workers rank last', (t) => {
+  const worker = (nodeId: string, locality: string, isMetered = false): Member => {
+    return { nodeId, locality, isMetered, role: 'worker', peerId: '', addresses: [] }
+  }
+  const members = [
+    worker('d', 'south 10.0.0.1'),
+    worker('c', 'north 10.0.0.10'),
+    worker('b', 'north 10.0.0.9'),
+    worker('a', 'north 10.0.0.2', true),
+    { ...worker('m', 'north 10.0.0.3'), role: 'manager' as const },
+  ]
+  const ring = new Ring(members, 'a')
+  t.deepEqual(ring.nearest(1), ['b', 'd'])
+  t.deepEqual(ring.nearest(), ['b', 'd', 'c'])
+  t.deepEqual(ring.ranking, ['b', 'c', 'd', 'a'])
+  t.deepEqual(new Ring(members.slice(3), 'a').nearest(), [])
+})
+
+test('small swarms, and members without a role, keep a full mesh', async (t) => {
+  const small = await Swarm.formed(FULL_MESH_MEMBERS_MAX)
+  t.is(small.linksOf(5).length, FULL_MESH_MEMBERS_MAX - 1)
+  const old = await Swarm.formed(10, 3, (swarm) => (swarm.describe = () => ({})))
+  t.is(old.linksOf(5).length, 9)
+})
+
+test('a worker links to the managers and two neighbours, and to others on demand', async (t) => {
+  const swarm = await Swarm.formed(12)
+  t.deepEqual(swarm.linksOf(5), [0, 1, 2, 4, 6])
+  t.is(swarm.linksOf(0).length, 11)
+  t.like(swarm.peer(5, 9), { reachable: true, link: 'none' })
+  t.true(swarm.indexOf(swarm.peer(5, 9)?.hub) < 3)
+
+  // One end keeps using the link, at intervals that sooner or later coincide with a release.
+  for (let step = 0; step < 8; step += 1) {
+    t.is(await swarm.echo(5, 9), 'hello')
+    t.is(swarm.peer(9, 5)?.link, 'up')
+    await swarm.simulation.runFor(releaseAfterMs + 250 * step)
+  }
+  await swarm.simulation.runFor(releaseAfterMs)
+  t.deepEqual(swarm.linksOf(5), [0, 1, 2, 4, 6])
+  t.is(swarm.nodes[9]!.mesh.connectionCount(), 5)
+  t.deepEqual(swarm.changes, [], 'opening and closing a link is not a change of reachability')
+})
+
+test('requests that are made while a link is being released get a new link', async (t) => {
+  const swarm = await Swarm.formed(10)
+  await swarm.echo(4, 8)
+  const { process, mesh } = swarm.nodes[4]!
+  const other = swarm.nodes[8]!
+  await swarm.simulation.runFor(releaseAfterMs - 1_000)
+  const responses: Promise<unknown>[] = []
+  const watch = () => {
+    const hasClosed = mesh.connectionCount() + other.mesh.connectionCount() < 12
+    if (!hasClosed) return void process.after(0.25, watch)
+    responses.push(other.mesh.request(swarm.id(4), 'echo', 1), mesh.request(swarm.id(8), 'echo', 2))
+  }
+  watch()
+  await swarm.simulation.runUntil('one end closes', () => responses.length > 0, 30_000)
+  t.deepEqual(await swarm.simulation.complete('responses', Promise.all(responses), 5_000), [1, 2])
+  t.deepEqual(swarm.changes, [])
+})
+
+test('every node notices a dead worker as quickly as in a full mesh', async (t) => {
+  const swarm = await Swarm.formed(14)
+  await swarm.kill(8, swarm.all)
+  t.is(swarm.changes.length, 13)
+  await t.throwsAsync(swarm.echo(4, 8), { code: 'UNAVAILABLE' })
+})
+
+test('neighbours report a dead worker to managers whose own links are too slow to notice', async (t) => {
+  const swarm = await Swarm.formed(12, 3, (forming) => {
+    forming.describe = (index) =>
+      index < 3 ? { role: 'manager', isMetered: true } : { role: 'worker' }
+  })
+  await swarm.kill(8, swarm.all.slice(3))
+  t.true(swarm.peer(0, 8)?.reachable)
+
+  // A report about a live worker is refuted by its next ping.
+  swarm.block((a, b) => a + b === 9 && a * b === 20)
+  await swarm.simulation.runFor(10_000)
+  t.true(swarm.peer(10, 4)?.reachable)
+  t.true(swarm.peer(10, 5)?.reachable)
+})
+
+test('a join opens links only to the managers and the new neighbours', async (t) => {
+  const swarm = await Swarm.formed(12)
+  await swarm.add()
+  // The new node is slow to connect.
+  swarm.block((a, b) => a === 12 || b === 12)
+  swarm.publish()
+  await swarm.simulation.runFor(1_000)
+  swarm.block(() => false)
+  await swarm.untilAllReach(swarm.all, 5_000)
+  await swarm.simulation.runFor(2 * releaseAfterMs)
+  t.deepEqual(swarm.linksOf(12), [0, 1, 2, 3, 11])
+  t.deepEqual(swarm.linksOf(3), [0, 1, 2, 4, 12])
+  t.deepEqual(
+    swarm.changes.filter((change) => change.endsWith('false')),
+    [],
+  )
+})
+
+test('a promoted worker links to everyone without becoming unreachable', async (t) => {
+  const swarm = await Swarm.formed(12)
+  swarm.describe = (index) => ({ role: index < 3 || index === 7 ? 'manager' : 'worker' })
+  swarm.publish()
+  await swarm.simulation.runUntil('linked', () => swarm.linksOf(7).length === 11, 2_000)
+  t.deepEqual(swarm.changes, [])
+})
+
+test('a site that is cut off from the managers keeps track of its own workers', async (t) => {
+  const swarm = await Swarm.formed(24)
+  const site = swarm.all.slice(10, 22)
+  swarm.block((a, b) => site.includes(a) !== site.includes(b))
+  const seesOnlySite = (a: number) =>
+    swarm.all.every((b) => a === b || swarm.peer(a, b)?.reachable === site.includes(b))
+  await swarm.simulation.runUntil('the site regroups', () => site.every(seesOnlySite), 3_000)
+  t.is(await swarm.echo(13, 20), 'hello')
+  await swarm.kill(16, site)
+
+  swarm.block(() => false)
+  await swarm.untilAllReach(swarm.all.toSpliced(16, 1), 30_000)
+  await swarm.simulation.runUntil('released', () => swarm.linksOf(10).length === 5, 30_000)
+  t.deepEqual(swarm.linksOf(10), [0, 1, 2, 9, 11])
+})
+
+test('with a single manager, a worker serves as the second hub', async (t) => {
+  const swarm = await Swarm.formed(12, 1)
+  t.deepEqual(swarm.linksOf(6), [0, 1, 5, 7])
+  await swarm.kill(0, swarm.all)
+  await swarm.simulation.runFor(5_000)
+  t.is(swarm.changes.length, 11, 'only the manager became unreachable')
+  await swarm.kill(9, swarm.all.slice(1))
+})
+
+test('workers that cannot reach each other keep a tunnel until they can', async (t) => {
+  const swarm = await Swarm.formed(10)
+  swarm.block((a, b) => a + b === 12 && a * b === 32)
+  t.is(await swarm.echo(4, 8), 'hello')
+  await swarm.simulation.runFor(2 * releaseAfterMs)
+  t.truthy(swarm.peer(4, 8)?.via)
+  swarm.block(() => false)
+  await swarm.simulation.runUntil('released', () => swarm.peer(4, 8)?.link === 'none', 30_000)
+  t.like(swarm.peer(4, 8), { reachable: true, link: 'none', via: undefined })
+})
+
+test('workers behind one and two relays are reachable from all others', async (t) => {
+  // Worker 4 is the only way to 7, which is the only way to 10. They are not neighbours in the
+  // ring.
+  const allowed = ['4 7', '7 4', '7 10', '10 7']
+  const isBlocked = (a: number, b: number) =>
+    [a, b].some((index) => index === 7 || index === 10) && !allowed.includes(`${a} ${b}`)
+  const swarm = await Swarm.formed(13, 3, (forming) => forming.block(isBlocked))
+  await swarm.simulation.runFor(2 * releaseAfterMs)
+  t.is(await swarm.echo(12, 10), 'hello')
+  t.is(await swarm.echo(10, 5), 'hello')
+  t.is(await swarm.echo(7, 9), 'hello')
+  t.deepEqual(
+    swarm.changes.filter((change) => change.endsWith('false')),
+    [],
+  )
+})
