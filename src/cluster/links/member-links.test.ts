@@ -41,3 +41,46 @@ test('a node that finds its leader before catching up still drops links to remov
   await links.stop()
   t.deepEqual(linked.toSorted(), ['leader', 'self'])
 })
+
+test('a new node keeps its links while it replays the log, and ignores status changes', async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-links-'))
+  t.teardown(() => rm(directory, { recursive: true, force: true }))
+  const ids = ['leader', 'other', 'self']
+  const [manager, store] = [new Store(), new Store()]
+  for (const id of ids) writeTo(manager, create.node(nodeDraft(id)))
+  const applied = Promise.withResolvers<void>()
+  const raft = {
+    leader: 'leader',
+    appliedIndex: 0,
+    commitIndex: 0,
+    onLeadership: () => () => {},
+    waitApplied: () => applied.promise,
+  }
+  const lists: string[] = []
+  const mesh = {
+    peer: () => undefined,
+    onPeer: () => () => {},
+    setMembers: (members: readonly Member[]) => lists.push(members.map((m) => m.nodeId).join()),
+  }
+  const record = {
+    ...{ version: 1, nodeId: 'self', clusterId: 'c', rootPublicKey: 'AA==' },
+    ...{ listenAddress: '127.0.0.1:1', advertiseAddress: '127.0.0.1:1' },
+    members: membersOf(manager),
+    admission: { index: manager.index, managers: ['leader'] },
+  }
+  const links = new MemberLinks({ store, raft, mesh, log: silentLogger }, { record, directory })
+  for (const id of ids) {
+    writeTo(store, create.node(nodeDraft(id)))
+    raft.appliedIndex = raft.commitIndex = store.index
+  }
+  applied.resolve()
+  await applied.promise
+  t.deepEqual(new Set(lists), new Set([ids.join()]))
+
+  const updates = lists.length
+  const other = store.get('nodes', 'other')!
+  const object = { ...other, status: { state: 'down', message: 'no heartbeat' } } as const
+  writeTo(store, { type: 'update', table: 'nodes', object })
+  await links.stop()
+  t.is(lists.length, updates)
+})

@@ -10,11 +10,11 @@ import { parseMultiaddr, buildMultiaddr } from '../../mesh/addresses.ts'
 import type { Member, Mesh, PeerState } from '../../mesh/ports.ts'
 import { formatOf } from '../../store/format.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
-import type { Change, Commit, StoreView } from '../../store/view.ts'
+import type { Commit, StoreView } from '../../store/view.ts'
 import { KnownAddresses } from '../discovery/known-addresses.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { writeMembership } from '../membership-file.ts'
-import { membersOf } from './members.ts'
+import { affectsMembers, membersOf } from './members.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import type { MembershipRecord } from '../membership-file.ts'
 
@@ -31,10 +31,6 @@ interface Components {
 interface Options {
   readonly record: MembershipRecord
   readonly directory: string
-}
-
-function isRelevant({ table }: Change): boolean {
-  return table === 'nodes' || table === 'cluster'
 }
 
 /** Serialises the fields of the file that can change, for comparison. */
@@ -147,24 +143,33 @@ export class MemberLinks {
   }
 
   #onCommit(commit: Commit): void {
-    if (commit.type === 'restored' || commit.changes.some(isRelevant)) this.#sync()
+    if (this.#predatesAdmission) return
+    if (commit.type === 'restored' || commit.changes.some(affectsMembers)) this.#sync()
+  }
+
+  /** Whether the replica is older than the member list that this node got when it joined. */
+  get #predatesAdmission(): boolean {
+    return this.#components.store.index < (this.#options.record.admission?.index ?? 0)
+  }
+
+  get #catchUpIndex(): number {
+    return Math.max(this.#components.raft.commitIndex, this.#options.record.admission?.index ?? 0)
   }
 
   /**
    * Updates the member list from the replica. A replica that is still replaying its log shows an
    * outdated list, so the list from the last run also stays in effect until this node has heard
-   * from a leader and has applied everything that it knows to be committed.
+   * from a leader and has applied everything that it knows to be committed. A new node knows of few
+   * commits at first, and would otherwise hang up on the members that joined after those.
    */
   #sync(): void {
     const { store, raft } = this.#components
-    const members = membersOf(store)
-    this.#isCaughtUp ||= raft.leader !== undefined && raft.appliedIndex >= raft.commitIndex
+    const members = this.#predatesAdmission ? [] : membersOf(store)
+    this.#isCaughtUp ||= raft.leader !== undefined && raft.appliedIndex >= this.#catchUpIndex
     if (!this.#isCaughtUp) {
       if (raft.leader !== undefined && !this.#isCatchingUp) void this.#syncWhenCaughtUp()
       const byId = new Map(this.#options.record.members.map((hint) => [hint.nodeId, hint]))
-      // A hint's role also stays in effect while the replica is still in a format without roles.
-      for (const member of members)
-        byId.set(member.nodeId, { ...byId.get(member.nodeId), ...member })
+      for (const member of members) byId.set(member.nodeId, member)
       this.#members = [...byId.values()]
       this.#updateMesh()
       return
@@ -185,7 +190,7 @@ export class MemberLinks {
     const { signal } = this.#stop
     this.#isCatchingUp = true
     try {
-      await raft.waitApplied(raft.commitIndex, { signal, timeoutMs: Number.POSITIVE_INFINITY })
+      await raft.waitApplied(this.#catchUpIndex, { signal, timeoutMs: Number.POSITIVE_INFINITY })
     } catch (error) {
       log.debug({ err: errorText(error) }, 'member stopped before it had caught up')
       return
