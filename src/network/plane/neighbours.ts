@@ -21,7 +21,7 @@ import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
 
 /** Returns the requests that leave a device with exactly these permanent neighbours. */
 export async function neighbourRequests(
-  socket: NetlinkSocket,
+  socket: Pick<NetlinkSocket, 'dump'>,
   desired: DesiredDataPlane,
   options: {
     readonly link: number
@@ -49,7 +49,7 @@ export async function neighbourRequests(
 
 /** Returns the requests that set each peer's tunnel endpoint on a VXLAN device. */
 export async function forwardingRequests(
-  socket: NetlinkSocket,
+  socket: Pick<NetlinkSocket, 'dump'>,
   desired: DesiredDataPlane,
   link: number,
   endpointOf: (peer: DataPlanePeer) => string | undefined,

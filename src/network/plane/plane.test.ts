@@ -231,6 +231,21 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   t.deepEqual(await n1.plane.remove(), [], 'removing twice is not an error')
 })
 
+kernelTest('a new peer gets its routes without a check of everything else', async (t, sandbox) => {
+  await using overlay = await Overlay.create(sandbox, 3)
+  const n1 = at(overlay.nodes, 0)
+  overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
+  const desired = overlay.desired(n1)
+  const { subnet } = at(desired.peers, 1)
+  const insideRanges = desired.insideRanges.filter((range) => range !== subnet)
+  await n1.plane.apply({ ...desired, peers: desired.peers.slice(0, 1), insideRanges })
+  overlay.run(n1.netns, `ip route del ${at(desired.peers, 0).subnet}`)
+  t.deepEqual((await n1.plane.apply(desired)).problems, [])
+  t.true(overlay.run(n1.netns, 'ip route').includes(subnet))
+  n1.plane.forget()
+  t.deepEqual(await n1.plane.apply(desired), { changes: 1, problems: [] }, 'only the deleted route')
+})
+
 kernelTest(
   'IPv6 works on networks that enable it, and spoofed sources are dropped',
   async (t, sandbox) => {

@@ -21,9 +21,10 @@ import { nativeSettings } from '../setting-access.ts'
 import { KernelTunnels } from '../wireguard/kernel-tunnels.ts'
 import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
 import { wireguardPort } from '../wireguard/layout.ts'
+import { addedPeers, isSameBase } from './base-changes.ts'
 import { ensurePorts, findIsolationProblems, restoreBridgeFilter } from './bridge-ports.ts'
 import { findConflicts, withoutRanges } from './conflicts.ts'
-import type { Conflict } from './conflicts.ts'
+import type { ForeignAddress } from './conflicts.ts'
 import {
   ensureAddresses,
   ensureDevices,
@@ -42,6 +43,7 @@ import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
 import { PortGuard } from './firewall/port-guard.ts'
 import { ensurePeers, ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } from './routes.ts'
+import type { RouteSocket } from './routes.ts'
 import { ensureSettings } from './settings.ts'
 import { ensureSubnetRules } from './firewall/subnet-rules.ts'
 import { ensureTunnelEnd } from './tunnel-end.ts'
@@ -78,12 +80,19 @@ export interface DataPlaneReport {
 
 /** Existing host configuration that interferes with the data plane. */
 interface HostFindings {
+  readonly foreign: readonly ForeignAddress[]
   /** Cluster ranges that this host already uses. */
   readonly takenRanges: readonly string[]
   /**
    * Human-readable descriptions of those conflicts and of the traffic that host firewalls block.
    */
   readonly problems: readonly string[]
+}
+
+interface AppliedBase {
+  readonly requested: DesiredDataPlane
+  readonly devices: DataPlaneDevices
+  readonly host: HostFindings
 }
 
 /** Applies the desired state to the kernel. Dispose of it explicitly or with `await using`. */
@@ -103,13 +112,7 @@ export class DataPlane implements AsyncDisposable {
     problems: [],
   }
   /** The devices, settings and routes that were last applied; undefined if they must be checked. */
-  #applied:
-    | {
-        readonly requested: DesiredDataPlane
-        readonly devices: DataPlaneDevices
-        readonly host: HostFindings
-      }
-    | undefined
+  #applied: AppliedBase | undefined
   /** The tasks whose MAC addresses the bridge knows; undefined if they must be checked. */
   #appliedTasks: readonly DataPlaneTask[] | undefined
   #mtu: number | undefined
@@ -201,9 +204,9 @@ export class DataPlane implements AsyncDisposable {
   async #apply(requested: DesiredDataPlane, changed?: ChangedAddresses): Promise<DataPlaneReport> {
     const steps = new StepRunner()
     const applied = this.#applied
-    const cached =
-      applied !== undefined && isSameBase(applied.requested, requested) ? applied : undefined
     this.#applied = undefined
+    const cached =
+      applied && (await this.#maybeExtend(applied, requested, steps)) ? applied : undefined
     const host = cached?.host ?? (await this.#inspectHost(requested, steps))
     const desired = withoutRanges(requested, host.takenRanges)
     const devices = desired && (cached?.devices ?? (await this.#ensureBase(desired, steps)))
@@ -219,6 +222,34 @@ export class DataPlane implements AsyncDisposable {
       changes: steps.changes,
       problems: [...steps.problems, ...host.problems, ...this.#wireguard.problems],
     }
+  }
+
+  /**
+   * Adds the routes of new peers without reading anything from the kernel, so that a join costs
+   * little in a large swarm. Returns false if the whole base must be checked instead.
+   */
+  async #maybeExtend(
+    { requested: before, devices, host }: AppliedBase,
+    requested: DesiredDataPlane,
+    steps: StepRunner,
+  ): Promise<boolean> {
+    if (isSameBase(before, requested)) return true
+    const peers = addedPeers(before, requested)
+    if (peers === undefined || host.takenRanges.length > 0) return false
+    if (findConflicts(requested, host.foreign).length > 0) return false
+    const route = this.#route
+    const empty: RouteSocket = {
+      dump: () => Promise.resolve([]),
+      batch: (list) => route.batch(list),
+    }
+    // If this fails, for example because a rule exists already, the full check puts it right.
+    const attempt = new StepRunner()
+    await attempt.run('routes', async () => {
+      attempt.add(await ensurePeers(empty, { ...requested, peers }, devices))
+      attempt.add(await ensureSubnetRules(empty, devices.bridge.name, subnetsOf(requested, peers)))
+    })
+    steps.changes += attempt.changes
+    return attempt.problems.length === 0
   }
 
   /**
@@ -254,11 +285,12 @@ export class DataPlane implements AsyncDisposable {
 
   /** Looks for host configuration that interferes with the data plane. */
   async #inspectHost(desired: DesiredDataPlane, steps: StepRunner): Promise<HostFindings> {
-    let conflicts: readonly Conflict[] = []
+    let foreign: readonly ForeignAddress[] = []
     let blocked: readonly string[] = []
     await steps.run('host addresses', async () => {
-      conflicts = findConflicts(desired, await listForeignAddresses(this.#route, desired.nodeId))
+      foreign = await listForeignAddresses(this.#route, desired.nodeId)
     })
+    const conflicts = findConflicts(desired, foreign)
     const { bridge } = kernelNames(this.#options.nodeId)
     const hasIpv6 = desired.ipv6Prefix !== undefined
     await steps.run('host firewall', async () => {
@@ -268,7 +300,7 @@ export class DataPlane implements AsyncDisposable {
       blocked = [...(await findHostFirewallProblems(this.#netfilter, options)), ...isolated]
     })
     const problems = [...conflicts.map(({ problem }) => problem), ...blocked]
-    return { takenRanges: conflicts.map(({ range }) => range), problems }
+    return { foreign, takenRanges: conflicts.map(({ range }) => range), problems }
   }
 
   async #ensureBase(
@@ -299,9 +331,8 @@ export class DataPlane implements AsyncDisposable {
     await steps.run('routes', async () => {
       steps.add(await ensureTunnelEnd(this.#route, desired))
       steps.add(await ensurePeers(this.#route, desired, allDevices))
-      steps.add(
-        await ensureSubnetRules(this.#route, allDevices.bridge.name, routedSubnets(desired)),
-      )
+      const subnets = subnetsOf(desired, [desired, ...desired.peers])
+      steps.add(await ensureSubnetRules(this.#route, allDevices.bridge.name, subnets))
     })
     return allDevices
   }
@@ -432,28 +463,12 @@ export class DataPlane implements AsyncDisposable {
   }
 }
 
-/** Returns the subnets of this node and its peers, in each family. */
-function routedSubnets(desired: DesiredDataPlane): string[] {
-  return enabledFamilies(desired).flatMap((family) => {
-    return [desired, ...desired.peers].map(({ subnet }) => rangeInFamily(desired, family, subnet))
-  })
-}
-
-/** Whether all inputs to the devices, settings and routes are equal. Tasks are not compared. */
-function isSameBase(a: DesiredDataPlane, b: DesiredDataPlane): boolean {
-  return (
-    a.subnet === b.subnet &&
-    a.encrypts === b.encrypts &&
-    a.ipv6Prefix === b.ipv6Prefix &&
-    isSame(a.vxlan, b.vxlan) &&
-    isDeepStrictEqual(a.wireguard, b.wireguard) &&
-    isSame(a.peers, b.peers) &&
-    isSame(a.virtualRanges, b.virtualRanges) &&
-    isSame(a.insideRanges, b.insideRanges)
+/** Returns the subnets of `nodes` in each family. */
+function subnetsOf(
+  desired: DesiredDataPlane,
+  nodes: readonly { readonly subnet: string }[],
+): string[] {
+  return enabledFamilies(desired).flatMap((family) =>
+    nodes.map(({ subnet }) => rangeInFamily(desired, family, subnet)),
   )
-}
-
-/** Deep comparison that checks identity first, because unchanged large lists are reused. */
-function isSame(a: object, b: object): boolean {
-  return a === b || isDeepStrictEqual(a, b)
 }

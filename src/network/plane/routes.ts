@@ -51,6 +51,8 @@ export const ADDRESS_BITS = { ipv4: 32, ipv6: 128 } as const
 /** Every IPv6 route has a metric. This is the kernel's default. */
 const IPV6_METRIC = 1024
 
+export type RouteSocket = Pick<NetlinkSocket, 'dump' | 'batch'>
+
 /** The devices that the routes use. */
 export type RouteDevices = Pick<DataPlaneDevices, 'bridge' | 'vxlan' | 'encrypted' | 'wireguard'>
 
@@ -80,7 +82,7 @@ export function isEncryptedRoute({ encrypted, wireguard }: RouteDevices, { link 
 
 /** Updates the neighbours, forwarding entries, routes and rules for all peers. */
 export async function ensurePeers(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   desired: DesiredDataPlane,
   devices: RouteDevices,
 ): Promise<RouteChanges> {
@@ -113,7 +115,7 @@ export async function ensurePeers(
  * solicitations from (`ndisc_send_ns`).
  */
 export async function ensureTaskNeighbours(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   desired: DesiredDataPlane,
   bridge: { readonly index: number },
 ): Promise<RouteChanges> {
@@ -127,7 +129,7 @@ export async function ensureTaskNeighbours(
  * firewall must be in place first.
  */
 export async function ensureVirtualRanges(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   desired: DesiredDataPlane,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
@@ -154,7 +156,7 @@ export async function ensureVirtualRanges(
 
 /** Removes the rules and local routes. Other routes disappear with their devices. */
 export async function removeRoutes(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   owned: { readonly devices: readonly string[]; readonly gateways: readonly string[] },
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
@@ -170,7 +172,7 @@ export async function removeRoutes(
 
 /** Sends all requests and reports those that failed. */
 export async function sendBatch(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   requests: readonly NetlinkRequest[],
 ): Promise<RouteChanges> {
   const failures = await socket.batch(requests)
@@ -183,7 +185,7 @@ interface FamilyDevices {
 }
 
 async function routeRequests(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   desired: DesiredDataPlane,
   { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
@@ -253,7 +255,7 @@ export function isHostRoute({ destination }: Route): boolean {
 }
 
 async function ruleRequests(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   desired: DesiredDataPlane,
   { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
@@ -280,7 +282,7 @@ async function ruleRequests(
 
 /** Returns the data plane's rules that match on these input devices. */
 export async function listDataPlaneRules(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   family: IpFamily,
   inDevices: readonly string[],
 ): Promise<Rule[]> {
@@ -292,7 +294,7 @@ export async function listDataPlaneRules(
  * Returns the rules created by any Skein daemon on this host, or none if the kernel does not
  * support rules for the family.
  */
-export async function listRules(socket: NetlinkSocket, family: IpFamily): Promise<Rule[]> {
+export async function listRules(socket: RouteSocket, family: IpFamily): Promise<Rule[]> {
   try {
     const rules = (await socket.dump(dumpRules(family))).flatMap(
       (message) => decodeRule(message) ?? [],
@@ -305,7 +307,7 @@ export async function listRules(socket: NetlinkSocket, family: IpFamily): Promis
 }
 
 async function localRoutes(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   family: IpFamily,
   source: string,
 ): Promise<Route[]> {
@@ -315,7 +317,7 @@ async function localRoutes(
 
 /** Returns the matching routes, or none if the kernel does not support the family. */
 export async function listRoutes(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   filter: { readonly family: IpFamily; readonly protocol: number; readonly table?: number },
 ): Promise<Route[]> {
   try {

@@ -11,10 +11,9 @@ import { isNetlinkError } from '../../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../../netlink/rtnetlink/route-layout.ts'
 import { deleteRule, newRule } from '../../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../../netlink/rtnetlink/rule.ts'
-import type { NetlinkSocket } from '../../netlink/socket.ts'
 import { difference } from '../difference.ts'
 import { ROUTE_PROTOCOL, RULE_PRIORITY, listRules } from '../routes.ts'
-import type { RouteChanges } from '../routes.ts'
+import type { RouteChanges, RouteSocket } from '../routes.ts'
 
 /**
  * The priority of these rules. They come after the rules for replies and for tasks on encrypted
@@ -27,7 +26,7 @@ const PRIORITY = RULE_PRIORITY + 11
  * be of either family.
  */
 export async function ensureSubnetRules(
-  socket: NetlinkSocket,
+  socket: RouteSocket,
   bridge: string,
   subnets: readonly string[],
 ): Promise<RouteChanges> {
