@@ -34,6 +34,9 @@ import type { OnHostChange } from '../self-report.ts'
 /** Bounds of the randomised backoff between searches. The range of the delay doubles each time. */
 const BACKOFF = { backoffMinMs: 500, backoffMaxMs: 600_000 }
 
+/** New members get this long to connect, because every announcement wakes the whole network. */
+const CONNECT_WAIT_MS = 5_000
+
 /**
  * Maximum number of hints accepted per member in {@link HINTS_WINDOW_MS}. The limit is needed
  * because an announcement can be replayed indefinitely.
@@ -96,11 +99,12 @@ export class Discovery {
       attempt: () => this.#search(),
     })
     const nudge = (): void => this.#loop.nudge()
+    const searchLater = (): void => this.#loop.scheduleWithin(CONNECT_WAIT_MS)
     this.#unsubscribers = [
-      mesh.onPeer(nudge),
+      mesh.onPeer(({ reachable }) => (reachable ? searchLater() : nudge())),
       store.onCommit((commit) => {
         if (commit.type === 'restored' || commit.changes.some(({ table }) => table === 'nodes'))
-          nudge()
+          searchLater()
       }),
       onHostChange?.(nudge) ?? (() => {}),
     ]

@@ -2,7 +2,6 @@
 import test from 'ava'
 import { TEST_SEED } from '../../base/testing/seed.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
-import { DEFAULT_LINK_TIMERS } from '../links/link-interfaces.ts'
 import type { Member } from '../ports.ts'
 import { SimulatedMeshes, type SimulatedMesh } from '../testing/simulation/simulated-meshes.ts'
 import { Ring } from './ring.ts'
@@ -10,8 +9,8 @@ import { FULL_MESH_MEMBERS_MAX } from './topology.ts'
 
 /** Shorter than the default, because simulating minutes takes seconds. */
 const releaseAfterMs = 6_000
-/** The time within which a full mesh notices a silent node, plus one announcement. */
-const DETECTION_MS = DEFAULT_LINK_TIMERS.deadAfterMs + 400
+/** Enough for a report to a hub and the hub's announcement. */
+const SPREAD_MS = 120
 
 /**
  * Nodes are named by their index. The first ones are managers, and the ring follows the indexes.
@@ -82,11 +81,13 @@ class Swarm {
     return this.simulation.runUntil('all are reachable', () => group.every(reachesAll), timeoutMs)
   }
 
-  /** Cuts the power of one node, and waits until the observers have noticed. */
-  kill(victim: number, observers: number[]) {
+  /** Cuts a node's power. Observers without a link must notice right after those with one. */
+  async kill(victim: number, observers: number[]) {
+    const linked = observers.filter((index) => this.peer(index, victim)?.link === 'up')
     this.nodes[victim]!.process.kill()
-    const hasNoticed = (index: number) => index === victim || !this.peer(index, victim)?.reachable
-    return this.simulation.runUntil('all notice', () => observers.every(hasNoticed), DETECTION_MS)
+    const hasNoticed = (index: number) => !this.peer(index, victim)?.reachable
+    await this.simulation.runUntil('links time out', () => linked.every(hasNoticed), 2_500)
+    await this.simulation.runUntil('all notice', () => observers.every(hasNoticed), SPREAD_MS)
   }
 }
 

@@ -29,6 +29,8 @@ class TransportCipher {
   readonly #nonce = new Uint8Array(NONCE_BYTES)
   readonly #view = new DataView(this.#nonce.buffer)
   #counter: number
+  /** The last result of `emptyMessages`, and the counter of its first message. */
+  #prepared = { counter: 0, bytes: EMPTY }
 
   constructor(key: Uint8Array, counter: number) {
     this.#key = key
@@ -64,10 +66,16 @@ class TransportCipher {
     return plaintext
   }
 
-  /** Encrypts the next `count` messages as empty ones, without advancing the counter. */
+  /**
+   * Encrypts the next `count` messages as empty ones, without advancing the counter. Those that
+   * were prepared before and are still ahead are reused, because most interruptions are brief.
+   */
   emptyMessages(count: number): Uint8Array {
     const bytes = new Uint8Array(count * EMPTY_MESSAGE_BYTES)
-    for (let index = 0; index < count; index += 1) {
+    const offset = (this.#counter - this.#prepared.counter) * EMPTY_MESSAGE_BYTES
+    const reused = this.#prepared.bytes.subarray(offset, offset + bytes.length)
+    bytes.set(reused)
+    for (let index = reused.length / EMPTY_MESSAGE_BYTES; index < count; index += 1) {
       const tag = defaultCrypto.chaCha20Poly1305Encrypt(
         EMPTY,
         this.#nonceAt(index),
@@ -77,6 +85,7 @@ class TransportCipher {
       bytes[index * EMPTY_MESSAGE_BYTES + 1] = TAG_BYTES
       bytes.set(tag.subarray(), index * EMPTY_MESSAGE_BYTES + 2)
     }
+    if (reused.length < bytes.length) this.#prepared = { counter: this.#counter, bytes }
     return bytes
   }
 

@@ -1,8 +1,8 @@
 /**
  * Finds a path to a member that has no direct link to this node. It prefers the nearest neighbour
- * that has announced a link to the member. If there is no such neighbour, it asks its neighbours
- * for a two-relay path. A path that failed is avoided for a while, so that the next path gets
- * tried.
+ * that has announced a link to the member. If there is no such neighbour, it asks the
+ * neighbours that reach further than itself for a two-relay path. A path that failed is avoided for
+ * a while, so that the next path gets tried.
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -26,6 +26,8 @@ interface RouteFinderComponents {
   readonly log: Logger
   readonly links: Pick<LinkStates, 'claims'>
   neighbours(): readonly Neighbour[]
+  /** Returns all members except this node. */
+  members(): readonly string[]
   /**
    * Asks a neighbour for the relays that it knows to `target`.
    * @throws operational errors
@@ -67,8 +69,15 @@ export class RouteFinder {
   }
 
   async #queryNeighbours(target: string): Promise<readonly string[] | undefined> {
-    const queried = this.#nearest()
-      .filter(({ nodeId }) => nodeId !== target)
+    const { links } = this.#components
+    const nearest = this.#nearest()
+    const known = new Set([target, ...nearest.map(({ nodeId }) => nodeId)])
+    const others = this.#components.members().filter((nodeId) => !known.has(nodeId))
+    // A second relay is of use only if it is not a neighbour itself.
+    const queried = nearest
+      .filter(
+        ({ nodeId }) => nodeId !== target && others.some((other) => links.claims(nodeId, other)),
+      )
       .slice(0, QUERIED_NEIGHBOURS_MAX)
     const responses = await Promise.all(queried.map(({ nodeId }) => this.#query(nodeId, target)))
     const paths = queried.flatMap(({ nodeId }, index) =>

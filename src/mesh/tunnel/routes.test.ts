@@ -111,11 +111,12 @@ test('an announcement lasts until it is replaced or the link closes, and exclude
 })
 
 test('the nearest relay is preferred, failed ones are skipped, then two relays are tried', async (t) => {
-  const claims = new Set(['b z', 'c z'])
+  const claims = new Set(['b z', 'c z', 'c e', 'd e', 'b c'])
   const queried: string[] = []
   const finder = new RouteFinder('a', {
     ...components,
     links: { claims: (nodeId, other) => claims.has(`${nodeId} ${other}`) },
+    members: () => ['b', 'c', 'd', 'e', 'z'],
     neighbours: () => [neighbour('b', 9), neighbour('c', 2), neighbour('d', 5)],
     queryRelays: (nodeId) => {
       queried.push(nodeId)
@@ -129,7 +130,7 @@ test('the nearest relay is preferred, failed ones are skipped, then two relays a
   t.deepEqual(queried, [])
   finder.avoid(['a', 'b', 'z'])
   t.deepEqual(await finder.find('z'), ['a', 'd', 'e', 'z'], 'a path never loops')
-  t.deepEqual(queried, ['c', 'd', 'b'])
+  t.deepEqual(queried, ['c', 'd'], 'b reaches no node that a does not')
   finder.avoid(['a', 'd', 'e', 'z'])
   t.is(await finder.find('z'), undefined)
 })

@@ -100,6 +100,7 @@ export class Tunnels {
       log,
       links: this.links,
       neighbours: () => transport.neighbours().filter(({ via }) => via === undefined),
+      members: () => transport.members(),
       queryRelays: (neighbour, target) => this.#queryRelays(neighbour, target),
     })
     this.relay = new Relay({
