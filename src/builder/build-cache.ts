@@ -9,7 +9,7 @@
  */
 import { lstat, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { z } from 'zod'
+import * as z from 'zod'
 import type { Clock } from '../base/clock.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { LatestTask } from '../base/latest-task.ts'

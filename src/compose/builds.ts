@@ -3,7 +3,7 @@
  * to be built, so a stack whose images come from another builder may use any option of that
  * builder. Source: compose-spec `build.md`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { PathError } from './errors.ts'
 import type { Path } from './errors.ts'
 import * as field from './fields.ts'

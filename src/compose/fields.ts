@@ -2,7 +2,7 @@
  * Schemas for the value types in a stack file. Every scalar arrives as a string (see
  * `document.ts`). A key without a value is null, which is treated as if the key were missing.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import type { core } from 'zod'
 import { parseBytes, parseDuration } from '../formats/quantity.ts'
 import { shellWords } from '../formats/shell-words.ts'

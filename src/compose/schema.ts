@@ -1,5 +1,5 @@
 /** The schema of a stack file. Source: compose-spec, plus the extensions of `docker stack`. */
-import { z } from 'zod'
+import * as z from 'zod'
 import * as field from './fields.ts'
 import { service } from './service-schema.ts'
 import type { Service } from './service-schema.ts'

@@ -3,7 +3,7 @@
  * listed in the order in which `stack config` prints them. Source: compose-spec `05-services.md`,
  * `deploy.md`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import * as field from './fields.ts'
 import { fileMode } from './file-modes.ts'
 import {

@@ -6,7 +6,7 @@
  */
 import type { Duplex } from 'node:stream'
 import { finished } from 'node:stream/promises'
-import { z } from 'zod'
+import * as z from 'zod'
 import { BoundedMap } from '../base/bounded-map.ts'
 import type { RemoteContainers, RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Caller } from '../api/access/callers.ts'

@@ -6,7 +6,7 @@
  * from running ahead of the reader.
  */
 import { decode, encode } from 'msgpackr'
-import { z } from 'zod'
+import * as z from 'zod'
 import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import { encodeFrame } from '../mesh/streams/frames.ts'

@@ -1,5 +1,5 @@
 /** Decodes the query and credentials of `POST /build`. Source: Docker Engine API, ImageBuild. */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { BuildOptions, RunSettings } from './ports.ts'
 import type { RegistryCredentials } from '../../image/ports.ts'

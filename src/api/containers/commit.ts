@@ -3,7 +3,7 @@
  * container runs elsewhere, that node creates an unnamed image, and this one fetches and names it.
  */
 import { Readable } from 'node:stream'
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ImageSettings } from '../../image/ports.ts'

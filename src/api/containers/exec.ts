@@ -3,7 +3,7 @@
  * code. The daemon keeps the most recent sessions in memory.
  */
 import type { Duplex } from 'node:stream'
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { EventAttributes } from '../../base/event-log.ts'
 import type {

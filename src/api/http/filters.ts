@@ -3,7 +3,7 @@
  * older `{"role":["manager"]}`. The values of one key are alternatives, and every key must match.
  * Source: Docker Engine API, `filters`; recordings 230, 613 and 614 of `npm run compare`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 

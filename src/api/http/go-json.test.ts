@@ -2,7 +2,7 @@
 import { globSync } from 'node:fs'
 import test from 'ava'
 import * as fc from 'fast-check'
-import { z } from 'zod'
+import * as z from 'zod'
 import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { decode } from './decode.ts'

@@ -1,5 +1,5 @@
 /** Field schemas that several request bodies share. */
-import { z } from 'zod'
+import * as z from 'zod'
 
 /** A user-defined map from strings to strings. */
 export const labels = z.record(z.string(), z.string())

@@ -1,5 +1,5 @@
 /** `/images*` serves this node's images, and `/distribution/*` resolves references in the swarm. */
-import { z } from 'zod'
+import * as z from 'zod'
 import type { Requester } from '../../identity/requester.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { unfinishedUpdates } from '../../control/orchestrator/unfinished-updates.ts'

@@ -1,7 +1,7 @@
 /**
  * `/skein/images/prefetch`, a Skein extension: copies an image to nodes before a service needs it.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import {

@@ -1,5 +1,5 @@
 /** Decodes `X-Registry-Auth`, the header in which the docker CLI sends registry credentials. */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../../image/ports.ts'
 import { isRecord } from '../../store/plain-value.ts'

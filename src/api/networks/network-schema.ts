@@ -2,7 +2,7 @@
  * The schema of the `POST /networks/create` body. It checks only types; the command in `control/`
  * validates drivers and subnets. Source: Docker Engine API 1.50, `NetworkCreateRequest`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { endpointSettings } from '../containers/schemas/container-body.ts'

@@ -2,7 +2,7 @@
  * `POST /skein/registry/password`, a Skein extension: returns the password with which a user pushes
  * images to this node's registry.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'

@@ -2,7 +2,7 @@
  * The bodies of `POST /secrets/create` and `/configs/create`, and of their updates. Source: Docker
  * Engine API 1.50, `SecretSpec` and `ConfigSpec`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { FileSpec } from '../../control/commands/secret-commands.ts'
 import { decode } from '../http/decode.ts'

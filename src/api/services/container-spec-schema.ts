@@ -2,7 +2,7 @@
  * The schema of a task's container. Fields that Skein does not act on are included so that their
  * names and types are checked. Source: Docker Engine API 1.50, `ContainerSpec`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import {
   anyCase,
   driver,

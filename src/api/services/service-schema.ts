@@ -2,7 +2,7 @@
  * The schema of a service spec as clients send it. It checks only types; the command in `control/`
  * validates names, ports and constraints. Source: Docker Engine API 1.50, `ServiceSpec`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { containerSpec } from './container-spec-schema.ts'

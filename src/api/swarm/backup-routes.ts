@@ -2,7 +2,7 @@
  * `/skein/backup`, a Skein extension: saves and restores an encrypted copy of the swarm's object
  * definitions, such as services, secrets and configs.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'

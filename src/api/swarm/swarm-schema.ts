@@ -2,7 +2,7 @@
  * Schemas of the bodies of `/swarm/*`, `/nodes/{id}/update` and Skein's own
  * `/skein/swarm/join-tokens`. Source: Docker Engine API 1.50.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import type { ClusterSpec, NodeSpec } from '../../store/specs/spec.ts'
 import { decode } from '../http/decode.ts'
 import {

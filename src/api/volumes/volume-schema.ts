@@ -1,5 +1,5 @@
 /** The body of `POST /volumes/create`. Source: Docker Engine API 1.50, `VolumeCreateOptions`. */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { VolumeRequest } from '../../store/specs/local-volume.ts'
 import { decode } from '../http/decode.ts'

@@ -6,7 +6,7 @@
  * documents that are both an index and a manifest (CVE-2021-41190). Sources: OCI image-spec 1.1
  * `manifest.md`, `image-index.md`, `config.md`; Docker image manifest v2 schema 2.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { isDigest } from './digest.ts'
 import type { Digest } from './digest.ts'

@@ -5,7 +5,7 @@
  * - `image.progress` (request): returns the progress for each of the given references. Peers on a
  *   release without this method count as fetching nothing.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'

@@ -5,7 +5,7 @@
  * - `image.link` (request): given the nodes that have an image (its holders), returns the holder to
  *   which the peer has the best link.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { bodyDecoder } from './peer-body.ts'
 import type { ImageLink, ImagePeers } from '../ports.ts'
 

@@ -10,7 +10,7 @@
  * Responses are untrusted, so the requester verifies digests. Requests for content include the
  * index of the requester's store replica (`fetch-guard.ts`).
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { bodyDecoder } from './peer-body.ts'

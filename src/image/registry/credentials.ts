@@ -2,7 +2,7 @@
  * Authentication with one host: anonymous, by password, or with a token from a token server.
  * Sources: distribution `docs/spec/auth/token.md`, `oauth.md`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../ports.ts'

@@ -2,7 +2,7 @@
  * Turns registry failures into errors that say what happened, why and what to do. Those that are
  * worth retrying become a `TransientError`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'
 import { HUB_HOST } from './endpoints.ts'

@@ -11,7 +11,7 @@
  * above `diff/` have mode 0700, which keeps host users away from setuid files in images.
  */
 import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
-import { z } from 'zod'
+import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'

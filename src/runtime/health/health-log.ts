@@ -4,7 +4,7 @@
  * results survive a daemon restart. They are saved to the task directory when monitoring ends.
  */
 import { join } from 'node:path'
-import { z } from 'zod'
+import * as z from 'zod'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import { memoryDirectoryOf } from '../shared/memory-files.ts'
 import { HEALTH_LOG_FILE } from '../shared/task-cleanup.ts'

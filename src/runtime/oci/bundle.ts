@@ -1,6 +1,6 @@
 /** Reads back how a container was created, from its `config.json`. */
 import { join } from 'node:path'
-import { z } from 'zod'
+import * as z from 'zod'
 import { readJsonFile } from '../../base/json-file.ts'
 import { IMAGE_ANNOTATION } from './spec.ts'
 

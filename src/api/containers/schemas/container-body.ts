@@ -8,7 +8,7 @@
  *
  * Source: Docker Engine API 1.50, `ContainerConfig`, `HostConfig`, `NetworkingConfig`.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { healthcheck, mount, ulimit } from '../../services/container-spec-schema.ts'
 import { integer, labels, stringList } from '../../http/schema-fields.ts'
 

@@ -8,7 +8,7 @@
  * - `image.chunks` (download): returns frames with some of the requested chunks. An empty response
  *   means that other nodes have those chunks.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { isDigest } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { bodyDecoder } from '../../peers/peer-body.ts'

@@ -5,7 +5,7 @@
  *
  * - `image.lacks` (request): given truncated digests, returns the chunks that the peer has.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
 import { isDigest } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'

@@ -4,7 +4,7 @@
  * `profiles/seccomp/seccomp_linux.go`.
  */
 import { release } from 'node:os'
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError, errorText } from '../../../base/errors.ts'
 import type { SeccompFilter, SeccompRule } from './seccomp.ts'
 
