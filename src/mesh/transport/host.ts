@@ -8,7 +8,7 @@
  * join lane is open and has capacity. The dial still succeeds on the rejected side, so every
  * handler checks the caller again.
  */
-import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
+import { privateKeyFromRaw } from '@libp2p/crypto/keys'
 import type {
   Connection,
   ConnectionGater,
@@ -25,6 +25,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
+import { signingKey } from '../../identity/ed25519.ts'
 import { parseMultiaddr, formatHostPort, rateLimitKey, withoutPeerId } from '../addresses.ts'
 import { withLinkLocal } from './link-local.ts'
 import { noDatastore } from './no-datastore.ts'
@@ -126,7 +127,9 @@ export async function startHost(
   options: HostOptions,
   gate: Gate,
 ): Promise<Host> {
-  const privateKey = await generateKeyPairFromSeed('Ed25519', options.privateKeySeed)
+  // libp2p would derive the public key in JavaScript, from large tables that it then keeps.
+  const { seed, publicKey } = signingKey(options.privateKeySeed)
+  const privateKey = privateKeyFromRaw(Uint8Array.of(...seed, ...publicKey))
   const keepalives = new IdleKeepalives()
   try {
     const nonMembers = new NonMembers(components.clock, gate)
