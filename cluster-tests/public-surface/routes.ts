@@ -7,8 +7,11 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { pathToFileURL } from 'node:url'
 
+type Routes = readonly { readonly method: string; readonly pattern: string }[]
+
 interface RouteTable {
-  allRoutes(components: unknown): readonly { readonly method: string; readonly pattern: string }[]
+  /** Synchronous in releases before 0.3.0. */
+  allRoutes(components: unknown): Routes | Promise<Routes>
 }
 
 /**
@@ -22,7 +25,7 @@ export async function readRouteTable(root: string): Promise<string[]> {
   // `allRoutes` only passes the components around and never uses a value that they return, so a
   // stub that accepts any property access or call is enough.
   const stub: unknown = new Proxy(() => {}, { get: () => stub, apply: () => stub })
-  const routes = table.allRoutes(stub).map(({ method, pattern }) => `${method} ${pattern}`)
+  const routes = (await table.allRoutes(stub)).map(({ method, pattern }) => `${method} ${pattern}`)
   // Catch-all routes exist only to answer "not implemented".
   return routes.filter((route) => !route.includes('{rest*}'))
 }

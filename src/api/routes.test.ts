@@ -3,15 +3,21 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Caller } from './access/callers.ts'
 import type { Route } from './http/router.ts'
-import { allRoutes } from './routes.ts'
+import type { ApiComponents } from './ports.ts'
+import { API_ROUTES, RouteTable, allRoutes } from './routes.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 import { READER_ROUTES } from './testing/reader-routes.ts'
 
 interface RouteFixture {
+  readonly components: ApiComponents
   readonly routes: readonly Route[]
   /** Calls a route with placeholders for its parameters; returns the HTTP status. */
   readonly statusOf: (route: Pick<Route, 'method' | 'pattern'>) => Promise<number>
+}
+
+function examplePath(pattern: string): string {
+  return pattern.replaceAll(/\{\w+\}/g, 'x').replaceAll(/\{\w+\*\}/g, 'x/y/z')
 }
 
 /** Starts a server that has every optional route and grants all callers the given access level. */
@@ -29,10 +35,10 @@ async function startRouteFixture(
   })
   t.teardown(() => fixture.close())
   return {
-    routes: allRoutes(fixture.components),
+    components: fixture.components,
+    routes: await allRoutes(fixture.components),
     async statusOf({ method, pattern }) {
-      const path = pattern.replaceAll(/\{\w+\}/g, 'x').replaceAll(/\{\w+\*\}/g, 'x/y/z')
-      return (await send(fixture.socketPath, { method, path })).status
+      return (await send(fixture.socketPath, { method, path: examplePath(pattern) })).status
     },
   }
 }
@@ -65,5 +71,15 @@ test('users without any access are denied every route, including unknown paths',
   const { routes, statusOf } = await startRouteFixture(t, 'none')
   for (const route of [...routes, { method: 'GET', pattern: '/nonsense' }]) {
     t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
+  }
+})
+
+test('every route belongs to one of the areas that load its group', async (t) => {
+  const { components } = await startRouteFixture(t, 'read')
+  for (const group of API_ROUTES) {
+    const table = new RouteTable(components, [group])
+    for (const { method, pattern } of (await group.load())(components)) {
+      t.truthy(await table.match(method, examplePath(pattern)), `${method} ${pattern}`)
+    }
   }
 })

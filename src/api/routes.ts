@@ -1,82 +1,180 @@
-/** The endpoint table, in the order in which routes are tried. */
+/**
+ * The endpoint table, in the order in which routes are tried. A group of routes is loaded by the
+ * first request that may need it, because its handlers and schemas take a lot of memory.
+ */
+import { Lazy } from '../base/lazy.ts'
 import { withDataKey } from './access/data-key.ts'
-import { attachRoutes } from './containers/attach.ts'
-import { auditRoutes } from './swarm/audit-routes.ts'
-import { backupRoutes } from './swarm/backup-routes.ts'
-import { buildRoutes } from './build/build-routes.ts'
-import {
-  containerCollectionRoutes,
-  containerLifecycleRoutes,
-} from './containers/lifecycle-routes.ts'
-import { containerFileRoutes } from './containers/container-files.ts'
-import { containerOperationRoutes } from './containers/operation-routes.ts'
-import { containerRoutes } from './containers/container-routes.ts'
-import { diskUsageRoutes } from './system/disk-usage.ts'
-import { dryRunRoutes } from './dry-run/dry-run-routes.ts'
-import { eventRoutes } from './system/event-routes.ts'
-import { execRoutes } from './containers/exec.ts'
-import { explainRoutes } from './services/explain-routes.ts'
-import { secretAndConfigRoutes } from './secrets/secret-routes.ts'
-import { imagePlanRoutes } from './images/image-plan.ts'
-import { imageRoutes } from './images/image-routes.ts'
-import { linkRoutes } from './nodes/link-routes.ts'
-import { containerLogRoutes, logRoutes } from './services/log-routes.ts'
-import { networkRoutes } from './networks/network-routes.ts'
-import { nodeRoutes } from './nodes/node-routes.ts'
-import { prefetchRoutes } from './images/prefetch.ts'
-import { registryPasswordRoutes } from './registry/password-routes.ts'
-import { registryRoutes } from './images/pull-push-routes.ts'
-import { serviceRoutes } from './services/service-routes.ts'
-import { swarmRoutes } from './swarm/swarm-routes.ts'
-import { systemRoutes } from './system/system-routes.ts'
-import { taskRoutes } from './services/task-routes.ts'
-import { unsupportedRoutes } from './system/unsupported.ts'
-import { volumeFileRoutes } from './volumes/archive-routes.ts'
-import { volumeRoutes } from './volumes/volume-routes.ts'
+import { Router } from './http/router.ts'
+import type { Match, Route } from './http/router.ts'
 import type { ApiComponents } from './ports.ts'
-import type { Route } from './http/router.ts'
 
-/** Every endpoint of the API. */
-export function allRoutes(components: ApiComponents): readonly Route[] {
-  return [
-    ...systemRoutes(components),
-    ...diskUsageRoutes(components),
-    ...swarmRoutes(components),
-    ...nodeRoutes(components),
-    ...linkRoutes(components),
-    ...withDataKey(components, serviceRoutes(components)),
-    ...withDataKey(components, taskRoutes(components)),
-    ...explainRoutes(components),
-    ...logRoutes(components),
-    ...imageRoutes(components),
-    ...buildRoutes(components),
-    ...imagePlanRoutes(components),
-    ...prefetchRoutes(components),
-    ...registryRoutes(components),
-    ...registryPasswordRoutes(components),
-    ...networkRoutes(components),
-    ...withDataKey(components, secretAndConfigRoutes(components)),
-    ...withDataKey(components, dryRunRoutes(components)),
-    ...volumeRoutes(components),
-    ...volumeFileRoutes(components),
-    ...containerRoutes(components),
-    ...singleContainerRoutes(components),
-    ...containerCollectionRoutes(components),
-    ...eventRoutes(components),
-    ...auditRoutes(components),
-    ...withDataKey(components, backupRoutes(components)),
-    ...unsupportedRoutes(),
-  ]
+export interface RouteGroup {
+  /**
+   * The first segment of each route's path, or the first two if it starts with `/skein/`. If
+   * omitted, the group is tried for every path.
+   */
+  readonly areas?: readonly string[]
+  readonly needsDataKey?: boolean
+  /** Nothing is called until a request arrives, so a group cannot subscribe to earlier changes. */
+  readonly load: () => Promise<(components: ApiComponents) => readonly Route[]>
 }
 
-/** Operations on a single container. Managers relay these requests to other nodes. */
-export function singleContainerRoutes(components: ApiComponents): readonly Route[] {
-  return [
-    ...containerLifecycleRoutes(components),
-    ...containerOperationRoutes(components),
-    ...containerFileRoutes(components),
-    ...attachRoutes(components),
-    ...execRoutes(components),
-    ...containerLogRoutes(components),
-  ]
+/** The container list and the operations on one container, which managers relay to other nodes. */
+export const CONTAINER_ROUTES: readonly RouteGroup[] = [
+  {
+    areas: ['containers'],
+    load: async () => (await import('./containers/container-routes.ts')).containerRoutes,
+  },
+  {
+    areas: ['containers'],
+    load: async () => (await import('./containers/lifecycle-routes.ts')).containerLifecycleRoutes,
+  },
+  {
+    areas: ['containers'],
+    load: async () => (await import('./containers/operation-routes.ts')).containerOperationRoutes,
+  },
+  {
+    areas: ['containers', 'commit'],
+    load: async () => (await import('./containers/container-files.ts')).containerFileRoutes,
+  },
+  {
+    areas: ['containers'],
+    load: async () => (await import('./containers/attach.ts')).attachRoutes,
+  },
+  {
+    areas: ['containers', 'exec'],
+    load: async () => (await import('./containers/exec.ts')).execRoutes,
+  },
+  {
+    areas: ['containers'],
+    load: async () => (await import('./services/log-routes.ts')).containerLogRoutes,
+  },
+]
+
+/** Every endpoint of the API. */
+export const API_ROUTES: readonly RouteGroup[] = [
+  { areas: ['_ping'], load: async () => (await import('./system/ping.ts')).pingRoutes },
+  {
+    areas: ['version', 'info', 'skein/ports'],
+    load: async () => (await import('./system/system-routes.ts')).systemRoutes,
+  },
+  { areas: ['system'], load: async () => (await import('./system/disk-usage.ts')).diskUsageRoutes },
+  {
+    areas: ['swarm', 'skein/swarm'],
+    load: async () => (await import('./swarm/swarm-routes.ts')).swarmRoutes,
+  },
+  {
+    areas: ['nodes', 'skein/nodes'],
+    load: async () => (await import('./nodes/node-routes.ts')).nodeRoutes,
+  },
+  { areas: ['skein/links'], load: async () => (await import('./nodes/link-routes.ts')).linkRoutes },
+  {
+    areas: ['services', 'skein/services'],
+    needsDataKey: true,
+    load: async () => (await import('./services/service-routes.ts')).serviceRoutes,
+  },
+  {
+    areas: ['tasks'],
+    needsDataKey: true,
+    load: async () => (await import('./services/task-routes.ts')).taskRoutes,
+  },
+  {
+    areas: ['skein/explain'],
+    load: async () => (await import('./services/explain-routes.ts')).explainRoutes,
+  },
+  {
+    areas: ['services', 'tasks'],
+    load: async () => (await import('./services/log-routes.ts')).logRoutes,
+  },
+  {
+    areas: ['images', 'distribution'],
+    load: async () => (await import('./images/image-routes.ts')).imageRoutes,
+  },
+  { areas: ['build'], load: async () => (await import('./build/build-routes.ts')).buildRoutes },
+  {
+    areas: ['skein/images'],
+    load: async () => (await import('./images/image-plan.ts')).imagePlanRoutes,
+  },
+  {
+    areas: ['skein/images'],
+    load: async () => (await import('./images/prefetch.ts')).prefetchRoutes,
+  },
+  {
+    areas: ['auth', 'images'],
+    load: async () => (await import('./images/pull-push-routes.ts')).registryRoutes,
+  },
+  {
+    areas: ['skein/registry'],
+    load: async () => (await import('./registry/password-routes.ts')).registryPasswordRoutes,
+  },
+  {
+    areas: ['networks'],
+    load: async () => (await import('./networks/network-routes.ts')).networkRoutes,
+  },
+  {
+    areas: ['secrets', 'configs'],
+    needsDataKey: true,
+    load: async () => (await import('./secrets/secret-routes.ts')).secretAndConfigRoutes,
+  },
+  {
+    areas: ['skein/validate', 'skein/dry-run'],
+    needsDataKey: true,
+    load: async () => (await import('./dry-run/dry-run-routes.ts')).dryRunRoutes,
+  },
+  {
+    areas: ['volumes'],
+    load: async () => (await import('./volumes/volume-routes.ts')).volumeRoutes,
+  },
+  {
+    areas: ['skein/volumes'],
+    load: async () => (await import('./volumes/archive-routes.ts')).volumeFileRoutes,
+  },
+  ...CONTAINER_ROUTES,
+  {
+    areas: ['containers'],
+    load: async () => (await import('./containers/lifecycle-routes.ts')).containerCollectionRoutes,
+  },
+  { areas: ['events'], load: async () => (await import('./system/event-routes.ts')).eventRoutes },
+  {
+    areas: ['skein/audit'],
+    load: async () => (await import('./swarm/audit-routes.ts')).auditRoutes,
+  },
+  {
+    areas: ['skein/backup', 'skein/services'],
+    needsDataKey: true,
+    load: async () => (await import('./swarm/backup-routes.ts')).backupRoutes,
+  },
+  { load: async () => (await import('./system/unsupported.ts')).unsupportedRoutes },
+]
+
+/** Matches requests against groups of routes, which it loads on demand. */
+export class RouteTable {
+  readonly #groups: readonly (Pick<RouteGroup, 'areas'> & { readonly router: Lazy<Router> })[]
+
+  constructor(components: ApiComponents, groups: readonly RouteGroup[]) {
+    this.#groups = groups.map((group) => ({
+      ...group,
+      router: new Lazy(async () => new Router(await loadGroup(components, group))),
+    }))
+  }
+
+  async match(method: string, path: string): Promise<Match | undefined> {
+    const [, area = ''] = /^\/((?:skein\/)?[^/]*)/.exec(path) ?? []
+    for (const { areas, router } of this.#groups) {
+      if (areas?.includes(area) === false) continue
+      const match = (await router.get()).match(method, path)
+      if (match !== undefined) return match
+    }
+    return undefined
+  }
+}
+
+/** Loads every endpoint of the API. */
+export async function allRoutes(components: ApiComponents): Promise<readonly Route[]> {
+  return (await Promise.all(API_ROUTES.map((group) => loadGroup(components, group)))).flat()
+}
+
+async function loadGroup(components: ApiComponents, group: RouteGroup): Promise<readonly Route[]> {
+  const routes = (await group.load())(components)
+  return group.needsDataKey === true ? withDataKey(components, routes) : routes
 }

@@ -15,7 +15,6 @@ import { assertAccess } from './access/callers.ts'
 import type { Caller } from './access/callers.ts'
 import type { NodeContainers } from './containers/container-ports.ts'
 import type { RemoteContainers, RemoteRequest } from './containers/remote-containers.ts'
-import { containerRoutes } from './containers/container-routes.ts'
 import { HttpServer } from './http/http-server.ts'
 import type { ApiComponents } from './ports.ts'
 import { redactReply } from './access/reader-view.ts'
@@ -23,9 +22,10 @@ import { errorReply } from './http/reply.ts'
 import type { Reply } from './http/reply.ts'
 import { drainableBody } from './http/request.ts'
 import type { ApiRequest } from './http/request.ts'
-import { Router } from './http/router.ts'
-import type { Match, Route } from './http/router.ts'
-import { allRoutes, singleContainerRoutes } from './routes.ts'
+import type { Match } from './http/router.ts'
+import { API_ROUTES, CONTAINER_ROUTES, RouteTable } from './routes.ts'
+import type { RouteGroup } from './routes.ts'
+import { swarmEvent } from './system/swarm-events.ts'
 import { toHttpError } from './http/status.ts'
 import { openSocket } from './http/socket.ts'
 import type { SocketKeeper } from './http/socket.ts'
@@ -54,14 +54,18 @@ interface ApiServer {
 }
 
 /**
- * Starts the API on `socketPath`.
+ * Starts the API on `socketPath`, and starts logging the swarm's events for `GET /events`.
  * @throws FAILED_PRECONDITION if another process is listening there or the path is not a socket
  */
 export async function createApiServer(
   components: ApiComponents,
   options: { readonly socketPath: string; readonly keeper?: SocketKeeper | undefined },
 ): Promise<ApiServer> {
-  const server = new DockerApiServer(components, allRoutes(components), options.socketPath)
+  components.onCommit((commit) => {
+    if (commit.type === 'restored') return
+    for (const event of commit.changes.map(swarmEvent)) if (event) components.events.emit(event)
+  })
+  const server = new DockerApiServer(components, API_ROUTES, options.socketPath)
   await server.listen(options.keeper)
   return server
 }
@@ -76,8 +80,7 @@ export class ContainerApiServer implements AsyncDisposable {
       this.#callers.get(connection) ?? { user: '', access: 'none' }
     const { remoteContainers: _remote, ...rest } = components
     const localComponents = { ...rest, callers: { identify } }
-    const routes = [...containerRoutes(localComponents), ...singleContainerRoutes(localComponents)]
-    this.#server = new DockerApiServer(localComponents, routes, '')
+    this.#server = new DockerApiServer(localComponents, CONTAINER_ROUTES, '')
   }
 
   /**
@@ -96,13 +99,13 @@ export class ContainerApiServer implements AsyncDisposable {
 class DockerApiServer implements ApiServer {
   readonly socketPath: string
   readonly #components: ApiComponents
-  readonly #router: Router
+  readonly #routes: RouteTable
   readonly #server: HttpServer
 
-  constructor(components: ApiComponents, routes: readonly Route[], socketPath: string) {
+  constructor(components: ApiComponents, routes: readonly RouteGroup[], socketPath: string) {
     this.#components = components
     this.socketPath = socketPath
-    this.#router = new Router(routes)
+    this.#routes = new RouteTable(components, routes)
     this.#server = new HttpServer(components, {
       headers: () => this.#headers(),
       handle: (message, signal) => this.#respond(message, signal),
@@ -145,7 +148,7 @@ class DockerApiServer implements ApiServer {
     const { path, version: apiVersion } = splitVersion(rawPath)
     const method = message.method ?? 'GET'
     const caller = this.#components.callers?.identify(message.socket)
-    const match = this.#router.match(method, path)
+    const match = await this.#routes.match(method, path)
     const search = new URLSearchParams(query)
     if (caller !== undefined) authorize(caller, match, search)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')

@@ -2,6 +2,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
+import { Lazy } from '../base/lazy.ts'
 import type { Logger } from '../base/log.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import type { NodeBuilder } from './node-builder.ts'
@@ -27,7 +28,7 @@ export function buildDirectory(dataDirectory: string): string {
 export class LazyBuilder implements Builder, AsyncDisposable {
   readonly #components: LazyComponents
   readonly #directory: string
-  #builder: Promise<NodeBuilder> | undefined
+  readonly #builder = new Lazy(() => this.#open())
 
   /** If the previous daemon was killed during a build, starts cleaning up in the background. */
   constructor(components: LazyComponents, dataDirectory: string) {
@@ -35,35 +36,26 @@ export class LazyBuilder implements Builder, AsyncDisposable {
     this.#directory = buildDirectory(dataDirectory)
     const work = join(this.#directory, 'work')
     if (!existsSync(work) || readdirSync(work).length === 0) return
-    this.#load().catch((error: unknown) => {
+    this.#builder.get().catch((error: unknown) => {
       components.log.warn({ err: error }, 'failed to clean up after an interrupted build')
     })
   }
 
   async build(request: BuildRequest): Promise<BuiltImage> {
-    return await (await this.#load()).build(request)
+    return await (await this.#builder.get()).build(request)
   }
 
   async cacheRecords(): Promise<readonly CacheRecord[]> {
-    return existsSync(this.#directory) ? await (await this.#load()).cacheRecords() : []
+    return existsSync(this.#directory) ? await (await this.#builder.get()).cacheRecords() : []
   }
 
   async pruneCache(pruning: CachePruning): Promise<readonly CacheRecord[]> {
-    return existsSync(this.#directory) ? await (await this.#load()).pruneCache(pruning) : []
+    return existsSync(this.#directory) ? await (await this.#builder.get()).pruneCache(pruning) : []
   }
 
   /** The API server must be closed first, which cancels the builds. */
   async [Symbol.asyncDispose](): Promise<void> {
-    const [loaded] = await Promise.allSettled([this.#builder])
-    if (loaded.status === 'fulfilled') await loaded.value?.settled()
-  }
-
-  #load(): Promise<NodeBuilder> {
-    this.#builder ??= this.#open().catch((error: unknown) => {
-      this.#builder = undefined
-      throw error
-    })
-    return this.#builder
+    await (await this.#builder.peek())?.settled()
   }
 
   async #open(): Promise<NodeBuilder> {

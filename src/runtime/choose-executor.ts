@@ -23,7 +23,6 @@ import type { ProcessMode } from './process/launch-script.ts'
 import { TaskDirectories } from './task-directory.ts'
 import { TaskFiles } from './shared/task-files.ts'
 import { probeScopes } from './shared/task-scope.ts'
-import { ProcessExecutor } from './process/process-executor.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
 
 interface ExecutorComponents {
@@ -110,11 +109,12 @@ async function chooseProcessExecutor(
   const accepted: readonly IsolationLevel[] = isGrandfathered
     ? ['chroot']
     : ACCEPTED_LEVELS[isolation ?? 'container']
+  const { ProcessExecutor } = await import('./process/process-executor.ts')
   const tools = findTools()
   const createExecutor = (
     mode: ProcessOptions['mode'],
     requiredIsolation?: WeakIsolation,
-  ): ProcessExecutor => {
+  ): Executor => {
     const volumesDirectory = join(dataDirectory, 'volumes')
     return new ProcessExecutor(components, {
       mode,

@@ -7,6 +7,7 @@
 import type { IncomingMessage } from 'node:http'
 import { AssertionError } from '../../base/assert.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { Lazy } from '../../base/lazy.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'
 import type { Change } from '../../store/view.ts'
@@ -16,8 +17,6 @@ import type { Reply } from '../http/reply.ts'
 import { drainableBody } from '../http/request.ts'
 import { Router, route } from '../http/router.ts'
 import { RegistryAccess } from './access.ts'
-import { blobRoutes } from './blobs.ts'
-import { manifestRoutes } from './manifests.ts'
 import { RegistryPasswords } from './passwords.ts'
 import type { RegistryComponents, RegistryHandler } from './ports.ts'
 import { jsonReply, registryErrorReply } from './replies.ts'
@@ -50,7 +49,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   readonly #bindAddress: RegistryAddress
   readonly #passwords: RegistryPasswords
   readonly #access: RegistryAccess
-  readonly #router: Router<RegistryHandler>
+  readonly #router = new Lazy(() => loadRouter(this.#components))
   readonly #loop: RetryLoop
   readonly #unsubscribe: () => void
   /** Set only while the registry is listening. */
@@ -68,11 +67,6 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     this.#passwords = passwords
     const callers = components.localCallers
     this.#access = new RegistryAccess({ passwords, callers, address: this.address })
-    this.#router = new Router([
-      route('GET', '/v2', 'read', () => jsonReply({})),
-      ...blobRoutes(components),
-      ...manifestRoutes(components),
-    ])
     this.#loop = new RetryLoop(components, RETRY_BACKOFF, {
       isNeeded: () => (this.#server === undefined) === (this.#conflictingService() === undefined),
       attempt: () => this.#reconcile(),
@@ -174,7 +168,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   async #route(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {
     const { method = 'GET', url = '/', headers } = message
     const [path = '/', query = ''] = url.split('?', 2)
-    const match = this.#router.match(method, path)
+    const match = (await this.#router.get()).match(method, path)
     // A request without a matching route only gets a token or "not found", so infer the required
     // access from its method.
     const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'read' : 'change')
@@ -207,6 +201,16 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const host = /^[\w.:[\]-]+$/.exec(headers.host ?? '')?.[0] ?? this.address
     return { 'WWW-Authenticate': `Bearer realm="http://${host}/token",service="skein"` }
   }
+}
+
+async function loadRouter(components: RegistryComponents): Promise<Router<RegistryHandler>> {
+  const { blobRoutes } = await import('./blobs.ts')
+  const { manifestRoutes } = await import('./manifests.ts')
+  return new Router([
+    route('GET', '/v2', 'read', () => jsonReply({})),
+    ...blobRoutes(components),
+    ...manifestRoutes(components),
+  ])
 }
 
 function mayAffectPorts({ table, before, after }: Change): boolean {

@@ -15,13 +15,8 @@ import type { ApiComponents } from '../ports.ts'
 import { EVENT_FILTERS, matchesEvent } from './event-filters.ts'
 import { eventJson } from './event-json.ts'
 import { streamEvents } from './event-stream.ts'
-import { swarmEvent } from './swarm-events.ts'
 
 export function eventRoutes(components: ApiComponents): readonly Route[] {
-  components.onCommit((commit) => {
-    if (commit.type === 'restored') return
-    for (const event of commit.changes.map(swarmEvent)) if (event) components.events.emit(event)
-  })
   return [route('GET', '/events', 'read', (request) => stream(components, request))]
 }
 

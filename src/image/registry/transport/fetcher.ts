@@ -1,5 +1,6 @@
 /** The interface between the registry client and HTTP. */
 import type { Clock } from '../../../base/clock.ts'
+import { Lazy } from '../../../base/lazy.ts'
 
 export interface HttpRequest {
   readonly method: string
@@ -19,15 +20,11 @@ export type Fetcher = (url: string, request: HttpRequest) => Promise<Response>
 
 /** Returns the real transport, whose code and CA certificates are loaded by the first request. */
 export function lazyTransport(clock: Clock): Fetcher {
-  let loading: Promise<Fetcher> | undefined
-  return async (url, request) => {
-    loading ??= import('./http-transport.ts').then(({ httpTransport }) =>
-      httpTransport(clock, { environment: process.env, certsDirectory: CERTS_DIRECTORY }),
-    )
-    return await (
-      await loading
-    )(url, request)
-  }
+  const transport = new Lazy(async () => {
+    const { httpTransport } = await import('./http-transport.ts')
+    return httpTransport(clock, { environment: process.env, certsDirectory: CERTS_DIRECTORY })
+  })
+  return async (url, request) => await (await transport.get())(url, request)
 }
 
 /** The directory from which dockerd reads per-registry certificates. */

@@ -1,0 +1,55 @@
+/** Checks that a node loads optional subsystems only when they are first used (`base/lazy.ts`). */
+import { join } from 'node:path'
+import test from 'ava'
+import { ROOT, api } from '../../scripts/daemon-process.ts'
+import { TestSwarm } from '../harness/swarm.ts'
+
+/** Paths, or their beginnings, relative to the repository. */
+const LOADED_ON_DEMAND = [
+  'node_modules/yaml/',
+  'src/api/build/',
+  'src/api/containers/exec.ts',
+  'src/api/containers/schemas/',
+  'src/api/dry-run/',
+  'src/api/images/image-routes.ts',
+  'src/api/networks/',
+  'src/api/registry/blobs.ts',
+  'src/api/registry/manifests.ts',
+  'src/api/secrets/',
+  'src/api/services/service-schema.ts',
+  'src/api/swarm/',
+  'src/api/volumes/',
+  'src/builder/node-builder.ts',
+  'src/compose/schema.ts',
+  'src/control/explain/',
+  'src/control/prediction/',
+  'src/daemon/doctor/',
+  'src/image/registry/transport/http-transport.ts',
+]
+
+/** Makes the daemon log the URL of every module that it loads. */
+const HOOK = `import { registerHooks } from 'node:module'
+registerHooks({ load: (url, context, next) => (console.error(url), next(url, context)) })`
+
+test('an idle manager does not load optional subsystems until they are used', async (t) => {
+  const env = {
+    NODE_OPTIONS: `--import="data:text/javascript,${encodeURIComponent(HOOK)}"`,
+    SKEIN_REGISTRY_LISTEN: '127.178.0.1:5000',
+  }
+  // The single executable has no separate modules, so this always tests the checkout.
+  const program = { command: [join(ROOT, 'skein')], flags: [] }
+  await using swarm = new TestSwarm(1, 178, [{ env, program }])
+  const daemon = swarm.node(0)
+  await swarm.start()
+  await api(daemon.socket, 'POST', '/swarm/init', {})
+  const logStart = daemon.log().length
+  await daemon.restart()
+  const loaded = (): string[] => {
+    const log = daemon.log().slice(logStart)
+    return LOADED_ON_DEMAND.filter((path) => log.includes(`/${path}`))
+  }
+  t.deepEqual(loaded(), [])
+
+  await api(daemon.socket, 'GET', '/secrets')
+  t.true(loaded().includes('src/api/secrets/'))
+})
