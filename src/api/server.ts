@@ -101,10 +101,13 @@ class DockerApiServer implements ApiServer {
   readonly #components: ApiComponents
   readonly #routes: RouteTable
   readonly #server: HttpServer
+  /** Kept here because describing the node lists its network devices, one for each container. */
+  readonly #serverName: string
 
   constructor(components: ApiComponents, routes: readonly RouteGroup[], socketPath: string) {
     this.#components = components
     this.socketPath = socketPath
+    this.#serverName = `Skein/${components.describe().engineVersion} (linux)`
     this.#routes = new RouteTable(components, routes)
     this.#server = new HttpServer(components, {
       headers: () => this.#headers(),
@@ -225,12 +228,11 @@ class DockerApiServer implements ApiServer {
   }
 
   #headers(): Readonly<Record<string, string>> {
-    const { engineVersion } = this.#components.describe()
     return {
       'Api-Version': API_VERSION_MAX,
       'Docker-Experimental': 'false',
       Ostype: 'linux',
-      Server: `Skein/${engineVersion} (linux)`,
+      Server: this.#serverName,
     }
   }
 }
