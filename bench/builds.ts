@@ -102,8 +102,8 @@ async function measure(project: Project, version: string): Promise<Record<string
   }
 }
 
-const { peers: names, count } = parseComparisonOptions({ rounds: '7' })
-await withPeers(async (start) => {
+const { peers: names, program, count } = parseComparisonOptions({ rounds: '7' })
+await withPeers(program, async (start) => {
   const projects: Project[] = []
   for (const name of names) projects.push(new Project(await start(name)))
   for (const project of projects) await project.setUp()

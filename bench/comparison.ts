@@ -1,10 +1,14 @@
 /** Command-line options and result tables for the benchmarks that compare Skein with Docker. */
+import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { SKEIN } from '../scripts/daemon-process.ts'
 import type { PeerName } from './peer.ts'
 import { markdownTable, formatRange, summarise } from './statistics.ts'
 
 interface ComparisonOptions<K extends string> {
   readonly peers: readonly PeerName[]
+  /** Path of the Skein program to measure. */
+  readonly program: string
   /** Returns all values of an option. */
   readonly numbers: (name: K) => readonly number[]
   /** Returns the first value of an option. */
@@ -12,14 +16,18 @@ interface ComparisonOptions<K extends string> {
 }
 
 /**
- * Parses `--peers skein,docker` and the options named in `defaults`, each of which takes a list of
- * positive integers, such as `--tasks 1,10`.
+ * Parses `--peers skein,docker`, `--program FILE` and the options named in `defaults`, each of which
+ * takes a list of positive integers, such as `--tasks 1,10`.
  * @throws on an unknown option or an invalid value
  */
 export function parseComparisonOptions<K extends string>(
   defaults: Readonly<Record<K, string>>,
 ): ComparisonOptions<K> {
-  const allDefaults: Readonly<Record<string, string>> = { peers: 'skein,docker', ...defaults }
+  const allDefaults: Readonly<Record<string, string>> = {
+    peers: 'skein,docker',
+    program: SKEIN,
+    ...defaults,
+  }
   const options = Object.fromEntries(
     Object.entries(allDefaults).map(([name, text]) => [
       name,
@@ -31,6 +39,7 @@ export function parseComparisonOptions<K extends string>(
   const numbers = (name: K): readonly number[] => textOf(name).split(',').map(parsePositiveInteger)
   return {
     peers: textOf('peers').split(',').map(parsePeerName),
+    program: resolve(textOf('program')),
     numbers,
     count: (name) => numbers(name)[0] ?? 1,
   }

@@ -1,8 +1,12 @@
 /**
  * Measures the footprint of one idle manager, with and without tasks: resident memory (RSS),
- * proportional memory (PSS, which counts a shared page once) and CPU time across all of a peer's
- * processes. It also measures the time from starting the daemon until its API responds. Container
- * monitors (conmon, containerd-shim) are included, but the containers' own processes are not.
+ * proportional memory (PSS, which counts a shared page once), anonymous memory and CPU time across
+ * all of a peer's processes. It also measures the time from starting the daemon until its API
+ * responds. Container monitors (conmon, containerd-shim) are included, but the containers' own
+ * processes are not.
+ *
+ * Measure PSS with the single executable. A checkout shares the pages of its Node binary with this
+ * process, and is charged for only half of them.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Results, parseComparisonOptions } from './comparison.ts'
@@ -16,29 +20,38 @@ import {
 } from '../cluster-tests/harness/peers/process-table.ts'
 import { progress, record, recordEnvironment, withPeers } from './session.ts'
 
-/** Idle time before memory is read. */
-const SETTLE_MS = 10_000
 const TIMING = { intervalMs: 100, timeoutMs: 120_000 }
 
 interface Options {
   readonly peers: readonly PeerName[]
+  readonly program: string
   readonly tasks: readonly number[]
   readonly rounds: number
   readonly starts: number
+  /** Idle time before memory is read. Both V8 and Go release memory with a delay. */
+  readonly restMs: number
 }
 
 function readOptions(): Options {
-  const { peers, numbers, count } = parseComparisonOptions({
+  const { peers, program, numbers, count } = parseComparisonOptions({
     tasks: '10',
     rounds: '3',
     starts: '3',
+    rest: '30',
   })
-  return { peers, tasks: numbers('tasks'), rounds: count('rounds'), starts: count('starts') }
+  return {
+    peers,
+    program,
+    tasks: numbers('tasks'),
+    rounds: count('rounds'),
+    starts: count('starts'),
+    restMs: count('rest') * 1_000,
+  }
 }
 
 async function run(options: Options): Promise<void> {
   const results = new Results()
-  await withPeers(async (start) => {
+  await withPeers(options.program, async (start) => {
     for (let round = 1; round <= options.rounds; round += 1) {
       for (const name of round % 2 === 1 ? options.peers : options.peers.toReversed()) {
         // Run one peer at a time, because a second one would share pages and use CPU time.
@@ -55,7 +68,7 @@ async function run(options: Options): Promise<void> {
 
 async function measure(peer: Peer, options: Options, results: Results): Promise<void> {
   addResults(results, peer, { 'First start (s)': peer.startupMs() / 1_000 })
-  await measureMemory(peer, 0, results)
+  await measureMemory(peer, { ...options, count: 0 }, results)
   for (const count of options.tasks) {
     const id = await peer.client.createService({
       name: `idle${count}`,
@@ -66,7 +79,7 @@ async function measure(peer: Peer, options: Options, results: Results): Promise<
       const tasks = await peer.client.tasks(id)
       return tasks.filter((task) => task.Status.State === 'running').length >= count || undefined
     })
-    await measureMemory(peer, count, results)
+    await measureMemory(peer, { ...options, count }, results)
     await peer.client.removeService(id)
     await poll(`removal of ${count} tasks`, TIMING, async () => {
       const remaining = findProcesses(peer.directory).filter(isContainerMonitor).length
@@ -75,17 +88,33 @@ async function measure(peer: Peer, options: Options, results: Results): Promise<
   }
   for (let i = 0; i < options.starts; i += 1) {
     await peer.restart()
-    addResults(results, peer, { 'Restart as a manager (s)': peer.startupMs() / 1_000 })
+    // A daemon may answer a ping before it can serve the swarm's state.
+    const pingedMs = performance.now()
+    await poll(
+      'the list of nodes',
+      { ...TIMING, intervalMs: 5 },
+      async () => (await peer.client.listsNodes()) || undefined,
+    )
+    const listedMs = peer.startupMs() + performance.now() - pingedMs
+    addResults(results, peer, {
+      'Restart, until a ping is answered (s)': peer.startupMs() / 1_000,
+      'Restart, until nodes are listed (s)': listedMs / 1_000,
+    })
   }
 }
 
-async function measureMemory(peer: Peer, tasks: number, results: Results): Promise<void> {
+async function measureMemory(
+  peer: Peer,
+  { count: tasks, restMs }: { readonly count: number; readonly restMs: number },
+  results: Results,
+): Promise<void> {
   const before = cpuSeconds(peer)
-  await sleep(SETTLE_MS)
-  const cpu = ((cpuSeconds(peer) - before) * 1_000) / (SETTLE_MS / 1_000)
+  await sleep(restMs)
+  const cpu = ((cpuSeconds(peer) - before) * 1_000) / (restMs / 1_000)
   const programs: Record<string, { count: number; rssMiB: number; pssMiB: number }> = {}
   let rssMiB = 0
   let pssMiB = 0
+  let anonymousMiB = 0
   for (const { pid, program } of findProcesses(peer.directory)) {
     const memory = readMemory(pid)
     if (memory === undefined) continue
@@ -95,11 +124,13 @@ async function measureMemory(peer: Peer, tasks: number, results: Results): Promi
     sum.pssMiB += memory.pssKiB / 1_024
     rssMiB += memory.rssKiB / 1_024
     pssMiB += memory.pssKiB / 1_024
+    anonymousMiB += memory.anonymousKiB / 1_024
   }
   record({ peer: peer.name, what: 'programs', tasks, programs })
   addResults(results, peer, {
     [`RSS, ${tasks} tasks (MiB)`]: rssMiB,
     [`PSS, ${tasks} tasks (MiB)`]: pssMiB,
+    [`Anonymous memory, ${tasks} tasks (MiB)`]: anonymousMiB,
     [`CPU, ${tasks} tasks (ms/s)`]: cpu,
   })
 }

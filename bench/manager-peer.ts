@@ -18,7 +18,7 @@ export async function startManager(options: ManagerOptions): Promise<Peer> {
   const { name, directory, daemon, listenAddress } = options
   try {
     await daemon.start()
-    await daemon.client.initSwarm(listenAddress, '127.0.0.1')
+    await daemon.client.initSwarm(listenAddress, listenAddress.replace(/:\d+$/, ''))
     await daemon.client.loadImage(benchImage())
   } catch (error) {
     await daemon.remove()

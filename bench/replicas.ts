@@ -21,22 +21,29 @@ const SETTLE_MS = 1_000
 
 interface Options {
   readonly peers: readonly PeerName[]
+  readonly program: string
   readonly replicas: readonly number[]
   readonly rounds: number
   readonly deaths: number
 }
 
 function readOptions(): Options {
-  const { peers, numbers, count } = parseComparisonOptions({
+  const { peers, program, numbers, count } = parseComparisonOptions({
     replicas: '1,10,50',
     rounds: '5',
     deaths: '5',
   })
-  return { peers, replicas: numbers('replicas'), rounds: count('rounds'), deaths: count('deaths') }
+  return {
+    peers,
+    program,
+    replicas: numbers('replicas'),
+    rounds: count('rounds'),
+    deaths: count('deaths'),
+  }
 }
 
 async function run(options: Options): Promise<void> {
-  await withPeers(async (start) => {
+  await withPeers(options.program, async (start) => {
     const peers: Peer[] = []
     for (const name of options.peers) peers.push(await start(name))
     await recordEnvironment(peers)

@@ -23,9 +23,9 @@ async function runOnce(peer: Peer, network: string): Promise<number> {
   return performance.now() - startMs
 }
 
-const { peers: names, count } = parseComparisonOptions({ rounds: '10' })
+const { peers: names, program, count } = parseComparisonOptions({ rounds: '10' })
 const rounds = count('rounds')
-await withPeers(async (start) => {
+await withPeers(program, async (start) => {
   const peers: Peer[] = []
   for (const name of names) peers.push(await start(name))
   await recordEnvironment(peers)

@@ -11,13 +11,12 @@ import { startDocker } from './docker-peer.ts'
 import type { Peer, PeerName } from './peer.ts'
 import { startSkein } from './skein-peer.ts'
 
-const STARTERS: Readonly<Record<PeerName, (parent: string) => Promise<Peer>>> = {
-  skein: startSkein,
-  docker: startDocker,
-}
-
-/** Runs `work` with a function that starts peers in a temporary directory, then stops them all. */
+/**
+ * Runs `work` with a function that starts peers in a temporary directory, then stops them all.
+ * `program` is the path of the Skein program.
+ */
 export async function withPeers(
+  program: string,
   work: (start: (name: PeerName) => Promise<Peer>) => Promise<void>,
 ): Promise<void> {
   const parent = mkdtempSync(join(tmpdir(), 'skein-bench-'))
@@ -36,7 +35,7 @@ export async function withPeers(
   try {
     await work(async (name) => {
       progress(`starting ${name}`)
-      const peer = await STARTERS[name](parent)
+      const peer = await (name === 'skein' ? startSkein(parent, { program }) : startDocker(parent))
       started.add(peer)
       return {
         ...peer,

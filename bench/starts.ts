@@ -28,7 +28,7 @@ async function measure(program: string, round: number, times: Times): Promise<vo
   }
   const directory = mkdtempSync(join(tmpdir(), 'skein-starts-'))
   // A fresh cache directory makes the first command start with an empty compile cache.
-  const env = { XDG_CACHE_HOME: join(directory, 'cache'), MALLOC_ARENA_MAX: '2' }
+  const env = { XDG_CACHE_HOME: join(directory, 'cache') }
   const listenAddress = `127.62.0.${round + 1}:2377`
   const command = { command: [program], flags: [] }
   const daemon = new Daemon({ name: 'n', directory, listenAddress, env, program: command })

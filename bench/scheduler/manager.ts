@@ -12,7 +12,7 @@ const PRELOAD = import.meta.resolve('./simulated-workers.ts')
 /** Starts a new daemon under `directory`, and measures the placement of one service. */
 export async function placeWithSkein(directory: string, size: Size): Promise<Cost> {
   const options = `${process.env['DAEMON_NODE_OPTIONS'] ?? ''} --import=${PRELOAD}`
-  const peer = await startSkein(directory, { NODE_OPTIONS: options })
+  const peer = await startSkein(directory, { address: '127.0.0.1', env: { NODE_OPTIONS: options } })
   try {
     const socketPath = join(peer.directory, 'skein.sock.bench')
     const outgoing = request({ socketPath, method: 'POST' }).end(JSON.stringify(size))

@@ -47,9 +47,18 @@ export class EngineClient {
   }
 
   /** Returns whether the API responds. */
-  async ping(): Promise<boolean> {
+  ping(): Promise<boolean> {
+    return this.#answers('/_ping')
+  }
+
+  /** Returns whether the peer serves a manager's requests. */
+  listsNodes(): Promise<boolean> {
+    return this.#answers('/nodes')
+  }
+
+  async #answers(path: string): Promise<boolean> {
     try {
-      await this.#send('GET', '/_ping')
+      await this.#send('GET', path)
       return true
     } catch {
       // While a daemon is starting, any failure means that it is not ready yet.

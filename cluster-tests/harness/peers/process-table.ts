@@ -14,6 +14,8 @@ interface PeerProcess {
 interface Memory {
   readonly rssKiB: number
   readonly pssKiB: number
+  /** The part of the PSS that no file backs, which the kernel cannot reclaim without swap. */
+  readonly anonymousKiB: number
 }
 
 /** Returns processes whose command line contains `directory`. This excludes container processes. */
@@ -29,13 +31,13 @@ export function findProcesses(directory: string): PeerProcess[] {
   return found
 }
 
-/** Returns the RSS and PSS of a process, or undefined if it has exited. */
+/** Returns the memory usage of a process, or undefined if it has exited. */
 export function readMemory(pid: number): Memory | undefined {
   const text = readProc(`/proc/${pid}/smaps_rollup`)
   if (text === undefined || text === '') return undefined
   const field = (name: string): number =>
     Number(new RegExp(`^${name}: +(\\d+) kB`, 'm').exec(text)?.[1] ?? 0)
-  return { rssKiB: field('Rss'), pssKiB: field('Pss') }
+  return { rssKiB: field('Rss'), pssKiB: field('Pss'), anonymousKiB: field('Pss_Anon') }
 }
 
 /** Returns whether the process exists and is not a zombie. */
