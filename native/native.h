@@ -171,6 +171,11 @@ napi_value js_replace_mount(napi_env env, napi_callback_info info);
 /* clock.c */
 napi_value js_boot_time_ms(napi_env env, napi_callback_info info);
 
+/* memory.c */
+napi_value js_external_string(napi_env env, napi_callback_info info);
+napi_value js_limit_arenas(napi_env env, napi_callback_info info);
+napi_value js_release_memory(napi_env env, napi_callback_info info);
+
 /* peer.c */
 napi_value js_peer(napi_env env, napi_callback_info info);
 

@@ -3,6 +3,8 @@
  * starts in about half the time that separate files take. `loadAddon` loads native addons from the
  * executable's assets.
  */
+import { isAscii } from 'node:buffer'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build } from 'esbuild'
 import type { BuildOptions, Plugin } from 'esbuild'
@@ -39,27 +41,34 @@ const nativeAddons: Plugin = {
 
 /** Output paths for the two JavaScript files in the single executable. */
 interface Bundle {
-  /** The executable's entry point, an ES module. */
+  /**
+   * The executable's entry point. It is CommonJS, because importing a built-in module from an ES
+   * module also loads everything that the built-in module would load lazily.
+   */
   readonly main: string
   /**
-   * All of Skein's code, which `main` reads as an asset. It is CommonJS, because CommonJS code can
-   * be run without a file on disk.
+   * All of Skein's code, which `main` reads as an asset. It is an ASCII script that evaluates to a
+   * `ProgramFactory` (`src/executable.ts`).
    */
   readonly program: string
 }
 
 /**
  * Writes both files.
- * @throws if an import cannot be resolved
+ * @throws if an import cannot be resolved, or the program is not ASCII
  */
 export async function bundle({ main, program }: Bundle): Promise<void> {
   const common = {
     bundle: true,
     platform: 'node',
     target: 'node26',
+    // A script has no module loader, so built-in modules are always loaded with `require`.
+    supported: { 'dynamic-import': false },
     // Identifiers are not minified, so that users' stack traces stay readable.
     minifyWhitespace: true,
     minifySyntax: true,
+    // Node prints the whole line on which an uncaught error was thrown.
+    lineLimit: 500,
     legalComments: 'none',
     plugins: [nativeAddons],
     logLevel: 'warning',
@@ -71,19 +80,19 @@ export async function bundle({ main, program }: Bundle): Promise<void> {
     ...common,
     entryPoints: [join(ROOT, 'src/executable.ts')],
     outfile: main,
-    format: 'esm',
-    banner: { js: BANNER },
+    format: 'cjs',
   })
   await build({
     ...common,
     entryPoints: [join(ROOT, 'src/executable-program.ts')],
     outfile: program,
     format: 'cjs',
+    banner: { js: '(function (require, module) {' },
+    footer: { js: 'return module.exports })' },
   })
+  // V8 stores ASCII in one byte per character. esbuild escapes other characters, except in regular
+  // expressions.
+  if (!isAscii(readFileSync(program))) {
+    throw new Error(`${program}: escape the non-ASCII characters in regular expressions`)
+  }
 }
-
-/** Defines `require`, which CommonJS packages bundled into an ES module need for Node built-ins. */
-const BANNER = `
-import { createRequire as createRequireOfBundle } from 'node:module'
-const require = createRequireOfBundle('file:///')
-`

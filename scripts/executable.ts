@@ -18,21 +18,16 @@ import { removeLibatomic } from './without-libatomic.ts'
 const ROOT = join(import.meta.dirname, '..')
 
 /** The flags that `./skein` passes to Node. That script explains them. */
-const NODE_FLAGS = [
-  '--max-semi-space-size=4',
-  '--heap-growing-percent=100',
-  '--external-memory-accounted-in-global-limit',
-  '--invocation-count-for-turbofan=30000',
-  // The warning is about how the bundle is loaded, which users cannot change.
-  '--disable-warning=ExperimentalWarning',
-  '--',
-]
+const NODE_FLAGS = ['--max-semi-space-size=4', '--']
 
 /** File names of the prebuilt addons in the classic-level package. */
 const LEVEL_ADDONS: Readonly<Record<Processor, string>> = {
   x64: 'classic-level.node',
   arm64: 'classic-level.armv8.node',
 }
+
+/** Maps the names of the executable's assets to files. */
+type Assets = Readonly<Record<string, string>>
 
 /** The target architecture and the output directory. */
 interface BuildTarget {
@@ -52,7 +47,7 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
   const modules = modulesFor(processor)
   const scratch = mkdtempSync(join(ROOT, 'build/executable-'))
   try {
-    const [code, program] = [join(scratch, 'main.mjs'), join(scratch, 'program.cjs')]
+    const [code, program] = [join(scratch, 'main.cjs'), join(scratch, 'program.js')]
     await bundle({ main: code, program })
     const node = join(scratch, 'node')
     copyFileSync(join(modules, `node-${platform}/bin/node`), node)
@@ -60,24 +55,24 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
     execFileSync(`${toolPrefix(processor)}strip`, [node])
     const level = `classic-level/prebuilds/${platform}/${LEVEL_ADDONS[processor]}`
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
+    const assets = {
+      'program.js': program,
+      'package.json': join(ROOT, 'package.json'),
+      [basename(addon)]: addon,
+      [basename(keeper)]: keeper,
+      'koffi.node': join(modules, koffi),
+      'classic-level.node': join(ROOT, 'node_modules', level),
+    }
     const settings = join(scratch, 'settings.json')
     writeFileSync(
       settings,
       JSON.stringify({
         main: code,
-        mainFormat: 'module',
         executable: node,
         output: target,
         disableExperimentalSEAWarning: true,
         execArgv: NODE_FLAGS,
-        assets: {
-          'program.cjs': program,
-          'package.json': join(ROOT, 'package.json'),
-          [basename(addon)]: addon,
-          [basename(keeper)]: keeper,
-          'koffi.node': join(modules, koffi),
-          'classic-level.node': join(ROOT, 'node_modules', level),
-        },
+        assets: { ...assets, ...buildCodeCache(processor, assets, scratch) },
       }),
     )
     execFileSync(process.execPath, ['--build-sea', settings], {
@@ -90,6 +85,21 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
   } finally {
     rmSync(scratch, { recursive: true })
   }
+}
+
+/**
+ * Writes V8's code cache to `directory` and returns it as an asset. Only the target's own Node
+ * binary can produce the cache, so an executable for another architecture has none.
+ */
+function buildCodeCache(processor: Processor, assets: Assets, directory: string): Assets {
+  if (processor !== process.arch) return {}
+  const node = join(modulesFor(processor), `node-linux-${processor}/bin/node`)
+  const cache = join(directory, 'program.cache')
+  const script = join(ROOT, 'scripts/code-cache.ts')
+  execFileSync(node, [...NODE_FLAGS, script, JSON.stringify(assets), cache], {
+    stdio: ['ignore', 'ignore', 'inherit'],
+  })
+  return { 'program.cache': cache }
 }
 
 /** Packages the executable `program` as `skein_VERSION_ARCH.deb` and returns the path. */

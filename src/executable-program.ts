@@ -4,9 +4,13 @@
  */
 import { run } from './cli/run.ts'
 
-/** This file is compiled to CommonJS, which has no top-level `await`. */
-async function main(): Promise<void> {
+/** Runs the command line of this process. */
+export async function main(): Promise<void> {
   process.exitCode = await run(process.argv.slice(2))
 }
 
-void main()
+/** Loads the modules that every daemon needs, so that `scripts/code-cache.ts` can cache them. */
+export async function preload(): Promise<void> {
+  await import('./cli/daemon.ts')
+  await import('./daemon/daemon.ts')
+}

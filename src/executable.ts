@@ -4,21 +4,34 @@
  * would use more memory than the unpacking does.
  */
 import { createRequire } from 'node:module'
-import { getAsset } from 'node:sea'
-import { compileFunction, constants } from 'node:vm'
+import { getAssetKeys, getRawAsset } from 'node:sea'
+import { Script } from 'node:vm'
+import type * as Program from './executable-program.ts'
+import { loadNative } from './host/addon.ts'
 import { UNPACK_COMMAND } from './image/unpack/protocol.ts'
 
-const [, , command] = process.argv
-if (command === UNPACK_COMMAND) await import('./image/unpack/child.ts')
-else if (command === 'daemon' && process.env['MALLOC_ARENA_MAX'] === undefined) {
-  // Re-execute with the variable set, as `./skein` does: the allocator reads it only at process
-  // start.
-  const environment = { ...process.env, MALLOC_ARENA_MAX: '2' }
-  process.execve?.(process.execPath, [process.execPath, ...process.argv.slice(2)], environment)
-} else {
-  const program = compileFunction(getAsset('program.cjs', 'utf8'), ['require', 'exports'], {
+/** What the bundle evaluates to (`scripts/bundle.ts`). */
+export type ProgramFactory = (require: NodeJS.Require, module: object) => typeof Program
+
+/** The same limit as in `./skein`, which explains it. */
+const MALLOC_ARENAS_MAX = 2
+
+function runProgram(isDaemon: boolean): Promise<void> {
+  // Other commands are short-lived, so loading the addon would cost them more than it saves.
+  const load = isDaemon ? loadNative() : undefined
+  const native = load?.type === 'loaded' ? load.native : undefined
+  if (process.env['MALLOC_ARENA_MAX'] === undefined) native?.limitArenas(MALLOC_ARENAS_MAX)
+  // V8 keeps the source to compile functions on first use. The addon avoids a 4 MB copy of it.
+  const asset = getRawAsset('program.js')
+  const source = native?.externalString(asset) ?? Buffer.from(asset).toString('latin1')
+  const hasCache = getAssetKeys().includes('program.cache')
+  const script = new Script(source, {
     filename: 'skein.js',
-    importModuleDynamically: constants.USE_MAIN_CONTEXT_DEFAULT_LOADER,
-  }) as (require: NodeJS.Require, exports: object) => void
-  program(createRequire('file:///'), {})
+    ...(hasCache && { cachedData: Buffer.from(getRawAsset('program.cache')) }),
+  })
+  return (script.runInThisContext() as ProgramFactory)(createRequire('file:///'), {}).main()
 }
+
+const [, , command] = process.argv
+if (command === UNPACK_COMMAND) void import('./image/unpack/child.ts')
+else void runProgram(command === 'daemon')

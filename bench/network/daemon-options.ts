@@ -1,7 +1,4 @@
-/** The V8 options that `./skein` uses for the daemon. */
-export const DAEMON_OPTIONS = [
-  '--max-semi-space-size=4',
-  '--heap-growing-percent=100',
-  '--external-memory-accounted-in-global-limit',
-  '--invocation-count-for-turbofan=30000',
-]
+import { V8_FLAGS } from '../../src/host/v8-flags.ts'
+
+/** The V8 options that the daemon runs with. `./skein` sets the first one. */
+export const DAEMON_OPTIONS = ['--max-semi-space-size=4', ...V8_FLAGS]

@@ -10,6 +10,7 @@ import { systemClock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { EventLog } from '../base/event-log.ts'
+import { tuneV8 } from '../host/v8-flags.ts'
 import type { DaemonOptions } from './options.ts'
 import { openLog } from './system/open-log.ts'
 import { reportReady } from './system/report-ready.ts'
@@ -24,6 +25,7 @@ const EXIT_TIMEOUT_MS = 2_000
 
 /** Runs the daemon until it receives a signal. @throws the error that prevented it from starting */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
+  tuneV8()
   const log = openLog(options)
   const stopSignal = Promise.withResolvers<NodeJS.Signals>()
   process.on('SIGTERM', stopSignal.resolve)
@@ -68,5 +70,6 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   // The registry endpoint and the Docker-compatible API.
   await openApi(startup, { host, engine, ...cluster })
 
+  if (host.native.type === 'loaded') host.native.native.releaseMemory()
   return started.move()
 }

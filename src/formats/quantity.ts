@@ -55,9 +55,9 @@ export function parseRate(text: string): number {
 /** Parses `1m30s`, `500ms` or `0` into nanoseconds. */
 export function parseDuration(text: string): number {
   if (text === '0') return 0
-  if (!/^(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+$/.test(text)) return NaN
+  if (!/^(\d+(\.\d+)?(ns|us|\u00b5s|ms|s|m|h))+$/.test(text)) return NaN
   let total = 0
-  for (const [, amount, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g)) {
+  for (const [, amount, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|\u00b5s|ms|s|m|h)/g)) {
     total += Number(amount) * (DURATION_UNITS_NS[unit ?? ''] ?? NaN)
   }
   return Math.round(total)

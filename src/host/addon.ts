@@ -87,6 +87,12 @@ export interface Native {
   peer(fd: number): readonly number[]
   /** Reads CLOCK_BOOTTIME, which keeps counting while the machine is suspended. */
   bootTimeMs(): number
+  /** Returns a Latin-1 string that shares the memory of one of the executable's assets. */
+  externalString(asset: ArrayBuffer): string
+  /** Limits the number of malloc arenas, like `MALLOC_ARENA_MAX`. Existing arenas remain. */
+  limitArenas(count: number): void
+  /** Returns free malloc memory to the kernel, and unmaps the program's read-only data. */
+  releaseMemory(): void
 }
 
 /** The loaded addon, or the reason why it is unavailable. */

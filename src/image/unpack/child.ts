@@ -11,6 +11,7 @@ import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { changeRoot, syncFileSystem } from '../../host/system-calls.ts'
+import { tuneV8 } from '../../host/v8-flags.ts'
 import { hashUnpackedLayer } from '../chunks/index-builder.ts'
 import { encodeIndex, tarSizeBytes } from '../chunks/layer-index.ts'
 import { encodeLocations } from '../chunks/chunk-locations.ts'
@@ -43,6 +44,7 @@ async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
   // chroot.
   const input = process.stdin
   flushCompileCache()
+  tuneV8()
   // The new root has no /proc, so change into the descriptor directory now and refer to descriptors
   // by relative paths. Each of these paths leads straight into a directory of the layer, so it is
   // still confined by the chroot.
@@ -95,14 +97,19 @@ function failureReport(error: unknown): UnpackReport {
   return { type: 'failed', code: storageError.code, message: errorText(storageError) }
 }
 
-let report: UnpackReport
-try {
-  report = { type: 'done', summary: await unpack(decodeRequest(process.argv.at(-1))) }
-} catch (error) {
-  report = failureReport(error)
+/** The single executable compiles this file to CommonJS, which has no top-level `await`. */
+async function main(): Promise<void> {
+  let report: UnpackReport
+  try {
+    report = { type: 'done', summary: await unpack(decodeRequest(process.argv.at(-1))) }
+  } catch (error) {
+    report = failureReport(error)
+  }
+  writeSync(1, `${JSON.stringify(report)}\n`)
+  // The report carries the result, so the exit status is irrelevant. `process.exit` can deadlock on
+  // a compiler thread that is waiting for garbage collection (nodejs/node#54918), which would block
+  // the daemon.
+  process.kill(process.pid, 'SIGKILL')
 }
-writeSync(1, `${JSON.stringify(report)}\n`)
-// The report carries the result, so the exit status is irrelevant. `process.exit` can deadlock on a
-// compiler thread that is waiting for garbage collection (nodejs/node#54918), which would block the
-// daemon.
-process.kill(process.pid, 'SIGKILL')
+
+void main()

@@ -195,7 +195,8 @@ function childCommand(): readonly string[] {
   // at the executable's path.
   if (isSea()) return ['/proc/self/exe', UNPACK_COMMAND]
   const program = fileURLToPath(new URL('./child.ts', import.meta.url))
-  return [process.execPath, '--no-warnings', program]
+  // The daemon and the child may have to share 128 MB, so keep the young generation small.
+  return [process.execPath, '--no-warnings', '--max-semi-space-size=1', program]
 }
 
 /**
