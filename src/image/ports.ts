@@ -357,6 +357,11 @@ export interface ImageCost {
 export interface ImagePeers {
   /** Returns the IDs of the nodes that are currently reachable. */
   peers(): readonly string[]
+  /**
+   * Returns a hub that is linked to a reachable node, if this node is not. A request to such a node
+   * first opens a link. Without this method, all peers are treated as linked.
+   */
+  hubOf?(nodeId: string): string | undefined
   /** Describes the link to a node. Without this method, all links are treated as equal. */
   linkOf?(nodeId: string): ImageLink
   /** Sends a small request to one peer. */

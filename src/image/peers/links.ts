@@ -14,6 +14,8 @@ const METHOD = 'image.link'
 const HOLDERS_MAX = 64
 /** Round-trip thresholds. Each one that a link exceeds adds 1 to its cost. */
 const RTT_THRESHOLDS_MS = [10, 60, 250]
+/** The cost of a relayed link that exceeds every threshold. */
+export const LINK_COST_MAX = RTT_THRESHOLDS_MS.length + 1
 
 const identifier = z.string().max(64)
 const linkRequest = z.object({ holders: z.array(identifier).max(HOLDERS_MAX) })
@@ -40,9 +42,13 @@ export function serveProximityQueries(peers: ImagePeers): void {
   peers.handle(METHOD, (body) => {
     const { holders } = decode('linkRequest', body)
     const reachable = new Set(peers.peers())
-    const links = holders
-      .filter((nodeId) => reachable.has(nodeId))
-      .map((from) => ({ from, link: peers.linkOf?.(from) ?? {} }))
+    const candidates = holders.filter((nodeId) => reachable.has(nodeId))
+    const linked = candidates.filter((nodeId) => peers.hubOf?.(nodeId) === undefined)
+    // The cost of a link that is not open is unknown, so such a holder is the last choice.
+    const links = (linked.length > 0 ? linked : candidates).map((from) => ({
+      from,
+      link: peers.linkOf?.(from) ?? {},
+    }))
     const [nearest = null] = links.toSorted(
       (a, b) => linkCost(a.link) - linkCost(b.link) || (a.link.rttMs ?? 0) - (b.link.rttMs ?? 0),
     )

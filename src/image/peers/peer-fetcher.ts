@@ -4,6 +4,7 @@
  * are fetched as whole blobs.
  *
  * - Peers are tried in random order, which spreads the load over all nodes that have an image.
+ *   Linked peers come first, and then the ones that a hub has located (`holder-search.ts`).
  * - A failed download resumes from another peer at the same offset. If a blob assembled from two
  *   peers is corrupt, either may be at fault, so each is then tried on its own from the start.
  * - The fetcher keeps cycling through the peers as long as it makes progress, so even a single peer
@@ -22,9 +23,11 @@ import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { LayerTransfer, MissingLayer } from '../fetch-progress.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
+import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from './holder-search.ts'
+import type { SearchTarget } from './holder-search.ts'
 import { PeerDeniedError } from './peer-denied-error.ts'
-import { MAX_RESPONSE_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
-import type { ResolveResponse } from './peer-protocol.ts'
+import { MAX_RESPONSE_BYTES, METHODS, decodeBody, takesPrecedence } from './peer-protocol.ts'
+import type { PeerResolution } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
@@ -38,12 +41,13 @@ interface FetcherComponents {
   readonly access: Pick<ImageAccess, 'index' | 'needsBlobs'>
 }
 
-/** A peer's resolution of a reference. */
-export type PeerResolution = NonNullable<ResolveResponse> & { readonly from: string }
-
 const REQUEST_TIMEOUT_MS = 3000
+/** Timeout for a peer that may have to wait for another node (`registry/pull-arbiter.ts`). */
+const ARBITER_TIMEOUT_MS = 8_000
 /** The shorter timeout used when this node can resolve the reference itself. */
 const FALLBACK_TIMEOUT_MS = 500
+/** The timeout for a hub's search in the same case. */
+const FALLBACK_SEARCH_TIMEOUT_MS = 1_500
 /** Pause before the next round through all peers. */
 const ROUND_PAUSE_MS = 500
 /** Maximum number of peers queried when this node can resolve the reference itself. */
@@ -56,11 +60,22 @@ const MAX_REASONS = 4
 /** How a download from one peer ended. */
 type DownloadOutcome = 'complete' | 'broken' | 'oversized'
 
+/** A query for many peers. */
+interface PeerQuery {
+  /** Queries one peer, and returns true to end the current batch early. */
+  readonly query: (peer: string, signal: AbortSignal) => Promise<boolean>
+  /** Decides after each batch whether to stop. */
+  readonly isEnough: () => boolean
+  readonly signal: AbortSignal
+}
+
 interface BlobRequest {
   readonly digest: Digest
   readonly sizeBytes: number
   /** Peers to skip. */
   readonly bannedPeers: Set<string>
+  /** If set, no other peer is tried. */
+  readonly onlyPeer?: string
   /** Per-peer failures, for the error message. */
   readonly failures: string[]
 }
@@ -132,14 +147,16 @@ export class PeerFetcher implements ImageSource {
       const options = { signal: querySignal, timeoutMs }
       const response = await this.#request(peer, METHODS.resolve, { reference }, options)
       const found = decodeBody('resolveResponse', response)
-      if (found === null) return false
-      const candidate = { ...found, from: peer }
-      if (best === undefined || takesPrecedence(candidate, best)) best = candidate
+      if (found !== null && takesPrecedence(found, best)) best = { ...found, from: peer }
       return false
     }
     const isEnough = (): boolean =>
       best?.isLearned === false || (hasFallback && queried >= MAX_FALLBACK_QUERIES)
-    const failures = await this.#queryAll(signal, query, isEnough)
+    const failures = await this.#search(
+      { reference },
+      { query, isEnough, signal },
+      hasFallback ? FALLBACK_SEARCH_TIMEOUT_MS : undefined,
+    )
     if (best === undefined && failures.length > 0) {
       throw unreachable(`image "${reference}"`, failures)
     }
@@ -166,7 +183,8 @@ export class PeerFetcher implements ImageSource {
       bytes = found.bytes
       return true
     }
-    const failures = await this.#queryAll(signal, query, () => bytes !== undefined)
+    const isEnough = (): boolean => bytes !== undefined
+    const failures = await this.#search({ digest }, { query, isEnough, signal })
     if (bytes === undefined) {
       if (failures.length > 0) throw unreachable(subject, failures)
       return false
@@ -180,30 +198,33 @@ export class PeerFetcher implements ImageSource {
     request: { readonly digest: Digest; readonly ticket: number },
     signal: AbortSignal,
   ): Promise<boolean> {
+    const linked = linkedPeers(this.#components)
+    const needsArbiter = linked.length < this.#components.peers.peers().length
+    const body = needsArbiter ? { ...request, needsArbiter } : request
+    const timeoutMs = needsArbiter ? ARBITER_TIMEOUT_MS : REQUEST_TIMEOUT_MS
     let isPulled = false
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
-      const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
-      const response = await this.#request(peer, METHODS.pulling, request, options)
+      const options = { signal: querySignal, timeoutMs }
+      const response = await this.#request(peer, METHODS.pulling, body, options)
       isPulled ||= decodeBody('pullingResponse', response)
       return isPulled
     }
-    await this.#queryAll(signal, query, () => isPulled)
+    await this.#queryAll(linked, MAX_CONCURRENT_PEERS, { query, isEnough: () => isPulled, signal })
     return isPulled
   }
 
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
     if (this.#store.has(digest)) return
     await this.#store.assertSpaceFor(sizeBytes)
-    const bannedPeers = new Set<string>()
     const failures: string[] = []
-    const combined = await this.#download({ digest, sizeBytes, bannedPeers, failures }, signal)
+    const request = { digest, sizeBytes, bannedPeers: new Set<string>(), failures }
+    const combined = await this.#download(request, signal)
     if (combined.isDone) return
     // A blob assembled from several peers is corrupt, so try each peer on its own from the start.
     if (combined.isMixed) {
-      for (const peer of this.#shuffledPeers(bannedPeers)) {
-        const excluded = new Set(this.#components.peers.peers().filter((other) => other !== peer))
+      for await (const onlyPeer of this.#blobSources(request, signal)) {
         const single = await this.#download(
-          { digest, sizeBytes, bannedPeers: excluded, failures },
+          { ...request, bannedPeers: new Set(), onlyPeer },
           signal,
         )
         if (single.isDone) return
@@ -234,7 +255,7 @@ export class PeerFetcher implements ImageSource {
           return { isDone: result === 'done', isMixed: result === 'mixed' }
         }
         if (attempt.blob.sizeBytes > before) lastProgressMs = clock.monotonicMs()
-        else if (before === 0 || this.#shuffledPeers(attempt.bannedPeers).length > 0) break
+        else if (before === 0 || this.#hasUsablePeer(attempt)) break
         else if (clock.monotonicMs() - lastProgressMs > RESUME_TIMEOUT_MS) break
         await delay(clock, ROUND_PAUSE_MS, signal)
       }
@@ -245,12 +266,32 @@ export class PeerFetcher implements ImageSource {
     }
   }
 
+  #hasUsablePeer({ bannedPeers, onlyPeer }: BlobRequest): boolean {
+    const usable = this.#components.peers.peers().filter((peer) => !bannedPeers.has(peer))
+    return onlyPeer === undefined ? usable.length > 0 : usable.includes(onlyPeer)
+  }
+
+  /** @yields the peers to ask for a blob. A hub searches only if the linked ones are not enough. */
+  async *#blobSources(request: BlobRequest, signal: AbortSignal): AsyncGenerator<string, void> {
+    const { digest, bannedPeers, onlyPeer } = request
+    if (onlyPeer !== undefined) {
+      if (this.#hasUsablePeer(request)) yield onlyPeer
+      return
+    }
+    const linked = linkedPeers(this.#components, bannedPeers)
+    yield* linked
+    const excluded = new Set([...linked, ...bannedPeers])
+    const located = await locateHolders(this.#components, { digest }, { excluded, signal })
+    request.failures.push(...located.failures.map((failure) => errorText(failure)))
+    yield* located.nodeIds
+  }
+
   /** Tries each peer once. */
   async #tryEachPeer(
     attempt: Attempt,
     signal: AbortSignal,
   ): Promise<'done' | 'mixed' | 'incomplete'> {
-    for (const peer of this.#shuffledPeers(attempt.bannedPeers)) {
+    for await (const peer of this.#blobSources(attempt, signal)) {
       const before = attempt.blob.sizeBytes
       attempt.peer = peer
       const outcome = await this.#downloadFrom(peer, attempt, signal)
@@ -307,18 +348,32 @@ export class PeerFetcher implements ImageSource {
   }
 
   /**
-   * Queries all peers in batches and returns their failures. `query` returns true to end its batch
-   * early, and `isEnough` decides after each batch whether to stop.
+   * Queries the linked peers and, if that is not enough, the nodes on which a hub finds `target`.
+   * Returns the failures.
    */
-  async #queryAll(
-    signal: AbortSignal,
-    query: (peer: string, signal: AbortSignal) => Promise<boolean>,
-    isEnough: () => boolean,
+  async #search(
+    target: SearchTarget,
+    peerQuery: PeerQuery,
+    timeoutMs?: number,
   ): Promise<readonly unknown[]> {
-    const peers = this.#shuffledPeers(new Set())
+    const linked = linkedPeers(this.#components)
+    const failures = await this.#queryAll(linked, MAX_CONCURRENT_PEERS, peerQuery)
+    if (peerQuery.isEnough()) return failures
+    const options = { excluded: new Set(linked), signal: peerQuery.signal, timeoutMs }
+    const located = await locateHolders(this.#components, target, options)
+    const further = await this.#queryAll(located.nodeIds, MAX_CONCURRENT_DIALS, peerQuery)
+    return [...failures, ...located.failures, ...further]
+  }
+
+  /** Queries `peers` in batches and returns their failures. */
+  async #queryAll(
+    peers: readonly string[],
+    batchSize: number,
+    { query, isEnough, signal }: PeerQuery,
+  ): Promise<readonly unknown[]> {
     const failures: unknown[] = []
-    for (let start = 0; start < peers.length; start += MAX_CONCURRENT_PEERS) {
-      const batch = peers.slice(start, start + MAX_CONCURRENT_PEERS)
+    for (let start = 0; start < peers.length; start += batchSize) {
+      const batch = peers.slice(start, start + batchSize)
       await anySucceeds(batch, signal, async (peer, querySignal) => {
         try {
           return await query(peer, querySignal)
@@ -342,18 +397,6 @@ export class PeerFetcher implements ImageSource {
   ): Promise<unknown> {
     using watch = new StallWatchdog(this.#components.clock, options.signal, options)
     return await this.#components.peers.request(peer, method, body, { signal: watch.signal })
-  }
-
-  /** Returns the peers that are not excluded, in random order (Fisher-Yates shuffle). */
-  #shuffledPeers(excluded: ReadonlySet<string>): string[] {
-    const peers = this.#components.peers.peers().filter((peer) => !excluded.has(peer))
-    for (let last = peers.length - 1; last > 0; last--) {
-      const other = this.#components.random.integer(last + 1)
-      const [a, b] = [peers[last], peers[other]]
-      if (a !== undefined && b !== undefined) peers.splice(last, 1, b)
-      if (a !== undefined && b !== undefined) peers.splice(other, 1, a)
-    }
-    return peers
   }
 }
 
@@ -380,11 +423,6 @@ async function anySucceeds(
     controller.abort()
     signal.removeEventListener('abort', onAbort)
   }
-}
-
-function takesPrecedence(a: PeerResolution, b: PeerResolution): boolean {
-  if (a.isLearned !== b.isLearned) return !a.isLearned
-  return a.generation > b.generation
 }
 
 function unreachable(subject: string, failures: readonly unknown[]): SwarmError {

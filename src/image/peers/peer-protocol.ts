@@ -34,7 +34,11 @@ const MAX_REFERENCE_LENGTH = 512
 const MAX_GENERATION = 2 ** 32
 const MAX_PLATFORMS = 256
 
-const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
+/** Tickets for a pull are below this value. A query with this value only observes. */
+export const TICKET_RANGE = 2 ** 32
+
+export const digestSchema = z.custom<Digest>(isDigest, 'must be a sha256 digest')
+export const referenceSchema = z.string().max(MAX_REFERENCE_LENGTH)
 const index = z.int().nonnegative().optional()
 const bytes = z.custom<Uint8Array>(
   (value) => value instanceof Uint8Array && value.length <= MAX_RESPONSE_BYTES,
@@ -42,26 +46,44 @@ const bytes = z.custom<Uint8Array>(
 )
 
 const schemas = {
-  resolveRequest: z.object({ reference: z.string().max(MAX_REFERENCE_LENGTH) }),
+  resolveRequest: z.object({ reference: referenceSchema }),
   resolveResponse: z
     .object({
-      digest,
+      digest: digestSchema,
       generation: z.int().nonnegative().max(MAX_GENERATION),
       isLearned: z.boolean(),
       platforms: z.array(z.object({ os: z.string(), architecture: z.string() })).max(MAX_PLATFORMS),
     })
     .nullable(),
-  manifestRequest: z.object({ digest, index }),
+  manifestRequest: z.object({ digest: digestSchema, index }),
   manifestResponse: z.object({ bytes }).nullable(),
-  pullingRequest: z.object({ digest, ticket: z.int().nonnegative() }),
+  pullingRequest: z.object({
+    digest: digestSchema,
+    ticket: z.int().nonnegative(),
+    /** Set by a node that cannot query every peer itself (`registry/pull-arbiter.ts`). */
+    needsArbiter: z.boolean().optional(),
+  }),
   pullingResponse: z.boolean(),
-  blobRequest: z.object({ digest, offset: z.int().nonnegative(), index }),
+  blobRequest: z.object({ digest: digestSchema, offset: z.int().nonnegative(), index }),
 } as const
 
 /** The response to `image.resolve`; null if the peer does not have the image. */
 export type ResolveResponse = z.infer<typeof schemas.resolveResponse>
 /** The response to `image.manifest`; null if the peer does not have the document. */
 export type ManifestResponse = z.infer<typeof schemas.manifestResponse>
+export type PullingRequest = z.infer<typeof schemas.pullingRequest>
+/** A peer's resolution of a reference. */
+export type PeerResolution = NonNullable<ResolveResponse> & { readonly from: string }
+
+/** Whether a resolution beats the best one so far. */
+export function takesPrecedence(
+  found: NonNullable<ResolveResponse>,
+  best: PeerResolution | undefined,
+): boolean {
+  if (best === undefined) return true
+  if (found.isLearned !== best.isLearned) return !found.isLearned
+  return found.generation > best.generation
+}
 
 /** Decodes a body from another node. @throws INVALID_ARGUMENT */
 export const decodeBody = bodyDecoder(schemas)

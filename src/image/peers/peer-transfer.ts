@@ -6,6 +6,7 @@ import { DiskReserve } from '../storage/disk-reserve.ts'
 import { ActiveFetches } from './active-fetches.ts'
 import { FetchGuard } from './fetch-guard.ts'
 import type { GuardComponents } from './fetch-guard.ts'
+import { serveSearches } from './holder-search-server.ts'
 import { estimateTransferCosts } from './image-costs.ts'
 import { serveProximityQueries } from './links.ts'
 import type { ImageStorage } from '../storage/local-images.ts'
@@ -55,6 +56,7 @@ export class PeerTransfer {
     const guard = new FetchGuard({ content, access, local, lookup })
     serveImages({ peers, content, guard, onPeerRequest, local })
     serveProximityQueries(peers)
+    serveSearches(this.#components, (digest) => content.has(digest))
     this.exchange.serve(
       (nodeId, { diffId, index }) => guard.assertMayFetch(nodeId, { digest: diffId, index }),
       // Managers may fetch everything.

@@ -14,6 +14,7 @@ import type { Blob } from '../testing/image-fixtures.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
 import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'
 import { pull, registryFixture } from '../testing/registry-fixture.ts'
+import { SparseLinks } from '../testing/sparse-links.ts'
 import { TestRegistry, errorBody as refusalBody, send } from '../testing/test-registry.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { RegistryCredentials } from '../ports.ts'
@@ -279,6 +280,22 @@ test('one node pulls a missing image, and the others fetch it from that node', a
   t.is((await stores[1]?.resolve(name))?.digest, newer.root.digest)
   await registry[Symbol.asyncDispose]()
   t.is((await stores[1]?.resolve(name))?.digest, built.root.digest)
+})
+
+test('only one of several workers without links to each other pulls an image', async (t) => {
+  await using registry = await TestRegistry.start()
+  await using fixture = await registryFixture()
+  const built = buildImage(baseLayer)
+  registry.add('web', '1', built)
+  const [network, links] = [new PeerNetwork(), new SparseLinks(['hub'])]
+  const names = ['hub', 'idle', 'a', 'b', 'c']
+  const stores = await Promise.all(
+    names.map((name) => fixture.store({ peers: links.wrap(name, network.node(name)) })),
+  )
+  const pinned = `${registry.host}/web:1@${built.root.digest}`
+  await Promise.all(stores.slice(2).map((store) => store.ensure(pinned)))
+  t.is(registry.count(/blobs/), 2, 'the config and the layer, once each')
+  t.false(names.flatMap((name) => links.dialledBy(name)).includes('idle'))
 })
 
 test('an image is not pulled again when a peer finishes its pull between two requests', async (t) => {

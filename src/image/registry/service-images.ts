@@ -4,7 +4,8 @@
  *
  * To elect the puller, each node that needs the image draws a random ticket and queries the others.
  * A node that is already pulling wins; otherwise the lowest ticket does. Two nodes may both pull if
- * links are down or a pull outlasts the others' timeout, which only wastes bandwidth.
+ * links are down or a pull outlasts the others' timeout, which only wastes bandwidth. Nodes that
+ * have no link to each other compare their tickets through a hub (`pull-arbiter.ts`).
  *
  * A node draws no ticket if it may not pull (`pull-policy.ts`), or if it failed to reach the
  * registry and still cannot. Otherwise such nodes could take turns and lock out one that can.
@@ -24,13 +25,14 @@ import type { FetchContext } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
 import { PeerDeniedError } from '../peers/peer-denied-error.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
-import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
+import { METHODS, TICKET_RANGE, decodeBody } from '../peers/peer-protocol.ts'
 import type { ImagePullPolicy, PullDecision } from '../policy-ports.ts'
 import type { ImagePeers, LookupOptions } from '../ports.ts'
 import { tryParseReference } from '../oci/reference.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
+import { PullArbiter } from './pull-arbiter.ts'
 import { RejectedLookups } from './rejected-lookups.ts'
 import { remotePlatforms } from './registries.ts'
 import type { Registries, RemoteImage } from './registries.ts'
@@ -43,7 +45,6 @@ const MAX_BACKOFF_MS = 10_000
 export const PEER_PULL_TIMEOUT_MS = 5 * 60_000
 /** Registry timeout when a node already has a possibly stale answer to fall back on. */
 const REFRESH_TIMEOUT_MS = 2_000
-const TICKET_RANGE = 2 ** 32
 
 const NEVER_ABORTED = new AbortController().signal
 
@@ -82,9 +83,13 @@ export class ServiceImages {
   constructor(components: ServiceImageComponents) {
     this.#components = components
     this.#rejected = new RejectedLookups(components.clock)
-    components.peers?.handle(METHODS.pulling, (body) => {
-      const { digest, ticket } = decodeBody('pullingRequest', body)
-      return Promise.resolve(this.#hasPriority(digest, ticket))
+    const { peers } = components
+    if (peers === undefined) return
+    const arbiter = new PullArbiter({ ...components, peers })
+    peers.handle(METHODS.pulling, async (body, nodeId) => {
+      const request = decodeBody('pullingRequest', body)
+      if (this.#hasPriority(request.digest, request.ticket)) return true
+      return request.needsArbiter === true && (await arbiter.isOutranked(nodeId, request))
     })
   }
 

@@ -8,10 +8,11 @@ import { systemClock } from '../../../base/clock.ts'
 import { lazyTransport } from '../../../image/registry/transport/fetcher.ts'
 import type { NetworkRate } from '../../options.ts'
 import { connectAll, waitUntilConnected, loopbackMesh } from '../../../mesh/testing/swarm.ts'
-import type { Duplex, Mesh, PeerState } from '../../../mesh/ports.ts'
+import type { Duplex, PeerState } from '../../../mesh/ports.ts'
 import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageRates } from './image-rates.ts'
 import { MeshImagePeers } from './mesh-image-peers.ts'
+import type { ImageMesh } from './mesh-image-peers.ts'
 
 function rate(network: string, bytesPerSecond: number): NetworkRate {
   return { network, bytesPerSecond, text: '' }
@@ -94,6 +95,7 @@ test('the most specific network applies, and a relayed link uses the relay’s a
   const states: PeerState[] = [
     { ...up, nodeId: 'far', via: 'relay' },
     { ...up, nodeId: 'relay', address: '10.1.2.3' },
+    { ...up, nodeId: 'unlinked', link: 'none', hub: 'relay' },
   ]
   const headers: unknown[] = []
   const openStream = (nodeId: string, _: string, header: unknown): Promise<Duplex> => {
@@ -104,10 +106,17 @@ test('the most specific network applies, and a relayed link uses the relay’s a
   }
   const peers = new MeshImagePeers(rates)
   const peer = (id: string) => states.find(({ nodeId }) => nodeId === id)
-  peers.attach({ peers: () => states, peer, openStream } as Partial<Mesh> as Mesh)
+  const connect = (nodeId: string): Promise<void> => {
+    states.unshift({ ...up, nodeId, link: 'up', address: '10.9.9.9' })
+    return Promise.resolve()
+  }
+  const mesh: Partial<ImageMesh> = { peers: () => states, peer, openStream, connect }
+  peers.attach(mesh as ImageMesh)
   const { signal } = new AbortController()
   await countBytes(peers.download('far', 'blob', { offset: 7 }, { signal }))
   t.deepEqual(headers, [{ offset: 7, bytesPerSecond: 3_000 }])
+  await countBytes(peers.download('unlinked', 'blob', {}, { signal }))
+  t.deepEqual(headers[1], { bytesPerSecond: 2_000 }, 'a link is opened to learn its address')
 })
 
 test('registry traffic has its own limit, and requests and responses arrive intact', async (t) => {

@@ -5,16 +5,19 @@
  * The downloader sends its limit to the sender, because a sender that outpaces the reader would
  * still saturate the link. Releases without this feature ignore the limit.
  */
+import { rejectOnAbort } from '../../../base/deadline.ts'
 import type { RateLimit } from '../../../base/rate-limit.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { ImageLink, ImagePeers } from '../../../image/ports.ts'
+import type { MeshHost } from '../../../mesh/mesh.ts'
 import type { Mesh, PeerState } from '../../../mesh/ports.ts'
 import { isRecord } from '../../../store/plain-value.ts'
 import type { ImageRates } from './image-rates.ts'
 
 type RequestHandler = Parameters<ImagePeers['handle']>[1]
 type DownloadHandler = Parameters<ImagePeers['handleDownload']>[1]
+export type ImageMesh = Mesh & Pick<MeshHost, 'connect'>
 
 /** Field of a download request that holds the downloader's limit. */
 const RATE_FIELD = 'bytesPerSecond'
@@ -24,7 +27,7 @@ export class MeshImagePeers implements ImagePeers {
   readonly #requests = new Map<string, RequestHandler>()
   readonly #downloads = new Map<string, DownloadHandler>()
   readonly #rates: ImageRates
-  #mesh: Mesh | undefined
+  #mesh: ImageMesh | undefined
   #detached = new AbortController()
 
   constructor(rates: ImageRates) {
@@ -32,7 +35,7 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   /** Starts using the peers of `mesh`. */
-  attach(mesh: Mesh): void {
+  attach(mesh: ImageMesh): void {
     this.#mesh = mesh
     for (const [method, handler] of this.#requests) mesh.handle(method, handler)
     this.#detached = new AbortController()
@@ -47,6 +50,10 @@ export class MeshImagePeers implements ImagePeers {
   peers(): readonly string[] {
     const peers = this.#mesh?.peers() ?? []
     return peers.filter((peer) => peer.reachable).map((peer) => peer.nodeId)
+  }
+
+  hubOf(nodeId: string): string | undefined {
+    return this.#peer(nodeId)?.hub
   }
 
   linkOf(nodeId: string): ImageLink {
@@ -69,6 +76,9 @@ export class MeshImagePeers implements ImagePeers {
     body: unknown,
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array> {
+    // The limit depends on the link's address, which is unknown until the link is open.
+    if (this.hubOf(nodeId) !== undefined)
+      await rejectOnAbort(options.signal, this.#requireMesh().connect(nodeId))
     const limit = this.#linkLimit(nodeId)
     // Let transfers that are already in progress go first.
     await limit?.take(0, options.signal)
@@ -129,7 +139,7 @@ export class MeshImagePeers implements ImagePeers {
     return this.#mesh?.peer(nodeId)
   }
 
-  #requireMesh(): Mesh {
+  #requireMesh(): ImageMesh {
     if (this.#mesh === undefined) {
       throw new SwarmError(
         'NOT_SWARM_MEMBER',

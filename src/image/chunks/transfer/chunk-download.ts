@@ -7,22 +7,21 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
 import type { Digest } from '../../oci/digest.ts'
-import { linkCost } from '../../peers/links.ts'
+import { LINK_COST_MAX, linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../ports.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
 import { abortError } from '../../single-flight.ts'
 import { RESUME_TIMEOUT_MS, StallWatchdog } from '../../stall-watchdog.ts'
 import type { PartialLayer } from './partial-layer.ts'
 import type { LocalLayers } from '../local-chunks.ts'
-import { runBytes } from '../chunk-file.ts'
 import { CHUNK_METHODS, URGENCY, decodeChunkBody } from './chunk-protocol.ts'
 import type { ChunksRequest, LayerResponse } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { matchesIndex } from '../chunked-stream.ts'
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
-import { FRAME_BYTES_MAX, compressChunks, readFrames, decompressChunks } from './frame.ts'
+import { FRAME_BYTES_MAX, compressChunks, readFrames } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
-import type { LayerIndex } from '../layer-index.ts'
+import { verifyRun } from './verified-run.ts'
+import type { VerifiedRun } from './verified-run.ts'
 
 /** Number of concurrent requests per layer. */
 const REQUEST_SLOTS = 2
@@ -50,6 +49,11 @@ const POLL_INTERVAL_MS = 100
 const MAX_POLL_INTERVAL_MS = 2_000
 /** Maximum number of peers polled concurrently. */
 const MAX_CONCURRENT_POLLS = 6
+/**
+ * A download that has this many reachable peers ignores referrals to nodes without a link. It would
+ * otherwise end up with a link to every node that fetches the layer.
+ */
+const ENOUGH_PEERS = 10
 /** Delay before retrying a peer that sent no chunks and referred this node to other peers. */
 const REFERRAL_DELAY_MS = 2_000
 /** Timeout for polling a peer. */
@@ -97,16 +101,6 @@ interface ActiveRequest {
   readonly nodeId: string
   /** The runs whose frame headers have arrived so far. */
   readonly runs: ChunkRun[]
-}
-
-/** A run of received chunks that has been verified against the index. */
-interface VerifiedRun {
-  readonly run: ChunkRun
-  readonly bytes: Uint8Array
-  /**
-   * The frame as received, if it is self-contained: complete and compressed without a dictionary.
-   */
-  readonly packed: Uint8Array | undefined
 }
 
 /** Downloads the missing chunks of a partial layer. */
@@ -209,12 +203,15 @@ export class ChunkDownload {
     return { wanted: inSlot.size > 0 ? inSlot : all, sizeBytes }
   }
 
-  /** Picks the peer with the cheapest link, preferring peers with a partial copy on a tie. */
+  /**
+   * Picks the peer with the cheapest link, preferring peers with a partial copy on a tie. A peer
+   * whose link has closed comes last, because the cost of that link is unknown.
+   */
   #choosePeer(missing: ChunkSet): Peer | undefined {
     const { peers, random } = this.#components
     const reachable = new Set(peers.peers())
     const rank = (peer: Peer): number =>
-      2 * this.#linkCost(peer) +
+      2 * (this.#isLinked(peer.nodeId) ? this.#linkCost(peer) : LINK_COST_MAX) +
       (peer.held === undefined ? 1 : 0) +
       random.integer(TIE_BREAK_RANGE) / TIE_BREAK_RANGE
     return [...this.#peers.values()]
@@ -432,7 +429,19 @@ export class ChunkDownload {
     peer.pollIntervalMs = hasProgressed
       ? POLL_INTERVAL_MS
       : backoffMs(1, { minMs: peer.pollIntervalMs, maxMs: MAX_POLL_INTERVAL_MS })
-    for (const other of others) if (!this.#peers.has(other)) this.#addPeer(other)
+    for (const other of others) {
+      if (this.#peers.has(other)) continue
+      if (this.#isLinked(other) || this.#needsMorePeers()) this.#addPeer(other)
+    }
+  }
+
+  #isLinked(nodeId: string): boolean {
+    return this.#components.peers.hubOf?.(nodeId) === undefined
+  }
+
+  #needsMorePeers(): boolean {
+    const reachable = this.#components.peers.peers().filter((nodeId) => this.#peers.has(nodeId))
+    return reachable.length < ENOUGH_PEERS
   }
 
   /** Adds a peer whose chunks are not known yet. */
@@ -451,40 +460,6 @@ export class ChunkDownload {
     if (!this.#task.bannedPeers.has(nodeId)) this.#peers.set(nodeId, peer)
     return peer
   }
-}
-
-/**
- * Returns the complete chunks of a frame.
- * @throws INVALID_ARGUMENT if they do not match the index
- */
-async function verifyRun(
-  index: LayerIndex,
-  frame: Frame,
-  dictionary?: Uint8Array,
-): Promise<VerifiedRun> {
-  const { header } = frame
-  const content = await decompressChunks(frame, runBytes(index, header), dictionary)
-  const run = { first: header.first, count: countCompleteChunks(index, header, content.length) }
-  const bytes = content.subarray(0, runBytes(index, run))
-  if (!matchesIndex(index, run, bytes)) {
-    throw new SwarmError('INVALID_ARGUMENT', 'chunks: content does not match the index')
-  }
-  const isIndependent = dictionary === undefined && run.count === header.count
-  return { run, bytes, packed: isIndependent ? frame.packed : undefined }
-}
-
-/** Returns how many chunks of a run fit completely in its first `bytes` bytes. */
-function countCompleteChunks(
-  { sizes }: LayerIndex,
-  { first, count }: ChunkRun,
-  bytes: number,
-): number {
-  let complete = 0
-  for (let remaining = bytes; complete < count; complete++) {
-    remaining -= sizes[first + complete] ?? 0
-    if (remaining < 0) break
-  }
-  return complete
 }
 
 function hasAny(held: ChunkSet | undefined, missing: ChunkSet): boolean {

@@ -1,7 +1,8 @@
 /**
  * Simulates many nodes fetching a layer from one origin, which must upload at most 1.5 copies
- * despite failures. `SKEIN_NODES` sets the number of nodes. A seed reproduces a run as far as event
- * ordering allows.
+ * despite failures. `SKEIN_NODES` sets the number of nodes. As in a real swarm, more than eight
+ * nodes start with a link only to the origin. A seed reproduces a run as far as event ordering
+ * allows.
  */
 import { randomBytes } from 'node:crypto'
 import { setImmediate as turn } from 'node:timers/promises'
@@ -18,6 +19,7 @@ import { DiskReserve } from '../../storage/disk-reserve.ts'
 import type { ImagePeers } from '../../ports.ts'
 import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
+import { SparseLinks } from '../../testing/sparse-links.ts'
 import { LayerExchange } from './layer-exchange.ts'
 
 const NODES = Number(process.env['SKEIN_NODES'] ?? 4)
@@ -139,8 +141,9 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
   await using directory = await temporaryDirectory()
   const network = new SimulatedNetwork(seededRandom(TEST_SEED))
   const tar = seededRandom(TEST_SEED + 1).bytes(LAYER_BYTES)
+  const links = new SparseLinks(['origin'])
   const join = (name: string, layers: MemoryLayers, random: Random): LayerExchange => {
-    const peers = network.peersOf(name)
+    const peers = NODES > 8 ? links.wrap(name, network.peersOf(name)) : network.peersOf(name)
     const exchange = new LayerExchange(
       { clock, random, peers, log: silentLogger, access: { index: 0 } },
       { layers, reserve: new DiskReserve(directory.path), directory: `${directory.path}/${name}` },
@@ -174,7 +177,8 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
   })
   await runUntil(Promise.all(fetched))
   const copies = network.node('origin').sentBytes / LAYER_BYTES
-  t.log({ copies, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })
+  const dials = Math.max(...fetched.map((_, index) => links.dialledBy(`n${index}`).length))
+  t.log({ copies, dials, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })
   // The limit of 1.5 copies only holds for large swarms; in a small swarm, each node accounts for a
   // large share of the total.
   t.true(NODES < 50 || copies <= 1.5, `${copies} copies; seed ${TEST_SEED}`)

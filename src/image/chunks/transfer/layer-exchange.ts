@@ -4,6 +4,8 @@
  * - A node queries its peers for the layer, adopts the index that most of them report, and fetches
  *   only the chunks that none of its own layers contain. It prefers cheap links and peers that are
  *   also fetching the layer; peers with a complete copy supply whatever the others lack.
+ * - A hub searches the peers without a link only if no linked peer has a complete copy behind a
+ *   cheap link (`peers/holder-search.ts`).
  * - Each chunk is verified on arrival, and a peer that sends a bad one is banned for the rest of
  *   the layer's download. If an index produces the wrong layer, it is discarded and the peers that
  *   reported it are banned.
@@ -15,6 +17,8 @@ import { systemErrorCode } from '../../../base/storage-error.ts'
 import type { LayerTransfer } from '../../fetch-progress.ts'
 import { digestHex, digestFromHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
+import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from '../../peers/holder-search.ts'
+import { linkCost } from '../../peers/links.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
 import { StallWatchdog } from '../../stall-watchdog.ts'
@@ -51,6 +55,13 @@ const ENOUGH_HOLDERS = 8
 const QUERY_TIMEOUT_MS = 3_000
 /** Maximum size of a compressed index. */
 const INDEX_BYTES_MAX = 64 << 20
+
+/** A search for the holders of a layer, with the responses so far. */
+interface LayerSearch {
+  readonly diffId: Digest
+  readonly responses: Map<string, NonNullable<LayerResponse>>
+  readonly signal: AbortSignal
+}
 
 /** Fetches layers from peers and serves layers to them. */
 export class LayerExchange {
@@ -208,31 +219,48 @@ export class LayerExchange {
     excluded: ReadonlySet<string>,
     signal: AbortSignal,
   ): Promise<ReadonlyMap<string, NonNullable<LayerResponse>>> {
-    const { peers, access, log } = this.#components
+    const { peers } = this.#components
     const responses = new Map<string, NonNullable<LayerResponse>>()
-    const request = { diffId, index: access.index }
-    const remaining = this.#shuffled(peers.peers().filter((nodeId) => !excluded.has(nodeId)))
-    while (remaining.length > 0 && responses.size < ENOUGH_HOLDERS) {
-      const queries = remaining.splice(0, MAX_CONCURRENT_QUERIES).map(async (nodeId) => {
-        using watchdog = new StallWatchdog(this.#components.clock, signal, {
-          timeoutMs: QUERY_TIMEOUT_MS,
-        })
-        try {
-          const { signal: timeout } = watchdog
-          const response = await peers.request(nodeId, CHUNK_METHODS.layer, request, {
-            signal: timeout,
-          })
-          const found = decodeChunkBody('layerResponse', response)
-          if (found !== null) responses.set(nodeId, found)
-        } catch (error) {
-          // Older releases do not implement this method.
-          log.debug({ peer: nodeId, err: errorText(error) }, 'layer query failed')
-        }
-      })
-      await Promise.all(queries)
-      if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-    }
+    const search = { diffId, responses, signal }
+    const linked = linkedPeers(this.#components, excluded)
+    const asked = new Set([...linked, ...excluded])
+    while (linked.length > 0 && responses.size < ENOUGH_HOLDERS)
+      await this.#queryPeers(linked.splice(0, MAX_CONCURRENT_QUERIES), search)
+    const hasNearbyCopy = (): boolean =>
+      responses
+        .entries()
+        .some(([nodeId, { held }]) => held === undefined && linkCost(peers.linkOf?.(nodeId)) === 0)
+    if (hasNearbyCopy()) return responses
+    const options = { excluded: asked, signal }
+    const located = [
+      ...(await locateHolders(this.#components, { digest: diffId }, options)).nodeIds,
+    ]
+    while (located.length > 0 && !hasNearbyCopy())
+      await this.#queryPeers(located.splice(0, MAX_CONCURRENT_DIALS), search)
     return responses
+  }
+
+  /** Queries peers concurrently, and adds the ones that have the layer to `responses`. */
+  async #queryPeers(
+    nodeIds: readonly string[],
+    { diffId, responses, signal }: LayerSearch,
+  ): Promise<void> {
+    const { peers, access, clock, log } = this.#components
+    const request = { diffId, index: access.index }
+    const queries = nodeIds.map(async (nodeId) => {
+      using watchdog = new StallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
+      try {
+        const options = { signal: watchdog.signal }
+        const response = await peers.request(nodeId, CHUNK_METHODS.layer, request, options)
+        const found = decodeChunkBody('layerResponse', response)
+        if (found !== null) responses.set(nodeId, found)
+      } catch (error) {
+        // Older releases do not implement this method.
+        log.debug({ peer: nodeId, err: errorText(error) }, 'layer query failed')
+      }
+    })
+    await Promise.all(queries)
+    if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
   }
 
   /** Downloads the index from one of the peers that have it. */
@@ -271,12 +299,6 @@ export class LayerExchange {
       }
     }
     return undefined
-  }
-
-  #shuffled(nodeIds: readonly string[]): string[] {
-    const { random } = this.#components
-    const keyed = nodeIds.map((nodeId) => ({ nodeId, key: random.integer(2 ** 32) }))
-    return keyed.toSorted((a, b) => a.key - b.key).map(({ nodeId }) => nodeId)
   }
 }
 
