@@ -40,10 +40,10 @@ import { peerSupports } from './peer-features.ts'
 /** A connection goes idle after this long without a frame. */
 const IDLE_AFTER_MS = 1_000
 /**
- * An idle period this long is usually ended by a single heartbeat, so the link goes straight back
+ * An idle period this long is usually ended by a single message, so the link goes straight back
  * to idle mode afterwards.
  */
-const LONG_IDLE_MS = 10_000
+const LONG_IDLE_MS = 2_000
 /**
  * Interval between RTT measurements on a link with long idle periods. A link that has become slow
  * leaves idle mode.

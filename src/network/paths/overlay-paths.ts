@@ -46,6 +46,11 @@ type DesiredTunnels = Pick<DesiredDataPlane, 'tunnelAddress' | 'vxlan' | 'peers'
 
 interface Peer {
   readonly prober: TunnelProber
+  /**
+   * Whether the node joined later than this one and has not replied yet. It may be slow to start,
+   * and will check its links by itself, so the whole swarm need not dial it.
+   */
+  isNew: boolean
   tunnelAddress: string
   /**
    * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
@@ -112,10 +117,12 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   follow(desired: DesiredTunnels, mtu: number): void {
     // The data plane may finish applying a change after this object was closed.
     if (this.#isClosed) return
+    const isFirst = this.#dataPlane === undefined
     this.#dataPlane = { desired, mtu }
     const current = new Set(desired.peers.map(({ nodeId }) => nodeId))
     for (const nodeId of this.#peers.keys()) if (!current.has(nodeId)) this.#removePeer(nodeId)
     this.#probeChangedPaths()
+    if (isFirst) for (const peer of this.#peers.values()) peer.isNew = false
   }
 
   close(): void {
@@ -158,11 +165,13 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       clock: this.#components.clock,
       sendProbe: (bytes) => this.#openedEcho?.send(peer.tunnelAddress, bytes),
       changed: () => this.#onProbeResult(nodeId),
-      onDoubt: () => this.#components.links.checkLink(nodeId),
+      onDoubt: () => {
+        if (!peer.isNew) this.#components.links.checkLink(nodeId)
+      },
       tunnelCount: () => this.#peers.size,
       minIntervalMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
-    const peer: Peer = { prober, tunnelAddress, pathKey: '' }
+    const peer: Peer = { prober, isNew: true, tunnelAddress, pathKey: '' }
     this.#peers.set(nodeId, peer)
     return peer
   }
@@ -200,8 +209,10 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   #onReply(from: string, bytes: number): void {
-    for (const { tunnelAddress, prober, pathKey } of this.#peers.values()) {
-      if (tunnelAddress === from && pathKey !== '') prober.onReply(bytes)
+    for (const peer of this.#peers.values()) {
+      if (peer.tunnelAddress !== from || peer.pathKey === '') continue
+      peer.isNew = false
+      peer.prober.onReply(bytes)
     }
   }
 

@@ -161,3 +161,36 @@ test('without a link, no probes are sent and the state is unchanged', async (t) 
   await fixture.clock.advance(OPEN_CHECK_MS + (PROBE_ATTEMPTS + 1) * PROBE_INTERVAL_MS)
   t.is(fixture.passing, 'none')
 })
+
+test('a silent tunnel makes the mesh check its link, unless the peer has only just joined', async (t) => {
+  const fixture = new Fixture()
+  fixture.passes = () => false
+  const plane = fixture.plane()
+  fixture.paths.follow(plane, MTU)
+  const joined = { ...PEER, nodeId: 'new', tunnelAddress: '10.32.3.0' }
+  fixture.paths.follow({ ...plane, peers: [PEER, joined] }, MTU)
+  await fixture.clock.advance((PROBE_ATTEMPTS - 1) * PROBE_INTERVAL_MS)
+  t.deepEqual(fixture.checkedLinks, ['remote'])
+})
+
+test('a peer that comes up after the last large probe is not taken for one that drops them', async (t) => {
+  const fixture = new Fixture()
+  fixture.passes = () => false
+  fixture.paths.follow(fixture.plane(), MTU)
+  await fixture.clock.advance(20 * PROBE_INTERVAL_MS)
+  fixture.passes = () => true
+  await fixture.clock.advance(10 * PROBE_INTERVAL_MS)
+  t.deepEqual([fixture.passing, fixture.changes], ['all', 0])
+})
+
+test('a node with many peers checks one tunnel per second', async (t) => {
+  const fixture = new Fixture()
+  const peers = Array.from({ length: 100 }, (_, index) => {
+    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
+  })
+  fixture.paths.follow({ ...fixture.plane(), peers }, MTU)
+  await fixture.clock.advance(1_000)
+  fixture.probes.length = 0
+  await fixture.clock.advance(200_000)
+  t.is(fixture.probes.length, 200)
+})
