@@ -16,8 +16,8 @@ interface ComparisonOptions<K extends string> {
 }
 
 /**
- * Parses `--peers skein,docker`, `--program FILE` and the options named in `defaults`, each of which
- * takes a list of positive integers, such as `--tasks 1,10`.
+ * Parses `--peers skein,docker`, `--program FILE` and the options named in `defaults`, each of
+ * which takes a list of positive integers, such as `--tasks 1,10`.
  * @throws on an unknown option or an invalid value
  */
 export function parseComparisonOptions<K extends string>(

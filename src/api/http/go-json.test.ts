@@ -39,7 +39,9 @@ test('field names are case-insensitive in every schema, and map keys are preserv
   }
 })
 
-/** Returns the decoded value, or the error's message if the generated fields contradict each other. */
+/**
+ * Returns the decoded value, or the error's message if the generated fields contradict each other.
+ */
 function decodeOrRefuse(schema: z.ZodType, body: unknown): unknown {
   try {
     return decode(schema, body)

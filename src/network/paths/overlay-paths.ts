@@ -15,7 +15,7 @@ import type { PeerRelays } from '../plane/plane-reconciler.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
-import { TunnelProber } from './tunnel-prober.ts'
+import { OPEN_CHECK_MS, TunnelProber } from './tunnel-prober.ts'
 import type { TunnelReachability } from './tunnel-prober.ts'
 
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
@@ -34,7 +34,7 @@ export interface PathLinks extends PeerLinks, PeerRelays {
 }
 
 export interface PathComponents {
-  readonly clock: Pick<Clock, 'after'>
+  readonly clock: Pick<Clock, 'after' | 'monotonicMs'>
   readonly log: Logger
   readonly links: PathLinks
   /** Opens an echo socket that sends from `address`. @throws NetlinkError */
@@ -68,6 +68,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   #openedEcho: EchoSocket | undefined
   #dataPlane: { readonly desired: DesiredTunnels; readonly mtu: number } | undefined
   #usesMeshCarrier = false
+  #checkedAllMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   constructor(components: PathComponents) {
@@ -166,14 +167,28 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       sendProbe: (bytes) => this.#openedEcho?.send(peer.tunnelAddress, bytes),
       changed: () => this.#onProbeResult(nodeId),
       onDoubt: () => {
-        if (!peer.isNew) this.#components.links.checkLink(nodeId)
+        if (!peer.isNew) this.#onDoubt(nodeId)
       },
+      position: this.#peers.size,
       tunnelCount: () => this.#peers.size,
       minIntervalMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
     const peer: Peer = { prober, isNew: true, tunnelAddress, pathKey: '' }
     this.#peers.set(nodeId, peer)
     return peer
+  }
+
+  /**
+   * Faults seldom affect only one tunnel, so the others are checked too, unless they are metered.
+   */
+  #onDoubt(nodeId: string): void {
+    const { clock, links } = this.#components
+    links.checkLink(nodeId)
+    if (clock.monotonicMs() - this.#checkedAllMs < OPEN_CHECK_MS) return
+    this.#checkedAllMs = clock.monotonicMs()
+    for (const [id, { prober, pathKey }] of this.#peers) {
+      if (pathKey !== '' && links.meteredMs(id) === 0) prober.checkNow()
+    }
   }
 
   /**

@@ -32,7 +32,7 @@ class Fixture {
   readonly clock = new ManualClock()
   readonly probes: number[] = []
   readonly paths: OverlayPaths
-  passes = (bytes: number): boolean => bytes > 0
+  passes = (bytes: number, _address: string): boolean => bytes > 0
   delayMs = 1
   link: LinkState = 'direct'
   changes = 0
@@ -46,7 +46,7 @@ class Fixture {
       Promise.resolve({
         send: (from: string, bytes: number) => {
           this.probes.push(bytes)
-          if (this.passes(bytes)) clock.after(this.delayMs, () => onReply({ from, bytes }))
+          if (this.passes(bytes, from)) clock.after(this.delayMs, () => onReply({ from, bytes }))
         },
         close: () => {},
       })
@@ -183,14 +183,22 @@ test('a peer that comes up after the last large probe is not taken for one that 
   t.deepEqual([fixture.passing, fixture.changes], ['all', 0])
 })
 
-test('a node with many peers checks one tunnel per second', async (t) => {
+test('a node with many peers checks one tunnel per second, and all if one fails', async (t) => {
   const fixture = new Fixture()
   const peers = Array.from({ length: 100 }, (_, index) => {
     return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
   })
   fixture.paths.follow({ ...fixture.plane(), peers }, MTU)
-  await fixture.clock.advance(1_000)
+  await fixture.clock.advance(11_000)
   fixture.probes.length = 0
   await fixture.clock.advance(200_000)
   t.is(fixture.probes.length, 200)
+
+  const site = peers.slice(30, 50)
+  fixture.passes = (_, address) => !site.some(({ tunnelAddress }) => tunnelAddress === address)
+  await fixture.clock.advance(15_000)
+  t.deepEqual(
+    fixture.checkedLinks.toSorted(),
+    site.map(({ nodeId }) => nodeId),
+  )
 })

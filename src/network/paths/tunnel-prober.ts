@@ -38,6 +38,8 @@ const SMALL_PROBE_ATTEMPTS = 3
 export const OPEN_CHECK_MS = 20_000
 /** The interval grows with the number of tunnels, so that a node checks at most one per second. */
 const OPEN_CHECK_PER_TUNNEL_MS = 1_000
+/** Those checks are spread over the interval in batches, because each wake-up costs CPU time. */
+const BATCH_INTERVAL_MS = 5_000
 /**
  * Number of unanswered attempts after which a node that has only just started would have replied.
  */
@@ -54,7 +56,7 @@ const CHECKS_PER_LARGE_PROBE = 30
 export type TunnelReachability = 'all' | 'small' | 'none'
 
 interface ProberComponents {
-  readonly clock: Pick<Clock, 'after'>
+  readonly clock: Pick<Clock, 'after' | 'monotonicMs'>
   /** Sends an echo request of the given size. */
   readonly sendProbe: (bytes: number) => void
   /** Called when `reachability` changes. */
@@ -63,6 +65,8 @@ interface ProberComponents {
   readonly onDoubt?: () => void
   /** Returns the number of tunnels that this node probes. */
   readonly tunnelCount: () => number
+  /** Any integer. It determines the batch in which this tunnel is checked. */
+  readonly position: number
   /** Returns the minimum interval between checks, for metered links. */
   readonly minIntervalMs: () => number
 }
@@ -103,6 +107,11 @@ export class TunnelProber {
   /** Adopts the peer's view that the tunnel is blocked, until a probe is answered. */
   assumeBlocked(): void {
     if (this.#probing?.size === 'large') this.#setReachability('none')
+  }
+
+  /** Checks a working tunnel ahead of time, unless that is already happening. */
+  checkNow(): void {
+    if (this.#probing === undefined && this.#reachability === 'all') this.#probe('small')
   }
 
   /** Stops probing and keeps the current result. */
@@ -168,8 +177,14 @@ export class TunnelProber {
   }
 
   #scheduleOpenCheck(): void {
-    const sharedMs = OPEN_CHECK_PER_TUNNEL_MS * this.#components.tunnelCount()
-    this.#scheduleCheck(Math.max(OPEN_CHECK_MS, sharedMs))
+    const { clock, position, tunnelCount } = this.#components
+    const batches = Math.ceil((OPEN_CHECK_PER_TUNNEL_MS * tunnelCount()) / BATCH_INTERVAL_MS)
+    const intervalMs = batches * BATCH_INTERVAL_MS
+    if (intervalMs <= OPEN_CHECK_MS) return this.#scheduleCheck(OPEN_CHECK_MS)
+    const sinceBatchMs = (clock.monotonicMs() + position * BATCH_INTERVAL_MS) % intervalMs
+    const untilBatchMs = intervalMs - sinceBatchMs
+    // A timer may fire slightly early, and must not be followed by another for the same batch.
+    this.#scheduleCheck(untilBatchMs + (untilBatchMs < BATCH_INTERVAL_MS ? intervalMs : 0))
   }
 
   #scheduleCheck(delayMs: number): void {

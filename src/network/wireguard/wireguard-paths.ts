@@ -146,6 +146,7 @@ export class WireguardPaths {
         log.info({ peer: nodeId, isOpen: this.isOpen(nodeId) }, 'WireGuard tunnel state changed')
         changed()
       },
+      position: this.#peers.size,
       tunnelCount: () => this.#peers.size,
       minIntervalMs: () => 0,
     }

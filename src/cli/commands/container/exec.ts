@@ -6,6 +6,7 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
+import { resolveEnvEntry } from '../../flags/service-parts.ts'
 
 export const exec: Command = {
   usage: '[OPTIONS] CONTAINER COMMAND [ARG...]',
@@ -73,11 +74,7 @@ function buildExecRequest(
   const { isTTY, rows, columns } = process.stdout
   const env = args.list('env').flatMap((entry) => {
     if (entry.startsWith('=')) throw new CommandError(`invalid environment variable: ${entry}`)
-    const value = options.environment[entry]
-    // A variable given without a value takes its value from the CLI's own environment, if it is set
-    // there.
-    if (entry.includes('=')) return [entry]
-    return value === undefined ? [] : [`${entry}=${value}`]
+    return resolveEnvEntry(entry, options.environment)
   })
   return {
     Cmd: options.argv,
