@@ -10,6 +10,7 @@
  */
 #include "native.h"
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -291,7 +292,7 @@ napi_value js_quiet_begin(napi_env env, napi_callback_info info) {
   }
   struct quiet *quiet = quiet_data;
   connection->messages = read_bytes(env, arguments[2], &bytes, &error);
-  connection->fd = error == 0 ? dup(fd) : -1;
+  connection->fd = error == 0 ? fcntl(fd, F_DUPFD_CLOEXEC, 0) : -1;
   if (error == 0 && connection->fd < 0) error = errno;
   struct epoll_event event = {.events = EPOLLIN | EPOLLRDHUP, .data.ptr = connection};
   if (error == 0 && set_low_water_mark(connection->fd, MESSAGE_BYTES + 1) < 0) error = errno;

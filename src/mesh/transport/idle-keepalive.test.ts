@@ -1,4 +1,5 @@
 /* Tests idle mode on real loopback connections. */
+import { execFileSync } from 'node:child_process'
 import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import test from 'ava'
@@ -74,6 +75,17 @@ test('keepalives flow without JavaScript, and no data sent meanwhile is lost', a
   keepalives[0].sendKeepalive()
   keepalives[1].sendKeepalive()
   t.is(await echo('after single keepalives'), 'after single keepalives')
+})
+
+test('a child process does not inherit an idle connection', async (t) => {
+  const { keepalives, hosts } = await createFixture()
+  t.teardown(() => Promise.all(hosts.map((host) => host.stop())))
+  const listDescriptors = () => execFileSync('ls', ['/proc/self/fd'], { encoding: 'utf8' })
+  const before = listDescriptors()
+  const idle = runIdle(keepalives[0], false)
+  t.is(listDescriptors(), before)
+  keepalives[0].end()
+  await idle
 })
 
 test('idle mode ends when the peer stops, even if only one side is idle', async (t) => {
