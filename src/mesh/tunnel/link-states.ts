@@ -31,7 +31,7 @@ export interface Neighbour {
   readonly isSuspected?: boolean
 }
 
-/** Changes within this time are combined into one announcement. */
+/** Changes within this time are combined. Only the first lost link is announced at once. */
 const ANNOUNCE_COALESCE_MS = 50
 /**
  * Unless a link was lost, each recipient of an announcement delays the next one by this much. This
@@ -98,8 +98,9 @@ export class LinkStates {
   #announced = ''
   /** The members that the last announcement listed as linked. */
   #listed: ReadonlySet<string> = new Set()
-  /** The earliest time for an announcement that reports no lost link. */
-  #pacedUntilMs = 0
+  #announcedMs = Number.NEGATIVE_INFINITY
+  /** The minimum time from the last announcement to one that reports no lost link. */
+  #gapMs = 0
   #next: { readonly timer: Timer; readonly dueMs: number } | undefined
   #closed = false
 
@@ -130,8 +131,9 @@ export class LinkStates {
       for (const id of byNeighbour.keys()) if (!neighbours.has(id)) byNeighbour.delete(id)
     }
     const isUrgent = !this.#listed.isSubsetOf(idsOf(all.filter(isListed)))
-    const pacedMs = isUrgent ? 0 : this.#pacedUntilMs - this.#components.clock.monotonicMs()
-    this.#schedule(Math.max(ANNOUNCE_COALESCE_MS, pacedMs))
+    const sinceMs = this.#components.clock.monotonicMs() - this.#announcedMs
+    if (isUrgent) this.#schedule(Math.max(0, ANNOUNCE_COALESCE_MS - sinceMs))
+    else this.#schedule(Math.max(ANNOUNCE_COALESCE_MS, this.#gapMs - sinceMs))
   }
 
   /**
@@ -197,12 +199,13 @@ export class LinkStates {
     if (content !== this.#announced) this.#sequence += 1
     this.#announced = content
     const body = { epoch: this.#epoch, sequence: this.#sequence, ...links }
-    this.#pacedUntilMs = this.#components.clock.monotonicMs()
+    this.#announcedMs = this.#components.clock.monotonicMs()
+    this.#gapMs = 0
     for (const { nodeId, sessionId } of neighbours) {
       const lastSent = this.#lastSent.get(nodeId)
       if (lastSent?.sequence === this.#sequence && lastSent.sessionId === sessionId) continue
       this.#lastSent.set(nodeId, { sessionId, sequence: this.#sequence })
-      this.#pacedUntilMs += ANNOUNCE_GAP_PER_NEIGHBOUR_MS
+      this.#gapMs += ANNOUNCE_GAP_PER_NEIGHBOUR_MS
       // This promise settles by the request's deadline and handles every operational error.
       void this.#send(nodeId, body)
     }
