@@ -70,6 +70,7 @@ export class LinkDialler {
   readonly #dialled = new Set<string>()
   #firstDial: 'queued' | 'unanswered' | 'answered' | 'over' = 'queued'
   #hasTriedAllAddresses = false
+  #hasAnswered = false
   #isStopped = false
 
   constructor(components: LinkComponents, link: DialledLink, options: DiallerOptions) {
@@ -103,6 +104,11 @@ export class LinkDialler {
     return this.#hasTriedAllAddresses
   }
 
+  /** Whether one of the member's addresses has accepted a connection since the last session. */
+  get hasAnswered(): boolean {
+    return this.#hasAnswered
+  }
+
   /** Dials without yielding to the member, which has no reason to dial at the same time. */
   dialNow(): void {
     this.#dialLoop.schedule(0)
@@ -133,6 +139,7 @@ export class LinkDialler {
   onUp({ via }: Session): void {
     this.#firstDial = 'over'
     this.#hasTriedAllAddresses = false
+    this.#hasAnswered = false
     this.#tunnelLoop.pause()
     if (via === undefined) this.#dialLoop.pause()
   }
@@ -172,14 +179,19 @@ export class LinkDialler {
   }
 
   async #dial(address: string, timeoutMs: number): Promise<boolean> {
-    using timeout = deadline(this.#components.clock, timeoutMs, `dial ${address}`)
+    const { clock } = this.#components
+    const subject = `dial ${address}`
+    using answer = deadline(clock, timeoutMs, subject)
+    using step = deadline(clock, timeoutMs + this.#components.busyAllowanceMs(), subject)
     const extend = (): void => {
-      timeout.extend()
+      answer[Symbol.dispose]()
+      step.extend()
+      this.#hasAnswered = true
       if (this.#firstDial !== 'over') this.#firstDial = 'answered'
     }
     if (this.#firstDial !== 'over') this.#firstDial = 'unanswered'
     const { peerId } = this.#link.member()
-    const limit = { signal: timeout.signal, extend }
+    const limit = { signal: AbortSignal.any([answer.signal, step.signal]), extend }
     return await this.#connect(() => this.#components.dial(peerId, address, limit), address)
   }
 

@@ -69,6 +69,11 @@ export interface LinkComponents {
   readonly tunnelSlots: Semaphore
   /** Returns the heartbeat interval for this member if the link is metered, otherwise 0. */
   heartbeatMs(member: Member): number
+  /**
+   * Returns the extra time allowed for a member that is silent although its machine responds.
+   * Giving up on a busy member would only add handshakes to its load.
+   */
+  busyAllowanceMs(): number
   /** Aborts every connection to `peerId`. */
   disconnect(peerId: string, cause: string): void
 }

@@ -33,6 +33,7 @@ import type { Line } from '../../raft/runtime/ports.ts'
 import { RttEstimator } from './rtt-estimator.ts'
 import { LinkDialler } from './link-dialler.ts'
 import { Session, type LossReason } from './session.ts'
+import { isAcknowledged } from '../transport/tcp-options.ts'
 import type { Neighbour } from '../tunnel/link-states.ts'
 import { DuplicateDetector } from './duplicate-identity.ts'
 import { peerSupports } from './peer-features.ts'
@@ -175,6 +176,11 @@ export class Link {
     return this.supportsPacing ? this.#components.heartbeatMs(this.#member) : 0
   }
 
+  /** Whether the link takes longer to time out than one on a fast network. */
+  get isSlow(): boolean {
+    return this.#intervals.deadAfterMs > this.#timers.deadAfterMs
+  }
+
   /** Whether `tick` has nothing to do until the next `onBusy`. */
   get isIdle(): boolean {
     return this.#sessionList().every(({ inIdleMode }) => inIdleMode)
@@ -187,7 +193,17 @@ export class Link {
 
   get #silentMs(): number {
     const nowMs = this.#components.clock.monotonicMs()
-    return this.#current?.silence(0).silentMs ?? nowMs - this.#lastReceivedMs
+    const current = this.#current
+    if (current === undefined) return nowMs - this.#lastReceivedMs
+    const { silentMs } = current.silence(0)
+    return silentMs > this.#timers.pingIntervalMs && this.#isBusy(current, silentMs) ? 0 : silentMs
+  }
+
+  /** Whether a silent member may just be overloaded. A dead machine or a cut link never is. */
+  #isBusy({ socket }: Session, silentMs: number): boolean {
+    const allowanceMs = this.#components.busyAllowanceMs()
+    if (allowanceMs === 0 || silentMs >= this.#intervals.deadAfterMs + allowanceMs) return false
+    return socket !== undefined && isAcknowledged(socket)
   }
 
   /**
@@ -210,8 +226,7 @@ export class Link {
    * much longer to notice, so it is not announced until the member answers a ping.
    */
   suspect(): void {
-    const isSlow = this.#intervals.deadAfterMs > this.#timers.deadAfterMs
-    if (this.#current === undefined || this.#isSuspected || !isSlow) return
+    if (this.#current === undefined || this.#isSuspected || !this.isSlow) return
     this.#isSuspected = true
     this.#ping(this.#current)
     this.#events.onChange(false)
@@ -264,7 +279,11 @@ export class Link {
     const intervals = this.#intervals
     const { pingIntervalMs } = intervals
     const deadAfterMs = intervals.deadAfterMs + relayedAllowanceMs(session)
-    if (silentMs >= deadAfterMs && listenedMs >= pingIntervalMs) {
+    if (
+      silentMs >= deadAfterMs &&
+      listenedMs >= pingIntervalMs &&
+      !this.#isBusy(session, silentMs)
+    ) {
       session.close('timeout', `silent for ${Math.round(silentMs)} ms`)
       return
     }

@@ -18,7 +18,7 @@ import type { StreamHeader } from '../streams/duplex-stream.ts'
 import type { Host } from '../transport/host.ts'
 import { Tunnels, type TunnelTransport } from '../tunnel/tunnels.ts'
 import { RELEASE_METHOD, unreachableError, type Peer } from './peer.ts'
-import { Topology } from './topology.ts'
+import { FULL_MESH_MEMBERS_MAX, Topology } from './topology.ts'
 
 /** Method that tells a hub that the caller has lost its link to the member named in the body. */
 const SUSPECT_METHOD = 'mesh.suspect'
@@ -41,6 +41,12 @@ const PARALLEL_DIALS_MAX = 8
  */
 const EARLY_REDIAL_LINKS_MAX = 32
 
+/**
+ * How much longer a busy member may stay silent in a large swarm, where dropping it would make
+ * dozens of nodes dial it again. A small swarm prefers to replace a frozen leader quickly.
+ */
+const BUSY_ALLOWANCE_MS = 15_000
+
 interface Components extends Pick<Mesh, 'handle' | 'handleStream'> {
   readonly clock: Clock
   readonly random: Random
@@ -60,6 +66,8 @@ export class LinkManager {
   readonly #tunnels: Tunnels
   readonly #dialSlots = new Semaphore(PARALLEL_DIALS_MAX)
   readonly #tunnelSlots = new Semaphore(PARALLEL_DIALS_MAX)
+  /** The links that exist, which on a worker are far fewer than the members. */
+  readonly #links = new Set<Link>()
   #tickTimer: Timer | undefined
   /** Whether this node's own connection is metered, which makes all of its links metered. */
   #isMetered = false
@@ -78,6 +86,7 @@ export class LinkManager {
         clock,
         log,
         announcements: this.#tunnels.links,
+        meteredMs: (member) => this.#meteredMs(member),
         createLink: (peer) => this.#createLink(peer),
         onChange: (state) => components.onPeer(state),
       },
@@ -110,7 +119,7 @@ export class LinkManager {
     this.#topology.setMembers(members)
     this.#tunnels.membersChanged()
     this.#topology.plan()
-    for (const link of this.#links()) link.updateHeartbeatInterval()
+    for (const link of this.#links) link.updateHeartbeatInterval()
   }
 
   close(): void {
@@ -122,8 +131,8 @@ export class LinkManager {
     this.#topology.close()
   }
 
-  #links(): readonly Link[] {
-    return [...this.peers.values()].map(({ link }) => link).filter((link) => link !== undefined)
+  #meteredMs({ isMetered = false }: Member): number {
+    return isMetered || this.#isMetered ? meteredHeartbeatMs(this.peers.size) : 0
   }
 
   #createLink(peer: Peer): Link {
@@ -139,9 +148,12 @@ export class LinkManager {
       tunnel: async (nodeId) =>
         peer.isPermanent || peer.isAnnounced ? this.#tunnels.open(nodeId) : undefined,
       tunnelSlots: this.#tunnelSlots,
-      heartbeatMs: ({ isMetered = false }) =>
-        isMetered || this.#isMetered ? meteredHeartbeatMs(this.peers.size) : 0,
-      disconnect: (peerId, cause) => host.hangUp(peerId, cause),
+      heartbeatMs: (member) => this.#meteredMs(member),
+      busyAllowanceMs: () => (this.peers.size < FULL_MESH_MEMBERS_MAX ? 0 : BUSY_ALLOWANCE_MS),
+      disconnect: (peerId, cause) => {
+        this.#links.delete(link)
+        host.hangUp(peerId, cause)
+      },
     }
     const { nodeId } = peer.member
     const events: LinkEvents = {
@@ -153,7 +165,9 @@ export class LinkManager {
       onRaftFrame: (body) => this.#components.raft.onFrame(nodeId, body),
       onBusy: () => this.#scheduleTick(),
     }
-    return new Link(peer.member, this.#self, components, { timers: this.#timers, events })
+    const link = new Link(peer.member, this.#self, components, { timers: this.#timers, events })
+    this.#links.add(link)
+    return link
   }
 
   #onLinkChanged(): void {
@@ -192,7 +206,7 @@ export class LinkManager {
   #onAnnouncement(nodeId: string): void {
     const peer = this.peers.get(nodeId)
     if (peer !== undefined) this.#topology.onAnnouncement(peer)
-    for (const link of this.#links()) if (link.session === undefined) link.dialler.retryTunnelSoon()
+    for (const link of this.#links) if (link.session === undefined) link.dialler.retryTunnelSoon()
   }
 
   /**
@@ -200,7 +214,7 @@ export class LinkManager {
    * have returned too.
    */
   #redialOthers(): void {
-    const links = this.#links().filter((link) => link.direct === undefined)
+    const links = [...this.#links].filter((link) => link.direct === undefined)
     if (links.length > EARLY_REDIAL_LINKS_MAX) return
     for (const link of links) link.dialler.retrySoon()
   }
@@ -215,7 +229,7 @@ export class LinkManager {
       members: () => [...this.peers.keys()],
       peerIdOf: (nodeId) => this.peers.get(nodeId)?.member.peerId,
       neighbours: () =>
-        this.#links()
+        [...this.#links]
           .flatMap((link) => link.neighbour ?? [])
           .filter(({ via }) => via === undefined || this.#topology.isSparse),
       request: async (nodeId, method, body, options) =>
@@ -238,7 +252,7 @@ export class LinkManager {
     this.#tickTimer = clock.after(intervalMs, () => {
       this.#tickTimer = undefined
       const stalledMs = Math.max(0, clock.monotonicMs() - dueMs)
-      const links = this.#links()
+      const links = [...this.#links]
       for (const link of links) link.tick(stalledMs)
       if (links.some((link) => !link.isIdle)) this.#scheduleTick()
     })

@@ -26,6 +26,8 @@ const CONNECT_TIMEOUT_MS = REQUEST_TIMEOUT_MS
 export interface PeerComponents {
   readonly clock: Clock
   readonly log: Logger
+  /** Returns the heartbeat interval that a link to the member has if it is metered, or else 0. */
+  meteredMs(member: Member): number
   /** Creates a link that reports to `peer`. */
   createLink(peer: Peer): Link
   /** The member became reachable or unreachable, or its path changed. */
@@ -99,6 +101,7 @@ export class Peer {
       link: isUp ? 'up' : link === undefined ? 'none' : 'connecting',
       hub: isUp || this.#hasFailed ? undefined : this.#hub,
       format: details?.format ?? this.#format,
+      meteredMs: isUp ? (details?.meteredMs ?? 0) : this.#components.meteredMs(this.#member),
     }
   }
 
@@ -109,6 +112,7 @@ export class Peer {
 
   /** A permanent link is opened immediately and never released. */
   setPermanent(isPermanent: boolean): void {
+    if (this.#isPermanent) this.markUsed()
     this.#isPermanent = isPermanent
     if (isPermanent) this.open()
   }

@@ -175,6 +175,17 @@ test('neighbours report a dead worker to managers whose own links are too slow t
   t.true(swarm.peer(10, 5)?.reachable)
 })
 
+test('a metered manager does not delay the news of a rack that has lost power', async (t) => {
+  const swarm = await Swarm.formed(12, 3, (forming) => {
+    const { describe } = forming
+    forming.describe = (index) => ({ ...describe(index), isMetered: index === 2 || index === 10 })
+  })
+  t.true((swarm.peer(4, 10)?.meteredMs ?? 0) > 0, 'a member is metered even without a link')
+  await swarm.simulation.runFor(30_000)
+  for (const index of [6, 7, 8]) swarm.nodes[index]!.process.kill()
+  await swarm.simulation.runUntil('noticed', () => !swarm.peer(4, 7)?.reachable, 2_500)
+})
+
 test('a join opens links only to the managers and the new neighbours', async (t) => {
   const swarm = await Swarm.formed(12)
   await swarm.add()
@@ -215,6 +226,23 @@ test('a site that is cut off from the managers keeps track of its own workers', 
   await swarm.untilAllReach(swarm.all.toSpliced(16, 1), 30_000)
   await swarm.simulation.runUntil('released', () => swarm.linksOf(10).length === 5, 30_000)
   t.deepEqual(swarm.linksOf(10), [0, 1, 2, 9, 11])
+})
+
+test('workers that lose all managers dial the same two substitutes and nobody else', async (t) => {
+  const swarm = await Swarm.formed(20)
+  const workers = swarm.all.slice(3)
+  swarm.block((a, b) => a < 3 !== b < 3)
+  await swarm.simulation.runFor(2_500)
+  await swarm.untilAllReach(workers, 1_000)
+  t.deepEqual(swarm.linksOf(12), [3, 4, 11, 13])
+
+  swarm.changes.length = 0
+  swarm.block(() => false)
+  await swarm.untilAllReach(swarm.all, 30_000)
+  t.deepEqual(
+    swarm.changes.filter((change) => change.endsWith('false')),
+    [],
+  )
 })
 
 test('with a single manager, a worker serves as the second hub', async (t) => {

@@ -4,8 +4,7 @@
  * Managers, and all nodes of a small swarm, keep a link to every member. Any other worker keeps
  * links to the *hubs* and to its two neighbours in the ring (`ring.ts`), and learns from the hubs'
  * announcements (`tunnel/link-states.ts`) which members are alive. The hubs are the managers. If a
- * worker is connected to fewer than two, the best-ranked reachable workers make up the number. The
- * other workers in its partition choose the same ones, so these have a link to everyone there.
+ * worker is connected to fewer than two, other workers make up the number (`substitutes.ts`).
  *
  * Like SWIM, a worker monitors a constant number of members and probes at a constant rate. Unlike
  * SWIM, it hears of a failure after one hop instead of several rounds of gossip.
@@ -15,19 +14,18 @@ import type { Member } from '../ports.ts'
 import type { LinkStates } from '../tunnel/link-states.ts'
 import { Peer, type PeerComponents } from './peer.ts'
 import { Ring } from './ring.ts'
+import { ANSWER_WAIT_MS, HUBS_MIN, Substitutes } from './substitutes.ts'
 
 /** Up to this size a full mesh is cheap, and it notices a fault between any two nodes at once. */
 export const FULL_MESH_MEMBERS_MAX = 8
-/** With two hubs, the loss of one leaves no gap in what a worker knows. */
-const HUBS_MIN = 2
 /** Maximum number of members whose announcements are consulted. */
 const HUBS_MAX = 8
-/** The managers get this long to connect before substitutes are chosen. */
-const SUBSTITUTE_DELAY_MS = 2_000
+/** A manager that has been linked to this node for this long is linked to the others too. */
+const HUB_WARM_UP_MS = 30_000
 /** Announcements and link changes within this time are handled together. */
 const PLAN_DELAY_MS = 10
 /** Interval between probes while a worker that has lost every manager tries each member once. */
-const SEARCH_INTERVAL_MS = 1_000
+const SEARCH_INTERVAL_MS = ANSWER_WAIT_MS
 /** Otherwise, links are checked and one member is probed this many times per `releaseAfterMs`. */
 const SWEEPS_PER_RELEASE = 6
 
@@ -52,12 +50,11 @@ export class Topology {
   #ring: Ring | undefined
   /** The linked members whose announcements count, best connected first. */
   #hubs: readonly Peer[] = []
+  readonly #substitutes: Substitutes
   /** Node IDs of the workers that make up for missing managers. May include this node. */
-  #substitutes: readonly string[] = []
+  #chosen: readonly string[] = []
   /** Workers that relay for members which no hub reaches directly. Tunnels need a link to them. */
   #gateways: ReadonlySet<string> = new Set()
-  /** When substitutes may be chosen. Undefined while enough managers are connected. */
-  #substituteAtMs: number | undefined
   #linkedManagers = 0
   /** The members probed in the current pass over those that are unreachable. */
   readonly #probed = new Set<string>()
@@ -70,6 +67,7 @@ export class Topology {
   constructor(components: TopologyComponents, options: TopologyOptions) {
     this.#components = components
     this.#options = options
+    this.#substitutes = new Substitutes(components.clock, options.self)
   }
 
   /** All members except this node. */
@@ -84,7 +82,7 @@ export class Topology {
 
   /** The hubs that this node depends on. There are none if it keeps a link to every member. */
   get hubs(): readonly Peer[] {
-    return this.#ring === undefined ? [] : this.#hubs.filter(({ isPermanent }) => isPermanent)
+    return this.#ring === undefined ? [] : this.#hubs
   }
 
   withPeerId(peerId: string): Peer | undefined {
@@ -112,7 +110,8 @@ export class Topology {
   }
 
   onAnnouncement(from: Peer): void {
-    if (from.member.role === 'manager' || this.#lacksManagers) this.onLinkChanged()
+    const isHub = from.member.role === 'manager' || this.#hubs.includes(from)
+    if (isHub || this.#lacksManagers) this.onLinkChanged()
   }
 
   /**
@@ -122,8 +121,9 @@ export class Topology {
   isUnneeded(peer: Peer): boolean {
     const { self, releaseAfterMs } = this.#options
     if (peer.isPermanent || peer.unusedMs < releaseAfterMs) return false
-    if (peer.link?.direct === undefined || this.#substitutes.includes(self)) return false
-    return this.#isClaimed(peer.member.nodeId, this.hubs)
+    if (peer.link?.direct === undefined || this.#chosen.includes(self)) return false
+    const permanentHubs = this.#hubs.filter(({ isPermanent }) => isPermanent)
+    return this.#isClaimed(peer.member.nodeId, permanentHubs)
   }
 
   close(): void {
@@ -159,36 +159,51 @@ export class Topology {
     const linked = peers.filter((peer) => peer.link?.session !== undefined)
     const managers = linked.filter(({ member }) => member.role === 'manager')
     this.#countManagers(managers.length)
-    this.#hubs = this.#bestConnected(this.#lacksManagers ? linked : managers)
+    const { ranking = [] } = this.#ring ?? {}
+    const surroundings = { peers: this.#peers, ranking, linkedManagers: managers.length }
+    if (this.#ring !== undefined) this.#substitutes.update(surroundings)
+    this.#hubs = this.#ring === undefined ? managers : this.#chooseHubs(linked)
     const neighbours = this.#ring?.nearest(1)
     const isFixed = ({ member: { role, nodeId } }: Peer): boolean =>
       role !== 'worker' || neighbours === undefined || neighbours.includes(nodeId)
     // These links come first, so that a new member counts as reachable only once its link is up.
     for (const peer of peers) if (isFixed(peer)) peer.setPermanent(true)
     for (const peer of peers) peer.setHub(this.#hubOf(peer.member.nodeId))
-    this.#substitutes = this.#chooseSubstitutes()
-    const chosen = new Set([...this.#substitutes, ...this.#gateways])
+    const before = this.#chosen.join()
+    this.#chosen = this.#substitutes.choose(surroundings)
+    // The new substitutes may have links already, and then count as hubs.
+    if (this.#chosen.join() !== before) this.onLinkChanged()
+    const chosen = new Set([...this.#chosen, ...this.#gateways])
     for (const peer of peers) peer.setPermanent(isFixed(peer) || chosen.has(peer.member.nodeId))
     this.#scheduleSweep()
   }
 
   #countManagers(count: number): void {
-    const nowMs = this.#components.clock.monotonicMs()
-    const hasLostLast = count === 0 && this.#linkedManagers > 0
+    if (count > 0 || this.#linkedManagers > 0) this.#isSearching = count === 0
+    if (count === 0 && this.#linkedManagers > 0) this.#probed.clear()
     this.#linkedManagers = count
-    if (!this.#lacksManagers) this.#substituteAtMs = undefined
-    else if (hasLostLast) this.#substituteAtMs = nowMs
-    else this.#substituteAtMs ??= nowMs + SUBSTITUTE_DELAY_MS
-    if (count > 0) this.#isSearching = false
-    if (!hasLostLast) return
-    this.#isSearching = true
-    this.#probed.clear()
   }
 
-  #bestConnected(candidates: readonly Peer[]): readonly Peer[] {
+  /**
+   * A dead member counts as reachable until every hub has noticed, so the hubs are preferably only
+   * the managers and substitutes with fast links. While those may still be connecting to everyone,
+   * or if there are none, the slow ones and any better connected worker count as well.
+   */
+  #chooseHubs(linked: readonly Peer[]): readonly Peer[] {
+    const { announcements, clock } = this.#components
     const countOf = ({ member }: Peer): number =>
-      this.#components.announcements.linkCountOf(member.nodeId, this.#peers.size)
-    return candidates.toSorted((a, b) => countOf(b) - countOf(a)).slice(0, HUBS_MAX)
+      announcements.linkCountOf(member.nodeId, this.#peers.size)
+    const appointed = linked.filter(
+      ({ member }) => member.role === 'manager' || this.#chosen.includes(member.nodeId),
+    )
+    const fast = appointed.filter(({ link }) => link?.isSlow === false)
+    const isSettled = ({ link }: Peer): boolean =>
+      clock.monotonicMs() - (link?.session?.upSinceMs ?? Infinity) >= HUB_WARM_UP_MS
+    const most = Math.max(0, ...appointed.map(countOf))
+    const hubs = fast.some((peer) => peer.member.role === 'manager' && isSettled(peer))
+      ? fast
+      : linked.filter((peer) => appointed.includes(peer) || countOf(peer) > most)
+    return hubs.toSorted((a, b) => countOf(b) - countOf(a)).slice(0, HUBS_MAX)
   }
 
   #hubOf(nodeId: string): string | undefined {
@@ -201,21 +216,6 @@ export class Topology {
   /** Whether one of `hubs` has a direct link to the member. */
   #isClaimed(nodeId: string, hubs: readonly Peer[]): boolean {
     return hubs.some(({ member }) => this.#components.announcements.claims(member.nodeId, nodeId))
-  }
-
-  get #maySubstitute(): boolean {
-    return this.#components.clock.monotonicMs() >= (this.#substituteAtMs ?? Infinity)
-  }
-
-  /**
-   * At first a worker may know only its neighbours' neighbours. Each substitute then tells it of
-   * better ones, which doubles its horizon.
-   */
-  #chooseSubstitutes(): readonly string[] {
-    if (this.#ring === undefined || !this.#maySubstitute) return []
-    const isAvailable = (nodeId: string): boolean =>
-      nodeId === this.#options.self || this.#peers.get(nodeId)?.isReachable === true
-    return this.#ring.ranking.filter(isAvailable).slice(0, HUBS_MIN - this.#linkedManagers)
   }
 
   #findGateways(): ReadonlySet<string> {
@@ -240,10 +240,9 @@ export class Topology {
 
   #sweepDelayMs(): number {
     if (this.#ring === undefined || this.#isClosed) return Infinity
-    const nowMs = this.#components.clock.monotonicMs()
-    const substituteInMs = (this.#substituteAtMs ?? nowMs) - nowMs
-    if (substituteInMs > 0) return substituteInMs
-    if (this.#isSearching) return this.#probed.size === 0 ? 0 : SEARCH_INTERVAL_MS
+    const { waitMs } = this.#substitutes
+    if (waitMs > 0 && this.#lacksManagers) return waitMs
+    if (this.#isSearching) return SEARCH_INTERVAL_MS
     const hasWork =
       this.#peers.values().some(needsSweep) ||
       this.#findGateways().symmetricDifference(this.#gateways).size > 0
@@ -256,8 +255,9 @@ export class Topology {
     // Gateways change only here, so that a brief detour does not make the whole swarm dial its
     // relay.
     this.#gateways = this.#findGateways()
-    if (this.#linkedManagers > 0 || this.#maySubstitute) this.#probeNext()
+    const isWaiting = this.#linkedManagers === 0 && this.#substitutes.waitMs > 0
     this.plan()
+    if (!isWaiting && !this.#substitutes.isSettling(this.#peers)) this.#probeNext()
   }
 
   #checkLink(peer: Peer): void {

@@ -23,6 +23,8 @@ const TCP_MAXSEG = 2
 
 /** Offsets in `struct tcp_info` (`include/uapi/linux/tcp.h`). */
 const TCP_INFO_OFFSETS = {
+  timeouts: 2,
+  backoff: 4,
   packetBytes: 60,
   rttUs: 68,
   retransmissions: 100,
@@ -107,6 +109,16 @@ export function readTcpStats(socket: Socket): TcpStats | undefined {
     receivedBytes: socket.bytesRead,
     packetBytes: info.readUInt32LE(TCP_INFO_OFFSETS.packetBytes),
   }
+}
+
+/**
+ * Whether the other machine's kernel acknowledges what is sent to it, which it does however busy
+ * the process there is. False if that is unknown.
+ */
+export function isAcknowledged(socket: Socket): boolean {
+  const fd = descriptorOf(socket)
+  const info = fd === undefined ? undefined : addon()?.tcpInfo(fd)
+  return info?.[TCP_INFO_OFFSETS.timeouts] === 0 && info[TCP_INFO_OFFSETS.backoff] === 0
 }
 
 function smallSegmentSocket(isIPv6: boolean): number | undefined {

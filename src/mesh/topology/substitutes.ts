@@ -1,0 +1,103 @@
+/**
+ * Chooses the workers that serve as hubs when a worker is connected to too few managers.
+ *
+ * If only the managers have failed, all workers should dial the same two substitutes and nobody
+ * else. A worker that loses its last manager therefore starts with its *favourites*, the
+ * best-ranked workers that were alive until then, and gives them time if they answer but are busy.
+ * If they do not answer, the worker is in a smaller partition. It then takes the best workers that
+ * it knows of, and each of those tells it of better ones, which doubles its horizon.
+ */
+import type { Clock } from '../../base/clock.ts'
+import type { Peer } from './peer.ts'
+
+/** With two hubs, the loss of one leaves no gap in what a worker knows. */
+export const HUBS_MIN = 2
+/** Managers get this long to connect before any substitute is chosen. */
+const MANAGER_WAIT_MS = 2_000
+/** A favourite is given up if its address has not answered within this time. */
+export const ANSWER_WAIT_MS = 500
+/** A node that answers gets this long for its handshakes, of which it may have hundreds to do. */
+const BUSY_WAIT_MS = 15_000
+
+/** The state of one worker's links. */
+export interface Surroundings {
+  readonly peers: ReadonlyMap<string, Peer>
+  /** All workers including this node, best hub first. */
+  readonly ranking: readonly string[]
+  readonly linkedManagers: number
+}
+
+export class Substitutes {
+  readonly #clock: Clock
+  readonly #self: string
+  /** Undefined until the first update. */
+  #startMs: number | undefined
+  #hasHadManager = false
+  #hasChosen = false
+  #linkedManagers = 0
+  /** When substitutes may be chosen. Undefined while enough managers are connected. */
+  #dueMs: number | undefined
+  /** Undefined while a manager is connected. */
+  #favourites: { readonly nodeIds: readonly string[]; readonly sinceMs: number } | undefined
+
+  constructor(clock: Clock, self: string) {
+    this.#clock = clock
+    this.#self = self
+  }
+
+  /** The time until substitutes may be chosen, or infinity if none are needed. */
+  get waitMs(): number {
+    return Math.max(0, (this.#dueMs ?? Infinity) - this.#clock.monotonicMs())
+  }
+
+  /** Call before the lost managers' announcements are dropped. */
+  update({ peers, ranking, linkedManagers }: Surroundings): void {
+    const nowMs = this.#clock.monotonicMs()
+    const hasLostLast = linkedManagers === 0 && this.#linkedManagers > 0
+    this.#linkedManagers = linkedManagers
+    this.#hasHadManager ||= linkedManagers > 0
+    this.#startMs ??= nowMs
+    // After a power cut, managers that answer are merely busy with everyone's handshakes.
+    const isStarting = nowMs - this.#startMs < BUSY_WAIT_MS && !this.#hasChosen
+    const awaitsManagers = isStarting && peers.values().some(isBusyManager)
+    if (linkedManagers >= HUBS_MIN) this.#dueMs = undefined
+    else if (hasLostLast) this.#dueMs = nowMs
+    else if (this.#dueMs === undefined || awaitsManagers) this.#dueMs = nowMs + MANAGER_WAIT_MS
+    if (linkedManagers > 0) this.#favourites = undefined
+    else if (this.#favourites === undefined && this.waitMs === 0) {
+      const alive = this.#hasHadManager ? ranking.filter((id) => this.#isAlive(id, peers)) : ranking
+      this.#favourites = { nodeIds: alive.slice(0, HUBS_MIN), sinceMs: nowMs }
+    }
+  }
+
+  /** Returns the node IDs of the substitutes, which may include this node. */
+  choose({ peers, ranking }: Surroundings): readonly string[] {
+    if (this.waitMs > 0) return []
+    this.#hasChosen = true
+    return ranking
+      .filter((nodeId) => this.#isAlive(nodeId, peers) || this.#isExpected(nodeId, peers))
+      .slice(0, HUBS_MIN - this.#linkedManagers)
+  }
+
+  /** Whether a favourite is likely to announce the other workers soon. */
+  isSettling(peers: Surroundings['peers']): boolean {
+    return this.#favourites?.nodeIds.some((nodeId) => this.#isExpected(nodeId, peers)) === true
+  }
+
+  #isAlive(nodeId: string, peers: Surroundings['peers']): boolean {
+    return nodeId === this.#self || peers.get(nodeId)?.isReachable === true
+  }
+
+  #isExpected(nodeId: string, peers: Surroundings['peers']): boolean {
+    if (this.#favourites?.nodeIds.includes(nodeId) !== true) return false
+    const hasAnswered = this.#isAlive(nodeId, peers) || peers.get(nodeId)?.link?.dialler.hasAnswered
+    const waitedMs = this.#clock.monotonicMs() - this.#favourites.sinceMs
+    return waitedMs < (hasAnswered === true ? BUSY_WAIT_MS : ANSWER_WAIT_MS)
+  }
+}
+
+function isBusyManager({ member, link }: Peer): boolean {
+  return (
+    member.role === 'manager' && link?.session === undefined && link?.dialler.hasAnswered === true
+  )
+}
