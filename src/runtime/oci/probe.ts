@@ -96,16 +96,27 @@ export async function probeRuntimes(
   components: ProbeComponents,
   options: ProbeOptions,
 ): Promise<ProbeResult> {
-  const rejections = [...(options.limitations ?? [])]
   if (process.getuid?.() !== 0) {
     return { executor: undefined, rejections: ['containers need root: this process is not root'] }
   }
-  try {
-    await components.network.probe(probeId(options.dataDirectory))
-  } catch (error) {
-    const rejection = `cannot connect containers to a network: ${formatProbeError(error)}`
+  // Both probes mostly wait for the kernel, and the test container does not use the network.
+  const [network, runtimes] = await Promise.allSettled([
+    components.network.probe(probeId(options.dataDirectory)),
+    probeCandidates(components, options),
+  ])
+  if (network.status === 'rejected') {
+    const rejection = `cannot connect containers to a network: ${formatProbeError(network.reason)}`
     return { executor: undefined, rejections: [rejection] }
   }
+  if (runtimes.status === 'rejected') throw runtimes.reason
+  return runtimes.value
+}
+
+async function probeCandidates(
+  components: ProbeComponents,
+  options: ProbeOptions,
+): Promise<ProbeResult> {
+  const rejections = [...(options.limitations ?? [])]
   const shared = await createSharedComponents(components, options.dataDirectory)
   const confinement = await findConfinement(rejections)
   const candidates = options.candidates ?? candidatesFor(shared.cgroups)
