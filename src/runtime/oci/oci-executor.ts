@@ -157,7 +157,8 @@ export class OciExecutor implements Executor {
       files,
       this.#monitorOptions(plan),
     )
-    await this.#recordProcess(files, pid)
+    // conmon's containers were recorded when they were created, and replacing a file is slow.
+    if ((await files.readProcess())?.pid !== pid) await this.#recordProcess(files, pid)
     return { pid }
   }
 
