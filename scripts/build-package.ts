@@ -28,7 +28,7 @@ const PROGRAM_URL = /new URL\((['"])([^'"]+)\.ts\1, import\.meta\.url\)/g
  * Compiles `entries` and everything they import.
  * @throws if compilation fails
  */
-export async function compile({ source, target, entries }: Compilation): Promise<void> {
+async function compile({ source, target, entries }: Compilation): Promise<void> {
   // The compiler searches for `@types` upwards from the directory of its tsconfig.json.
   await mkdir(join(ROOT, 'build'), { recursive: true })
   const directory = await mkdtemp(join(ROOT, 'build/compile-'))

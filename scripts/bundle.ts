@@ -1,7 +1,7 @@
 /**
- * Bundles Skein and its dependencies into one JavaScript file for the single executable. The bundle
- * starts in about half the time that separate files take. `loadAddon` loads native addons from the
- * executable's assets.
+ * Bundles Skein and its dependencies into one JavaScript file for the single executable. A bundle
+ * starts much faster than separate files and takes less memory. `loadAddon` loads native addons from
+ * the executable's assets.
  */
 import { isAscii } from 'node:buffer'
 import { readFileSync } from 'node:fs'
@@ -11,6 +11,24 @@ import type { BuildOptions, Plugin } from 'esbuild'
 
 const ROOT = join(import.meta.dirname, '..')
 const PROGRAM_FILES = join(ROOT, 'src/host/program-files.ts')
+
+/** The settings that the single executable shares with the npm package (`compile.ts`). */
+export const BUNDLE_OPTIONS = {
+  bundle: true,
+  platform: 'node',
+  target: 'esnext',
+  // Importing a built-in module from an ES module also loads everything that the built-in module
+  // would load lazily, so bundles always use `require`.
+  format: 'cjs',
+  supported: { 'dynamic-import': false },
+  // Identifiers are not minified, so that users' stack traces stay readable.
+  minifyWhitespace: true,
+  minifySyntax: true,
+  // Node prints the whole line on which an uncaught error was thrown.
+  lineLimit: 500,
+  legalComments: 'none',
+  logLevel: 'warning',
+} satisfies BuildOptions
 
 /** Modules that search the disk for a native addon, and the code that replaces them. */
 const REPLACEMENTS: readonly { readonly file: RegExp; readonly code: string }[] = [
@@ -41,10 +59,7 @@ const nativeAddons: Plugin = {
 
 /** Output paths for the two JavaScript files in the single executable. */
 interface Bundle {
-  /**
-   * The executable's entry point. It is CommonJS, because importing a built-in module from an ES
-   * module also loads everything that the built-in module would load lazily.
-   */
+  /** The executable's entry point. */
   readonly main: string
   /**
    * All of Skein's code, which `main` reads as an asset. It is an ASCII script that evaluates to a
@@ -59,34 +74,21 @@ interface Bundle {
  */
 export async function bundle({ main, program }: Bundle): Promise<void> {
   const common = {
-    bundle: true,
-    platform: 'node',
-    target: 'node26',
-    // A script has no module loader, so built-in modules are always loaded with `require`.
-    supported: { 'dynamic-import': false },
-    // Identifiers are not minified, so that users' stack traces stay readable.
-    minifyWhitespace: true,
-    minifySyntax: true,
-    // Node prints the whole line on which an uncaught error was thrown.
-    lineLimit: 500,
-    legalComments: 'none',
+    ...BUNDLE_OPTIONS,
     plugins: [nativeAddons],
-    logLevel: 'warning',
-    // CommonJS packages expect `__filename` and `__dirname`. `import.meta.url` is only read when
-    // running outside the executable.
-    define: { __filename: '"/skein"', __dirname: '"/"', 'import.meta.url': '"file:///"' },
+    // CommonJS packages expect `__filename` and `__dirname`. `import.meta` is only read when running
+    // outside the executable.
+    define: { __filename: '"/skein"', __dirname: '"/"', 'import.meta': '{}' },
   } satisfies BuildOptions
   await build({
     ...common,
     entryPoints: [join(ROOT, 'src/executable.ts')],
     outfile: main,
-    format: 'cjs',
   })
   await build({
     ...common,
     entryPoints: [join(ROOT, 'src/executable-program.ts')],
     outfile: program,
-    format: 'cjs',
     banner: { js: '(function (require, module) {' },
     footer: { js: 'return module.exports })' },
   })

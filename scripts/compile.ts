@@ -1,15 +1,26 @@
 /**
- * Compiles Skein to `dist/` for the npm package, because Node does not strip types under
- * `node_modules`. npm runs this from the `prepare` script before it packs a checkout or installs
- * from a git URL.
+ * Bundles Skein into `dist/` for the npm package. Node does not strip types under `node_modules`,
+ * and a thousand separate modules would cost the daemon 20 MiB. npm runs this from the `prepare`
+ * script before it packs a checkout or installs from a git URL.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { compile } from './build-package.ts'
+import { build } from 'esbuild'
+import { BUNDLE_OPTIONS } from './bundle.ts'
 
 const ROOT = join(import.meta.dirname, '..')
-const target = join(ROOT, 'dist')
 
-await rm(target, { recursive: true, force: true })
-const entries = ['cli/main.ts', 'image/unpack/child.ts']
-await compile({ source: join(ROOT, 'src'), target, entries })
+await rm(join(ROOT, 'dist'), { recursive: true, force: true })
+await build({
+  ...BUNDLE_OPTIONS,
+  entryPoints: {
+    main: join(ROOT, 'src/cli/main.ts'),
+    child: join(ROOT, 'src/image/unpack/child.ts'),
+  },
+  // `host/program-files.ts` expects to be two levels below the package's root.
+  outdir: join(ROOT, 'dist/cli'),
+  outExtension: { '.js': '.cjs' },
+  // These packages search their own directories for a native addon.
+  external: ['classic-level', 'koffi', 'msgpackr-extract'],
+  define: { 'import.meta.dirname': '__dirname', 'import.meta.filename': '__filename' },
+})

@@ -19,5 +19,11 @@ const cacheDirectory = cacheHome === '' && home !== '' ? `${home}/.cache` : cach
 // Child processes must not inherit NODE_COMPILE_CACHE.
 if (compileCache !== undefined) delete process.env['NODE_COMPILE_CACHE']
 else if (cacheDirectory !== '') enableCompileCache(`${cacheDirectory}/skein/compiled`)
-const { run } = await import('./run.ts')
-process.exitCode = await run(process.argv.slice(2))
+
+/** The npm package compiles this file to CommonJS, which has no top-level `await`. */
+async function main(): Promise<void> {
+  const { run } = await import('./run.ts')
+  process.exitCode = await run(process.argv.slice(2))
+}
+
+void main()

@@ -19,7 +19,7 @@ const loadedAddons = new Map<string, unknown>()
 export function packageVersion(): string {
   const text = isSea()
     ? getAsset('package.json', 'utf8')
-    : readFileSync(new URL('../../package.json', import.meta.url), 'utf8')
+    : readFileSync(packagePath('package.json'), 'utf8')
   return (JSON.parse(text) as { readonly version: string }).version
 }
 
@@ -29,7 +29,7 @@ export function packageVersion(): string {
  * @throws if the addon is missing or was built for another architecture
  */
 export function loadAddon(path: string): unknown {
-  if (!isSea()) return createRequire(new URL('../../package.json', import.meta.url))(path)
+  if (!isSea()) return createRequire(packagePath('package.json'))(path)
   const addon = loadedAddons.get(path) ?? loadAsset(basename(path))
   loadedAddons.set(path, addon)
   return addon
@@ -52,7 +52,11 @@ function loadAsset(name: string): unknown {
  */
 export function programBytes(path: string): Uint8Array {
   if (isSea()) return new Uint8Array(getRawAsset(basename(path)))
-  return readFileSync(new URL(`../../${path}`, import.meta.url))
+  return readFileSync(packagePath(path))
+}
+
+function packagePath(path: string): string {
+  return join(import.meta.dirname, '../..', path)
 }
 
 /**

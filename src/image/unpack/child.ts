@@ -97,7 +97,7 @@ function failureReport(error: unknown): UnpackReport {
   return { type: 'failed', code: storageError.code, message: errorText(storageError) }
 }
 
-/** The single executable compiles this file to CommonJS, which has no top-level `await`. */
+/** This file is also bundled as CommonJS, which has no top-level `await`. */
 async function main(): Promise<void> {
   let report: UnpackReport
   try {

@@ -12,9 +12,9 @@ import { createHash } from 'node:crypto'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { getCompileCacheDir } from 'node:module'
+import { extname, join } from 'node:path'
 import { isSea } from 'node:sea'
 import type { Readable, Writable } from 'node:stream'
-import { fileURLToPath } from 'node:url'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { digestFromHex } from '../oci/digest.ts'
@@ -194,7 +194,8 @@ function childCommand(): readonly string[] {
   // Re-run the current binary through /proc, because an upgrade may have installed another release
   // at the executable's path.
   if (isSea()) return ['/proc/self/exe', UNPACK_COMMAND]
-  const program = fileURLToPath(new URL('./child.ts', import.meta.url))
+  // The child is beside this file, which in the npm package is the bundle.
+  const program = join(import.meta.dirname, `child${extname(import.meta.filename)}`)
   // The daemon and the child may have to share 128 MB, so keep the young generation small.
   return [process.execPath, '--no-warnings', '--max-semi-space-size=1', program]
 }
