@@ -8,6 +8,7 @@
  * Measure PSS with the single executable. A checkout shares the pages of its Node binary with this
  * process, and is charged for only half of them.
  */
+import { execFileSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Results, parseComparisonOptions } from './comparison.ts'
 import { poll } from '../cluster-tests/harness/peers/engine-client.ts'
@@ -51,6 +52,7 @@ function readOptions(): Options {
 
 async function run(options: Options): Promise<void> {
   const results = new Results()
+  evictFromPageCache(options.program)
   await withPeers(options.program, async (start) => {
     for (let round = 1; round <= options.rounds; round += 1) {
       for (const name of round % 2 === 1 ? options.peers : options.peers.toReversed()) {
@@ -64,6 +66,15 @@ async function run(options: Options): Promise<void> {
     }
   })
   process.stdout.write(`\n${results.table(options.peers)}\n`)
+}
+
+/**
+ * A file that has just been written is cached in large folios, which the kernel maps whole. That
+ * would add 25 MiB to the PSS of a fresh build, compared with the same file after a reboot.
+ */
+function evictFromPageCache(path: string): void {
+  execFileSync('sync', [path])
+  execFileSync('dd', [`if=${path}`, 'iflag=nocache', 'count=0', 'status=none'])
 }
 
 async function measure(peer: Peer, options: Options, results: Results): Promise<void> {
