@@ -10,6 +10,7 @@ import { systemClock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { EventLog } from '../base/event-log.ts'
+import { keepReleasingMemory } from '../host/release-memory.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
 import type { DaemonOptions } from './options.ts'
 import { openLog } from './system/open-log.ts'
@@ -70,6 +71,6 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   // The registry endpoint and the Docker-compatible API.
   await openApi(startup, { host, engine, ...cluster })
 
-  if (host.native.type === 'loaded') host.native.native.releaseMemory()
+  if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))
   return started.move()
 }
