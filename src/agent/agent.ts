@@ -54,10 +54,10 @@ import { TaskRunner } from './task-runner.ts'
 import type { RunnerComponents, TaskVolumes } from './task-runner.ts'
 
 /**
- * Number of tasks that are prepared or started concurrently. A higher limit is no faster on two
- * cores.
+ * Number of tasks that are prepared or started concurrently. More of them share each commit
+ * and each update of the network, but a limit above this is no faster on two cores.
  */
-export const START_CONCURRENCY_DEFAULT = 4
+export const START_CONCURRENCY_DEFAULT = 8
 
 interface AgentComponents {
   readonly store: StoreView
