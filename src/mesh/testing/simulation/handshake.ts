@@ -21,6 +21,7 @@ export class Handshake implements Disposable {
   /** Resolves with the peer ID in the first message from the peer. */
   readonly #firstMessage = Promise.withResolvers<string>()
   #onMessage: (peerId: string) => void = this.#firstMessage.resolve
+  #isOpen = true
   readonly #onAbort = (): void => {
     const { wire, signal } = this.#components
     wire.abort(signal.reason as Error)
@@ -34,9 +35,16 @@ export class Handshake implements Disposable {
         assert(packet.type === 'handshake', 'received data before the handshake had finished')
         this.#onMessage(packet.peerId)
       },
-      onClose: this.#closed.resolve,
+      onClose: (error) => {
+        this.#isOpen = false
+        this.#closed.resolve(error)
+      },
     }
     components.signal.addEventListener('abort', this.#onAbort)
+  }
+
+  get isOpen(): boolean {
+    return this.#isOpen
   }
 
   /** Waits for `step`, and rejects if the wire closes first. */

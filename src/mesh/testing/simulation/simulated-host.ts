@@ -140,6 +140,7 @@ class SimulatedHost implements Host {
     this.#pending.add(wire)
     try {
       using handshake = this.#handshake(wire, signal)
+      await handshake.waitFor(this.#awaitTurn(() => handshake.isOpen))
       await handshake.respond((peerId) => {
         if (this.#admits(peerId, wire)) this.#open(wire, 'inbound', peerId)
         else throw new SwarmError('PERMISSION_DENIED', 'connection: the peer is not a member')
@@ -147,6 +148,11 @@ class SimulatedHost implements Host {
     } finally {
       this.#pending.delete(wire)
     }
+  }
+
+  async #awaitTurn(isOpen: () => boolean): Promise<void> {
+    if ((await this.#gate.admitHandshake?.(isOpen)) !== false) return
+    throw new SwarmError('RESOURCE_EXHAUSTED', 'connection: the handshake was not admitted')
   }
 
   #admits(peerId: string, { remoteAddr }: Wire): boolean {

@@ -10,6 +10,9 @@ import type { SimulatedSocket } from './simulated-network.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 
 const KEEPALIVE_BYTES = 18
+/** Idle mode ends when the prepared keepalives run out. The sizes are those of the real class. */
+const FIRST_BATCH_SIZE = 64
+const LARGE_BATCH_SIZE = 512
 
 /** Checks all the idle connections of a process with one timer. */
 export class KeepaliveTimer {
@@ -38,6 +41,7 @@ export class KeepaliveTimer {
 
 interface IdlePeriod extends KeepaliveIntervals {
   readonly onEnd: (silentMs: number) => void
+  sent: number
   sentMs: number
   receivedMs: number
   checkedMs: number
@@ -54,6 +58,7 @@ class SimulatedKeepalive extends IdleKeepalive {
   #consumed = 0
   /** The socket's keepalive count at the last check. */
   #seen = 0
+  #batchSize = FIRST_BATCH_SIZE
 
   constructor(socket: SimulatedSocket, timer: KeepaliveTimer) {
     super(...([undefined, { wire: {} }] as unknown as BaseArguments))
@@ -86,7 +91,14 @@ class SimulatedKeepalive extends IdleKeepalive {
   ): boolean {
     if (this.inIdleMode || !this.#socket.isOpen) return false
     const nowMs = this.#socket.local.process.monotonicMs()
-    this.#period = { ...intervals, onEnd, sentMs: nowMs, receivedMs: nowMs, checkedMs: nowMs }
+    this.#period = {
+      ...intervals,
+      onEnd,
+      sent: 0,
+      sentMs: nowMs,
+      receivedMs: nowMs,
+      checkedMs: nowMs,
+    }
     this.#seen = this.#socket.keepalives
     this.#timer.connections.add(this)
     this.#timer.checkBy(this.check(nowMs))
@@ -97,6 +109,7 @@ class SimulatedKeepalive extends IdleKeepalive {
     const period = this.#period
     if (period === undefined) return
     this.#period = undefined
+    this.#batchSize = period.sent >= FIRST_BATCH_SIZE - 4 ? LARGE_BATCH_SIZE : FIRST_BATCH_SIZE
     this.#timer.connections.delete(this)
     period.onEnd(this.#socket.local.process.monotonicMs() - period.receivedMs)
   }
@@ -116,13 +129,15 @@ class SimulatedKeepalive extends IdleKeepalive {
     this.#seen += arrived
     this.#consumed += arrived
     period.checkedMs = nowMs
-    if (nowMs - period.receivedMs >= silentMs) {
+    const lastBeatMs = nowMs - (nowMs % beatMs)
+    const isDue = lastBeatMs - period.sentMs >= beatMs / 4
+    if (nowMs - period.receivedMs >= silentMs || (isDue && period.sent === this.#batchSize)) {
       this.end()
       return Number.POSITIVE_INFINITY
     }
-    const lastBeatMs = nowMs - (nowMs % beatMs)
-    if (lastBeatMs - period.sentMs >= beatMs / 4) {
+    if (isDue) {
       this.#socket.sendKeepalive()
+      period.sent += 1
       period.sentMs = nowMs
     }
     return Math.min(lastBeatMs + beatMs, period.receivedMs + silentMs)
