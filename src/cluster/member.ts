@@ -86,6 +86,8 @@ export interface MemberComponents {
   readonly onHostChange?: OnHostChange
   /** If this is omitted, the member only dials known addresses and does not search for others. */
   readonly search?: SearchSettings | undefined
+  /** Returns the Raft stores. Defaults to those on disk, which simulations replace. */
+  readonly raftStores?: typeof raftStores
 }
 
 interface MemberOptions {
@@ -196,7 +198,7 @@ export class SwarmMember {
     const { nodeId, hasLog } = options.record
     await assertUndamaged(options.directory)
     if (hasLog === true) await assertLogExists(options.directory)
-    const stores = raftStores(options.directory, log)
+    const stores = (components.raftStores ?? raftStores)(options.directory, log)
     const stateMachine = new StoreStateMachine()
     const address = mesh.self.peerId
     if (options.bootstrap) {

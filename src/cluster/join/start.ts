@@ -16,6 +16,7 @@ import {
 } from '../../mesh/addresses.ts'
 import { createMesh } from '../../mesh/mesh.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
+import type { startHost as startLibp2p } from '../../mesh/transport/host.ts'
 import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/advertise.ts'
 import type { NodeAddresses } from '../discovery/advertise.ts'
 import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
@@ -26,7 +27,10 @@ import type { MemberComponents } from '../member.ts'
 import type { AddressOptions, MembershipRecord } from '../membership-file.ts'
 import { NODE_KEY_FILE } from '../swarm-directory.ts'
 
-export type StartComponents = Omit<MemberComponents, 'mesh' | 'keys' | 'keyFile'>
+export interface StartComponents extends Omit<MemberComponents, 'mesh' | 'keys' | 'keyFile'> {
+  /** Starts the mesh's transport. Defaults to libp2p, which simulations replace. */
+  readonly startHost?: typeof startLibp2p
+}
 
 /** The resources that a node has opened before it becomes a member. */
 export interface StartContext {
@@ -58,12 +62,12 @@ export async function openStartContext(
   directory: string,
   { addresses, daemonOptions, unlockKey }: StartOptions,
 ): Promise<StartContext> {
-  const { clock, random, log } = components
+  const { clock, random, log, startHost } = components
   const location = { path: join(directory, NODE_KEY_FILE), unlockKey }
   const key = await loadOrCreateNodeKey(location, random)
   const keys = await ClusterKeys.open(directory, { random, self: key })
   const mesh = await createMesh(
-    { clock, random, log },
+    { clock, random, log, ...withoutUndefined({ startHost }) },
     {
       privateKeySeed: key.seed,
       listenAddresses: listenMultiaddrs(addresses.listen),
