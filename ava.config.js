@@ -8,6 +8,7 @@ export default {
     'src/**/*.test.ts',
     'examples/**/*.test.ts',
     'scripts/**/*.test.ts',
+    'bench/**/*.test.ts',
     // This one replays Docker's recorded responses in process and needs no daemon.
     'cluster-tests/docker-answers/recorded.test.ts',
     'docs.test.ts',

@@ -16,7 +16,9 @@ const DETECTION_TIMEOUT_MS = 10_000
 /** How long the swarm is watched after each phase. It covers the grace period for lost nodes. */
 const SETTLE_MS = 12_000
 /** Long enough for links that were opened on demand to close. */
-const IDLE_MS = 70_000
+const IDLE_MS = 120_000
+/** An idle worker is linked to the managers and to its two neighbours. */
+const IDLE_LINKS_MAX = MANAGERS + 2
 /** After a power cut, workers start within this time, and the managers start in the last half. */
 const BOOT_SPREAD_MS = 4_000
 
@@ -26,6 +28,8 @@ export interface Phase {
   readonly run: (swarm: SimulatedSwarm) => Promise<number>
   /** The number of elections that the phase must have. Any number is accepted if it is omitted. */
   readonly elections?: number
+  /** Whether the phase belongs to the partition, which can be left out. */
+  readonly isPartition?: boolean
 }
 
 /** Runs one phase, and watches the swarm for a while so that late effects are counted too. */
@@ -48,9 +52,9 @@ export const PHASES: readonly Phase[] = [
   { name: 'the swarm is idle', run: stayIdle, elections: 0 },
   { name: 'a worker dies', run: killWorker, elections: 0 },
   { name: 'the leader dies', run: killLeader, elections: 1 },
-  { name: 'the managers are cut off', run: cutOffManagers, elections: 0 },
-  { name: 'another worker dies', run: killWorker, elections: 0 },
-  { name: 'the managers return', run: reconnectManagers, elections: 0 },
+  { name: 'the managers are cut off', run: cutOffManagers, elections: 0, isPartition: true },
+  { name: 'another worker dies', run: killWorker, elections: 0, isPartition: true },
+  { name: 'the managers return', run: reconnectManagers, elections: 0, isPartition: true },
   { name: 'the dead nodes return', run: restartDeadNodes, elections: 0 },
   { name: 'all nodes reboot', run: rebootAll },
 ]
@@ -86,6 +90,8 @@ async function startService(swarm: SimulatedSwarm): Promise<number> {
 async function stayIdle(swarm: SimulatedSwarm): Promise<number> {
   await swarm.simulation.runFor(IDLE_MS)
   assert(swarm.counters.falseAlarms === 0, 'an idle node must not lose a peer')
+  const links = Math.max(...swarm.workers.map((worker) => swarm.linkCount(worker)))
+  assert(links <= IDLE_LINKS_MAX, `an idle worker has ${links} links`)
   return IDLE_MS
 }
 

@@ -2,9 +2,10 @@
 import { errorText } from '../../src/base/errors.ts'
 import { BOARD_CPU, SERVER_CPU } from '../../src/mesh/testing/simulation/simulated-process.ts'
 import type { CpuCosts } from '../../src/mesh/testing/simulation/simulated-process.ts'
+import { FULL_MESH_MEMBERS_MAX } from '../../src/mesh/topology/topology.ts'
 import { exitWithUsage, HELP, parseCommandLine } from '../../scripts/usage.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
-import { MANAGERS, SimulatedSwarm } from './simulation-swarm.ts'
+import { SimulatedSwarm } from './simulation-swarm.ts'
 
 const USAGE = `Usage: node bench/nodes/simulation.ts [OPTIONS]
 
@@ -16,12 +17,13 @@ if the swarm recovers from every failure.
   --managers TYPE    CPU of the managers: server or board (default server)
   --workers TYPE     CPU of the workers: server or board (default board)
   --latency-ms N     Shortest one-way latency between two nodes (default 0.5)
+  --skip-partition   Leave out the phases in which the managers are cut off
   --log              Write the nodes' logs to standard error
   -h, --help         Show this help
 `
 
-/** The scenario kills two workers and needs two more. */
-const NODES_MIN = MANAGERS + 4
+/** The scenario expects a sparse mesh. */
+const NODES_MIN = FULL_MESH_MEMBERS_MAX + 1
 const COLUMNS = [
   'phase'.padEnd(24),
   'virtual s',
@@ -41,6 +43,7 @@ const { values } = parseCommandLine(USAGE, {
     managers: { type: 'string', default: 'server' },
     workers: { type: 'string', default: 'board' },
     'latency-ms': { type: 'string', default: '0.5' },
+    'skip-partition': { type: 'boolean', default: false },
     log: { type: 'boolean', default: false },
     help: HELP,
   },
@@ -94,11 +97,13 @@ if (!(options.latencyMs > 0)) exitWithUsage(USAGE, '--latency-ms must be a posit
 const flags = (['nodes', 'seed', 'managers', 'workers', 'latency-ms'] as const).map(
   (name) => `--${name} ${values[name]}`,
 )
+if (values['skip-partition']) flags.push('--skip-partition')
 process.stdout.write(`node bench/nodes/simulation.ts ${flags.join(' ')}\n\n`)
 printRow(COLUMNS)
 printRow(COLUMNS.map(({ length }) => '-'.repeat(length)))
 using swarm = new SimulatedSwarm(options)
 for (const phase of PHASES) {
+  if (phase.isPartition === true && values['skip-partition']) continue
   const before = process.cpuUsage()
   try {
     const tookMs = await runPhase(swarm, phase)
