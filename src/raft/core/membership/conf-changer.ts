@@ -192,17 +192,19 @@ function changeFor(type: ConfChangeSingle['type']): (peer: PeerId) => ConfChange
 
 /** Builds a tracker for `conf` by applying valid changes to an empty tracker. */
 export function restoreTracker(empty: Tracker, conf: ConfState, lastIndex: Index): Tracker {
-  const incoming = [
-    ...conf.votersOutgoing.map(changeFor('remove')),
-    ...conf.voters.map(changeFor('addVoter')),
-    ...[...conf.learners, ...conf.learnersNext].map(changeFor('addLearner')),
-  ]
+  const voters = conf.voters.map(changeFor('addVoter'))
+  const learners = [...conf.learners, ...conf.learnersNext].map(changeFor('addLearner'))
   const joint = conf.votersOutgoing.length > 0
   let tracker = empty
-  for (const change of joint ? conf.votersOutgoing.map(changeFor('addVoter')) : incoming) {
+  for (const change of joint ? conf.votersOutgoing.map(changeFor('addVoter')) : voters) {
     tracker = expectOk(new ConfChanger(tracker, lastIndex).simple([change]))
   }
-  if (!joint) return tracker
+  if (!joint) {
+    // Every change copies the tracker, so the learners, which may be many, are added together.
+    if (learners.length === 0) return tracker
+    return expectOk(new ConfChanger(tracker, lastIndex).simple(learners))
+  }
+  const incoming = [...conf.votersOutgoing.map(changeFor('remove')), ...voters, ...learners]
   return expectOk(new ConfChanger(tracker, lastIndex).enterJoint(conf.autoLeave, incoming))
 }
 

@@ -23,7 +23,7 @@ export function memberNumber(id: ServerId): PeerId {
 /** Maps numbers back to server IDs, for the members and a few recent non-member senders. */
 export class MemberNames {
   readonly #maxNonMembers: number
-  readonly #members = new Map<PeerId, ServerId>()
+  #members: ReadonlyMap<PeerId, { readonly id: ServerId }> = new Map()
   readonly #nonMembers = new Map<PeerId, ServerId>()
 
   constructor(maxNonMembers: number) {
@@ -31,13 +31,12 @@ export class MemberNames {
   }
 
   nameOf(number: PeerId): ServerId | undefined {
-    return this.#members.get(number) ?? this.#nonMembers.get(number)
+    return this.#members.get(number)?.id ?? this.#nonMembers.get(number)
   }
 
-  /** Replaces the members. */
-  setMembers(ids: Iterable<ServerId>): void {
-    this.#members.clear()
-    for (const id of ids) this.#members.set(memberNumber(id), id)
+  /** Replaces the members. The map is not copied, so it must never change. */
+  setMembers(members: ReadonlyMap<PeerId, { readonly id: ServerId }>): void {
+    this.#members = members
   }
 
   /** Records a sender and returns its number. Evicts the oldest non-member when at the limit. */

@@ -18,7 +18,7 @@ export class Members {
     this.#selfId = self
     this.self = memberNumber(self)
     this.#membership = membership
-    this.#names.setMembers(membership.ids)
+    this.#names.setMembers(membership.names)
   }
 
   get membership(): Membership {
@@ -60,6 +60,6 @@ export class Members {
 
   replace(membership: Membership): void {
     this.#membership = membership
-    this.#names.setMembers(membership.ids)
+    this.#names.setMembers(membership.names)
   }
 }

@@ -90,3 +90,13 @@ test('a leader that removes itself steps down and is replaced', async (t) => {
     remaining,
   )
 })
+
+test('the configuration is built once for each change', async (t) => {
+  await using cluster = await MemoryCluster.start(1)
+  const leader = await cluster.leader()
+  const before = leader.configuration
+  t.is(leader.configuration, before)
+  await cluster.settled(leader.addLearner('n2', 'at-n2'))
+  t.is(before.servers.length, 1)
+  t.is(leader.configuration.servers.length, 2)
+})

@@ -42,6 +42,7 @@ export class Membership {
   /** Index of the entry that produced this membership. */
   readonly index: Index
   readonly #names: ReadonlyMap<PeerId, NamedAddress>
+  #configuration: Configuration | undefined
 
   private constructor(conf: ConfState, names: ReadonlyMap<PeerId, NamedAddress>, index: Index) {
     this.conf = conf
@@ -72,20 +73,26 @@ export class Membership {
   withChange(conf: ConfState, servers: readonly NamedAddress[], index: Index): Membership {
     const names = new Map(this.#names)
     for (const server of servers) names.set(memberNumber(server.id), server)
-    const members = new Set(allPeers(conf))
+    const members = allPeers(conf)
     for (const number of names.keys()) if (!members.has(number)) names.delete(number)
     return new Membership(conf, names, index)
   }
 
+  /** Built only once, because it sorts all members and is read several times for each change. */
   get configuration(): Configuration {
-    const servers: Server[] = []
-    for (const number of allPeers(this.conf)) {
-      const named = this.#names.get(number)
-      if (named === undefined) continue
-      servers.push({ ...named, suffrage: isVoter(this.conf, number) ? 'voter' : 'learner' })
+    this.#configuration ??= {
+      servers: Array.from(this.#names, ([number, { id, address }]): Server => {
+        return { id, address, suffrage: isVoter(this.conf, number) ? 'voter' : 'learner' }
+      }).toSorted((a, b) => (a.id < b.id ? -1 : 1)),
+      index: this.index,
+      joint: this.conf.votersOutgoing.length > 0,
     }
-    servers.sort((a, b) => (a.id < b.id ? -1 : 1))
-    return { servers, index: this.index, joint: this.conf.votersOutgoing.length > 0 }
+    return this.#configuration
+  }
+
+  /** The servers by member number. */
+  get names(): ReadonlyMap<PeerId, NamedAddress> {
+    return this.#names
   }
 
   get ids(): readonly ServerId[] {
@@ -116,7 +123,7 @@ function isVoter(conf: ConfState, number: PeerId): boolean {
 }
 
 /** Returns the distinct numbers of all members. */
-function allPeers(conf: ConfState): readonly PeerId[] {
+function allPeers(conf: ConfState): ReadonlySet<PeerId> {
   const { voters, votersOutgoing, learners, learnersNext } = conf
-  return [...new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])]
+  return new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])
 }

@@ -137,7 +137,7 @@ test('a member number is stable, positive and a safe integer', (t) => {
 
 test('member IDs are kept, while non-member IDs are evicted at a limit', (t) => {
   const names = new MemberNames(3)
-  names.setMembers(['m'])
+  names.setMembers(new Map([[memberNumber('m'), { id: 'm' }]]))
   for (const id of ['s1', 's2', 's3', 's4', 'm']) t.is(names.recordSender(id), memberNumber(id))
   t.is(names.nameOf(memberNumber('m')), 'm')
   t.is(names.nameOf(memberNumber('s1')), undefined)
