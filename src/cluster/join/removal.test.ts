@@ -1,4 +1,5 @@
 /* Tests how a node learns that it was removed, and which replies it ignores. */
+import { mock } from 'node:test'
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -40,11 +41,10 @@ class TestNetwork {
   }
 
   watch(id: string, store: Store, canRead = true): RemovalWatch {
-    const peers = (): PeerState[] => [
-      { nodeId: 'm', reachable: this.reachable, sinceMs: 0, link: 'up' },
-    ]
+    const peer = (nodeId: string): PeerState | undefined =>
+      nodeId === 'm' ? { nodeId, reachable: this.reachable, sinceMs: 0, link: 'up' } : undefined
     const mesh = {
-      peers,
+      peer,
       onPeer: (listener: (peer: PeerState) => void) => {
         this.listeners.add(listener)
         return () => this.listeners.delete(listener)
@@ -128,6 +128,18 @@ test('a node missing from a restored swarm keeps its data and warns until it rec
   for (const listener of network.listeners)
     listener({ nodeId: 'm', reachable: true, sinceMs: 0, link: 'up' })
   t.is(watch.notice, undefined)
+})
+
+test('a burst of peer changes reads the nodes table at most once', (t) => {
+  const network = new TestNetwork()
+  const store = network.replica()
+  network.watch('w', store)
+  const list = mock.method(store, 'list')
+  for (let change = 0; change < 100; change += 1) {
+    for (const listener of network.listeners)
+      listener({ nodeId: 'x', reachable: true, sinceMs: 0, link: 'none' })
+  }
+  t.true(list.mock.callCount() <= 1)
 })
 
 test('a history mark that is too old to be remembered is assumed to match', (t) => {

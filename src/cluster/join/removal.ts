@@ -27,7 +27,7 @@ const BACKOFF = { backoffMinMs: REMOVAL_CHECK_MIN_MS, backoffMaxMs: REMOVAL_CHEC
 const WORKERS_QUERIED = 2
 
 interface Components {
-  readonly mesh: Pick<MeshHost, 'inquire' | 'serveInquiries' | 'peers' | 'onPeer'>
+  readonly mesh: Pick<MeshHost, 'inquire' | 'serveInquiries' | 'peer' | 'onPeer'>
   readonly store: Store
   readonly raft: Pick<SwarmRaft, 'read'>
   readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'ownProof'>
@@ -59,6 +59,8 @@ export class RemovalWatch {
   readonly #unsubscribe: () => void
   /** Host name of a manager with a restored history. It is cleared once a manager is reachable. */
   #restoredManager: string | undefined
+  /** The other managers at a store index. They are needed each time that any peer changes. */
+  #managers: { readonly index: number; readonly nodes: readonly Node[] } | undefined
 
   /** `onRemoved` receives the host name of the manager that reported the removal. */
   constructor(components: Components, nodeId: string, onRemoved: (manager: string) => void) {
@@ -103,10 +105,12 @@ export class RemovalWatch {
   }
 
   #isIsolated(): boolean {
-    const { mesh } = this.#components
-    const reachable = new Set(mesh.peers().flatMap((peer) => (peer.reachable ? peer.nodeId : [])))
-    const managers = this.#otherNodes().filter(isManager)
-    return managers.length > 0 && !managers.some(({ id }) => reachable.has(id))
+    const { mesh, store } = this.#components
+    if (this.#managers?.index !== store.index) {
+      this.#managers = { index: store.index, nodes: this.#otherNodes().filter(isManager) }
+    }
+    const { nodes } = this.#managers
+    return nodes.length > 0 && !nodes.some(({ id }) => mesh.peer(id)?.reachable === true)
   }
 
   #otherNodes(): readonly Node[] {
