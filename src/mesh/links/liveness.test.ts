@@ -12,6 +12,8 @@ import { missingAddon } from '../../network/netlink/testing/sandbox.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { DEFAULT_LINK_TIMERS, type LinkTimers } from './link-interfaces.ts'
+import { nodeKey } from '../../identity/node-key.ts'
+import { FULL_MESH_MEMBERS_MAX } from '../topology/topology.ts'
 import type { MeshHost } from '../mesh.ts'
 import type { Member } from '../ports.ts'
 import type { LossReason } from './session.ts'
@@ -219,3 +221,23 @@ test.serial('a stall of this process does not count as the peer’s silence', as
   t.deepEqual(lost, [])
   t.is(await mesh.request(peer.self.nodeId, 'pid', null), peer.process.pid)
 })
+
+timedTest.serial(
+  'in a large swarm, a silent peer whose kernel responds gets more time',
+  async (t) => {
+    const fixture = await createTimedFixture(t)
+    const { mesh, lost, clock, peer } = fixture
+    const others = Array.from({ length: FULL_MESH_MEMBERS_MAX }, () => {
+      const { nodeId, peerId } = nodeKey(systemRandom.bytes(32))
+      return { nodeId, peerId, addresses: [] }
+    })
+    mesh.setMembers([peer.self, ...others])
+    await fixture.beat()
+    await suspend(fixture)
+    const timeoutMs = livenessTimeoutMs(fixture)
+    await clock.advance(timeoutMs + 10_000)
+    t.deepEqual(lost, [])
+    await clock.advance(7_000)
+    t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
+  },
+)
