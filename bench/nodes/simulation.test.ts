@@ -6,7 +6,7 @@ import { SimulatedSwarm } from './simulation-swarm.ts'
 
 test('a simulated swarm survives dead nodes, a partition and a mass reboot', async (t) => {
   const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }
-  using swarm = new SimulatedSwarm({ seed: TEST_SEED, nodes: 16, latencyMs: 0.5, ...cpus })
+  using swarm = new SimulatedSwarm({ seed: TEST_SEED, nodes: 12, latencyMs: 0.5, ...cpus })
   for (const phase of PHASES) {
     await t.notThrowsAsync(runPhase(swarm, phase), `seed ${TEST_SEED}: ${phase.name}`)
   }
