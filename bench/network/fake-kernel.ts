@@ -35,6 +35,9 @@ export function fakeKernel(): Native {
     borrow: () => Promise.reject(new Error('not supported by the fake kernel')),
     peer: () => [],
     bootTimeMs: () => 0,
+    externalString: (asset) => Buffer.from(asset).toString('latin1'),
+    limitArenas: () => {},
+    releaseMemory: () => {},
     async exchange(_socket, request, lastSequence) {
       const { type, flags } = parseHeader(Uint8Array.from(request))
       await nextTurn()

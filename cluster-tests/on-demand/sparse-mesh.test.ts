@@ -2,6 +2,7 @@
  * Tests a swarm of real daemons that is too large for a full mesh. The workers' ring follows their
  * addresses, so workers whose indexes differ by more than one have no permanent link.
  */
+import { at } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -70,13 +71,13 @@ testRequiring('namespaces', 'nftables').serial(
 
     /** Cuts a host's cable, and logs when the observers noticed. */
     const cut = async (victim: number, observers: readonly number[]) => {
-      const changes = () => observers.map((index) => lastChange(swarm.node(index), ids[victim]!))
+      const changes = () => observers.map((index) => lastChange(swarm.node(index), at(ids, victim)))
       t.true(changes().every((change) => change?.reachable))
       hosts.setLink(victim, 'down')
       const cutMs = Date.now()
       await until('all to notice', async () => changes().every((change) => !change?.reachable))
       const times = changes().map(
-        (change, at) => `${observers[at]}: ${Date.parse(change!.time) - cutMs}`,
+        (change, index) => `${observers[index]}: ${Date.parse(change?.time ?? '') - cutMs}`,
       )
       t.log(`host ${victim} was noticed after (ms) ${times.join(', ')}`)
     }
@@ -87,7 +88,7 @@ testRequiring('namespaces', 'nftables').serial(
     // Two workers without a link find out from their overlay probes that they need a relay.
     const wall = `chain in { type filter hook input priority 0; ip saddr ${hosts.addresses[9]} drop; }`
     hosts.run(5, 'nft', `table inet wall { ${wall}; }`)
-    await until('a relay', async () => lastChange(swarm.node(5), ids[9]!)?.via)
+    await until('a relay', async () => lastChange(swarm.node(5), at(ids, 9))?.via)
     await untilReplicas(hosts, 5, PINNED_PORT, 1)
     hosts.run(5, 'nft', 'delete table inet wall')
 

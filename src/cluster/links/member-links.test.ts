@@ -2,6 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
+import { at } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
 import type { Member } from '../../mesh/ports.ts'
 import { Store } from '../../store/store.ts'
@@ -78,9 +79,9 @@ test('a new node keeps its links while it replays the log, and ignores status ch
   t.deepEqual(new Set(lists), new Set([ids.join()]))
 
   const updates = lists.length
-  const other = store.get('nodes', 'other')!
+  const other = at(store.list('nodes'), 1)
   const object = { ...other, status: { state: 'down', message: 'no heartbeat' } } as const
-  writeTo(store, { type: 'update', table: 'nodes', object })
+  writeTo(store, { type: 'update', table: 'nodes', object, version: other.meta.version })
   await links.stop()
   t.is(lists.length, updates)
 })

@@ -278,12 +278,7 @@ export class Link {
     const { silentMs, listenedMs } = session.silence(stalledMs)
     const intervals = this.#intervals
     const { pingIntervalMs } = intervals
-    const deadAfterMs = intervals.deadAfterMs + relayedAllowanceMs(session)
-    if (
-      silentMs >= deadAfterMs &&
-      listenedMs >= pingIntervalMs &&
-      !this.#isBusy(session, silentMs)
-    ) {
+    if (listenedMs >= pingIntervalMs && this.#hasTimedOut(session, silentMs)) {
       session.close('timeout', `silent for ${Math.round(silentMs)} ms`)
       return
     }
@@ -298,6 +293,11 @@ export class Link {
       silentMs >= pingIntervalMs || (!useKeepalives && session.sinceLastSendMs() >= pingIntervalMs)
     // Avoid repeating a ping that may still be in flight on a slow link.
     if ((needsPing && sinceMs >= pingIntervalMs / 2) || needsRttSample) this.#ping(session)
+  }
+
+  #hasTimedOut(session: Session, silentMs: number): boolean {
+    const deadAfterMs = this.#intervals.deadAfterMs + relayedAllowanceMs(session)
+    return silentMs >= deadAfterMs && !this.#isBusy(session, silentMs)
   }
 
   /** On the first check after a long idle period, returns to idle mode if possible. */

@@ -1,5 +1,6 @@
 /* Tests the sparse mesh with real meshes on a simulated network and a virtual clock. */
 import test from 'ava'
+import { at } from '../../base/assert.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Member } from '../ports.ts'
@@ -27,10 +28,10 @@ class Swarm {
     this.describe = (index) => ({ role: index < managers ? 'manager' : 'worker' })
   }
 
-  static async formed(size: number, managers = 3, prepare = (_: Swarm) => {}) {
+  static async formed(size: number, managers = 3, prepare?: (swarm: Swarm) => void) {
     const swarm = new Swarm(managers)
     while (swarm.nodes.length < size) await swarm.add()
-    prepare(swarm)
+    prepare?.(swarm)
     swarm.publish()
     await swarm.untilAllReach(swarm.all, 60_000)
     await swarm.simulation.runFor(5_000)
@@ -58,9 +59,9 @@ class Swarm {
     for (const { mesh } of this.nodes) mesh.setMembers(members)
   }
 
-  id = (index: number) => this.nodes[index]!.mesh.self.nodeId
+  id = (index: number) => at(this.nodes, index).mesh.self.nodeId
   indexOf = (nodeId?: string) => this.nodes.findIndex(({ mesh }) => mesh.self.nodeId === nodeId)
-  peer = (from: number, to: number) => this.nodes[from]!.mesh.peer(this.id(to))
+  peer = (from: number, to: number) => at(this.nodes, from).mesh.peer(this.id(to))
 
   linksOf(index: number) {
     return this.all.filter((other) => this.peer(index, other)?.link === 'up')
@@ -68,11 +69,11 @@ class Swarm {
 
   block(isBlocked: (from: number, to: number) => boolean) {
     const indexes = new Map(this.nodes.map(({ ip }, index) => [ip, index]))
-    this.#meshes.network.partition((a, b) => isBlocked(indexes.get(a)!, indexes.get(b)!))
+    this.#meshes.network.partition((a, b) => isBlocked(indexes.get(a) ?? -1, indexes.get(b) ?? -1))
   }
 
   echo(from: number, to: number) {
-    const request = this.nodes[from]!.mesh.request(this.id(to), 'echo', 'hello')
+    const request = at(this.nodes, from).mesh.request(this.id(to), 'echo', 'hello')
     return this.simulation.complete(`${from} calls ${to}`, request, 20_000)
   }
 
@@ -84,7 +85,7 @@ class Swarm {
   /** Cuts a node's power. Observers without a link must notice right after those with one. */
   async kill(victim: number, observers: number[]) {
     const linked = observers.filter((index) => this.peer(index, victim)?.link === 'up')
-    this.nodes[victim]!.process.kill()
+    at(this.nodes, victim).process.kill()
     const hasNoticed = (index: number) => !this.peer(index, victim)?.reachable
     await this.simulation.runUntil('links time out', () => linked.every(hasNoticed), 2_500)
     await this.simulation.runUntil('all notice', () => observers.every(hasNoticed), SPREAD_MS)
@@ -131,20 +132,23 @@ test('a worker links to the managers and two neighbours, and to others on demand
   }
   await swarm.simulation.runFor(releaseAfterMs)
   t.deepEqual(swarm.linksOf(5), [0, 1, 2, 4, 6])
-  t.is(swarm.nodes[9]!.mesh.connectionCount(), 5)
+  t.is(at(swarm.nodes, 9).mesh.connectionCount(), 5)
   t.deepEqual(swarm.changes, [], 'opening and closing a link is not a change of reachability')
 })
 
 test('requests that are made while a link is being released get a new link', async (t) => {
   const swarm = await Swarm.formed(10)
   await swarm.echo(4, 8)
-  const { process, mesh } = swarm.nodes[4]!
-  const other = swarm.nodes[8]!
+  const { process, mesh } = at(swarm.nodes, 4)
+  const other = at(swarm.nodes, 8)
   await swarm.simulation.runFor(releaseAfterMs - 1_000)
   const responses: Promise<unknown>[] = []
   const watch = () => {
     const hasClosed = mesh.connectionCount() + other.mesh.connectionCount() < 12
-    if (!hasClosed) return void process.after(0.25, watch)
+    if (!hasClosed) {
+      process.after(0.25, watch)
+      return
+    }
     responses.push(other.mesh.request(swarm.id(4), 'echo', 1), mesh.request(swarm.id(8), 'echo', 2))
   }
   watch()
@@ -182,7 +186,7 @@ test('a metered manager does not delay the news of a rack that has lost power', 
   })
   t.true((swarm.peer(4, 10)?.meteredMs ?? 0) > 0, 'a member is metered even without a link')
   await swarm.simulation.runFor(30_000)
-  for (const index of [6, 7, 8]) swarm.nodes[index]!.process.kill()
+  for (const index of [6, 7, 8]) at(swarm.nodes, index).process.kill()
   await swarm.simulation.runUntil('noticed', () => !swarm.peer(4, 7)?.reachable, 2_500)
 })
 

@@ -91,7 +91,7 @@ test('the most specific network applies, and a relayed link uses the relay’s a
   t.is(limitFor('10.1.0.9'), undefined)
   t.is(limitFor('fd12::1'), 4_000)
 
-  const up = { reachable: true, sinceMs: 0 }
+  const up = { reachable: true, sinceMs: 0, link: 'up' } as const
   const states: PeerState[] = [
     { ...up, nodeId: 'far', via: 'relay' },
     { ...up, nodeId: 'relay', address: '10.1.2.3' },
