@@ -20,7 +20,10 @@ async function run(args: readonly string[]): Promise<void> {
   runs += 1
   // The query string makes Node evaluate the entry module again. The modules that it imports stay
   // loaded.
-  await import(`${pathToFileURL(main).href}?run=${runs}`)
+  const url = `${pathToFileURL(main).href}?run=${runs}`
+  // Earlier releases have finished by the time that the import resolves.
+  const entry = (await import(url)) as { readonly finished?: Promise<void> }
+  await entry.finished
   process.send?.({ code: process.exitCode, ...output })
 }
 

@@ -26,4 +26,5 @@ async function main(): Promise<void> {
   process.exitCode = await run(process.argv.slice(2))
 }
 
-void main()
+/** Resolves once the exit code is set, for scripts that run several commands in one process. */
+export const finished: Promise<void> = main()

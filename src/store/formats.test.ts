@@ -38,6 +38,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'restoreHold',
     'slotVolumes',
     'snapshotTemplates',
+    'sparseMesh',
     'swapLimits',
     'taskRuns',
     'tmpfsOptions',
