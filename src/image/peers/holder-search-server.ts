@@ -6,8 +6,10 @@
  * - A hub queries only its linked peers, and they do not forward the query.
  * - Searches for one target are at least `SEARCH_INTERVAL_MS` apart, however many nodes ask.
  * - A request is answered by a search that starts after it arrives. An older result could miss a
- *   pull that has just finished, and the image would be pulled again.
+ *   pull that has just finished, and the image would be pulled again. The exception is a digest
+ *   that the swarm is known to have: its holders are remembered for `RESULT_TTL_MS`.
  */
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { delay } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
@@ -26,11 +28,17 @@ import type { PeerResolution } from './peer-protocol.ts'
 const SEARCH_INTERVAL_MS = 500
 /** Timeout for a whole search. */
 const SEARCH_TIMEOUT_MS = 3_000
+const RESULT_TTL_MS = 10_000
 const MAX_CONCURRENT_QUERIES = 64
 /** Maximum number of targets being searched for. Further ones fail with RESOURCE_EXHAUSTED. */
 const TARGETS_MAX = 1_024
 
 type Search = PromiseWithResolvers<LocateResponse>
+
+interface RecentResult {
+  readonly response: LocateResponse
+  readonly expiresAtMs: number
+}
 
 /** Registers the handlers of the search protocol. `has` tells whether content is stored locally. */
 export function serveSearches(
@@ -38,7 +46,7 @@ export function serveSearches(
   has: (digest: Digest) => boolean,
 ): void {
   const { peers } = components
-  const server = new SearchServer(components)
+  const server = new SearchServer(components, has)
   peers.handle(SEARCH_METHODS.has, (body) =>
     Promise.resolve(has(decodeSearchBody('hasRequest', body).digest)),
   )
@@ -49,11 +57,14 @@ export function serveSearches(
 
 class SearchServer {
   readonly #components: SearchComponents
+  readonly #has: (digest: Digest) => boolean
   /** The targets that are being searched for, each with its next search if one was requested. */
   readonly #targets = new Map<string, { next?: Search }>()
+  readonly #results = new BoundedMap<Digest, RecentResult>(TARGETS_MAX)
 
-  constructor(components: SearchComponents) {
+  constructor(components: SearchComponents, has: (digest: Digest) => boolean) {
     this.#components = components
+    this.#has = has
   }
 
   async locate(target: SearchTarget): Promise<LocateResponse> {
@@ -85,12 +96,23 @@ class SearchServer {
   }
 
   async #findDigest(request: { readonly digest: Digest }): Promise<LocateResponse> {
+    const { clock, peers } = this.#components
+    const recent = this.#results.get(request.digest)
+    if (recent !== undefined && recent.expiresAtMs > clock.monotonicMs()) {
+      const reachable = new Set(peers.peers())
+      if (recent.response.nodeIds.every((nodeId) => reachable.has(nodeId))) return recent.response
+    }
     const nodeIds: string[] = []
     const isIncomplete = await this.#queryPeers(SEARCH_METHODS.has, request, (nodeId, body) => {
       if (decodeSearchBody('hasResponse', body)) nodeIds.push(nodeId)
       return nodeIds.length >= LOCATED_NODES_MAX
     })
-    return { nodeIds: nodeIds.slice(0, LOCATED_NODES_MAX), isIncomplete }
+    const response = { nodeIds: nodeIds.slice(0, LOCATED_NODES_MAX), isIncomplete }
+    if (nodeIds.length > 0 || this.#has(request.digest)) {
+      const expiresAtMs = clock.monotonicMs() + RESULT_TTL_MS
+      this.#results.set(request.digest, { response, expiresAtMs })
+    }
+    return response
   }
 
   /** Finds the node whose image for a name takes precedence. */

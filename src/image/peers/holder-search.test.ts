@@ -74,6 +74,23 @@ test('concurrent requests share a search, and a second hub replaces a dead one',
   t.true(counts.requests <= 2 * idle.length, `${counts.requests} requests`)
 })
 
+test('a hub remembers where it found a digest, but not that it found none', async (t) => {
+  const { network, node, counts, idle } = createSwarm()
+  let isStored = false
+  serveSearches({ ...system, peers: node('hub') }, () => false)
+  serveSearches({ ...system, peers: node('holder') }, () => isStored)
+  const worker = { ...system, peers: node('worker') }
+  const options = { excluded: new Set(['hub']), signal: new AbortController().signal }
+  const locate = async () => (await locateHolders(worker, { digest }, options)).nodeIds
+  t.deepEqual(await locate(), [])
+  isStored = true
+  t.deepEqual([await locate(), await locate()], [['holder'], ['holder']])
+  t.is(counts.requests, 2 * idle.length)
+  network.disconnect('holder')
+  t.deepEqual(await locate(), [])
+  t.is(counts.requests, 3 * idle.length)
+})
+
 test('a hub compares a ticket only with the best one so far, unless that node is dead', async (t) => {
   const { network, node, idle } = createSwarm()
   const arbiter = new PullArbiter({ ...system, peers: node('hub') })

@@ -47,13 +47,18 @@ const MAX_BACKOFF_MS = 5_000
 /** Initial and maximum interval for polling a peer's chunks. It doubles while nothing changes. */
 const POLL_INTERVAL_MS = 100
 const MAX_POLL_INTERVAL_MS = 2_000
+/** The maximum grows with the number of peers, so a waiting download sends two polls a second. */
+const POLL_INTERVAL_PER_PEER_MS = 500
+/** The interval is at least this multiple of a poll's duration, which eases off under overload. */
+const POLL_DURATION_FACTOR = 8
 /** Maximum number of peers polled concurrently. */
 const MAX_CONCURRENT_POLLS = 6
 /**
- * A download that has this many reachable peers ignores referrals to nodes without a link. It would
- * otherwise end up with a link to every node that fetches the layer.
+ * A node with this many links ignores referrals to other nodes, unless the download has fewer than
+ * `PEERS_MIN` peers. All links count, or else each new attempt would open more of them.
  */
-const ENOUGH_PEERS = 10
+const ENOUGH_LINKS = 8
+const PEERS_MIN = 3
 /** Delay before retrying a peer that sent no chunks and referred this node to other peers. */
 const REFERRAL_DELAY_MS = 2_000
 /** Timeout for polling a peer. */
@@ -316,8 +321,8 @@ export class ChunkDownload {
   }
 
   /**
-   * Handles an empty response, which means that the peer has already sent the requested chunks,
-   * either to other nodes or in another request.
+   * Handles an empty response, which means that the peer is too busy or has already sent the
+   * requested chunks, either to other nodes or in another request.
    */
   async #onReferral(peer: Peer, signal: AbortSignal): Promise<void> {
     this.#lastProgressMs = this.#components.clock.monotonicMs()
@@ -410,7 +415,8 @@ export class ChunkDownload {
       const options = { signal: watchdog.signal }
       const response = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
       const found = decodeChunkBody('layerResponse', response)
-      if (found?.indexDigest === partial.indexDigest) this.#updatePeer(peer.nodeId, found)
+      const pollMs = clock.monotonicMs() - peer.lastPollMs
+      if (found?.indexDigest === partial.indexDigest) this.#updatePeer(peer.nodeId, found, pollMs)
       else peer.held = new ChunkSet(0)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
@@ -418,7 +424,7 @@ export class ChunkDownload {
     }
   }
 
-  #updatePeer(nodeId: string, { held, others }: NonNullable<LayerResponse>): void {
+  #updatePeer(nodeId: string, { held, others }: NonNullable<LayerResponse>, pollMs = 0): void {
     const { index } = this.#task.partial
     const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId)
     const before = peer.held?.size ?? index.sizes.length
@@ -426,22 +432,26 @@ export class ChunkDownload {
     peer.lastPollMs = this.#components.clock.monotonicMs()
     const hasProgressed = (peer.held?.size ?? index.sizes.length) > before
     if (hasProgressed) this.#lastProgressMs = peer.lastPollMs
-    peer.pollIntervalMs = hasProgressed
-      ? POLL_INTERVAL_MS
-      : backoffMs(1, { minMs: peer.pollIntervalMs, maxMs: MAX_POLL_INTERVAL_MS })
-    for (const other of others) {
-      if (this.#peers.has(other)) continue
-      if (this.#isLinked(other) || this.#needsMorePeers()) this.#addPeer(other)
-    }
+    const maxMs = Math.max(MAX_POLL_INTERVAL_MS, POLL_INTERVAL_PER_PEER_MS * this.#peers.size)
+    const intervalMs = hasProgressed ? POLL_INTERVAL_MS : 2 * peer.pollIntervalMs
+    peer.pollIntervalMs = Math.min(maxMs, Math.max(intervalMs, POLL_DURATION_FACTOR * pollMs))
+    const unknown = others.filter((other) => !this.#peers.has(other))
+    for (const other of unknown) if (this.#isLinked(other)) this.#addPeer(other)
+    const unlinked = unknown.filter((other) => !this.#isLinked(other))
+    if (unlinked.length === 0) return
+    for (const other of unlinked.slice(0, this.#missingPeers())) this.#addPeer(other)
   }
 
   #isLinked(nodeId: string): boolean {
     return this.#components.peers.hubOf?.(nodeId) === undefined
   }
 
-  #needsMorePeers(): boolean {
-    const reachable = this.#components.peers.peers().filter((nodeId) => this.#peers.has(nodeId))
-    return reachable.length < ENOUGH_PEERS
+  /** Returns how many more links this download may open. */
+  #missingPeers(): number {
+    const reachable = this.#components.peers.peers()
+    const used = reachable.filter((nodeId) => this.#peers.has(nodeId))
+    const linked = reachable.filter((nodeId) => this.#peers.has(nodeId) || this.#isLinked(nodeId))
+    return Math.max(0, PEERS_MIN - used.length, ENOUGH_LINKS - linked.length)
   }
 
   /** Adds a peer whose chunks are not known yet. */

@@ -5,6 +5,7 @@
  */
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import type { Clock } from '../../../base/clock.ts'
+import { deadline } from '../../../base/deadline.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { Semaphore } from '../../../base/semaphore.ts'
 import type { Logger } from '../../../base/log.ts'
@@ -17,7 +18,7 @@ import { CHUNK_METHODS, OTHER_PEERS_MAX, decodeChunkBody } from './chunk-protoco
 import type { ChunksRequest, LayerResponse, LayerRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { encodeHeader, compressChunks } from './frame.ts'
-import type { Frame } from './frame.ts'
+import type { ChunkRun, Frame } from './frame.ts'
 import type { FramePacker } from './frame-packer.ts'
 import type { LayerIndex } from '../layer-index.ts'
 import { SentChunks } from './sent-chunks.ts'
@@ -27,6 +28,11 @@ import { SentChunks } from './sent-chunks.ts'
  * times the frame's size in memory.
  */
 const MAX_CONCURRENT_FRAMES = 2
+/**
+ * How long a frame may wait for its turn. This is well below the requester's timeout. Otherwise an
+ * overloaded node would spend all its time on frames that nobody is waiting for any more.
+ */
+const QUEUE_TIMEOUT_MS = 5_000
 /** How long after its last query a node is still considered to be fetching the layer. */
 const REQUESTER_TTL_MS = 60_000
 /**
@@ -36,8 +42,6 @@ const REQUESTER_TTL_MS = 60_000
 const PIECE_BYTES = 16 << 10
 /** Maximum number of layers whose upload state is tracked. */
 const TRACKED_UPLOADS_MAX = 16
-
-const NEVER_ABORTED = new AbortController().signal
 
 export interface ServerComponents {
   readonly clock: Clock
@@ -117,9 +121,8 @@ class ChunkServer {
       remaining -= runBytes(source.index, run)
       let sentFraction = 0
       try {
-        const buildFrame = (): Promise<Frame> =>
-          this.#components.packer.buildFrame(source, run, request)
-        const frame = await this.#compressionSlots.run(NEVER_ABORTED, buildFrame)
+        const frame = await this.#buildFrame(source, run, request)
+        if (frame === undefined) return
         yield encodeHeader(frame)
         const { packed } = frame
         for (let from = 0; from < packed.length; from += PIECE_BYTES) {
@@ -130,6 +133,24 @@ class ChunkServer {
         const end = { sentFraction, startMs: nowMs, nowMs: this.#components.clock.monotonicMs() }
         sent.onEnd(source.index, run, end)
       }
+    }
+  }
+
+  /** Returns undefined if this node is too busy. The requester then asks other nodes or retries. */
+  async #buildFrame(
+    source: ChunkSource,
+    run: ChunkRun,
+    request: ChunksRequest,
+  ): Promise<Frame | undefined> {
+    const { clock, log, packer } = this.#components
+    using limit = deadline(clock, QUEUE_TIMEOUT_MS, 'frame queue')
+    try {
+      const build = (): Promise<Frame> => packer.buildFrame(source, run, request)
+      return await this.#compressionSlots.run(limit.signal, build)
+    } catch (error) {
+      if (error !== limit.signal.reason) throw error
+      log.debug({ layer: request.diffId }, 'too busy to send chunks')
+      return undefined
     }
   }
 

@@ -226,17 +226,19 @@ export class LayerExchange {
     const asked = new Set([...linked, ...excluded])
     while (linked.length > 0 && responses.size < ENOUGH_HOLDERS)
       await this.#queryPeers(linked.splice(0, MAX_CONCURRENT_QUERIES), search)
-    const hasNearbyCopy = (): boolean =>
-      responses
-        .entries()
-        .some(([nodeId, { held }]) => held === undefined && linkCost(peers.linkOf?.(nodeId)) === 0)
-    if (hasNearbyCopy()) return responses
+    const hasNearbyCopy = responses
+      .entries()
+      .some(([nodeId, { held }]) => held === undefined && linkCost(peers.linkOf?.(nodeId)) === 0)
+    if (hasNearbyCopy) return responses
     const options = { excluded: asked, signal }
     const located = [
       ...(await locateHolders(this.#components, { digest: diffId }, options)).nodeIds,
     ]
-    while (located.length > 0 && !hasNearbyCopy())
+    // On an overloaded host every link looks slow, so any complete copy ends the search.
+    while (located.length > 0) {
       await this.#queryPeers(located.splice(0, MAX_CONCURRENT_DIALS), search)
+      if (responses.values().some(({ held }) => held === undefined)) break
+    }
     return responses
   }
 

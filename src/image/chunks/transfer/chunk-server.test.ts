@@ -1,0 +1,57 @@
+/** Tests how a node serves chunks when it cannot keep up with the requests. */
+import test from 'ava'
+import { silentLogger } from '../../../base/log.ts'
+import { seededRandom } from '../../../base/random.ts'
+import { ManualClock } from '../../../control/testing/manual-clock.ts'
+import { RESUME_TIMEOUT_MS } from '../../stall-watchdog.ts'
+import { toArray } from '../../testing/image-fixtures.ts'
+import { MemoryLayers } from '../../testing/memory-layers.ts'
+import { PeerNetwork } from '../../testing/peer-network.ts'
+import { ChunkSet } from '../chunk-set.ts'
+import { CHUNK_METHODS, URGENCY } from './chunk-protocol.ts'
+import { serveChunks } from './chunk-server.ts'
+import { FramePacker } from './frame-packer.ts'
+
+test('an overloaded node turns requests away before their senders give up on them', async (t) => {
+  const [clock, network, layers] = [new ManualClock(), new PeerNetwork(), new MemoryLayers()]
+  const diffId = layers.add(seededRandom(1).bytes(200_000))
+  const source = await layers.open(diffId)
+  const disk = Promise.withResolvers<void>()
+  const read = source.read.bind(source)
+  let reads = 0
+  source.read = async (first, count) => {
+    reads += 1
+    await disk.promise
+    return await read(first, count)
+  }
+  serveChunks({
+    clock,
+    log: silentLogger,
+    random: seededRandom(2),
+    peers: network.node('origin'),
+    packer: new FramePacker(layers),
+    find: () => Promise.resolve(source),
+    assertMayFetch: () => Promise.resolve(),
+  })
+  const wanted = new ChunkSet(source.index.sizes.length)
+  wanted.add(0)
+  const request = {
+    diffId,
+    index: 0,
+    indexDigest: source.indexDigest,
+    wanted: wanted.bytes,
+    sizeBytes: 1,
+    isThin: false,
+    bases: [],
+    urgency: URGENCY.high,
+  }
+  const { signal } = new AbortController()
+  const download = (index: number) =>
+    toArray(network.node(`n${index}`).download('origin', CHUNK_METHODS.chunks, request, { signal }))
+  const responses = Array.from({ length: 20 }, (_, index) => download(index))
+  await clock.advance(RESUME_TIMEOUT_MS / 2)
+  disk.resolve()
+  const served = (await Promise.all(responses)).filter((pieces) => pieces.length > 0)
+  t.deepEqual([served.length, reads], [2, 2])
+  t.not((await download(19)).length, 0)
+})
