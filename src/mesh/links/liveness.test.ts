@@ -30,7 +30,7 @@ interface Fixture {
   readonly mesh: MeshHost
   readonly lost: { peer: string; reason: LossReason }[]
   /** Starts the peer, always with the same key. It dials this mesh at `address`. */
-  readonly start: (port: string, address?: string) => Promise<Peer>
+  readonly start: (port: string, address?: string, format?: number) => Promise<Peer>
 }
 
 async function createFixture(
@@ -48,8 +48,9 @@ async function createFixture(
   })
   t.teardown(() => mesh.close())
   const [ownAddress = ''] = mesh.self.addresses
-  const start = async (port: string, address = ownAddress): Promise<Peer> => {
-    const args = [SCRIPT, hex(peerSeed), port, hex(seed), address, String(peerDeadAfterMs)]
+  const start = async (port: string, address = ownAddress, format = 1): Promise<Peer> => {
+    const settings = [peerDeadAfterMs, format].map(String)
+    const args = [SCRIPT, hex(peerSeed), port, hex(seed), address, ...settings]
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     t.teardown(() => child.kill('SIGKILL'))
     const [line] = await once(createInterface(child.stdout), 'line')
@@ -101,11 +102,12 @@ interface TimedFixture extends Omit<Fixture, 'start'> {
 async function createTimedFixture(
   t: ExecutionContext,
   timers: Partial<LinkTimers> = {},
+  peerFormat = 1,
 ): Promise<TimedFixture> {
   const clock = new SimulatedClock()
   const { mesh, lost, start } = await createFixture(t, 600_000, clock, timers)
   // The peer dials a dead address, so that there is only one connection.
-  const peer = await start('0', '/ip4/127.0.0.1/tcp/1')
+  const peer = await start('0', '/ip4/127.0.0.1/tcp/1', peerFormat)
   mesh.setMembers([peer.self])
   await until(async () => {
     await clock.advance(1)
@@ -158,6 +160,20 @@ timedTest.serial(
     t.is(await mesh.request(peer.self.nodeId, 'pid', null), peer.process.pid)
   },
 )
+
+timedTest.serial('sending to a hung peer on a metered link does not keep it alive', async (t) => {
+  const fixture = await createTimedFixture(t, {}, 2)
+  const { mesh, lost, clock, peer } = fixture
+  await fixture.beat()
+  mesh.setMembers([{ ...peer.self, isMetered: true }])
+  await suspend(fixture)
+  // Each frame interrupts idle mode before it would have noticed the silence.
+  for (let seconds = 0; seconds < 60; seconds += 3) {
+    mesh.raft.send(peer.self.nodeId, Uint8Array.of(1))
+    await clock.advance(3_000)
+  }
+  t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
+})
 
 test.serial('a process exits on its own after closing its mesh', async (t) => {
   const script = fileURLToPath(new URL('../testing/closing-process.ts', import.meta.url))

@@ -276,7 +276,13 @@ export class Session {
     const isActive = nowMs - this.#lastFrameMs < afterMs || this.sinceLastSendMs() < afterMs
     if (isActive || this.#keepalive === undefined) return false
     return this.#keepalive.begin(intervals, !this.dialled, (silentMs) => {
-      this.#lastReceivedMs = this.#components.clock.monotonicMs() - silentMs
+      // Without a keepalive the earlier silence continues, or else sending would hide a dead peer.
+      // It is capped so that the peer still has time to answer a ping.
+      const endMs = this.#components.clock.monotonicMs()
+      this.#lastReceivedMs = Math.max(
+        this.#lastReceivedMs,
+        endMs - (silentMs ?? intervals.silentMs),
+      )
       this.#stalledMs = 0
       onEnd()
     })

@@ -146,7 +146,7 @@ export class IdleKeepalive {
   #id: number | undefined
   /** Number of keepalives to prepare in each direction for the next idle period. */
   #batchSize = DEFAULT_BATCH_SIZE
-  #onEnd: ((silentMs: number) => void) | undefined
+  #onEnd: ((silentMs: number | undefined) => void) | undefined
 
   constructor(keepalives: IdleKeepalives, layers: ConnectionLayers) {
     this.#keepalives = keepalives
@@ -174,12 +174,12 @@ export class IdleKeepalive {
   /**
    * Enters idle mode, unless data is waiting to be sent. If `isSecond` is set, this end sends its
    * keepalives just after the peer's on a metered link. `onEnd` is called when idle mode ends, with
-   * how long the peer has been silent.
+   * the time since the peer's last keepalive, or undefined if none has arrived.
    */
   begin(
     intervals: KeepaliveIntervals,
     isSecond: boolean,
-    onEnd: (silentMs: number) => void,
+    onEnd: (silentMs: number | undefined) => void,
   ): boolean {
     const { secured, ciphers } = this.#layers
     const socket = this.#socket
@@ -215,7 +215,7 @@ export class IdleKeepalive {
     this.#layers.ciphers.sending.skip(sent)
     this.#layers.ciphers.receiving.skip(received)
     if (this.#socket !== undefined) setReading(this.#socket, true)
-    this.#onEnd?.(silentMs)
+    this.#onEnd?.(received > 0 ? silentMs : undefined)
   }
 
   /** Sends a single keepalive, which is the cheapest possible message. */
