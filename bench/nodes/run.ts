@@ -16,7 +16,7 @@ import { plot } from '../plot.ts'
 import { markdownTable, summarise } from '../statistics.ts'
 import { GrowingSwarm, MANAGERS, type Usage } from './growing-swarm.ts'
 
-/** A join is measured for this long, to include its aftermath on the other nodes. */
+/** A join is measured for this long, to include its aftermath. Idle use is then subtracted. */
 const JOIN_SECONDS = 5
 /** Number of joins measured on the way to each size. */
 const JOINS_MEASURED = 3
@@ -76,11 +76,14 @@ async function measureSize(growing: GrowingSwarm, size: number): Promise<Result>
   const idle = await growing.measure(seconds)
   const leader = await growing.swarm.leader(growing.members.slice(0, MANAGERS))
   const workers = growing.members.slice(MANAGERS)
-  const costsOf = (isIncluded: (usage: Usage) => boolean): Costs => ({
-    bytesPerSecond: median(idle.filter(isIncluded), 'bytes') / seconds,
-    cpuMsPerSecond: median(idle.filter(isIncluded), 'cpuMs') / seconds,
-    joinCpuMs: median(joins.filter(isIncluded), 'cpuMs'),
-  })
+  const costsOf = (isIncluded: (usage: Usage) => boolean): Costs => {
+    const cpuMsPerSecond = median(idle.filter(isIncluded), 'cpuMs') / seconds
+    return {
+      bytesPerSecond: median(idle.filter(isIncluded), 'bytes') / seconds,
+      cpuMsPerSecond,
+      joinCpuMs: median(joins.filter(isIncluded), 'cpuMs') - JOIN_SECONDS * cpuMsPerSecond,
+    }
+  }
   return {
     size,
     worker: costsOf(({ daemon }) => workers.includes(daemon)),

@@ -3,7 +3,7 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import type { DataPlanePeer } from '../plane/desired-plane.ts'
+import type { DataPlanePeer } from '../plane/desired-peers.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoReply } from './echo-socket.ts'
 import { OverlayPaths } from './overlay-paths.ts'
@@ -183,7 +183,7 @@ test('a peer that comes up after the last large probe is not taken for one that 
   t.deepEqual([fixture.passing, fixture.changes], ['all', 0])
 })
 
-test('a node with many peers checks one tunnel per second, and all if one fails', async (t) => {
+test('a node with many peers checks tunnels at a constant rate, and all if one fails', async (t) => {
   const fixture = new Fixture()
   const peers = Array.from({ length: 100 }, (_, index) => {
     return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
@@ -191,12 +191,12 @@ test('a node with many peers checks one tunnel per second, and all if one fails'
   fixture.paths.follow({ ...fixture.plane(), peers }, MTU)
   await fixture.clock.advance(11_000)
   fixture.probes.length = 0
-  await fixture.clock.advance(200_000)
-  t.is(fixture.probes.length, 200)
+  await fixture.clock.advance(250_000)
+  t.is(fixture.probes.length, 100)
 
   const site = peers.slice(30, 50)
   fixture.passes = (_, address) => !site.some(({ tunnelAddress }) => tunnelAddress === address)
-  await fixture.clock.advance(15_000)
+  await fixture.clock.advance(30_000)
   t.deepEqual(
     fixture.checkedLinks.toSorted(),
     site.map(({ nodeId }) => nodeId),

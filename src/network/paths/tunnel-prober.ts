@@ -36,10 +36,12 @@ const SMALL_PROBE_ATTEMPTS = 3
  * seconds on average.
  */
 export const OPEN_CHECK_MS = 20_000
-/** The interval grows with the number of tunnels, so that a node checks at most one per second. */
-const OPEN_CHECK_PER_TUNNEL_MS = 1_000
+/** The interval grows with the number of tunnels, so that probing costs no more than with eight. */
+const OPEN_CHECK_PER_TUNNEL_MS = OPEN_CHECK_MS / 8
 /** Those checks are spread over the interval in batches, because each wake-up costs CPU time. */
 const BATCH_INTERVAL_MS = 5_000
+/** Its multiples spread any run of consecutive peers, such as a site, evenly over the batches. */
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2
 /**
  * Number of unanswered attempts after which a node that has only just started would have replied.
  */
@@ -181,7 +183,8 @@ export class TunnelProber {
     const batches = Math.ceil((OPEN_CHECK_PER_TUNNEL_MS * tunnelCount()) / BATCH_INTERVAL_MS)
     const intervalMs = batches * BATCH_INTERVAL_MS
     if (intervalMs <= OPEN_CHECK_MS) return this.#scheduleCheck(OPEN_CHECK_MS)
-    const sinceBatchMs = (clock.monotonicMs() + position * BATCH_INTERVAL_MS) % intervalMs
+    const batch = Math.floor(((position * GOLDEN_RATIO) % 1) * batches)
+    const sinceBatchMs = (clock.monotonicMs() + batch * BATCH_INTERVAL_MS) % intervalMs
     const untilBatchMs = intervalMs - sinceBatchMs
     // A timer may fire slightly early, and must not be followed by another for the same batch.
     this.#scheduleCheck(untilBatchMs + (untilBatchMs < BATCH_INTERVAL_MS ? intervalMs : 0))

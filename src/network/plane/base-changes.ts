@@ -1,6 +1,7 @@
 /** Tells how much of the data plane's base (its devices, settings and routes) a change affects. */
 import { isDeepStrictEqual } from 'node:util'
-import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
+import type { DataPlanePeer } from './desired-peers.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Whether all inputs to the base are equal. Tasks are not compared. */
 export function isSameBase(a: DesiredDataPlane, b: DesiredDataPlane): boolean {

@@ -11,16 +11,16 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
-import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { deriveIpv6Prefix } from '../../store/ipv6.ts'
-import { hasKernelDataPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
-import type { ReachabilityLookup } from '../underlay.ts'
-import { baseAddressOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
+import { isTunnelEndpoint } from '../underlay.ts'
+import { baseAddressOf, gatewayOf } from '../../base/ipv4.ts'
 import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { buildPeers } from './desired-peers.ts'
+import type { DataPlanePeer, PeerInputs } from './desired-peers.ts'
 
 /** The standard VXLAN port (RFC 7348), used unless the swarm configures another. */
 const VXLAN_PORT = 4789
@@ -29,45 +29,16 @@ const VXLAN_PORT = 4789
 const DEFAULT_BRIDGE = 'bridge'
 const NO_NETWORK = 'none'
 
-const SLOW_PATH_NOTE = 'its containers are reached through the mesh or WireGuard, which is slower'
-
 /** A pseudo-network of all tasks on encrypted networks. No real network has this ID. */
 export const ENCRYPTED_NETWORK_ID = '*encrypted'
 
 /** The inputs from which the desired data plane is derived. */
-export interface DataPlaneInputs {
-  readonly store: StoreView
+export interface DataPlaneInputs extends PeerInputs {
   readonly nodeId: string
   /** This node's own view of its tasks. Defaults to the tasks in the store. */
   readonly own?: readonly Task[] | undefined
-  /** Returns the relay node for `nodeId`, or undefined for a direct path, which is the default. */
-  readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
-  readonly reachabilityOf?: ReachabilityLookup
   /** Whether to run the mesh packet carrier even when no peer needs it. Defaults to false. */
   readonly carries?: () => boolean
-}
-
-/** A node that is reached over the overlay. */
-export interface DataPlanePeer {
-  readonly nodeId: string
-  /** For example `10.32.2.0/24`. */
-  readonly subnet: string
-  /** The peer's address inside the tunnel, which is the base address of its subnet. */
-  readonly tunnelAddress: string
-  /** The peer's tunnel address, or that of the node that relays for it. */
-  readonly nextHop: string
-  /** The peer's underlay address; undefined if no tunnel can reach it. */
-  readonly underlayAddress?: string
-  /** True if packets to the peer go over the mesh because the tunnel is blocked. */
-  readonly isCarried?: true
-  /** All IPv4 and IPv6 addresses from which the peer contacts other nodes. */
-  readonly addresses: readonly string[]
-  readonly macAddress: string
-  /**
-   * The mark for connections that arrived through this peer, and the number of the routing table
-   * that leads back to the peer. The mark is even; its lowest bit selects the encrypted path.
-   */
-  readonly mark: number
 }
 
 /** Returns the mark and return routing table for connections that arrived encrypted from a peer. */
@@ -321,55 +292,6 @@ function buildNetworks(
 /** Whether the network's members also have IPv6 addresses. */
 export function hasIpv6(network: Network | undefined): boolean {
   return network?.spec.EnableIPv6 === true
-}
-
-function buildPeers(
-  inputs: DataPlaneInputs,
-  self: Node,
-): { readonly peers: DataPlanePeer[]; readonly notes: string[] } {
-  const peers: DataPlanePeer[] = []
-  const notes: string[] = []
-  for (const node of inputs.store.list('nodes')) {
-    const { id, subnet } = node
-    if (id === self.id || subnet === undefined) continue
-    const obstacle = tunnelBlocker(node, self)
-    const { kind, reason } = overlayPath(node, self, inputs.reachabilityOf)
-    const isCarried = kind === 'mesh'
-    if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${reason}`)
-    else if (obstacle !== undefined || (kind === 'none' && hasKernelDataPlane(node))) {
-      notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? reason}`)
-    }
-    if (!isCarried && obstacle !== undefined) continue
-    const tunnel = obstacle === undefined ? { underlayAddress: node.advertiseHost } : {}
-    peers.push({
-      ...buildPeer(inputs, self, { ...node, subnet }),
-      ...tunnel,
-      ...(isCarried ? { isCarried } : {}),
-    })
-  }
-  return { peers, notes }
-}
-
-/** Builds the peer fields that do not depend on the path to its tasks. */
-function buildPeer(
-  { store, relayTo }: DataPlaneInputs,
-  self: Node,
-  node: Node & { readonly subnet: string },
-): DataPlanePeer {
-  const { id: nodeId, subnet, advertiseHost, description } = node
-  const tunnelAddress = baseAddressOf(subnet)
-  const relay = store.get('nodes', relayTo?.(nodeId) ?? nodeId)
-  const isUsable = relay?.subnet !== undefined && tunnelBlocker(relay, self) === undefined
-  const addresses = [advertiseHost, ...(description.addresses ?? [])]
-  return {
-    nodeId,
-    subnet,
-    tunnelAddress,
-    nextHop: isUsable ? baseAddressOf(relay.subnet) : tunnelAddress,
-    addresses: [...new Set(addresses)].filter(isTunnelEndpoint),
-    macAddress: nodeMac(nodeId),
-    mark: ipv4Number(tunnelAddress),
-  }
 }
 
 function listVirtualRanges(networks: Networks): string[] {

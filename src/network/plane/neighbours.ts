@@ -17,7 +17,8 @@ import type { ForwardingEntry, Neighbour } from '../netlink/rtnetlink/neighbour.
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
 import { addressInFamily, enabledFamilies } from './families.ts'
-import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
+import type { DataPlanePeer } from './desired-peers.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** Returns the requests that leave a device with exactly these permanent neighbours. */
 export async function neighbourRequests(

@@ -34,7 +34,8 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import type { IpFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
-import type { DataPlanePeer, DesiredDataPlane } from './desired-plane.ts'
+import type { DataPlanePeer } from './desired-peers.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83

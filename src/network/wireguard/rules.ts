@@ -11,7 +11,8 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { toIpv6Range } from '../../store/ipv6.ts'
 import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
 import type { ManagedTable, TableRules } from '../nft/table-rules.ts'
-import type { DataPlanePeer, DesiredDataPlane } from '../plane/desired-plane.ts'
+import type { DataPlanePeer } from '../plane/desired-peers.ts'
+import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId } from './layout.ts'
 
 /** Fields of a VXLAN packet, in bits from the start of its UDP header (RFC 7348). */

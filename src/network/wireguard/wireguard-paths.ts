@@ -9,7 +9,8 @@
  * entire traffic budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { DataPlanePeer, DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
+import type { DataPlanePeer } from '../plane/desired-peers.ts'
+import type { DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import type { EchoSocket, EchoReply } from '../paths/echo-socket.ts'
 import type { PathComponents } from '../paths/overlay-paths.ts'
 import { TunnelProber } from '../paths/tunnel-prober.ts'
