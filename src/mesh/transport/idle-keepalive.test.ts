@@ -48,7 +48,7 @@ async function createFixture(): Promise<Fixture> {
 function runIdle(keepalive: IdleKeepalive, isSecond: boolean): Promise<number> {
   const intervals = { beatMs: 10, silentMs: 60_000 }
   return new Promise((resolve, reject) => {
-    if (!keepalive.begin(intervals, isSecond, resolve))
+    if (!keepalive.begin(intervals, isSecond, (silentMs = Infinity) => resolve(silentMs)))
       reject(new Error('could not enter idle mode'))
   })
 }
