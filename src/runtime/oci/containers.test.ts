@@ -39,6 +39,7 @@ import { TaskFiles } from '../shared/task-files.ts'
 import { initMount } from './init.ts'
 import type { RuntimeCandidate } from './probe.ts'
 import { containerState, liveState } from './runtime.ts'
+import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
 
 const SUBNET = '10.213.41'
 const nodeId = newIdentifier(systemRandom)
@@ -251,6 +252,34 @@ withContainers(
     t.deepEqual(printed, ['stdout:cat 143', 'stdout:mkdir 1'])
     const standard = await runTask(t, fixture(), { script })
     t.deepEqual(standard.output, ['stdout:cat 0', 'stdout:mkdir 0'])
+  },
+)
+
+testUnless(rootfsMissing ?? missingRuntime('crun+conmon')).serial(
+  'a compiled seccomp filter is reused, but never one that an annotation supplied',
+  async (t) => {
+    const Profile = Buffer.from(
+      JSON.stringify({
+        defaultAction: 'SCMP_ACT_ALLOW',
+        syscalls: [{ names: ['symlink', 'symlinkat'], action: 'SCMP_ACT_ERRNO' }],
+      }),
+    ).toString('base64')
+    const run = async (annotations: Record<string, string>) => {
+      const crun = fixtureFor('crun+conmon')()
+      const { directory } = await startTask(t, crun, {
+        script: 'ln -s a /tmp/b 2>/dev/null; echo $?',
+        container: { Privileges: { Seccomp: { Mode: 'custom', Profile } } },
+        local: { annotations },
+      })
+      await crun.executor.wait(directory, { signal: timeoutSignal() })
+      const config = await readFile(join(directory, 'config.json'), 'utf8')
+      return [...(await readOutput(directory)), config.includes(PROGRAM_ANNOTATION)]
+    }
+    // The instruction `ret SECCOMP_RET_ALLOW`.
+    const allowAll = Buffer.from('060000000000ff7f', 'hex').toString('base64')
+    t.deepEqual(await run({ [PROGRAM_ANNOTATION]: allowAll }), ['stdout:0', true])
+    t.deepEqual(await run({}), ['stdout:1', false])
+    t.deepEqual(await run({}), ['stdout:1', true])
   },
 )
 

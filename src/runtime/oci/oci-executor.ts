@@ -53,6 +53,7 @@ import type { RootComponents } from './overlay.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { containerState, deleteContainer, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
+import { CompiledFilters } from './security/compiled-filters.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { containerLabels, relabel } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
@@ -107,6 +108,7 @@ export class OciExecutor implements Executor {
   readonly #options: OciOptions
   readonly #volumes = new SerialQueues()
   readonly #subpaths: SubpathMounts
+  readonly #filters: CompiledFilters
 
   constructor(components: OciComponents, options: OciOptions) {
     this.#components = components
@@ -118,6 +120,7 @@ export class OciExecutor implements Executor {
     this.enforcedLimits = runtime.isNested ? undefined : components.cgroups.limits
     this.operations = new OciOperations(components)
     this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
+    this.#filters = new CompiledFilters(runtime)
   }
 
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
@@ -131,8 +134,8 @@ export class OciExecutor implements Executor {
       this.#buildSpecInputs(plan, labels),
       this.#attach(plan),
     )
-    const spec = buildOciSpec(
-      networkNamespace === undefined ? inputs : { ...inputs, networkNamespace },
+    const spec = this.#filters.annotate(
+      buildOciSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace }),
     )
     await writeSensitiveFile(plan.directory, 'config.json', runtimeJson(spec))
     if (plan.readiness?.type === 'check') {
@@ -145,7 +148,9 @@ export class OciExecutor implements Executor {
       files,
       this.#monitorOptions(plan),
     )
-    if (pid !== undefined) await this.#recordProcess(files, pid)
+    if (pid === undefined) return
+    await this.#recordProcess(files, pid)
+    await this.#filters.remember(spec, files.id)
   }
 
   async start(plan: TaskPlan): Promise<{ readonly pid: number }> {

@@ -91,6 +91,8 @@ export interface SpecInputs {
 export interface OciSpec {
   /** Health checks also use this section, with their own arguments. */
   readonly process: { readonly env: readonly string[]; readonly [member: string]: unknown }
+  readonly annotations: Readonly<Record<string, string>>
+  readonly linux: Readonly<Record<string, unknown>>
   readonly [section: string]: unknown
 }
 
@@ -187,7 +189,7 @@ function networkNamespace({ plan, networkNamespace: path }: SpecInputs): object[
   return [path === undefined ? { type: 'network' } : { type: 'network', path }]
 }
 
-function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): object {
+function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): OciSpec['linux'] {
   const { plan, cgroups, devices, host } = inputs
   const { task } = plan
   return {

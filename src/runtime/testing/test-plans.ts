@@ -24,6 +24,7 @@ export interface PlanOptions {
   readonly targetPorts?: readonly number[]
   /** A health check script, which is run with `sh -c`. */
   readonly check?: string
+  readonly local?: NonNullable<TaskPlan['local']>
 }
 
 /** Builds a plan that runs `script` with `sh -c`, and creates its directory. */
@@ -65,6 +66,7 @@ export async function testPlan(
     files: options.files ?? [],
     networking: options.networking,
     readiness: options.check === undefined ? undefined : buildReadiness(options.check),
+    ...(options.local && { local: options.local }),
   }
 }
 
