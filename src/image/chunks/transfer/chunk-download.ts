@@ -57,7 +57,7 @@ const MAX_CONCURRENT_POLLS = 6
  * A node with this many links ignores referrals to other nodes, unless the download has fewer than
  * `PEERS_MIN` peers. All links count, or else each new attempt would open more of them.
  */
-const ENOUGH_LINKS = 8
+export const ENOUGH_LINKS = 8
 const PEERS_MIN = 3
 /** Delay before retrying a peer that sent no chunks and referred this node to other peers. */
 const REFERRAL_DELAY_MS = 2_000
@@ -321,8 +321,8 @@ export class ChunkDownload {
   }
 
   /**
-   * Handles an empty response, which means that the peer is too busy or has already sent the
-   * requested chunks, either to other nodes or in another request.
+   * Handles an empty response, which means that the peer has already sent the requested chunks,
+   * either to other nodes or in another request.
    */
   async #onReferral(peer: Peer, signal: AbortSignal): Promise<void> {
     this.#lastProgressMs = this.#components.clock.monotonicMs()
@@ -381,8 +381,9 @@ export class ChunkDownload {
       this.#peers.delete(nodeId)
       return
     }
-    const isBusy = isSwarmError(error, 'RESOURCE_EXHAUSTED')
-    if (!isBusy) {
+    // A busy peer is worth waiting for.
+    if (isSwarmError(error, 'RESOURCE_EXHAUSTED')) this.#lastProgressMs = clock.monotonicMs()
+    else {
       peer.failures++
       peer.requestBytes = Math.max(peer.requestBytes / 4, REQUEST_BYTES_MIN)
     }
@@ -408,23 +409,30 @@ export class ChunkDownload {
   async #poll(peer: Peer, signal: AbortSignal): Promise<void> {
     const { clock, peers, access, log } = this.#components
     const { diffId, partial } = this.#task
-    peer.lastPollMs = clock.monotonicMs()
+    const startMs = clock.monotonicMs()
+    peer.lastPollMs = startMs
+    let hasProgressed = false
     using watchdog = new StallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
     try {
       const query = { diffId, index: access.index }
       const options = { signal: watchdog.signal }
       const response = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
       const found = decodeChunkBody('layerResponse', response)
-      const pollMs = clock.monotonicMs() - peer.lastPollMs
-      if (found?.indexDigest === partial.indexDigest) this.#updatePeer(peer.nodeId, found, pollMs)
-      else peer.held = new ChunkSet(0)
+      if (found?.indexDigest !== partial.indexDigest) peer.held = new ChunkSet(0)
+      else hasProgressed = this.#updatePeer(peer.nodeId, found)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       log.debug({ peer: peer.nodeId, err: errorText(error) }, 'layer query failed')
     }
+    peer.lastPollMs = clock.monotonicMs()
+    const minMs = POLL_DURATION_FACTOR * (peer.lastPollMs - startMs)
+    const maxMs = Math.max(MAX_POLL_INTERVAL_MS, POLL_INTERVAL_PER_PEER_MS * this.#peers.size)
+    const intervalMs = hasProgressed ? POLL_INTERVAL_MS : 2 * peer.pollIntervalMs
+    peer.pollIntervalMs = Math.min(maxMs, Math.max(minMs, intervalMs))
   }
 
-  #updatePeer(nodeId: string, { held, others }: NonNullable<LayerResponse>, pollMs = 0): void {
+  /** Records a peer's response, and returns whether the peer has received more chunks. */
+  #updatePeer(nodeId: string, { held, others }: NonNullable<LayerResponse>): boolean {
     const { index } = this.#task.partial
     const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId)
     const before = peer.held?.size ?? index.sizes.length
@@ -432,14 +440,12 @@ export class ChunkDownload {
     peer.lastPollMs = this.#components.clock.monotonicMs()
     const hasProgressed = (peer.held?.size ?? index.sizes.length) > before
     if (hasProgressed) this.#lastProgressMs = peer.lastPollMs
-    const maxMs = Math.max(MAX_POLL_INTERVAL_MS, POLL_INTERVAL_PER_PEER_MS * this.#peers.size)
-    const intervalMs = hasProgressed ? POLL_INTERVAL_MS : 2 * peer.pollIntervalMs
-    peer.pollIntervalMs = Math.min(maxMs, Math.max(intervalMs, POLL_DURATION_FACTOR * pollMs))
     const unknown = others.filter((other) => !this.#peers.has(other))
     for (const other of unknown) if (this.#isLinked(other)) this.#addPeer(other)
     const unlinked = unknown.filter((other) => !this.#isLinked(other))
-    if (unlinked.length === 0) return
-    for (const other of unlinked.slice(0, this.#missingPeers())) this.#addPeer(other)
+    const count = unlinked.length === 0 ? 0 : this.#missingPeers()
+    for (const other of unlinked.slice(0, count)) this.#addPeer(other)
+    return hasProgressed
   }
 
   #isLinked(nodeId: string): boolean {

@@ -1,5 +1,6 @@
 /** Tests how a node serves chunks when it cannot keep up with the requests. */
 import test from 'ava'
+import { isSwarmError } from '../../../base/errors.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { seededRandom } from '../../../base/random.ts'
 import { ManualClock } from '../../../control/testing/manual-clock.ts'
@@ -48,10 +49,12 @@ test('an overloaded node turns requests away before their senders give up on the
   const { signal } = new AbortController()
   const download = (index: number) =>
     toArray(network.node(`n${index}`).download('origin', CHUNK_METHODS.chunks, request, { signal }))
-  const responses = Array.from({ length: 20 }, (_, index) => download(index))
+  const responses = Promise.allSettled(Array.from({ length: 20 }, (_, index) => download(index)))
   await clock.advance(RESUME_TIMEOUT_MS / 2)
   disk.resolve()
-  const served = (await Promise.all(responses)).filter((pieces) => pieces.length > 0)
-  t.deepEqual([served.length, reads], [2, 2])
+  const refused = (await responses).filter(
+    (result) => result.status === 'rejected' && isSwarmError(result.reason, 'RESOURCE_EXHAUSTED'),
+  )
+  t.deepEqual([refused.length, reads], [18, 2])
   t.not((await download(19)).length, 0)
 })

@@ -122,7 +122,6 @@ class ChunkServer {
       let sentFraction = 0
       try {
         const frame = await this.#buildFrame(source, run, request)
-        if (frame === undefined) return
         yield encodeHeader(frame)
         const { packed } = frame
         for (let from = 0; from < packed.length; from += PIECE_BYTES) {
@@ -136,21 +135,16 @@ class ChunkServer {
     }
   }
 
-  /** Returns undefined if this node is too busy. The requester then asks other nodes or retries. */
-  async #buildFrame(
-    source: ChunkSource,
-    run: ChunkRun,
-    request: ChunksRequest,
-  ): Promise<Frame | undefined> {
-    const { clock, log, packer } = this.#components
+  /** @throws RESOURCE_EXHAUSTED if this node is too busy, STORAGE_CORRUPT */
+  async #buildFrame(source: ChunkSource, run: ChunkRun, request: ChunksRequest): Promise<Frame> {
+    const { clock, packer } = this.#components
     using limit = deadline(clock, QUEUE_TIMEOUT_MS, 'frame queue')
     try {
       const build = (): Promise<Frame> => packer.buildFrame(source, run, request)
       return await this.#compressionSlots.run(limit.signal, build)
     } catch (error) {
       if (error !== limit.signal.reason) throw error
-      log.debug({ layer: request.diffId }, 'too busy to send chunks')
-      return undefined
+      throw new SwarmError('RESOURCE_EXHAUSTED', `layer ${request.diffId}: this node is too busy`)
     }
   }
 

@@ -25,7 +25,7 @@ import { StallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
-import { ChunkDownload } from './chunk-download.ts'
+import { ChunkDownload, ENOUGH_LINKS } from './chunk-download.ts'
 import type { DownloadTask, ExchangeComponents } from './chunk-download.ts'
 import { CHUNK_METHODS, decodeChunkBody } from './chunk-protocol.ts'
 import type { LayerResponse } from './chunk-protocol.ts'
@@ -226,18 +226,19 @@ export class LayerExchange {
     const asked = new Set([...linked, ...excluded])
     while (linked.length > 0 && responses.size < ENOUGH_HOLDERS)
       await this.#queryPeers(linked.splice(0, MAX_CONCURRENT_QUERIES), search)
-    const hasNearbyCopy = responses
-      .entries()
-      .some(([nodeId, { held }]) => held === undefined && linkCost(peers.linkOf?.(nodeId)) === 0)
-    if (hasNearbyCopy) return responses
+    const copyCosts = (): number[] =>
+      [...responses]
+        .filter(([, { held }]) => held === undefined)
+        .map(([nodeId]) => linkCost(peers.linkOf?.(nodeId)))
+    if (copyCosts().includes(0)) return responses
     const options = { excluded: asked, signal }
     const located = [
       ...(await locateHolders(this.#components, { digest: diffId }, options)).nodeIds,
     ]
-    // On an overloaded host every link looks slow, so any complete copy ends the search.
-    while (located.length > 0) {
+    while (located.length > 0 && !copyCosts().includes(0)) {
       await this.#queryPeers(located.splice(0, MAX_CONCURRENT_DIALS), search)
-      if (responses.values().some(({ held }) => held === undefined)) break
+      // On an overloaded host every link looks slow, and more links would make that worse.
+      if (copyCosts().length > 0 && linkedPeers(this.#components).length >= ENOUGH_LINKS) break
     }
     return responses
   }
