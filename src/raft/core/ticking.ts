@@ -24,8 +24,17 @@ export function tick(raft: Raft): void {
     // The leader's lease has expired. Forget the leader, or resetting `electionElapsed` above would
     // appear to renew the lease.
     raft.lead = NO_PEER
-    informVoters(raft)
+    if (isTurnToInform(raft)) informVoters(raft)
   }
+}
+
+/** About this many members inform the voters per election timeout, however large the group is. */
+const INFORMERS_MAX = 8
+
+/** If hundreds of learners informed the voters at once, they would hold up the election. */
+function isTurnToInform({ tracker, options }: Raft): boolean {
+  const turns = Math.ceil(tracker.entries().length / INFORMERS_MAX)
+  return turns <= 1 || options.random.integer(turns) === 0
 }
 
 /**

@@ -42,6 +42,20 @@ test('a voter learns from a departed member that it is now the only voter', (t) 
   t.deepEqual(group.member(2).core.status().conf.voters, [2])
 })
 
+test('only a few of many learners inform the voters in each election timeout', (t) => {
+  const learners = Array.from({ length: 100 }, (_, index) => 4 + index)
+  const conf = { voters: [1, 2, 3], learners }
+  const options = { ...SAFE, informVoters: true }
+  const group = new TestGroup(learners.map((id) => new TestMember(id, conf, options)))
+  let count = 0
+  group.shouldDrop = ({ to }) => {
+    if (to === 1) count += 1
+    return true
+  }
+  group.tick(20 * electionTicks)
+  t.true(count > 20 && count < 20 * 8, `${count} messages`)
+})
+
 test('a configuration change is rejected while another may still be pending', (t) => {
   const group = TestGroup.of(3)
   const leader = group.member(1)
