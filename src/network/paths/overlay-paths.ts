@@ -15,6 +15,7 @@ import type { PeerRelays } from '../plane/plane-reconciler.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
+import { LinkChecks } from './link-checks.ts'
 import { OPEN_CHECK_MS, TunnelProber } from './tunnel-prober.ts'
 import type { TunnelReachability } from './tunnel-prober.ts'
 
@@ -64,6 +65,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   readonly #peers = new Map<string, Peer>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribe: () => void
+  readonly #linkChecks: LinkChecks
   #echo: { readonly address: string; readonly opened: Promise<EchoSocket | undefined> } | undefined
   #openedEcho: EchoSocket | undefined
   #dataPlane: { readonly desired: DesiredTunnels; readonly mtu: number } | undefined
@@ -73,6 +75,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
 
   constructor(components: PathComponents) {
     this.#components = components
+    this.#linkChecks = new LinkChecks(components.clock, (id) => components.links.checkLink(id))
     this.#unsubscribe = components.links.onChange(() => this.#probeChangedPaths())
   }
 
@@ -129,6 +132,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   close(): void {
     this.#isClosed = true
     this.#unsubscribe()
+    this.#linkChecks.close()
     for (const nodeId of this.#peers.keys()) this.#removePeer(nodeId)
     this.#dataPlane = undefined
     this.#closeEcho()
@@ -158,6 +162,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     if (peer === undefined) return
     peer.pathKey = ''
     peer.prober.pause()
+    this.#linkChecks.cancel(nodeId)
     this.#peers.delete(nodeId)
   }
 
@@ -183,7 +188,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
    */
   #onDoubt(nodeId: string): void {
     const { clock, links } = this.#components
-    links.checkLink(nodeId)
+    this.#linkChecks.request(nodeId)
     if (clock.monotonicMs() - this.#checkedAllMs < OPEN_CHECK_MS) return
     this.#checkedAllMs = clock.monotonicMs()
     for (const [id, { prober, pathKey }] of this.#peers) {
@@ -224,8 +229,9 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   }
 
   #onReply(from: string, bytes: number): void {
-    for (const peer of this.#peers.values()) {
+    for (const [nodeId, peer] of this.#peers) {
       if (peer.tunnelAddress !== from || peer.pathKey === '') continue
+      this.#linkChecks.cancel(nodeId)
       peer.isNew = false
       peer.prober.onReply(bytes)
     }

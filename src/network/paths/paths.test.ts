@@ -183,6 +183,19 @@ test('a peer that comes up after the last large probe is not taken for one that 
   t.deepEqual([fixture.passing, fixture.changes], ['all', 0])
 })
 
+test('a node whose peers are slow to reply at first opens links to only a few', async (t) => {
+  const fixture = new Fixture()
+  const peers = Array.from({ length: 100 }, (_, index) => {
+    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
+  })
+  fixture.passes = () => false
+  fixture.paths.follow({ ...fixture.plane(), peers }, MTU)
+  await fixture.clock.advance(5_000)
+  fixture.passes = () => true
+  await fixture.clock.advance(60_000)
+  t.is(fixture.checkedLinks.length, 4)
+})
+
 test('a node with many peers checks tunnels at a constant rate, and all if one fails', async (t) => {
   const fixture = new Fixture()
   const peers = Array.from({ length: 100 }, (_, index) => {
@@ -196,7 +209,7 @@ test('a node with many peers checks tunnels at a constant rate, and all if one f
 
   const site = peers.slice(30, 50)
   fixture.passes = (_, address) => !site.some(({ tunnelAddress }) => tunnelAddress === address)
-  await fixture.clock.advance(30_000)
+  await fixture.clock.advance(45_000)
   t.deepEqual(
     fixture.checkedLinks.toSorted(),
     site.map(({ nodeId }) => nodeId),

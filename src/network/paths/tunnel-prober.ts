@@ -40,7 +40,7 @@ export const OPEN_CHECK_MS = 20_000
 const OPEN_CHECK_PER_TUNNEL_MS = OPEN_CHECK_MS / 8
 /** Those checks are spread over the interval in batches, because each wake-up costs CPU time. */
 const BATCH_INTERVAL_MS = 5_000
-/** Its multiples spread any run of consecutive peers, such as a site, evenly over the batches. */
+/** Multiples of the golden ratio spread consecutive peers, such as a site, evenly over batches. */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2
 /**
  * Number of unanswered attempts after which a node that has only just started would have replied.
@@ -49,9 +49,7 @@ const DOUBT_ATTEMPTS = 10
 /** Interval between checks of a blocked tunnel. It doubles while only small packets pass. */
 export const BLOCKED_CHECK_MS = 10_000
 export const BLOCKED_CHECK_MS_MAX = 320_000
-/**
- * One in this many checks of a working tunnel uses a large packet, that is, one every ten minutes.
- */
+/** One in this many checks of a working tunnel uses a large packet. */
 const CHECKS_PER_LARGE_PROBE = 30
 
 /** The packet sizes that a tunnel lets through. */
