@@ -103,15 +103,19 @@ async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   await swarm.untilRunning(leader, members.length, SERVICE_TIMEOUT_MS)
   const runningMs = performance.now()
   const lostLinks = growing.countLogLines(LOST_LINK)
+  progress(`the service is running, and ${growing.countLogLines(ELECTED)} leaders were elected`)
+  const killedMs = performance.now()
   await swarm.cutPower(leader)
   const successor = await swarm.leader(managers.filter((daemon) => daemon !== leader))
   await skeinOk(successor, ...create, 'after', IMAGE)
+  const recoveredMs = performance.now()
   await swarm.untilRunning(successor, 2 * (members.length - 1), SERVICE_TIMEOUT_MS)
   const changes = growing.countLogLines(ELECTED) - 1
   if (changes !== 1) process.exitCode = 1
   return [
     `A global service ran on all ${members.length} nodes after`,
     `${((runningMs - startMs) / 1_000).toFixed(1)} s. Links lost until then: ${lostLinks}.`,
+    `A new leader accepted a write after ${((recoveredMs - killedMs) / 1_000).toFixed(1)} s.`,
     `Leader changes, including the one for the killed leader: ${changes}.`,
   ].join(' ')
 }

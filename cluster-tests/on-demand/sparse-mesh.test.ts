@@ -85,10 +85,21 @@ testRequiring('namespaces', 'nftables').serial(
     hosts.setLink(7, 'up')
     await untilReplicas(hosts, 4, GLOBAL_PORT, SIZE)
 
+    // A frozen manager keeps its links for a while, but cannot vouch for a dead worker.
+    const leader = await swarm.leader(swarm.daemons.slice(0, MANAGERS))
+    const frozen = leader === swarm.node(2) ? 1 : 2
+    await until('the extra links to close', hasFewLinks, 150_000)
+    process.kill(swarm.node(frozen).pid, 'SIGSTOP')
+    await cut(7, [3, 4, 10, 11])
+    t.true(lastChange(swarm.node(4), at(ids, frozen))?.reachable)
+    process.kill(swarm.node(frozen).pid, 'SIGCONT')
+    hosts.setLink(7, 'up')
+    await untilReplicas(hosts, 4, GLOBAL_PORT, SIZE)
+
     // Two workers without a link find out from their overlay probes that they need a relay.
     const wall = `chain in { type filter hook input priority 0; ip saddr ${hosts.addresses[9]} drop; }`
     hosts.run(5, 'nft', `table inet wall { ${wall}; }`)
-    await until('a relay', async () => lastChange(swarm.node(5), at(ids, 9))?.via)
+    await until('a relay', async () => lastChange(swarm.node(5), at(ids, 9))?.via, 90_000)
     await untilReplicas(hosts, 5, PINNED_PORT, 1)
     hosts.run(5, 'nft', 'delete table inet wall')
 

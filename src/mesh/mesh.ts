@@ -231,7 +231,8 @@ class NodeMesh implements MeshHost {
   ): Promise<T> {
     const peer = this.#links?.peers.get(nodeId)
     if (peer === undefined) throw notMemberError(nodeId)
-    const existing = peer.use()
+    if (options.isIncidental !== true) peer.markUsed()
+    const existing = peer.session
     if (existing !== undefined) return use(existing, options)
     const { clock } = this.#components
     const { timeoutMs = REQUEST_TIMEOUT_MS, signal } = options

@@ -65,6 +65,11 @@ export interface RequestOptions {
   readonly signal?: AbortSignal
   /** Defaults to `REQUEST_TIMEOUT_MS`. */
   readonly timeoutMs?: number
+  /**
+   * Set for a request that goes to whichever members happen to be linked. It does not postpone the
+   * release of a link that was opened on demand.
+   */
+  readonly isIncidental?: boolean
 }
 
 /** Default timeout of a request. */

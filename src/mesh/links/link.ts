@@ -75,6 +75,8 @@ export class Link {
   readonly #duplicates = new DuplicateDetector()
   /** Whether another member has lost this one, which has not answered a ping since. */
   #isSuspected = false
+  /** Whether the member is a manager whose link would have timed out if it were not busy. */
+  #isStalled = false
   #lastPingMs = 0
   /** The value of `meteredMs` when the connection last went idle. */
   #idleMeteredMs = 0
@@ -178,7 +180,7 @@ export class Link {
 
   /** Whether the link takes longer to time out than one on a fast network. */
   get isSlow(): boolean {
-    return this.#intervals.deadAfterMs > this.#timers.deadAfterMs
+    return this.#isStalled || this.#intervals.deadAfterMs > this.#timers.deadAfterMs
   }
 
   /** Whether `tick` has nothing to do until the next `onBusy`. */
@@ -199,7 +201,7 @@ export class Link {
     return silentMs > this.#timers.pingIntervalMs && this.#isBusy(current, silentMs) ? 0 : silentMs
   }
 
-  /** Whether a silent member may just be overloaded. A dead machine or a cut link never is. */
+  /** Whether a silent member may just be overloaded, because its kernel acknowledges data. */
   #isBusy({ socket }: Session, silentMs: number): boolean {
     const allowanceMs = this.#components.busyAllowanceMs()
     if (allowanceMs === 0 || silentMs >= this.#intervals.deadAfterMs + allowanceMs) return false
@@ -282,6 +284,7 @@ export class Link {
       session.close('timeout', `silent for ${Math.round(silentMs)} ms`)
       return
     }
+    this.#setStalled(session, silentMs >= intervals.deadAfterMs)
     // On unmetered links between peers that support it, both ends send keepalives.
     const useKeepalives = this.supportsPacing && this.meteredMs === 0
     if (this.#maybeResumeIdle(session, intervals, silentMs)) return
@@ -293,6 +296,14 @@ export class Link {
       silentMs >= pingIntervalMs || (!useKeepalives && session.sinceLastSendMs() >= pingIntervalMs)
     // Avoid repeating a ping that may still be in flight on a slow link.
     if ((needsPing && sinceMs >= pingIntervalMs / 2) || needsRttSample) this.#ping(session)
+  }
+
+  /** A stalled hub would not announce the death of a member, so the topology must know. */
+  #setStalled(session: Session, isStalled: boolean): void {
+    if (session !== this.#current || isStalled === this.#isStalled) return
+    if (isStalled && this.#member.role !== 'manager') return
+    this.#isStalled = isStalled
+    this.#events.onChange(false)
   }
 
   #hasTimedOut(session: Session, silentMs: number): boolean {
@@ -430,6 +441,7 @@ export class Link {
     this.#format = now?.format ?? this.#format
     if (now === before) return
     this.#isSuspected = false
+    this.#isStalled = false
     if (now === undefined) this.#events.onLost(reason)
     else this.#events.onChange(before !== undefined && now.incarnation !== before.incarnation)
   }

@@ -117,7 +117,7 @@ async function createTimedFixture(
   const beat = async (): Promise<void> => {
     const before = receivedBytes()
     await clock.advance(PING_WINDOW_MS)
-    await until(() => receivedBytes() > before)
+    await until(() => receivedBytes() > before && mesh.peers()[0]?.rttMs !== undefined)
   }
   return { mesh, lost, clock, peer, beat }
 }

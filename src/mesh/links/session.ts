@@ -276,8 +276,8 @@ export class Session {
     const isActive = nowMs - this.#lastFrameMs < afterMs || this.sinceLastSendMs() < afterMs
     if (isActive || this.#keepalive === undefined) return false
     return this.#keepalive.begin(intervals, !this.dialled, (silentMs) => {
-      // Without a keepalive the earlier silence continues, or else sending would hide a dead peer.
-      // It is capped so that the peer still has time to answer a ping.
+      // If no keepalive arrived, keep counting the earlier silence. Otherwise sending would hide a
+      // dead peer. The silence is capped, so that the peer still has time to answer a ping.
       const endMs = this.#components.clock.monotonicMs()
       this.#lastReceivedMs = Math.max(
         this.#lastReceivedMs,

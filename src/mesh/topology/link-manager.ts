@@ -47,6 +47,12 @@ const EARLY_REDIAL_LINKS_MAX = 32
  */
 const BUSY_ALLOWANCE_MS = 15_000
 
+/**
+ * If a manager closes its connection, its daemon has most likely exited. A worker in a large swarm
+ * waits this long before it looks for a tunnel, because the other managers may be in an election.
+ */
+const CLOSED_MANAGER_WAIT_MS = 10_000
+
 interface Components extends Pick<Mesh, 'handle' | 'handleStream'> {
   readonly clock: Clock
   readonly random: Random
@@ -137,6 +143,10 @@ export class LinkManager {
 
   #createLink(peer: Peer): Link {
     const { clock, random, log, handlers, host } = this.#components
+    let noTunnelUntilMs = Number.NEGATIVE_INFINITY
+    // If every worker searched for a route to each dead node, the hubs would do little else.
+    const mayTunnel = (): boolean =>
+      (peer.isPermanent || peer.isAnnounced) && clock.monotonicMs() >= noTunnelUntilMs
     const components: LinkComponents = {
       clock,
       random,
@@ -144,9 +154,7 @@ export class LinkManager {
       handlers,
       slots: this.#dialSlots,
       dial: (peerId, address, { signal, extend }) => host.dial(address, peerId, signal, extend),
-      // If every worker searched for a route to each dead node, the hubs would do little else.
-      tunnel: async (nodeId) =>
-        peer.isPermanent || peer.isAnnounced ? this.#tunnels.open(nodeId) : undefined,
+      tunnel: async (nodeId) => (mayTunnel() ? this.#tunnels.open(nodeId) : undefined),
       tunnelSlots: this.#tunnelSlots,
       heartbeatMs: (member) => this.#meteredMs(member),
       busyAllowanceMs: () => (this.peers.size < FULL_MESH_MEMBERS_MAX ? 0 : BUSY_ALLOWANCE_MS),
@@ -161,7 +169,11 @@ export class LinkManager {
         this.#onLinkChanged()
         if (peer.onLinkUp(isNews)) this.#redialOthers()
       },
-      onLost: (reason) => this.#onLost(peer, reason),
+      onLost: (reason) => {
+        if (reason === 'closed' && peer.member.role === 'manager' && this.#topology.hubs.length > 0)
+          noTunnelUntilMs = clock.monotonicMs() + CLOSED_MANAGER_WAIT_MS
+        this.#onLost(peer, reason)
+      },
       onRaftFrame: (body) => this.#components.raft.onFrame(nodeId, body),
       onBusy: () => this.#scheduleTick(),
     }

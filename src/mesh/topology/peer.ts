@@ -5,7 +5,7 @@
  *   no link ──needed, or the member dials──► link ──both ends agree──► releasing ──► no link
  *
  * Invariants:
- * - A hub's word counts only until this node's own link has failed.
+ * - A hub's announcement counts only until this node's own link has failed.
  * - Nothing new is sent on a link that is being released, so closing it loses no request. Callers
  *   wait, and then get a new link.
  */
@@ -140,9 +140,8 @@ export class Peer {
     this.#lastUsedMs = this.#components.clock.monotonicMs()
   }
 
-  /** Returns the session to send on, or undefined if the caller must use `connect`. */
-  use(): Session | undefined {
-    this.markUsed()
+  /** The session to send on, or undefined if the caller must use `connect`. */
+  get session(): Session | undefined {
     return this.#isReleasing ? undefined : this.#link?.session
   }
 
@@ -152,7 +151,7 @@ export class Peer {
    */
   async connect(signal: AbortSignal): Promise<Session> {
     for (;;) {
-      const session = this.use()
+      const { session } = this
       if (session !== undefined) return session
       if (!this.isReachable) throw unreachableError(this.#member.nodeId)
       if (this.#link === undefined) this.open().dialler.dialNow()

@@ -5,7 +5,7 @@
  * else. A worker that loses its last manager therefore starts with its *favourites*, the
  * best-ranked workers that were alive until then, and gives them time if they answer but are busy.
  * If they do not answer, the worker is in a smaller partition. It then takes the best workers that
- * it knows of, and each of those tells it of better ones, which doubles its horizon.
+ * it knows of, and each of those tells it of better ones.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Peer } from './peer.ts'

@@ -136,6 +136,18 @@ test('a worker links to the managers and two neighbours, and to others on demand
   t.deepEqual(swarm.changes, [], 'opening and closing a link is not a change of reachability')
 })
 
+test('incidental requests do not keep a link open', async (t) => {
+  const swarm = await Swarm.formed(10)
+  await swarm.echo(4, 8)
+  const { mesh } = at(swarm.nodes, 4)
+  for (let step = 0; step < 8 && swarm.peer(4, 8)?.link === 'up'; step += 1) {
+    const request = mesh.request(swarm.id(8), 'echo', step, { isIncidental: true })
+    t.is(await swarm.simulation.complete('the response', request, 5_000), step)
+    await swarm.simulation.runFor(releaseAfterMs / 4)
+  }
+  t.deepEqual(swarm.linksOf(4), [0, 1, 2, 3, 5])
+})
+
 test('requests that are made while a link is being released get a new link', async (t) => {
   const swarm = await Swarm.formed(10)
   await swarm.echo(4, 8)

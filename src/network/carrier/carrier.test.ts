@@ -8,7 +8,7 @@ import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 import type { RemoteConnection } from '../ports.ts'
 import { buildClusterRanges, isAllowedFrame } from './packet-frame.ts'
-import { PacketQueue, RETRY_MS, QUEUED_BYTES_MAX } from './packet-queue.ts'
+import { IDLE_CHECK_MS, PacketQueue, RETRY_MS, QUEUED_BYTES_MAX } from './packet-queue.ts'
 
 const PREFIX = 'fd16:4cf1:ca83::'
 
@@ -92,4 +92,24 @@ test('a send queue drops its oldest frames when full, and all frames while disco
   send(53, 10)
   await nextTurn()
   t.is(written.at(-1)?.at(0), 52)
+})
+
+test('a send queue closes its stream when idle, and opens another for the next frame', async (t) => {
+  const clock = new ManualClock()
+  const events: string[] = []
+  const queue = new PacketQueue(clock, async () => {
+    events.push('open')
+    return {
+      source: (async function* none() {})(),
+      write: async ([byte]) => void events.push(`write ${byte}`),
+      end: () => Promise.resolve(),
+      abort: () => void events.push('close'),
+    }
+  })
+  for (const [byte, periods] of [0.9, 0.9, 0.9, 2, 2].entries()) {
+    queue.send(Uint8Array.of(byte))
+    await nextTurn()
+    await clock.advance(periods * IDLE_CHECK_MS)
+  }
+  t.is(events.join(', '), 'open, write 0, write 1, write 2, write 3, close, open, write 4, close')
 })

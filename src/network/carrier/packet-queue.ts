@@ -1,9 +1,9 @@
 /**
- * Sends frames to one node over a stream that is opened on first use. Frames that cannot be sent
+ * Sends frames to one node over a stream that is open only while in use. Frames that cannot be sent
  * yet are queued and then sent in batches. A full queue drops its oldest frames, like a congested
  * link, so that delivered frames are recent and senders slow down.
  */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { RemoteConnection } from '../ports.ts'
 
@@ -16,12 +16,15 @@ const BATCH_BYTES = 64 * 1024
 /** Delay before reconnecting after a stream breaks or fails to open. */
 export const RETRY_MS = 250
 
+/** A stream is closed after one to two such periods without a frame, so its link can close too. */
+export const IDLE_CHECK_MS = 30_000
+
 /** Opens the stream to the destination node. */
 type OpenStream = (signal: AbortSignal) => Promise<RemoteConnection>
 
 /** The outgoing queue and stream for one node. */
 export class PacketQueue {
-  readonly #clock: Pick<Clock, 'monotonicMs'>
+  readonly #clock: Pick<Clock, 'after' | 'monotonicMs'>
   readonly #open: OpenStream
   readonly #closing = new AbortController()
   #frames: Uint8Array[] = []
@@ -30,8 +33,11 @@ export class PacketQueue {
   #status: 'idle' | 'sending' | 'closed' = 'idle'
   /** Frames sent before this time are dropped. */
   #retryAtMs = 0
+  #idleTimer: Timer | undefined
+  /** Whether a frame has been queued since `#idleTimer` was started. */
+  #wasUsed = false
 
-  constructor(clock: Pick<Clock, 'monotonicMs'>, open: OpenStream) {
+  constructor(clock: Pick<Clock, 'after' | 'monotonicMs'>, open: OpenStream) {
     this.#clock = clock
     this.#open = open
   }
@@ -39,6 +45,7 @@ export class PacketQueue {
   /** Queues a frame. Delivery is not guaranteed. */
   send(frame: Uint8Array): void {
     if (this.#status === 'closed' || this.#clock.monotonicMs() < this.#retryAtMs) return
+    this.#wasUsed = true
     this.#frames.push(frame)
     this.#queuedBytes += frame.length
     while (this.#queuedBytes > QUEUED_BYTES_MAX) {
@@ -58,7 +65,10 @@ export class PacketQueue {
   async #run(): Promise<void> {
     this.#status = 'sending'
     try {
-      this.#connection ??= await this.#open(this.#closing.signal)
+      if (this.#connection === undefined) {
+        this.#connection = await this.#open(this.#closing.signal)
+        this.#closeWhenIdle()
+      }
       while (this.#frames.length > 0) await this.#connection.write(this.#takeBatch())
     } catch (error) {
       if (!isSwarmError(error) && !this.#closing.signal.aborted) throw error
@@ -67,6 +77,14 @@ export class PacketQueue {
     }
     if (this.#closing.signal.aborted) this.#drop()
     else this.#status = 'idle'
+  }
+
+  #closeWhenIdle(): void {
+    this.#wasUsed = false
+    this.#idleTimer = this.#clock.after(IDLE_CHECK_MS, () => {
+      if (this.#wasUsed || this.#status === 'sending') this.#closeWhenIdle()
+      else this.#drop()
+    })
   }
 
   #takeBatch(): Uint8Array {
@@ -83,6 +101,7 @@ export class PacketQueue {
   }
 
   #drop(): void {
+    this.#idleTimer?.cancel()
     this.#frames = []
     this.#queuedBytes = 0
     this.#connection?.abort(new Error('packets: the stream was abandoned'))

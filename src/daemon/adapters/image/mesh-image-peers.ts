@@ -67,7 +67,8 @@ export class MeshImagePeers implements ImagePeers {
     body: unknown,
     options: { readonly signal: AbortSignal },
   ): Promise<unknown> {
-    return this.#requireMesh().request(nodeId, method, body, options)
+    // Searches ask every linked peer, so only downloads keep a link open.
+    return this.#requireMesh().request(nodeId, method, body, { ...options, isIncidental: true })
   }
 
   async *download(

@@ -23,7 +23,7 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
   }
 
   request(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown> {
-    return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, options)
+    return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, { ...options, isIncidental: true })
   }
 
   hubOf(nodeId: string): string | undefined {
