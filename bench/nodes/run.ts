@@ -95,15 +95,16 @@ async function measureSize(growing: GrowingSwarm, size: number): Promise<Result>
 async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   const { swarm, members } = growing
   const managers = members.slice(0, MANAGERS)
-  const leader = await swarm.leader(managers)
-  await swarm.loadImage(leader)
+  const first = await swarm.leader(managers)
+  await swarm.loadImage(first)
   const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
   const startMs = performance.now()
-  await skeinOk(leader, ...create, 'before', '--publish', '8080:80', IMAGE)
-  await swarm.untilRunning(leader, members.length, SERVICE_TIMEOUT_MS)
+  await skeinOk(first, ...create, 'before', '--publish', '8080:80', IMAGE)
+  await swarm.untilRunning(first, members.length, SERVICE_TIMEOUT_MS)
   const runningMs = performance.now()
   const lostLinks = growing.countLogLines(LOST_LINK)
-  progress(`the service is running, and ${growing.countLogLines(ELECTED)} leaders were elected`)
+  progress('the service is running')
+  const leader = await swarm.leader(managers)
   const killedMs = performance.now()
   await swarm.cutPower(leader)
   const successor = await swarm.leader(managers.filter((daemon) => daemon !== leader))
