@@ -31,7 +31,7 @@ export function tick(raft: Raft): void {
 /** About this many members inform the voters per election timeout, however large the group is. */
 const INFORMERS_MAX = 8
 
-/** If hundreds of learners informed the voters at once, they would hold up the election. */
+/** If hundreds of learners all informed the voters, they would hold up the election. */
 function isTurnToInform({ tracker, options }: Raft): boolean {
   const turns = Math.ceil(tracker.entries().length / INFORMERS_MAX)
   return turns <= 1 || options.random.integer(turns) === 0

@@ -30,7 +30,7 @@ import { SentChunks } from './sent-chunks.ts'
 const MAX_CONCURRENT_FRAMES = 2
 /**
  * How long a frame may wait for its turn. This is well below the requester's timeout. Otherwise an
- * overloaded node would spend all its time on frames that nobody is waiting for any more.
+ * overloaded node would spend all its time on frames whose requests have timed out.
  */
 const QUEUE_TIMEOUT_MS = 5_000
 /** How long after its last query a node is still considered to be fetching the layer. */
