@@ -112,11 +112,11 @@ export class ConmonMonitor implements Monitor {
 function conmonArguments(
   runtime: OciRuntime,
   files: TaskFiles,
-  { hasTerminal, keepsLog, logBytesMax, input }: MonitorOptions,
+  { hasTerminal, keepsLog, logBytesMax, input, hasSharedBinds }: MonitorOptions,
 ): string[] {
   // Wrap only the runtime. conmon lives as long as the container and must stay in the host's mount
   // namespace.
-  const [path, ...runtimeArgs] = wrapForCreate(runtime, runtimeCommand(runtime))
+  const [path, ...runtimeArgs] = wrapForCreate(runtime, runtimeCommand(runtime), hasSharedBinds)
   return [
     '--api-version=1',
     `--cid=${files.id}`,

@@ -283,6 +283,20 @@ testUnless(rootfsMissing ?? missingRuntime('crun+conmon')).serial(
   },
 )
 
+testUnless(rootfsMissing ?? missingRuntime('crun+conmon')).serial(
+  'starting a container that was killed after it was created fails',
+  async (t) => {
+    const crun = fixtureFor('crun+conmon')()
+    const { executor } = crun
+    const plan = await testPlan(crun, { script: 'true' })
+    t.teardown(() => executor.remove(plan.directory))
+    await mkdir(plan.directory, { recursive: true })
+    await executor.prepare(plan, { signal: timeoutSignal() })
+    await executor.stop(plan.directory, { signalName: 'SIGKILL', graceMs: 0 })
+    await t.throwsAsync(executor.start(plan), { code: 'RUNTIME_FAILED', message: /not running/ })
+  },
+)
+
 const hasInit = initMount() !== undefined
 const [, bestMonitor] = (bestRuntime ?? '').split('+')
 

@@ -18,6 +18,8 @@ export interface MonitorOptions {
    * `none` means that the container has no stdin. Only conmon supports this.
    */
   readonly input: 'none' | 'first client' | 'never'
+  /** Whether the container's mounts must be able to propagate to the host. */
+  readonly hasSharedBinds: boolean
   /** The systemd scope for the monitor and its container. Defaults to the daemon's cgroup. */
   readonly scope: TaskScope | undefined
 }

@@ -48,6 +48,7 @@ import type { HostLimits } from './host-limits.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { resolveSpecMounts, withImageVolumes } from '../shared/mounts.ts'
 import type { MountContext } from '../shared/mounts.ts'
+import { isSharedBind } from '../shared/propagation.ts'
 import { createRoot } from './overlay.ts'
 import type { RootComponents } from './overlay.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
@@ -286,6 +287,7 @@ export class OciExecutor implements Executor {
       keepsLog: driver?.Name !== 'none',
       logBytesMax: logLimits(driver).conmonFileBytes,
       input: container.OpenStdin === true ? closeStdinWhen : 'none',
+      hasSharedBinds: (container.Mounts ?? []).some(isSharedBind),
       scope: this.#options.hasScopes ? buildTaskScope(plan) : undefined,
     }
   }

@@ -7,9 +7,10 @@
  * without that tree, which does not affect the host. Only `create` and `run` need it; in tests,
  * `start`, `kill` and `delete` worked without it.
  */
-import { existsSync } from 'node:fs'
+import { closeSync, constants, existsSync, openSync, unlinkSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
+import { hasErrno } from '../../base/json-file.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
 
@@ -55,30 +56,39 @@ interface RuntimeState {
 
 /** The runtime's per-container state file. It exists until the container is deleted. */
 const STATE_FILE = { crun: 'status', runc: 'state.json' } as const
+/** Both runtimes keep this FIFO beside the state file while a created container waits to start. */
+const START_FIFO = 'exec.fifo'
 
 /**
  * Returns what {@link containerState} would report for a container whose init process is alive, but
- * without spawning the runtime: a starting daemon may have to inspect hundreds of containers. Both
- * runtimes keep a FIFO while a created container waits to start. Returns undefined if the runtime
- * must be queried. Source: crun `libcrun_get_container_state_string`, runc
- * `Container.currentStatus`.
+ * without spawning the runtime: a starting daemon may have to inspect hundreds of containers.
+ * Returns undefined if the runtime must be queried. Source: crun
+ * `libcrun_get_container_state_string`, runc `Container.currentStatus`.
  */
 export function liveState(runtime: OciRuntime, id: string): 'created' | 'running' | undefined {
   const directory = join(runtime.stateRoot, id)
   if (!existsSync(join(directory, STATE_FILE[runtime.name]))) return undefined
-  return existsSync(join(directory, 'exec.fifo')) ? 'created' : 'running'
+  return existsSync(join(directory, START_FIFO)) ? 'created' : 'running'
 }
 
 /**
- * Wraps the runtime command `argv` so that it can create containers on this host. The new namespace
- * keeps the host's mount propagation, which shared binds rely on. The exception is the cgroup tree,
- * or the unmount would reach the host.
+ * Wraps the runtime command `argv` so that it can create containers on this host. The unmount must
+ * not reach the host, so the new namespace is a slave. Shared binds need the host's propagation
+ * instead, and then only the cgroup tree is made a slave, which takes one more program.
  */
-export function wrapForCreate(runtime: OciRuntime, argv: readonly string[]): readonly string[] {
+export function wrapForCreate(
+  runtime: OciRuntime,
+  argv: readonly string[],
+  hasSharedBinds: boolean,
+): readonly string[] {
   if (!runtime.hidesUnifiedTree) return argv
   const unshare = findTool('unshare') ?? 'unshare'
-  const script = `mount --make-rslave ${CGROUP_ROOT} && umount ${CGROUP_ROOT}/unified; exec "$@"`
-  return [unshare, '--mount', '--propagation', 'unchanged', 'sh', '-c', script, 'sh', ...argv]
+  // These options keep umount from reading the mount table, which has entries for every container.
+  const hide = `umount -cil ${CGROUP_ROOT}/unified; exec "$@"`
+  const [propagation, script] = hasSharedBinds
+    ? ['unchanged', `mount --make-rslave ${CGROUP_ROOT} && ${hide}`]
+    : ['slave', hide]
+  return [unshare, '--mount', '--propagation', propagation, 'sh', '-c', script, 'sh', ...argv]
 }
 
 /**
@@ -86,7 +96,28 @@ export function wrapForCreate(runtime: OciRuntime, argv: readonly string[]): rea
  * @throws RUNTIME_FAILED
  */
 export async function startContainer(runtime: OciRuntime, id: string): Promise<void> {
+  if (runtime.name === 'crun' && signalStart(join(runtime.stateRoot, id, START_FIFO))) return
   await runTool(runtimeCommand(runtime, 'start', id))
+}
+
+/**
+ * Does what `crun start` does for a container without hooks, which saves a tenth of the CPU time
+ * that a task needs to start. Returns false if no process is waiting on the FIFO, so that crun can
+ * report why. Source: crun `libcrun_status_write_exec_fifo`.
+ */
+function signalStart(fifo: string): boolean {
+  let descriptor: number | undefined
+  try {
+    descriptor = openSync(fifo, constants.O_WRONLY | constants.O_NONBLOCK)
+    writeSync(descriptor, '\0')
+    unlinkSync(fifo)
+    return true
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT', 'ENXIO', 'EPIPE')) return false
+    throw error
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor)
+  }
 }
 
 /** Kills and deletes a container, including its cgroup. Does nothing if it does not exist. */

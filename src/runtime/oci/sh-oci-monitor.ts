@@ -30,9 +30,10 @@ export class ShOciMonitor implements Monitor {
     return Promise.resolve(undefined)
   }
 
-  async start(runtime: OciRuntime, files: TaskFiles, { scope }: MonitorOptions): Promise<number> {
+  async start(runtime: OciRuntime, files: TaskFiles, options: MonitorOptions): Promise<number> {
+    const { scope, hasSharedBinds } = options
     const errorLog = files.runtimeLog
-    const argv = wrapForCreate(runtime, [
+    const command = [
       runtime.path,
       ...globalOptions(runtime),
       `--log=${errorLog}`,
@@ -41,7 +42,8 @@ export class ShOciMonitor implements Monitor {
       `--bundle=${files.directory}`,
       `--pid-file=${files.pid}`,
       files.id,
-    ])
+    ]
+    const argv = wrapForCreate(runtime, command, hasSharedBinds)
     await spawnShMonitor(files, { argv, cwd: files.directory, env: toolEnvironment(), scope })
     return this.#awaitPid(files, errorLog)
   }

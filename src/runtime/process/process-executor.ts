@@ -42,6 +42,7 @@ import {
 import { canReplaceMounts } from '../shared/replace-mount.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
+import { isSharedBind } from '../shared/propagation.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
 import { buildTaskScope } from '../shared/task-scope.ts'
 import { runProcessHealthCheck, writeProcessCheck } from './check-process.ts'
@@ -294,7 +295,7 @@ export class ProcessExecutor implements Executor {
       const message = `mounts: this node cannot mount anything, but the task requires ${names}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    if (mounts.some(({ BindOptions }) => BindOptions?.Propagation?.endsWith('shared') === true)) {
+    if (mounts.some(isSharedBind)) {
       const advice = 'use rslave, or install crun or runc on this node'
       throw new SwarmError('INVALID_ARGUMENT', `mounts: shared binds require containers; ${advice}`)
     }

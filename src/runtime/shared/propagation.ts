@@ -40,7 +40,7 @@ export function bindPropagation(mount: MountSpec, paths: BindPaths): string {
   if (requested.endsWith('private')) return requested
   const { point = '/', isShared, isSlave } = findHostMount(source) ?? {}
   const canFollow = isShared === true || isSlave === true
-  const needsShared = requested.endsWith('shared')
+  const needsShared = isSharedBind(mount)
   if (needsShared ? isShared === true : canFollow) return requested
   const kind = needsShared ? 'shared' : 'shared or slave'
   throw new SwarmError(
@@ -48,6 +48,11 @@ export function bindPropagation(mount: MountSpec, paths: BindPaths): string {
     `path ${source} is mounted on ${point} but it is not a ${kind} mount; ` +
       `run "mount --make-rshared ${point}" on the node, or remove the option ${requested}`,
   )
+}
+
+/** Whether the mount passes the container's mounts on to the host. */
+export function isSharedBind({ BindOptions: options }: MountSpec): boolean {
+  return options?.Propagation?.endsWith('shared') === true
 }
 
 /**
