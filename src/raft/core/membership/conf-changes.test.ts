@@ -13,6 +13,7 @@ import {
 import { encodeConfChange } from './conf-change-codec.ts'
 import type { CoreEvent } from '../core-event.ts'
 import type { Entry } from '../log/entry.ts'
+import { EAGER_LEARNERS_MAX } from '../roles/replication.ts'
 
 const { electionTicks } = TEST_TICKS
 
@@ -54,6 +55,25 @@ test('only a few of many learners inform the voters in each election timeout', (
   }
   group.tick(20 * electionTicks)
   t.true(count > 20 && count < 20 * 8, `${count} messages`)
+})
+
+test('many learners get an entry in one message each, together with its commit index', (t) => {
+  const appendsToLearner = (count: number) => {
+    const conf = { voters: [1, 2, 3], learners: peerIds(3 + count).slice(3) }
+    const group = new TestGroup(peerIds(3 + count).map((id) => new TestMember(id, conf)))
+    const leader = group.elect(1)
+    let appends = 0
+    group.shouldDrop = ({ type, to }) => {
+      if (type === 'app' && to === 4) appends += 1
+      return false
+    }
+    leader.core.propose([normalEntry('data')])
+    group.settle()
+    t.deepEqual(group.member(4).applied.at(-1), leader.applied.at(-1))
+    return appends
+  }
+  t.is(appendsToLearner(EAGER_LEARNERS_MAX), 2)
+  t.is(appendsToLearner(EAGER_LEARNERS_MAX + 1), 1)
 })
 
 test('a configuration change is rejected while another may still be pending', (t) => {

@@ -26,6 +26,7 @@ import {
   appendEntries,
   broadcastAppend,
   broadcastHeartbeat,
+  broadcastProposals,
   maybeCommit,
   maybeSendEntries,
   sendAppend,
@@ -169,7 +170,7 @@ export function propose(
   }
   const { admitted, refused } = validateConfChanges(raft, leader, proposals)
   if (!appendEntries(raft, leader, admitted)) return 'dropped'
-  broadcastAppend(raft)
+  broadcastProposals(raft)
   return refused ? 'refused' : 'ok'
 }
 

@@ -9,6 +9,9 @@ import type { Progress } from '../membership/progress.ts'
 import type { LeaderState, Raft } from '../raft.ts'
 import { totalBytes } from '../log/raft-log.ts'
 
+/** Up to this many learners get each proposal before it is committed. */
+export const EAGER_LEARNERS_MAX = 5
+
 /** Returns the payload size, which counts against the in-flight and uncommitted limits. */
 export function dataBytes(entries: readonly ProposedEntry[]): number {
   return totalBytes(entries as readonly Entry[], (entry) => entry.data.length)
@@ -84,6 +87,17 @@ export function committedInTerm(raft: Raft): boolean {
 export function broadcastAppend(raft: Raft): void {
   for (const [id, progress] of raft.tracker.entries()) {
     if (id !== raft.id) sendAppend(raft, id, progress)
+  }
+}
+
+/**
+ * Sends new proposals to the other members. If there are many learners, they get the entries only
+ * with the commit index that follows, which halves their messages. They cannot apply them sooner.
+ */
+export function broadcastProposals(raft: Raft): void {
+  const skipsLearners = raft.tracker.membership.learners.size > EAGER_LEARNERS_MAX
+  for (const [id, progress] of raft.tracker.entries()) {
+    if (id !== raft.id && !(skipsLearners && progress.isLearner)) sendAppend(raft, id, progress)
   }
 }
 
