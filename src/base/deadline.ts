@@ -1,6 +1,6 @@
 /**
  * Deadlines on the injected clock, for calls that accept an `AbortSignal`. Every libp2p call gets
- * one, because libp2p's own timeouts are missing or too long (6 s for an unresponsive address).
+ * one, because libp2p's own timeouts are missing or cannot be extended.
  */
 import type { Clock, Timer } from './clock.ts'
 import { SwarmError } from './errors.ts'
@@ -40,6 +40,30 @@ export function deadline(
       isDisposed = true
       timer.cancel()
       parent?.removeEventListener('abort', onParentAbort)
+    },
+  }
+}
+
+/** Number of steps in a timer of {@link discountingStalls}. */
+const TIMER_STEPS = 6
+
+/**
+ * Returns a clock whose timers run in several steps, so that a stall of this process uses up only
+ * one of them. A timeout then leaves a busy process time to read the response.
+ */
+export function discountingStalls(clock: Clock): Clock {
+  return {
+    monotonicMs: () => clock.monotonicMs(),
+    wallMs: () => clock.wallMs(),
+    after(delayMs, callback) {
+      let remaining = TIMER_STEPS
+      const step = (): void => {
+        remaining -= 1
+        if (remaining === 0) callback()
+        else timer = clock.after(delayMs / TIMER_STEPS, step)
+      }
+      let timer = clock.after(delayMs / TIMER_STEPS, step)
+      return { cancel: () => timer.cancel() }
     },
   }
 }

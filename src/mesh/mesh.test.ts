@@ -349,6 +349,28 @@ test.serial('a non-member can make an inquiry, and its key is authenticated', as
   t.deepEqual(await inquire('why'), ['why', requester.self.nodeId])
 })
 
+test.serial('an inquiry that shares a connection with a link leaves it open', async (t) => {
+  await using mesh = await loopbackMesh()
+  // This node does not listen, so its own dial is the only way to connect.
+  await using requester = await loopbackMesh({ listenAddresses: [] })
+  mesh.setMembers([requester.self])
+  mesh.handle('echo', (body) => Promise.resolve(body))
+  mesh.serveInquiries(() => until(() => requester.peers()[0]?.reachable === true))
+  const changes: boolean[] = []
+  requester.onPeer(({ reachable }) => changes.push(reachable))
+  requester.setMembers([mesh.self])
+  // Keep inquiries going, so that one of them coincides with the dial.
+  const inquiries: Promise<unknown>[] = []
+  while (changes.length === 0) {
+    const inquiry = requester.inquire(mesh.self, { body: 1, signal: timeoutSignal() })
+    inquiries.push(inquiry)
+    await pause(5)
+  }
+  await Promise.allSettled(inquiries)
+  t.is(await requester.request(mesh.self.nodeId, 'echo', 1), 1)
+  t.deepEqual(changes, [true])
+})
+
 test.serial('two machines with the same identity are distinguished from one that restarts', (t) => {
   const detector = new DuplicateDetector()
   const starts = ['first', 'second', 'first', 'second', 'third', 'fourth']

@@ -36,6 +36,8 @@ export interface PeerState {
   readonly hub?: string | undefined
   /** Smoothed round-trip time of the link's pings. */
   readonly rttMs?: number | undefined
+  /** The shortest round trip on the current connection, which load on either end does not raise. */
+  readonly minRttMs?: number | undefined
   /** The member that relays the link. Undefined if the link is direct or down. */
   readonly via?: string | undefined
   /** The IP address at the other end of a direct link. */

@@ -97,12 +97,17 @@ async function sendInquiry(
   body: unknown,
   signal: AbortSignal,
 ): Promise<unknown> {
+  let stream: MuxedStream | undefined
   try {
-    const stream = await connection.newStream(INQUIRY_PROTOCOL, { signal })
+    stream = await connection.newStream(INQUIRY_PROTOCOL, { signal })
     const exchange = new JoinExchange(stream, JOIN_MESSAGE_BYTES_MAX)
     await exchange.send({ type: 'inquiry', body })
     return expectType(await exchange.receive(signal), 'finding').body
   } finally {
-    connection.abort(new SwarmError('ABORTED', 'inquiry: done'))
+    // libp2p merges concurrent dials to a peer, so a link may be using this connection too.
+    const isShared = connection.streams.some((other) => other !== stream)
+    const done = new SwarmError('ABORTED', 'inquiry: done')
+    if (isShared) stream?.abort(done)
+    else connection.abort(done)
   }
 }

@@ -41,6 +41,11 @@ const INITIAL_ALLOWANCE_MS = 5_000
 const RTT_INTERVAL_MS = 10_000
 /** Interval between RTT measurements while the samples still vary. */
 const UNSETTLED_RTT_INTERVAL_MS = 1_000
+/**
+ * In a large swarm, this fraction of a link's latency allowance is added to the intervals.
+ * Otherwise a node that is short of CPU time would spend all of it on heartbeats.
+ */
+const BACKOFF_FRACTION = 0.25
 
 /** The measured properties of a link. */
 interface LinkMeasurements {
@@ -52,6 +57,7 @@ interface LinkMeasurements {
   readonly isSettled: boolean
   /** The heartbeat interval of a metered link, or 0 if the link is not metered. */
   readonly beatMs: number
+  readonly isInLargeSwarm?: boolean
 }
 
 /** The current heartbeat intervals and timeout of one link. */
@@ -74,11 +80,17 @@ export function meteredHeartbeatMs(linkCount: number): number {
 /** Derives a link's intervals from the defaults for a fast link and its own measurements. */
 export function heartbeatIntervals(
   timers: Pick<HeartbeatIntervals, 'pingIntervalMs' | 'deadAfterMs'>,
-  { lateMs = INITIAL_ALLOWANCE_MS, isSettled, beatMs }: LinkMeasurements,
+  { lateMs: measuredMs, isSettled, beatMs, isInLargeSwarm = false }: LinkMeasurements,
 ): HeartbeatIntervals {
-  const measureAfterMs = isSettled ? RTT_INTERVAL_MS : UNSETTLED_RTT_INTERVAL_MS
-  const { pingIntervalMs, deadAfterMs } = timers
-  if (beatMs === 0) return { pingIntervalMs, deadAfterMs: deadAfterMs + lateMs, measureAfterMs }
+  const lateMs = measuredMs ?? INITIAL_ALLOWANCE_MS
+  if (beatMs === 0) {
+    const backoffMs = isInLargeSwarm ? BACKOFF_FRACTION * lateMs : 0
+    return {
+      pingIntervalMs: timers.pingIntervalMs + backoffMs,
+      deadAfterMs: timers.deadAfterMs + lateMs,
+      measureAfterMs: isSettled ? RTT_INTERVAL_MS : UNSETTLED_RTT_INTERVAL_MS + 2 * backoffMs,
+    }
+  }
   const meteredPingMs = PING_FACTOR * beatMs
   return {
     pingIntervalMs: meteredPingMs,

@@ -4,12 +4,12 @@
  * jitter, and share their slots with the node's other links.
  */
 import type { Connection } from '@libp2p/interface'
-import { deadline } from '../../base/deadline.ts'
+import { deadline, discountingStalls } from '../../base/deadline.ts'
 import { errorText, SwarmError } from '../../base/errors.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import type { Member } from '../ports.ts'
 import type { LinkComponents, LinkTimers } from './link-interfaces.ts'
-import { HELLO_TIMEOUT_MS, type Session } from './session.ts'
+import { helloTimeoutMs, type Session } from './session.ts'
 
 /** A session that lasted this long counts as stable, so its loss resets the backoff. */
 const STABLE_SESSION_MS = 2_000
@@ -71,6 +71,8 @@ export class LinkDialler {
   #firstDial: 'queued' | 'unanswered' | 'answered' | 'over' = 'queued'
   #hasTriedAllAddresses = false
   #hasAnswered = false
+  /** Whether the address that is being dialled has accepted the connection. */
+  #isHandshaking = false
   #isStopped = false
 
   constructor(components: LinkComponents, link: DialledLink, options: DiallerOptions) {
@@ -85,13 +87,12 @@ export class LinkDialler {
       isNeeded: () => link.needsDial(),
       attempt: async (failures) => {
         await this.#dialAddresses(failures)
-        if (this.#firstDial === 'answered') this.#tunnelLoop.nudge()
         this.#firstDial = 'over'
       },
     })
     const backoffMaxMs = TUNNEL_BACKOFF_FACTOR * timers.backoffMaxMs
     this.#tunnelLoop = new RetryLoop(
-      { ...components, slots: components.tunnelSlots },
+      { ...components, clock: discountingStalls(components.clock), slots: components.tunnelSlots },
       { backoffMinMs: timers.backoffMinMs, backoffMaxMs },
       { isNeeded: () => link.needsTunnel(), attempt: () => this.#openTunnel() },
     )
@@ -107,6 +108,11 @@ export class LinkDialler {
   /** Whether one of the member's addresses has accepted a connection since the last session. */
   get hasAnswered(): boolean {
     return this.#hasAnswered
+  }
+
+  /** Whether the first dial is still queued or in progress. */
+  get isStarting(): boolean {
+    return this.#firstDial !== 'over'
   }
 
   /** Dials without yielding to the member, which has no reason to dial at the same time. */
@@ -179,7 +185,7 @@ export class LinkDialler {
   }
 
   async #dial(address: string, timeoutMs: number): Promise<boolean> {
-    const { clock } = this.#components
+    const clock = discountingStalls(this.#components.clock)
     const subject = `dial ${address}`
     using answer = deadline(clock, timeoutMs, subject)
     using step = deadline(clock, timeoutMs + this.#components.busyAllowanceMs(), subject)
@@ -187,19 +193,36 @@ export class LinkDialler {
       answer[Symbol.dispose]()
       step.extend()
       this.#hasAnswered = true
+      this.#isHandshaking = true
       if (this.#firstDial !== 'over') this.#firstDial = 'answered'
     }
     if (this.#firstDial !== 'over') this.#firstDial = 'unanswered'
     const { peerId } = this.#link.member()
     const limit = { signal: AbortSignal.any([answer.signal, step.signal]), extend }
-    return await this.#connect(() => this.#components.dial(peerId, address, limit), address)
+    const isConnected = await this.#connect(
+      () => this.#components.dial(peerId, address, limit),
+      address,
+    )
+    if (this.#isHandshaking) this.#tunnelLoop.nudge()
+    this.#isHandshaking = false
+    return isConnected
+  }
+
+  /**
+   * Whether a dial is merely slow, which means that one end is busy. A tunnel would add to that. In
+   * a small swarm, this applies only to the first dial.
+   */
+  get #isDialSlow(): boolean {
+    const { clock } = this.#components
+    const allowanceMs = this.#components.busyAllowanceMs()
+    if (this.#isHandshaking && allowanceMs > 0) return true
+    const isDialling = this.#firstDial === 'queued' || this.#firstDial === 'answered'
+    return isDialling && clock.monotonicMs() - this.#createdMs < FIRST_DIAL_WAIT_MS + allowanceMs
   }
 
   async #openTunnel(): Promise<void> {
     const { clock } = this.#components
-    // A first dial that is merely slow means that one end is busy, and a tunnel would add to that.
-    const isDialling = this.#firstDial === 'queued' || this.#firstDial === 'answered'
-    if (isDialling && clock.monotonicMs() - this.#createdMs < FIRST_DIAL_WAIT_MS) return
+    if (this.#isDialSlow) return
     const connect = (): Promise<Connection | undefined> =>
       this.#components.tunnel(this.#link.member().nodeId)
     using timeout = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
@@ -225,7 +248,8 @@ export class LinkDialler {
         return false
       }
       session = this.#link.createSession(connection)
-      using hello = deadline(this.#components.clock, HELLO_TIMEOUT_MS, `hello to ${how}`, signal)
+      const timeoutMs = helloTimeoutMs(this.#components)
+      using hello = deadline(this.#components.clock, timeoutMs, `hello to ${how}`, signal)
       await session.openStreams(hello.signal)
       return session.status !== 'closed'
     } catch (error) {

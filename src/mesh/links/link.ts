@@ -115,9 +115,10 @@ export class Link {
   }
 
   get details(): Omit<PeerState, 'nodeId' | 'reachable' | 'sinceMs' | 'link'> {
-    const { rttMs, via, address, dialledAddress: dialled } = this.#current ?? {}
+    const { rttMs, minRttMs, via, address, dialledAddress: dialled } = this.#current ?? {}
     return {
       rttMs,
+      minRttMs,
       via,
       address,
       dialled,
@@ -190,7 +191,9 @@ export class Link {
 
   get #intervals(): HeartbeatIntervals {
     const { lateMs, isSettled } = this.#roundTrips
-    return heartbeatIntervals(this.#timers, { lateMs, isSettled, beatMs: this.meteredMs })
+    const beatMs = this.meteredMs
+    const isInLargeSwarm = this.#components.busyAllowanceMs() > 0
+    return heartbeatIntervals(this.#timers, { lateMs, isSettled, beatMs, isInLargeSwarm })
   }
 
   get #silentMs(): number {

@@ -31,6 +31,22 @@ test('a slow or lossy link is allowed ten round trips, up to a limit', (t) => {
   t.is(intervalsAfter([60_000]).deadAfterMs, DEFAULT_LINK_TIMERS.deadAfterMs + MAX_ALLOWANCE_MS)
 })
 
+test('in a large swarm, heartbeats become rarer while responses are late', (t) => {
+  const intervalsAt = (lateMs: number, isInLargeSwarm: boolean) =>
+    heartbeatIntervals(DEFAULT_LINK_TIMERS, { lateMs, isSettled: false, beatMs: 0, isInLargeSwarm })
+  t.deepEqual(intervalsAt(0, true), intervalsAt(0, false))
+  t.deepEqual(intervalsAt(8_000, false), {
+    pingIntervalMs: 500,
+    measureAfterMs: 1_000,
+    deadAfterMs: 9_500,
+  })
+  t.deepEqual(intervalsAt(8_000, true), {
+    pingIntervalMs: 2_500,
+    measureAfterMs: 5_000,
+    deadAfterMs: 9_500,
+  })
+})
+
 test('a metered link is pinged rarely, and less often the more links there are', (t) => {
   t.is(meteredHeartbeatMs(2), 10_000)
   t.is(meteredHeartbeatMs(6), 30_000)

@@ -31,7 +31,7 @@ export const RAFT_PROTOCOL = '/skein/raft/1'
 export const CONTROL_PROTOCOL = '/skein/control/1'
 
 /** Timeout for opening the streams and exchanging hellos on a new connection. */
-export const HELLO_TIMEOUT_MS = 5_000
+const HELLO_TIMEOUT_MS = 5_000
 /** Maximum frame size on the Raft stream: one command plus its envelope. */
 export const RAFT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX + 64 * 1024
 /**
@@ -57,6 +57,13 @@ interface Silence {
 interface SessionComponents {
   readonly clock: Clock
   readonly handlers: RequestHandlers
+  /** Returns how much longer a peer may take if it is alive but busy. */
+  busyAllowanceMs(): number
+}
+
+/** A busy peer gets longer, because giving up now would waste the handshake's computation. */
+export function helloTimeoutMs(components: Pick<SessionComponents, 'busyAllowanceMs'>): number {
+  return HELLO_TIMEOUT_MS + components.busyAllowanceMs()
 }
 
 /** The two ends of a session, which never change. */
@@ -115,6 +122,7 @@ export class Session {
   #stalledMs = 0
   #upSinceMs = 0
   #rttMs: number | undefined
+  #minRttMs: number | undefined
   /** The send count when `#lastSentMs` was last set. */
   #sendCount = 0
   #lastSentMs: number
@@ -147,7 +155,7 @@ export class Session {
     this.#lastFrameMs = this.#lastReceivedMs
     this.#lastSentMs = this.#lastReceivedMs
     this.#keepalive = keepaliveOf(connection)
-    this.#helloTimer = components.clock.after(HELLO_TIMEOUT_MS, () => {
+    this.#helloTimer = components.clock.after(helloTimeoutMs(components), () => {
       this.close('timeout', 'timed out waiting for hello')
     })
     connection.addEventListener('close', (event) => {
@@ -179,6 +187,10 @@ export class Session {
 
   get rttMs(): number | undefined {
     return this.#rttMs
+  }
+
+  get minRttMs(): number | undefined {
+    return this.#minRttMs
   }
 
   get upSinceMs(): number {
@@ -380,6 +392,7 @@ export class Session {
   #onRoundTrip(sampleMs: number): void {
     const before = this.#rttMs ?? sampleMs
     this.#rttMs = before + (sampleMs - before) * RTT_GAIN
+    this.#minRttMs = Math.min(this.#minRttMs ?? sampleMs, sampleMs)
     this.#events.onRoundTrip(sampleMs)
   }
 

@@ -71,6 +71,8 @@ export class LinkManager {
   readonly #topology: Topology
   readonly #tunnels: Tunnels
   readonly #dialSlots = new Semaphore(PARALLEL_DIALS_MAX)
+  /** Links to managers do not queue behind the others, because elections depend on them. */
+  readonly #managerDialSlots = new Semaphore(PARALLEL_DIALS_MAX)
   readonly #tunnelSlots = new Semaphore(PARALLEL_DIALS_MAX)
   /** The links that exist, which on a worker are far fewer than the members. */
   readonly #links = new Set<Link>()
@@ -132,6 +134,7 @@ export class LinkManager {
     this.#isClosed = true
     this.#tickTimer?.cancel()
     this.#dialSlots.close()
+    this.#managerDialSlots.close()
     this.#tunnelSlots.close()
     this.#tunnels.close()
     this.#topology.close()
@@ -152,7 +155,7 @@ export class LinkManager {
       random,
       log,
       handlers,
-      slots: this.#dialSlots,
+      slots: peer.member.role === 'manager' ? this.#managerDialSlots : this.#dialSlots,
       dial: (peerId, address, { signal, extend }) => host.dial(address, peerId, signal, extend),
       tunnel: async (nodeId) => (mayTunnel() ? this.#tunnels.open(nodeId) : undefined),
       tunnelSlots: this.#tunnelSlots,

@@ -84,6 +84,11 @@ export class Peer {
     return this.#link?.session !== undefined || (this.isAnnounced && !this.#hasFailed)
   }
 
+  /** Whether the member's machine accepts connections, but no session with it is up yet. */
+  get isAnswering(): boolean {
+    return this.#link?.session === undefined && this.#link?.dialler.hasAnswered === true
+  }
+
   /** The time since this node last sent something to the member, or saw the link in use. */
   get unusedMs(): number {
     return this.#components.clock.monotonicMs() - this.#lastUsedMs

@@ -18,6 +18,8 @@ const MANAGER_WAIT_MS = 2_000
 export const ANSWER_WAIT_MS = 500
 /** A node that answers gets this long for its handshakes, of which it may have hundreds to do. */
 const BUSY_WAIT_MS = 15_000
+/** A manager that answers gets this long after a worker's start, because it may be starting too. */
+const START_WAIT_MS = 60_000
 
 /** The state of one worker's links. */
 export interface Surroundings {
@@ -58,7 +60,7 @@ export class Substitutes {
     this.#hasHadManager ||= linkedManagers > 0
     this.#startMs ??= nowMs
     // After a power cut, managers that answer are merely busy with everyone's handshakes.
-    const isStarting = nowMs - this.#startMs < BUSY_WAIT_MS && !this.#hasChosen
+    const isStarting = nowMs - this.#startMs < START_WAIT_MS && !this.#hasChosen
     const awaitsManagers = isStarting && peers.values().some(isBusyManager)
     if (linkedManagers >= HUBS_MIN) this.#dueMs = undefined
     else if (hasLostLast) this.#dueMs = nowMs
@@ -96,8 +98,6 @@ export class Substitutes {
   }
 }
 
-function isBusyManager({ member, link }: Peer): boolean {
-  return (
-    member.role === 'manager' && link?.session === undefined && link?.dialler.hasAnswered === true
-  )
+function isBusyManager({ member, link, isAnswering }: Peer): boolean {
+  return member.role === 'manager' && (isAnswering || link?.dialler.isStarting === true)
 }

@@ -261,6 +261,26 @@ test('workers that lose all managers dial the same two substitutes and nobody el
   )
 })
 
+test('workers that start while the managers are busy wait for them instead of dialling each other', async (t) => {
+  const swarm = new Swarm(3)
+  while (swarm.nodes.length < 20) await swarm.add()
+  swarm.publish()
+  for (const { process } of swarm.nodes.slice(0, 3)) process.spend(25_000)
+  await swarm.simulation.runFor(24_000)
+  t.deepEqual(swarm.linksOf(12), [11, 13])
+  await swarm.untilAllReach(swarm.all, 30_000)
+})
+
+test('a manager dials the other managers while its dials to workers hang', async (t) => {
+  const swarm = new Swarm(0)
+  swarm.describe = (index) => ({ role: index >= 20 ? 'manager' : 'worker' })
+  while (swarm.nodes.length < 23) await swarm.add()
+  swarm.publish()
+  for (const { process } of swarm.nodes.slice(0, 20)) process.spend(60_000)
+  await swarm.untilAllReach([20, 21, 22], 2_000)
+  t.deepEqual(swarm.linksOf(20), [21, 22])
+})
+
 test('with a single manager, a worker serves as the second hub', async (t) => {
   const swarm = await Swarm.formed(12, 1)
   t.deepEqual(swarm.linksOf(6), [0, 1, 5, 7])

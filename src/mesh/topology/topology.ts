@@ -60,6 +60,7 @@ export class Topology {
   readonly #probed = new Set<string>()
   /** Whether that pass is the first since this node started or lost its last manager. */
   #isSearching = true
+  #lastProbeMs: number
   #planTimer: Timer | undefined
   #sweep: { readonly timer: Timer; readonly dueMs: number } | undefined
   #isClosed = false
@@ -67,6 +68,7 @@ export class Topology {
   constructor(components: TopologyComponents, options: TopologyOptions) {
     this.#components = components
     this.#options = options
+    this.#lastProbeMs = components.clock.monotonicMs()
     this.#substitutes = new Substitutes(components.clock, options.self)
   }
 
@@ -255,9 +257,14 @@ export class Topology {
     // Gateways change only here, so that a brief detour does not make the whole swarm dial its
     // relay.
     this.#gateways = this.#findGateways()
-    const isWaiting = this.#linkedManagers === 0 && this.#substitutes.waitMs > 0
     this.plan()
-    if (!isWaiting && !this.#substitutes.isSettling(this.#peers)) this.#probeNext()
+    const isWaiting = this.#linkedManagers === 0 && this.#substitutes.waitMs > 0
+    if (isWaiting || this.#substitutes.isSettling(this.#peers)) return
+    // An unfinished handshake means that one end is busy, and more of them would make that worse.
+    // A frozen member never finishes its handshake, so probes only become rare.
+    const sinceProbeMs = this.#components.clock.monotonicMs() - this.#lastProbeMs
+    const isBusy = this.#peers.values().some(({ isAnswering }) => isAnswering)
+    if (!isBusy || sinceProbeMs >= this.#options.releaseAfterMs) this.#probeNext()
   }
 
   #checkLink(peer: Peer): void {
@@ -287,6 +294,7 @@ export class Topology {
       return
     }
     this.#probed.add(next.member.nodeId)
+    this.#lastProbeMs = this.#components.clock.monotonicMs()
     next.open().dialler.dialNow()
   }
 }

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { queryObjects } from 'node:v8'
 import test from 'ava'
 import { timeoutSignal } from '../../base/testing/until.ts'
@@ -10,8 +11,28 @@ import { startHost } from './host.ts'
 import { components } from '../testing/swarm.ts'
 
 const PEERS = 50
+const LIBP2P_DIAL_TIMEOUT_MS = 6_000
 
-test('no memory is retained for peers that are gone', async (t) => {
+test('a handshake may take longer than libp2p allows by default', async (t) => {
+  const gate = { isMember: () => true, admitsNonMembers: () => false }
+  const start = async (listenAddresses: string[], admitHandshake?: () => Promise<boolean>) => {
+    const options = { privateKeySeed: systemRandom.bytes(32), listenAddresses }
+    const host = await startHost(components, options, {
+      ...gate,
+      ...(admitHandshake && { admitHandshake }),
+    })
+    t.teardown(() => host.stop())
+    return host
+  }
+  const busy = await start(['/ip4/127.0.0.1/tcp/0'], () =>
+    sleep(LIBP2P_DIAL_TIMEOUT_MS + 500, true),
+  )
+  const dialler = await start([])
+  const connection = await dialler.dial(busy.addresses()[0] ?? '', undefined, timeoutSignal())
+  t.is(connection.status, 'open')
+})
+
+test.serial('no memory is retained for peers that are gone', async (t) => {
   const gate = { isMember: () => true, admitsNonMembers: () => false }
   const options = { privateKeySeed: systemRandom.bytes(32), listenAddresses: [] }
   const host = await startHost(components, options, gate)

@@ -62,6 +62,8 @@ const PENDING_CONNECTIONS_MAX = 4 * HANDSHAKES_PER_SOURCE_MAX
  * which takes seconds on some links.
  */
 export const UPGRADE_TIMEOUT_MS = 10_000
+/** libp2p's timeout for the same steps also covers the wait for a busy node's turn. */
+const QUEUED_UPGRADE_TIMEOUT_MS = 30_000
 /** Longer than the callers' own timeouts, which can be extended as the handshake progresses. */
 const DIAL_TIMEOUT_MS = 60_000
 
@@ -189,10 +191,11 @@ function createNode(
       maxConnections: CONNECTIONS_MAX,
       inboundConnectionThreshold: CONNECTIONS_PER_SECOND_PER_ADDRESS_MAX,
       maxIncomingPendingConnections: PENDING_CONNECTIONS_MAX,
-      inboundUpgradeTimeout: UPGRADE_TIMEOUT_MS,
-      inboundStreamProtocolNegotiationTimeout: UPGRADE_TIMEOUT_MS,
-      outboundStreamProtocolNegotiationTimeout: UPGRADE_TIMEOUT_MS,
+      inboundUpgradeTimeout: QUEUED_UPGRADE_TIMEOUT_MS,
+      inboundStreamProtocolNegotiationTimeout: QUEUED_UPGRADE_TIMEOUT_MS,
+      outboundStreamProtocolNegotiationTimeout: QUEUED_UPGRADE_TIMEOUT_MS,
       dialTimeout: DIAL_TIMEOUT_MS,
+      addressDialTimeout: DIAL_TIMEOUT_MS,
       reconnectRetries: 0,
     },
   })
