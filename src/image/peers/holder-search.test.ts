@@ -3,11 +3,16 @@ import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
-import { systemRandom } from '../../base/random.ts'
+import { seededRandom, systemRandom } from '../../base/random.ts'
+import { timeoutSignal } from '../../base/testing/until.ts'
+import { SMALL_DOWNLOAD_BYTES } from '../chunks/transfer/download-peers.ts'
+import { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { ImagePeers } from '../ports.ts'
 import { PullArbiter } from '../registry/pull-arbiter.ts'
-import { dockerArchive } from '../testing/image-fixtures.ts'
+import { DiskReserve } from '../storage/disk-reserve.ts'
+import { dockerArchive, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { MemoryLayers } from '../testing/memory-layers.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
 import { registryFixture } from '../testing/registry-fixture.ts'
 import { SparseLinks } from '../testing/sparse-links.ts'
@@ -55,8 +60,36 @@ test('a worker opens no link for an image on a hub, and one for an image on a wo
 
   const late = await fixture.store({ peers: node('late') })
   t.is((await late.ensure('db:1')).digest, loaded.digest)
-  t.deepEqual(links.dialledBy('late'), ['holder', 'worker'])
+  t.deepEqual(links.dialledBy('late'), ['holder'])
 })
+
+for (const [sizeBytes, isShared] of [
+  [200_000, false],
+  [SMALL_DOWNLOAD_BYTES + 200_000, true],
+] as const) {
+  test(`a crowd ${isShared ? 'opens links to share a large' : 'opens no links for a small'} layer`, async (t) => {
+    await using directory = await temporaryDirectory()
+    const { links, node } = createSwarm()
+    const join = (name: string) => {
+      const layers = new MemoryLayers()
+      const reserve = new DiskReserve(directory.path)
+      const exchange = new LayerExchange(
+        { ...system, peers: node(name), access: { index: 0 } },
+        { layers, reserve, directory: `${directory.path}/${name}` },
+      )
+      exchange.serve(() => Promise.resolve())
+      return { layers, exchange }
+    }
+    const diffId = join('hub').layers.add(seededRandom(1).bytes(sizeBytes))
+    const names = ['a', 'b', 'c']
+    const fetches = names.map(join).map(({ exchange }) => exchange.fetch(diffId, timeoutSignal()))
+    t.deepEqual(await Promise.all(fetches), [true, true, true])
+    t.is(
+      names.some((name) => links.dialledBy(name).length > 0),
+      isShared,
+    )
+  })
+}
 
 test('concurrent requests share a search, and a second hub replaces a dead one', async (t) => {
   const { network, node, counts, idle } = createSwarm(['dead', 'hub'])

@@ -1,6 +1,6 @@
 /** Connects the image store to other nodes, for both fetching and serving content. */
 import { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
-import type { ExchangeComponents } from '../chunks/transfer/chunk-download.ts'
+import type { ExchangeComponents } from '../chunks/transfer/download-peers.ts'
 import type { Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { ActiveFetches } from './active-fetches.ts'

@@ -57,7 +57,7 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   linkOf(nodeId: string): ImageLink {
-    const { rttMs, via } = this.#peer(nodeId) ?? {}
+    const { minRttMs: rttMs, via } = this.#peer(nodeId) ?? {}
     return withoutUndefined({ rttMs, via })
   }
 

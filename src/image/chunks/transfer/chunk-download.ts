@@ -2,21 +2,17 @@
 import { at } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
 import { delay } from '../../../base/clock.ts'
-import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import type { Digest } from '../../oci/digest.ts'
-import { LINK_COST_MAX, linkCost } from '../../peers/links.ts'
-import type { ImagePeers } from '../../ports.ts'
-import type { ImageAccess } from '../../swarm-ports.ts'
+import { LINK_COST_MAX } from '../../peers/links.ts'
 import { abortError } from '../../single-flight.ts'
 import { RESUME_TIMEOUT_MS, StallWatchdog } from '../../stall-watchdog.ts'
-import type { PartialLayer } from './partial-layer.ts'
 import type { LocalLayers } from '../local-chunks.ts'
-import { CHUNK_METHODS, URGENCY, decodeChunkBody } from './chunk-protocol.ts'
-import type { ChunksRequest, LayerResponse } from './chunk-protocol.ts'
+import { CHUNK_METHODS, URGENCY } from './chunk-protocol.ts'
+import type { ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
+import { DownloadPeers, POLL_INTERVAL_MS, REQUEST_BYTES } from './download-peers.ts'
+import type { DownloadTask, ExchangeComponents, Peer } from './download-peers.ts'
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
 import { FRAME_BYTES_MAX, compressChunks, readFrames } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
@@ -30,8 +26,7 @@ const REQUEST_SLOTS = 2
  * length of a stripe, which is about one frame.
  */
 const STRIPE_CHUNKS = 256
-/** Initial and minimum amount of content per request. */
-const REQUEST_BYTES = 256 << 10
+/** Minimum amount of content per request. */
 const REQUEST_BYTES_MIN = 64 << 10
 /**
  * The request size grows after a request faster than `FAST_REQUEST_MS` and shrinks after one slower
@@ -44,63 +39,14 @@ const LOW_BANDWIDTH_RATE = 20_000
 /** Initial and maximum backoff for a peer that failed or is busy. It doubles with each failure. */
 const BACKOFF_MS = 100
 const MAX_BACKOFF_MS = 5_000
-/** Initial and maximum interval for polling a peer's chunks. It doubles while nothing changes. */
-const POLL_INTERVAL_MS = 100
-const MAX_POLL_INTERVAL_MS = 2_000
-/** The maximum grows with the number of peers, so a waiting download sends two polls a second. */
-const POLL_INTERVAL_PER_PEER_MS = 500
-/** The interval is at least this multiple of a poll's duration, which eases off under overload. */
-const POLL_DURATION_FACTOR = 8
-/** Maximum number of peers polled concurrently. */
-const MAX_CONCURRENT_POLLS = 6
-/**
- * A node with this many links ignores referrals to other nodes, unless the download has fewer than
- * `PEERS_MIN` peers. All links count, or else each new attempt would open more of them.
- */
-export const ENOUGH_LINKS = 8
-const PEERS_MIN = 3
 /** Delay before retrying a peer that sent no chunks and referred this node to other peers. */
 const REFERRAL_DELAY_MS = 2_000
-/** Timeout for polling a peer. */
-const POLL_TIMEOUT_MS = 3_000
 /** Resolution of the random tie-break between equally good peers. */
 const TIE_BREAK_RANGE = 1_000
 /** Maximum number of recent failures included in an error message. */
 const REASONS_MAX = 4
 
-/** A node that has all or part of the layer. */
-interface Peer {
-  readonly nodeId: string
-  /** The chunks that the peer has; undefined if it has all of them. */
-  held: ChunkSet | undefined
-  lastPollMs: number
-  pollIntervalMs: number
-  requestBytes: number
-  isThin: boolean
-  failures: number
-  retryAtMs: number
-  /** True if the peer sent nothing because it had already sent those chunks to other nodes. */
-  hasReferred: boolean
-}
-
-export interface ExchangeComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
-  readonly peers: ImagePeers
-  readonly access: Pick<ImageAccess, 'index'>
-}
-
 type DownloadComponents = ExchangeComponents & { readonly layers: LocalLayers }
-
-/** The layer to download and the peers that have it. */
-export interface DownloadTask {
-  readonly diffId: Digest
-  readonly partial: PartialLayer
-  readonly responses: ReadonlyMap<string, NonNullable<LayerResponse>>
-  /** The download adds peers that send bad content to this set. */
-  readonly bannedPeers: Set<string>
-}
 
 interface ActiveRequest {
   readonly nodeId: string
@@ -112,7 +58,7 @@ interface ActiveRequest {
 export class ChunkDownload {
   readonly #components: DownloadComponents
   readonly #task: DownloadTask
-  readonly #peers = new Map<string, Peer>()
+  readonly #peers: DownloadPeers
   readonly #failureReasons: string[] = []
   /** In-flight requests and the runs that they are delivering. */
   readonly #active = new Set<ActiveRequest>()
@@ -125,7 +71,9 @@ export class ChunkDownload {
     this.#components = components
     this.#task = task
     this.#lastProgressMs = components.clock.monotonicMs()
-    for (const [nodeId, response] of task.responses) this.#updatePeer(nodeId, response)
+    this.#peers = new DownloadPeers(components, task, () => {
+      this.#lastProgressMs = components.clock.monotonicMs()
+    })
   }
 
   /**
@@ -143,7 +91,7 @@ export class ChunkDownload {
         if (requests.size > 0) await Promise.race(requests.values())
         else if (this.#shouldWait()) await delay(this.#components.clock, BACKOFF_MS, combined)
         else break
-        await this.#pollPeers(combined)
+        await this.#peers.pollDue(combined)
       }
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
@@ -176,9 +124,9 @@ export class ChunkDownload {
   }
 
   #shouldWait(): boolean {
-    const { clock, peers } = this.#components
+    const { clock } = this.#components
     if (this.#peers.size === 0) return false
-    const isReachable = peers.peers().some((nodeId) => this.#peers.has(nodeId))
+    const isReachable = this.#peers.reachable().length > 0
     return (
       (isReachable || this.#hasReceived) &&
       clock.monotonicMs() - this.#lastProgressMs < RESUME_TIMEOUT_MS
@@ -213,21 +161,17 @@ export class ChunkDownload {
    * whose link has closed comes last, because the cost of that link is unknown.
    */
   #choosePeer(missing: ChunkSet): Peer | undefined {
-    const { peers, random } = this.#components
-    const reachable = new Set(peers.peers())
+    const { random } = this.#components
+    const peers = this.#peers
     const rank = (peer: Peer): number =>
-      2 * (this.#isLinked(peer.nodeId) ? this.#linkCost(peer) : LINK_COST_MAX) +
+      2 * (peers.isLinked(peer.nodeId) ? peers.costOf(peer.nodeId) : LINK_COST_MAX) +
       (peer.held === undefined ? 1 : 0) +
       random.integer(TIE_BREAK_RANGE) / TIE_BREAK_RANGE
-    return [...this.#peers.values()]
-      .filter((peer) => reachable.has(peer.nodeId) && this.#isReady(peer))
-      .filter(({ held }) => hasAny(held, missing))
+    return peers
+      .reachable()
+      .filter((peer) => this.#isReady(peer) && hasAny(peer.held, missing))
       .map((peer) => ({ peer, rank: rank(peer) }))
       .toSorted((a, b) => a.rank - b.rank)[0]?.peer
-  }
-
-  #linkCost({ nodeId }: Peer): number {
-    return linkCost(this.#components.peers.linkOf?.(nodeId))
   }
 
   /**
@@ -244,12 +188,13 @@ export class ChunkDownload {
    * forward the chunks that `peer` has already sent.
    */
   #urgencyFor(peer: Peer): number {
+    const peers = this.#peers
+    if (!peers.isShared) return URGENCY.high
     if (!peer.hasReferred) return URGENCY.none
-    const reachable = new Set(this.#components.peers.peers())
-    const cost = this.#linkCost(peer)
-    const hasOthers = [...this.#peers.values()].some(
-      (other) => other !== peer && reachable.has(other.nodeId) && this.#linkCost(other) <= cost,
-    )
+    const cost = peers.costOf(peer.nodeId)
+    const hasOthers = peers
+      .reachable()
+      .some((other) => other !== peer && peers.costOf(other.nodeId) <= cost)
     return hasOthers ? URGENCY.some : URGENCY.high
   }
 
@@ -326,7 +271,7 @@ export class ChunkDownload {
    */
   async #onReferral(peer: Peer, signal: AbortSignal): Promise<void> {
     this.#lastProgressMs = this.#components.clock.monotonicMs()
-    await this.#poll(peer, signal)
+    await this.#peers.poll(peer, signal)
     const retryDelayMs = peer.hasReferred ? REFERRAL_DELAY_MS : POLL_INTERVAL_MS
     peer.hasReferred = true
     const isIndependent = this.#urgencyFor(peer) === URGENCY.high
@@ -377,8 +322,7 @@ export class ChunkDownload {
     this.#failureReasons.push(`${nodeId}: ${errorText(error)}`)
     if (isSwarmError(error, 'INVALID_ARGUMENT')) {
       log.warn({ peer: nodeId, err: errorText(error) }, 'peer sent invalid chunks')
-      this.#task.bannedPeers.add(nodeId)
-      this.#peers.delete(nodeId)
+      this.#peers.ban(nodeId)
       return
     }
     // A busy peer is worth waiting for.
@@ -389,92 +333,6 @@ export class ChunkDownload {
     }
     const delayMs = backoffMs(peer.failures, { minMs: BACKOFF_MS, maxMs: MAX_BACKOFF_MS })
     peer.retryAtMs = clock.monotonicMs() + delayMs
-  }
-
-  /** Asks some of the peers with partial copies which chunks they have now. */
-  async #pollPeers(signal: AbortSignal): Promise<void> {
-    const { clock, random, peers } = this.#components
-    const reachable = new Set(peers.peers())
-    const duePeers = [...this.#peers.values()].filter(
-      ({ nodeId, held, lastPollMs, pollIntervalMs }) =>
-        held !== undefined &&
-        reachable.has(nodeId) &&
-        clock.monotonicMs() - lastPollMs >= pollIntervalMs,
-    )
-    while (duePeers.length > MAX_CONCURRENT_POLLS)
-      duePeers.splice(random.integer(duePeers.length), 1)
-    await Promise.all(duePeers.map((peer) => this.#poll(peer, signal)))
-  }
-
-  async #poll(peer: Peer, signal: AbortSignal): Promise<void> {
-    const { clock, peers, access, log } = this.#components
-    const { diffId, partial } = this.#task
-    const startMs = clock.monotonicMs()
-    peer.lastPollMs = startMs
-    let hasProgressed = false
-    using watchdog = new StallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
-    try {
-      const query = { diffId, index: access.index }
-      const options = { signal: watchdog.signal }
-      const response = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
-      const found = decodeChunkBody('layerResponse', response)
-      if (found?.indexDigest !== partial.indexDigest) peer.held = new ChunkSet(0)
-      else hasProgressed = this.#updatePeer(peer.nodeId, found)
-    } catch (error) {
-      if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-      log.debug({ peer: peer.nodeId, err: errorText(error) }, 'layer query failed')
-    }
-    peer.lastPollMs = clock.monotonicMs()
-    const minMs = POLL_DURATION_FACTOR * (peer.lastPollMs - startMs)
-    const maxMs = Math.max(MAX_POLL_INTERVAL_MS, POLL_INTERVAL_PER_PEER_MS * this.#peers.size)
-    const intervalMs = hasProgressed ? POLL_INTERVAL_MS : 2 * peer.pollIntervalMs
-    peer.pollIntervalMs = Math.min(maxMs, Math.max(minMs, intervalMs))
-  }
-
-  /** Records a peer's response, and returns whether the peer has received more chunks. */
-  #updatePeer(nodeId: string, { held, others }: NonNullable<LayerResponse>): boolean {
-    const { index } = this.#task.partial
-    const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId)
-    const before = peer.held?.size ?? index.sizes.length
-    peer.held = held && new ChunkSet(index.sizes.length, held)
-    peer.lastPollMs = this.#components.clock.monotonicMs()
-    const hasProgressed = (peer.held?.size ?? index.sizes.length) > before
-    if (hasProgressed) this.#lastProgressMs = peer.lastPollMs
-    const unknown = others.filter((other) => !this.#peers.has(other))
-    for (const other of unknown) if (this.#isLinked(other)) this.#addPeer(other)
-    const unlinked = unknown.filter((other) => !this.#isLinked(other))
-    const count = unlinked.length === 0 ? 0 : this.#missingPeers()
-    for (const other of unlinked.slice(0, count)) this.#addPeer(other)
-    return hasProgressed
-  }
-
-  #isLinked(nodeId: string): boolean {
-    return this.#components.peers.hubOf?.(nodeId) === undefined
-  }
-
-  /** Returns how many more links this download may open. */
-  #missingPeers(): number {
-    const reachable = this.#components.peers.peers()
-    const used = reachable.filter((nodeId) => this.#peers.has(nodeId))
-    const linked = reachable.filter((nodeId) => this.#peers.has(nodeId) || this.#isLinked(nodeId))
-    return Math.max(0, PEERS_MIN - used.length, ENOUGH_LINKS - linked.length)
-  }
-
-  /** Adds a peer whose chunks are not known yet. */
-  #addPeer(nodeId: string): Peer {
-    const peer: Peer = {
-      nodeId,
-      held: new ChunkSet(0),
-      lastPollMs: -Infinity,
-      pollIntervalMs: POLL_INTERVAL_MS,
-      requestBytes: REQUEST_BYTES,
-      isThin: true,
-      failures: 0,
-      retryAtMs: 0,
-      hasReferred: false,
-    }
-    if (!this.#task.bannedPeers.has(nodeId)) this.#peers.set(nodeId, peer)
-    return peer
   }
 }
 

@@ -25,12 +25,13 @@ import { StallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
-import { ChunkDownload, ENOUGH_LINKS } from './chunk-download.ts'
-import type { DownloadTask, ExchangeComponents } from './chunk-download.ts'
+import { ChunkDownload } from './chunk-download.ts'
 import { CHUNK_METHODS, decodeChunkBody } from './chunk-protocol.ts'
 import type { LayerResponse } from './chunk-protocol.ts'
 import { serveChunks } from './chunk-server.ts'
 import type { ServerComponents } from './chunk-server.ts'
+import { ENOUGH_LINKS } from './download-peers.ts'
+import type { DownloadTask, ExchangeComponents } from './download-peers.ts'
 import { FramePacker } from './frame-packer.ts'
 import { decompressAll } from './frame.ts'
 import { estimateLayerBytes, serveCostQueries } from './layer-costs.ts'
@@ -237,7 +238,7 @@ export class LayerExchange {
     ]
     while (located.length > 0 && !copyCosts().includes(0)) {
       await this.#queryPeers(located.splice(0, MAX_CONCURRENT_DIALS), search)
-      // On an overloaded host every link looks slow, and more links would make that worse.
+      // On an overloaded host every new link looks slow, and more links would make that worse.
       if (copyCosts().length > 0 && linkedPeers(this.#components).length >= ENOUGH_LINKS) break
     }
     return responses
