@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { HostSwarm, TestHosts } from '../../cluster-tests/harness/hosts.ts'
 import type { DaemonSettings } from '../../cluster-tests/harness/swarm.ts'
 import { api, skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
+import { hasErrno } from '../../src/base/json-file.ts'
 
 export const MANAGERS = 3
 
@@ -92,8 +93,17 @@ function readUsage(daemon: Daemon): Usage {
  */
 function readCpuMs(pid: number): number {
   const threads = readdirSync(`/proc/${pid}/task`)
-  const times = threads.map((id) => readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8'))
-  return times.reduce((sum, text) => sum + Number.parseInt(text, 10), 0) / 1e6
+  return threads.reduce((sum, id) => sum + readThreadNs(`/proc/${pid}/task/${id}`), 0) / 1e6
+}
+
+/** Returns 0 for a thread that has just exited. */
+function readThreadNs(directory: string): number {
+  try {
+    return Number.parseInt(readFileSync(`${directory}/schedstat`, 'utf8'), 10)
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT', 'ESRCH')) return 0
+    throw error
+  }
 }
 
 function readBytes(pid: number): number {

@@ -11,14 +11,14 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
-import { SKEIN, skeinOk } from '../../scripts/daemon-process.ts'
+import { SKEIN, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { plot } from '../plot.ts'
 import { markdownTable, summarise } from '../statistics.ts'
 import { GrowingSwarm, MANAGERS, type Usage } from './growing-swarm.ts'
 
 /** A join is measured for this long, to include its aftermath. Idle use is then subtracted. */
 const JOIN_SECONDS = 5
-/** Number of joins measured on the way to each size. */
+/** Number of joins measured at each size. */
 const JOINS_MEASURED = 3
 const SERVICE_TIMEOUT_MS = 300_000
 const ELECTED = /"this node is the leader"/
@@ -59,21 +59,26 @@ function median(usages: readonly Usage[], field: 'cpuMs' | 'bytes'): number {
   return summarise(usages.map((usage) => usage[field])).median
 }
 
-/** Grows the swarm to `size`, and returns what the other nodes used during the last joins. */
-async function growTo(growing: GrowingSwarm, size: number): Promise<Usage[]> {
+/** Adds a few workers, and returns what the existing nodes used during each join. */
+async function measureJoins(growing: GrowingSwarm): Promise<Usage[]> {
+  const settled = growing.members
   const usages: Usage[] = []
-  while (growing.members.length < size) {
+  for (let i = 0; i < JOINS_MEASURED; i++) {
     await growing.startNext()
-    if (size - growing.members.length > JOINS_MEASURED) await growing.joinNext()
-    else usages.push(...(await growing.measure(JOIN_SECONDS, () => growing.joinNext())))
+    usages.push(...(await growing.measure(JOIN_SECONDS, () => growing.joinNext())))
   }
-  return usages
+  // The workers that were just added are still starting up.
+  return usages.filter(({ daemon }) => settled.includes(daemon))
 }
 
 async function measureSize(growing: GrowingSwarm, size: number): Promise<Result> {
-  const joins = await growTo(growing, size)
+  while (growing.members.length < size) {
+    await growing.startNext()
+    await growing.joinNext()
+  }
   await sleep(1_000 * Number(values.rest))
   const idle = await growing.measure(seconds)
+  const joins = await measureJoins(growing)
   const leader = await growing.swarm.leader(growing.members.slice(0, MANAGERS))
   const workers = growing.members.slice(MANAGERS)
   const costsOf = (isIncluded: (usage: Usage) => boolean): Costs => {
@@ -91,6 +96,15 @@ async function measureSize(growing: GrowingSwarm, size: number): Promise<Result>
   }
 }
 
+/** Polls once a second, because each poll takes CPU time from an overloaded manager. */
+async function untilRunning({ swarm }: GrowingSwarm, manager: Daemon, count: number) {
+  const isRunning = async (): Promise<boolean> => {
+    await sleep(1_000)
+    return (await swarm.running(manager)).length === count
+  }
+  await until(`${count} running tasks`, isRunning, SERVICE_TIMEOUT_MS)
+}
+
 /** Runs a global service, kills the leader, and has the new leader start another service. */
 async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   const { swarm, members } = growing
@@ -100,7 +114,7 @@ async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
   const startMs = performance.now()
   await skeinOk(first, ...create, 'before', '--publish', '8080:80', IMAGE)
-  await swarm.untilRunning(first, members.length, SERVICE_TIMEOUT_MS)
+  await untilRunning(growing, first, members.length)
   const runningMs = performance.now()
   const lostLinks = growing.countLogLines(LOST_LINK)
   progress('the service is running')
@@ -110,7 +124,7 @@ async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   const successor = await swarm.leader(managers.filter((daemon) => daemon !== leader))
   await skeinOk(successor, ...create, 'after', IMAGE)
   const recoveredMs = performance.now()
-  await swarm.untilRunning(successor, 2 * (members.length - 1), SERVICE_TIMEOUT_MS)
+  await untilRunning(growing, successor, 2 * (members.length - 1))
   const changes = growing.countLogLines(ELECTED) - 1
   if (changes !== 1) process.exitCode = 1
   return [
@@ -150,7 +164,7 @@ const isProfiled = (index: number): boolean =>
   values.profile !== undefined && (index === 0 || index === MANAGERS)
 const profiling = { NODE_OPTIONS: `--cpu-prof --cpu-prof-dir=${values.profile}` }
 const program = { command: [resolve(values.program)], flags: ['--isolation', 'copy'] }
-await using growing = new GrowingSwarm(Math.max(...sizes), (index) => ({
+await using growing = new GrowingSwarm(Math.max(...sizes) + JOINS_MEASURED, (index) => ({
   program,
   env: isProfiled(index) ? profiling : {},
 }))
