@@ -224,13 +224,14 @@ try {
   }
   await using generator = new Generator()
   for (const side of started) await findLeader(generator, side)
-  const windows = await measureLoops(generator, started)
   const summaryRows: string[][] = [['', ...names]]
-  const memory = started.map((side) => side.memory())
-  summaryRows.push([
-    'Memory per server after the run (MiB)',
-    ...memory.map((results) => formatSummary(results, 0)),
-  ])
+  const addMemoryRow = (when: string): void => {
+    const cells = started.map((side) => formatSummary(side.memory(), 0))
+    summaryRows.push([`Memory per server ${when} (MiB)`, ...cells])
+  }
+  addMemoryRow('before the run')
+  const windows = await measureLoops(generator, started)
+  addMemoryRow('after the run')
   const transferResults: TransferResult[][] = []
   for (const side of started)
     transferResults.push(await measureTransfer(generator, side, transfers))
@@ -255,10 +256,7 @@ try {
   const entries = Number(options.entries)
   if (entries > 0) {
     for (const side of started) await fill(generator, side, entries)
-    summaryRows.push([
-      `Memory per server after ${entries} more entries (MiB)`,
-      ...started.map((side) => formatSummary(side.memory(), 0)),
-    ])
+    addMemoryRow(`after ${entries} more entries`)
   }
   process.stdout.write(`\n${loopTable(windows)}\n\n${markdownTable(summaryRows)}\n`)
 } finally {
