@@ -70,9 +70,10 @@ export class LinkDialler {
   readonly #dialled = new Set<string>()
   #firstDial: 'queued' | 'unanswered' | 'answered' | 'over' = 'queued'
   #hasTriedAllAddresses = false
-  #hasAnswered = false
-  /** Whether the address that is being dialled has accepted the connection. */
-  #isHandshaking = false
+  /** The address whose latest dial was accepted, and is unfinished or has timed out. */
+  #answeringAddress: string | undefined
+  /** The state of the current dial's handshake. It is `bypassed` once a tunnel has failed. */
+  #handshake: 'none' | 'running' | 'bypassed' = 'none'
   #isStopped = false
 
   constructor(components: LinkComponents, link: DialledLink, options: DiallerOptions) {
@@ -105,9 +106,9 @@ export class LinkDialler {
     return this.#hasTriedAllAddresses
   }
 
-  /** Whether one of the member's addresses has accepted a connection since the last session. */
+  /** Whether one of the member's addresses accepts connections, but is slow to continue. */
   get hasAnswered(): boolean {
-    return this.#hasAnswered
+    return this.#answeringAddress !== undefined
   }
 
   /** Whether the first dial is still queued or in progress. */
@@ -145,7 +146,7 @@ export class LinkDialler {
   onUp({ via }: Session): void {
     this.#firstDial = 'over'
     this.#hasTriedAllAddresses = false
-    this.#hasAnswered = false
+    this.#answeringAddress = undefined
     this.#tunnelLoop.pause()
     if (via === undefined) this.#dialLoop.pause()
   }
@@ -192,8 +193,8 @@ export class LinkDialler {
     const extend = (): void => {
       answer[Symbol.dispose]()
       step.extend()
-      this.#hasAnswered = true
-      this.#isHandshaking = true
+      this.#answeringAddress = address
+      if (this.#handshake === 'none') this.#handshake = 'running'
       if (this.#firstDial !== 'over') this.#firstDial = 'answered'
     }
     if (this.#firstDial !== 'over') this.#firstDial = 'unanswered'
@@ -203,28 +204,35 @@ export class LinkDialler {
       () => this.#components.dial(peerId, address, limit),
       address,
     )
-    if (this.#isHandshaking) this.#tunnelLoop.nudge()
-    this.#isHandshaking = false
+    const isSlow = isConnected || step.signal.aborted
+    if (!isSlow && this.#answeringAddress === address) this.#answeringAddress = undefined
+    if (this.#handshake !== 'none') this.#tunnelLoop.nudge()
+    this.#handshake = 'none'
     return isConnected
   }
 
   /**
-   * Whether a dial is merely slow, which means that one end is busy. A tunnel would add to that. In
-   * a small swarm, this applies only to the first dial.
+   * Whether a dial is merely slow, which means that one end is busy. A tunnel would add to that.
+   * The path may be at fault instead, so a large swarm tries one tunnel for each later handshake.
    */
   get #isDialSlow(): boolean {
     const { clock } = this.#components
-    const allowanceMs = this.#components.busyAllowanceMs()
-    if (this.#isHandshaking && allowanceMs > 0) return true
+    if (this.#handshake === 'bypassed' && this.#components.busyAllowanceMs() > 0) return true
     const isDialling = this.#firstDial === 'queued' || this.#firstDial === 'answered'
-    return isDialling && clock.monotonicMs() - this.#createdMs < FIRST_DIAL_WAIT_MS + allowanceMs
+    return isDialling && clock.monotonicMs() - this.#createdMs < FIRST_DIAL_WAIT_MS
   }
 
   async #openTunnel(): Promise<void> {
     const { clock } = this.#components
     if (this.#isDialSlow) return
-    const connect = (): Promise<Connection | undefined> =>
-      this.#components.tunnel(this.#link.member().nodeId)
+    const connect = async (): Promise<Connection | undefined> => {
+      try {
+        return await this.#components.tunnel(this.#link.member().nodeId)
+      } catch (error) {
+        if (this.#handshake === 'running') this.#handshake = 'bypassed'
+        throw error
+      }
+    }
     using timeout = deadline(clock, TUNNEL_STREAMS_TIMEOUT_MS, 'tunnel')
     await this.#connect(connect, 'tunnel', timeout.signal)
   }

@@ -72,6 +72,19 @@ class Swarm {
     this.#meshes.network.partition((a, b) => isBlocked(indexes.get(a) ?? -1, indexes.get(b) ?? -1))
   }
 
+  /** Makes new connections between two nodes drop all data, like a faulty proxy. */
+  stallNewConnections(a: number, b: number) {
+    const { network } = this.#meshes
+    const connect = network.connect.bind(network)
+    const ends = [a, b].map((index) => at(this.nodes, index).ip)
+    network.connect = (from, address, onConnected) => {
+      const socket = connect(from, address, onConnected)
+      const isBetween = ends.includes(from.ip) && ends.some((ip) => address.includes(`/${ip}/`))
+      if (isBetween) socket.send = () => {}
+      return socket
+    }
+  }
+
   echo(from: number, to: number) {
     const request = at(this.nodes, from).mesh.request(this.id(to), 'echo', 'hello')
     return this.simulation.complete(`${from} calls ${to}`, request, 20_000)
@@ -269,6 +282,40 @@ test('workers that start while the managers are busy wait for them instead of di
   await swarm.simulation.runFor(24_000)
   t.deepEqual(swarm.linksOf(12), [11, 13])
   await swarm.untilAllReach(swarm.all, 30_000)
+})
+
+test('workers stop waiting for managers that answer and then die', async (t) => {
+  const swarm = new Swarm(3)
+  while (swarm.nodes.length < 12) await swarm.add()
+  swarm.publish()
+  const managers = swarm.nodes.slice(0, 3)
+  for (const { process } of managers) process.spend(5_000)
+  await swarm.simulation.runFor(2_000)
+  for (const { process } of managers) process.kill()
+  await t.notThrowsAsync(swarm.untilAllReach(swarm.all.slice(3), 25_000))
+})
+
+test('a manager that froze and then died does not slow down the search for other workers', async (t) => {
+  const swarm = await Swarm.formed(16)
+  at(swarm.nodes, 2).process.spend(40_000)
+  await swarm.simulation.runFor(25_000)
+  at(swarm.nodes, 2).process.kill()
+  await swarm.simulation.runFor(30_000)
+  const site = [7, 12]
+  swarm.block((a, b) => site.includes(a) !== site.includes(b))
+  const isLinked = () => swarm.linksOf(7).includes(12)
+  await t.notThrowsAsync(swarm.simulation.runUntil('a link', isLinked, 10_000))
+})
+
+test('a link is relayed at once if its direct path accepts connections and then stalls', async (t) => {
+  const swarm = await Swarm.formed(10)
+  swarm.stallNewConnections(0, 6)
+  await swarm.simulation.runFor(15_000)
+  swarm.block((a, b) => a + b === 6 && a * b === 0)
+  await swarm.simulation.runUntil('the link is lost', () => !swarm.linksOf(0).includes(6), 2_500)
+  swarm.block(() => false)
+  await swarm.simulation.runUntil('a tunnel', () => swarm.linksOf(0).includes(6), 2_000)
+  t.not(swarm.peer(0, 6)?.via, undefined)
 })
 
 test('a manager dials the other managers while its dials to workers hang', async (t) => {

@@ -10,7 +10,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import { nodeKey } from '../../../identity/node-key.ts'
 import { rateLimitKey } from '../../addresses.ts'
 import { HANDSHAKES_PER_SOURCE_MAX, NonMembers } from '../../links/non-members.ts'
-import { UPGRADE_TIMEOUT_MS } from '../../transport/host.ts'
+import { QUEUED_UPGRADE_TIMEOUT_MS } from '../../transport/host.ts'
 import type { Host, startHost, StreamHandler } from '../../transport/host.ts'
 import { Handshake } from './handshake.ts'
 import { SimulatedConnection } from './simulated-connection.ts'
@@ -125,7 +125,7 @@ class SimulatedHost implements Host {
 
   /** Never rejects. As with libp2p, the dialler learns of a failure from the closed socket. */
   async #onSocket(socket: SimulatedSocket): Promise<void> {
-    using timeout = deadline(this.#machine.process, UPGRADE_TIMEOUT_MS, 'inbound handshake')
+    using timeout = deadline(this.#machine.process, QUEUED_UPGRADE_TIMEOUT_MS, 'inbound handshake')
     try {
       await this.#accept(socket, timeout.signal)
     } catch (error) {
