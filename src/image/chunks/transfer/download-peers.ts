@@ -51,6 +51,8 @@ export interface DownloadTask {
   readonly responses: ReadonlyMap<string, NonNullable<LayerResponse>>
   /** The download adds peers that send bad content to this set. */
   readonly bannedPeers: Set<string>
+  /** When this node first tried to fetch the layer, counting attempts that have failed. */
+  readonly firstAttemptMs: number
 }
 
 /** A node that has all or part of the layer. */
@@ -81,8 +83,7 @@ export class DownloadPeers {
     this.#components = components
     this.#task = task
     this.#onProgress = onProgress
-    const unsharedMs = this.#isCheaperUnshared() ? UNSHARED_MS : 0
-    this.#unsharedUntilMs = components.clock.monotonicMs() + unsharedMs
+    this.#unsharedUntilMs = task.firstAttemptMs + (this.#isCheaperUnshared() ? UNSHARED_MS : 0)
     for (const [nodeId, response] of task.responses) this.#update(nodeId, response)
   }
 

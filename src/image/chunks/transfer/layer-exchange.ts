@@ -12,6 +12,7 @@
  * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
 import { readdir, rm } from 'node:fs/promises'
+import { BoundedMap } from '../../../base/bounded-map.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { systemErrorCode } from '../../../base/storage-error.ts'
 import type { LayerTransfer } from '../../fetch-progress.ts'
@@ -56,6 +57,8 @@ const ENOUGH_HOLDERS = 8
 const QUERY_TIMEOUT_MS = 3_000
 /** Maximum size of a compressed index. */
 const INDEX_BYTES_MAX = 64 << 20
+/** Number of unfinished layers whose first attempt is remembered. */
+const UNFINISHED_LAYERS_MAX = 64
 
 /** A search for the holders of a layer, with the responses so far. */
 interface LayerSearch {
@@ -72,6 +75,7 @@ export class LayerExchange {
   readonly #directory: string
   readonly #packer: FramePacker
   readonly #partialLayers = new Map<Digest, PartialLayer>()
+  readonly #firstAttemptsMs = new BoundedMap<Digest, number>(UNFINISHED_LAYERS_MAX)
   readonly #fetches = new SingleFlight<boolean>()
 
   /** Partial layers are stored in `directory`. */
@@ -183,16 +187,21 @@ export class LayerExchange {
     const components = { ...this.#components, layers: this.#layers }
     const { missingBytes } = partial
     this.#components.log.debug({ layer: diffId, missingBytes }, 'fetching layer in chunks')
+    const firstAttemptMs = this.#firstAttemptsMs.get(diffId) ?? components.clock.monotonicMs()
+    this.#firstAttemptsMs.set(diffId, firstAttemptMs)
     let isFinished = false
     try {
       for (;;) {
-        await new ChunkDownload(components, { ...task, diffId, partial }).run(signal)
+        await new ChunkDownload(components, { ...task, diffId, partial, firstAttemptMs }).run(
+          signal,
+        )
         const isUnpacked = await this.#unpack(diffId, partial, signal)
         isFinished = isUnpacked || (await partial.dropDamaged()) === 0
         if (isFinished) return isUnpacked
       }
     } finally {
       this.#partialLayers.delete(diffId)
+      if (isFinished) this.#firstAttemptsMs.delete(diffId)
       await (isFinished ? partial.discard() : partial.close())
     }
   }
