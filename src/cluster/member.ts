@@ -410,10 +410,9 @@ function connectMember(components: ConnectionComponents, options: MemberOptions)
   const links = new MemberLinks(components, options)
   const { search } = components
   if (search === undefined) return { links, discovery: undefined }
-  const { nodeId, clusterId } = options.record
-  const { listen } = options.addresses
-  const discovery = new Discovery({ ...components, links }, { nodeId, clusterId, listen, search })
-  return { links, discovery }
+  const { nodeId, clusterId, hasLog = false } = options.record
+  const settings = { nodeId, clusterId, listen: options.addresses.listen, search, isNew: !hasLog }
+  return { links, discovery: new Discovery({ ...components, links }, settings) }
 }
 
 /** Rejects a replica that was restored from a different swarm. @throws STORAGE_CORRUPT */

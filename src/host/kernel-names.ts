@@ -10,6 +10,9 @@ const NODE_ID_DIGITS = 8
 const TASK_ID_DIGITS = 12
 const VXLAN_ID_BYTES = 3
 
+/** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
+export const ROUTE_PROTOCOL = 83
+
 /** `ip netns` uses the same directory. */
 export const NAMESPACE_DIRECTORY = '/run/netns'
 

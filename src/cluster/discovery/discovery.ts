@@ -67,6 +67,8 @@ interface Options {
   readonly clusterId: string
   readonly listen: HostPort
   readonly search: SearchSettings
+  /** Whether this node has only just joined, and so knows the members' current addresses. */
+  readonly isNew: boolean
 }
 
 export class Discovery {
@@ -108,7 +110,7 @@ export class Discovery {
       }),
       onHostChange?.(nudge) ?? (() => {}),
     ]
-    this.#loop.schedule(0)
+    this.#loop.schedule(options.isNew ? CONNECT_WAIT_MS : 0)
   }
 
   async stop(): Promise<void> {

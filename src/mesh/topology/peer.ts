@@ -48,6 +48,7 @@ export class Peer {
   #timer: Timer | undefined
   /** Resolves at the next change, for callers that are waiting for a session. */
   #changed: PromiseWithResolvers<void> | undefined
+  readonly #createdMs: number
   #lastUsedMs: number
   /** When the member last refused to release the link. */
   #refusedMs = Number.NEGATIVE_INFINITY
@@ -59,8 +60,9 @@ export class Peer {
   constructor(member: Member, components: PeerComponents) {
     this.#member = member
     this.#components = components
-    this.#lastUsedMs = components.clock.monotonicMs()
-    this.#reported = { reachable: false, sinceMs: this.#lastUsedMs }
+    this.#createdMs = components.clock.monotonicMs()
+    this.#lastUsedMs = this.#createdMs
+    this.#reported = { reachable: false, sinceMs: this.#createdMs }
   }
 
   get member(): Member {
@@ -87,6 +89,11 @@ export class Peer {
   /** Whether the member's machine accepts connections, but no session with it is up yet. */
   get isAnswering(): boolean {
     return this.#link?.session === undefined && this.#link?.dialler.hasAnswered === true
+  }
+
+  /** The time since this node learnt of the member. */
+  get ageMs(): number {
+    return this.#components.clock.monotonicMs() - this.#createdMs
   }
 
   /** The time since this node last sent something to the member, or saw the link in use. */

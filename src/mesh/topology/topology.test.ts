@@ -221,9 +221,11 @@ test('a join opens links only to the managers and the new neighbours', async (t)
   // The new node is slow to connect.
   swarm.block((a, b) => a === 12 || b === 12)
   swarm.publish()
-  await swarm.simulation.runFor(1_000)
+  await swarm.simulation.runFor(releaseAfterMs / 2)
+  const dialling = swarm.all.filter((index) => swarm.peer(index, 12)?.link === 'connecting')
+  t.deepEqual(dialling, [0, 1, 2, 3, 11])
   swarm.block(() => false)
-  await swarm.untilAllReach(swarm.all, 5_000)
+  await swarm.untilAllReach(swarm.all, 10_000)
   await swarm.simulation.runFor(2 * releaseAfterMs)
   t.deepEqual(swarm.linksOf(12), [0, 1, 2, 3, 11])
   t.deepEqual(swarm.linksOf(3), [0, 1, 2, 4, 12])
@@ -307,7 +309,7 @@ test('a manager that froze and then died does not slow down the search for other
   await t.notThrowsAsync(swarm.simulation.runUntil('a link', isLinked, 10_000))
 })
 
-test('a link is relayed at once if its direct path accepts connections and then stalls', async (t) => {
+test('a link is relayed immediately if its direct path accepts connections and then stalls', async (t) => {
   const swarm = await Swarm.formed(10)
   swarm.stallNewConnections(0, 6)
   await swarm.simulation.runFor(15_000)

@@ -235,9 +235,11 @@ export class Topology {
     const { clock } = this.#components
     const delayMs = this.#sweepDelayMs()
     const dueMs = clock.monotonicMs() + delayMs
-    if (dueMs >= (this.#sweep?.dueMs ?? Infinity)) return
+    if (dueMs < Infinity && dueMs >= (this.#sweep?.dueMs ?? Infinity)) return
     this.#sweep?.timer.cancel()
-    this.#sweep = { dueMs, timer: clock.after(delayMs, () => this.#runSweep()) }
+    this.#sweep = undefined
+    if (dueMs < Infinity)
+      this.#sweep = { dueMs, timer: clock.after(delayMs, () => this.#runSweep()) }
   }
 
   #sweepDelayMs(): number {
@@ -278,16 +280,18 @@ export class Topology {
 
   /**
    * Dials one unreachable worker, to which this node may have the only path. The likely substitutes
-   * come first, and then the nearest workers.
+   * come first, and then the nearest workers. A new member is left to connect to the managers,
+   * because otherwise the whole swarm would dial it at the same moment.
    */
   #probeNext(): void {
+    const ageMinMs = this.#linkedManagers > 0 ? this.#options.releaseAfterMs : 0
     const order = [
       ...(this.#ring?.ranking.slice(0, HUBS_MIN) ?? []),
       ...(this.#ring?.nearest() ?? []),
     ]
     const next = order
       .flatMap((nodeId) => (this.#probed.has(nodeId) ? [] : (this.#peers.get(nodeId) ?? [])))
-      .find((peer) => peer.link === undefined && !peer.isReachable)
+      .find((peer) => peer.link === undefined && !peer.isReachable && peer.ageMs >= ageMinMs)
     if (next === undefined) {
       this.#probed.clear()
       this.#isSearching = false

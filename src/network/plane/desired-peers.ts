@@ -3,6 +3,7 @@ import { baseAddressOf, ipv4Number } from '../../base/ipv4.ts'
 import { nodeMac } from '../../host/kernel-names.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { TunnelReachability } from '../paths/tunnel-prober.ts'
 import { hasKernelDataPlane, isTunnelEndpoint, overlayPath, tunnelBlocker } from '../underlay.ts'
 import type { ReachabilityLookup } from '../underlay.ts'
 
@@ -46,55 +47,68 @@ export function buildPeers(
   const peers: DataPlanePeer[] = []
   const notes: string[] = []
   for (const node of inputs.store.list('nodes')) {
-    const { id, subnet } = node
-    if (id === self.id || subnet === undefined) continue
-    const obstacle = tunnelBlocker(node, self)
-    const { kind, reason } = overlayPath(node, self, inputs.reachabilityOf)
-    const isCarried = kind === 'mesh'
-    if (isCarried) notes.push(`node ${id}: ${SLOW_PATH_NOTE}: ${reason}`)
-    else if (obstacle !== undefined || (kind === 'none' && hasKernelDataPlane(node))) {
-      notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? reason}`)
-    }
-    if (!isCarried && obstacle !== undefined) continue
-    const tunnel = obstacle === undefined ? { underlayAddress: node.advertiseHost } : {}
-    peers.push({
-      ...buildPeer(inputs, self, node, subnet),
-      ...tunnel,
-      ...(isCarried ? { isCarried } : {}),
-    })
+    if (node.id === self.id || node.subnet === undefined) continue
+    const { peer, note } = deriveCached(inputs, self, node, node.subnet)
+    if (peer !== undefined) peers.push(peer)
+    if (note !== undefined) notes.push(note)
   }
   return { peers, notes }
 }
 
-/** Builds the peer fields that do not depend on the path to its tasks. */
-function buildPeer(
-  { store, relayTo }: PeerInputs,
-  self: Node,
-  node: Node,
-  subnet: string,
-): DataPlanePeer {
-  const peer = DIRECT_PEERS.get(node) ?? buildDirectPeer(node, subnet)
-  DIRECT_PEERS.set(node, peer)
-  const relayId = relayTo?.(node.id)
-  const relay = relayId === undefined ? undefined : store.get('nodes', relayId)
-  const isUsable = relay?.subnet !== undefined && tunnelBlocker(relay, self) === undefined
-  return isUsable ? { ...peer, nextHop: baseAddressOf(relay.subnet) } : peer
+/** Everything besides a node's own row that its peer depends on. */
+interface PathInputs {
+  readonly self: Node
+  readonly relay: Node | undefined
+  readonly reachability: TunnelReachability
+}
+
+interface DerivedPeer {
+  /** Undefined if the node cannot be reached. */
+  readonly peer: DataPlanePeer | undefined
+  readonly note: string | undefined
 }
 
 /** Cached by store row, so that a change to one node does not hash and parse all the others. */
-const DIRECT_PEERS = new WeakMap<Node, DataPlanePeer>()
+const DERIVED_PEERS = new WeakMap<Node, PathInputs & DerivedPeer>()
 
-function buildDirectPeer(node: Node, subnet: string): DataPlanePeer {
+function deriveCached(inputs: PeerInputs, self: Node, node: Node, subnet: string): DerivedPeer {
+  const relayId = inputs.relayTo?.(node.id)
+  const relay = relayId === undefined ? undefined : inputs.store.get('nodes', relayId)
+  const reachability = inputs.reachabilityOf?.(node.id) ?? 'all'
+  const cached = DERIVED_PEERS.get(node)
+  if (cached?.self === self && cached.relay === relay && cached.reachability === reachability)
+    return cached
+  const path = { self, relay, reachability }
+  const derived = { ...path, ...derivePeer(node, subnet, path) }
+  DERIVED_PEERS.set(node, derived)
+  return derived
+}
+
+function derivePeer(node: Node, subnet: string, path: PathInputs): DerivedPeer {
+  const { self, relay, reachability } = path
   const { id: nodeId, advertiseHost, description } = node
+  const obstacle = tunnelBlocker(node, self)
+  const { kind, reason } = overlayPath(node, self, () => reachability)
+  const isCarried = kind === 'mesh'
+  let note: string | undefined
+  if (isCarried) note = `node ${nodeId}: ${SLOW_PATH_NOTE}: ${reason}`
+  else if (obstacle !== undefined || (kind === 'none' && hasKernelDataPlane(node))) {
+    note = `node ${nodeId}: not reached over the overlay: ${obstacle ?? reason}`
+  }
+  if (!isCarried && obstacle !== undefined) return { peer: undefined, note }
   const tunnelAddress = baseAddressOf(subnet)
+  const isRelayUsable = relay?.subnet !== undefined && tunnelBlocker(relay, self) === undefined
   const addresses = [advertiseHost, ...(description.addresses ?? [])]
-  return {
+  const peer = {
     nodeId,
     subnet,
     tunnelAddress,
-    nextHop: tunnelAddress,
+    nextHop: isRelayUsable ? baseAddressOf(relay.subnet) : tunnelAddress,
     addresses: [...new Set(addresses)].filter(isTunnelEndpoint),
     macAddress: nodeMac(nodeId),
     mark: ipv4Number(tunnelAddress),
+    ...(obstacle === undefined ? { underlayAddress: advertiseHost } : {}),
+    ...(isCarried ? { isCarried } : {}),
   }
+  return { peer, note }
 }

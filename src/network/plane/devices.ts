@@ -22,6 +22,7 @@ import {
   deleteAddress,
   dumpAddresses,
   dumpRoutes,
+  routeProtocolOf,
   setAddress,
 } from '../netlink/rtnetlink/route.ts'
 import type { LinkAddress, Route } from '../netlink/rtnetlink/route.ts'
@@ -29,7 +30,7 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
-import { kernelNames, bridgeMac, nodeMac } from '../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, kernelNames, bridgeMac, nodeMac } from '../../host/kernel-names.ts'
 import type { DesiredDataPlane, WireguardPeers } from './desired-plane.ts'
 
 /** VXLAN encapsulation overhead: the Ethernet, VXLAN, UDP and underlay IP headers. */
@@ -166,7 +167,10 @@ export async function listForeignAddresses(
   const links = (await socket.dump(dumpLinks())).map(decodeLink)
   const names = new Map(links.map(({ index, name }) => [index, name]))
   const addresses = (await socket.dump(dumpAddresses())).map(decodeAddress)
-  const routes = (await socket.dump(dumpRoutes({ family: 'ipv4' }))).map(decodeRoute)
+  // Skein's own routes are the majority in a large swarm, and not worth decoding.
+  const routes = (await socket.dump(dumpRoutes({ family: 'ipv4' })))
+    .filter((message) => routeProtocolOf(message) !== ROUTE_PROTOCOL)
+    .map(decodeRoute)
   const all = [
     ...addresses,
     ...routes.filter(isOnLink).map(({ link = 0, destination: prefix }) => {

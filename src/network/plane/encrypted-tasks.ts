@@ -6,7 +6,7 @@
  * another path (`base-ruleset.ts`).
  */
 import { formatCidr, ipv4Range } from '../../base/ipv4.ts'
-import { kernelNames } from '../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { deleteRoute, setRoute } from '../netlink/rtnetlink/route.ts'
 import type { Route } from '../netlink/rtnetlink/route.ts'
@@ -20,7 +20,6 @@ import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
 import {
   ADDRESS_BITS,
-  ROUTE_PROTOCOL,
   RULE_PRIORITY,
   encryptedDevice,
   encryptedTable,

@@ -54,8 +54,9 @@ interface DerivationSources extends Omit<DataPlaneInputs, 'own'> {
 /** Derives the desired data plane incrementally. */
 export class DataPlaneDerivation {
   readonly #sources: DerivationSources
-  /** The part derived from nodes and networks; undefined when it is out of date. */
+  /** The part derived from nodes and networks. */
   #base: DataPlaneBase | undefined
+  #isBaseStale = true
   #networks: Networks = new Map()
   readonly #members = new Map<string, CountedMembers>()
   /** The memberships of each task and service, keyed by table and ID. */
@@ -86,7 +87,7 @@ export class DataPlaneDerivation {
    */
   onStoreCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
-      this.#base = undefined
+      this.#isBaseStale = true
       this.#isAllDirty = true
       this.#ownTasks.markStale()
       return true
@@ -100,13 +101,12 @@ export class DataPlaneDerivation {
 
   /** Records that the paths to other nodes have changed. */
   onLinksChanged(): void {
-    this.#base = undefined
+    this.#isBaseStale = true
   }
 
   /** Returns the current desired data plane, or undefined until the node has a subnet. */
   async derive(): Promise<DerivedDataPlane | undefined> {
-    this.#base ??= buildDataPlaneBase(this.#sources)
-    const base = this.#base
+    const base = this.#refreshBase()
     if (base === undefined) {
       this.#clearDirty()
       return undefined
@@ -136,6 +136,14 @@ export class DataPlaneDerivation {
       encrypted: this.#membersOf(ENCRYPTED_NETWORK_ID),
     }
     return { desired, touched }
+  }
+
+  #refreshBase(): DataPlaneBase | undefined {
+    if (!this.#isBaseStale && this.#base !== undefined) return this.#base
+    const base = buildDataPlaneBase(this.#sources)
+    this.#isBaseStale = false
+    if (!isDeepStrictEqual(base, this.#base)) this.#base = base
+    return this.#base
   }
 
   /** Drops the list of changes. The first successful derivation reads everything anyway. */
@@ -177,7 +185,7 @@ export class DataPlaneDerivation {
         break
       default:
     }
-    this.#base = undefined
+    this.#isBaseStale = true
     this.#ownTasks.markStale()
     return true
   }

@@ -215,11 +215,25 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   t.deepEqual(messages, [], 'the kernel reports no changes')
   monitor.close()
 
-  overlay.run(n1.netns, 'ip route del 10.32.2.0/24; ip rule del table 0xa200200')
-  overlay.run(n1.netns, 'nft flush set ip skein_node0001 members')
-  n1.plane.forget()
-  t.true((await n1.plane.apply(overlay.desired(n1))).changes >= 3)
-  t.is(snapshot(overlay, n1), applied, 'deleted objects are restored')
+  for (const damage of [
+    'ip route del 10.32.2.0/24',
+    'ip route replace blackhole 10.32.2.0/24',
+    'ip rule del table 0xa200200',
+    'ip rule del to 10.32.2.0/24',
+    `ip neigh del 10.32.2.0 dev ${kernelNames(n1.id).vxlan}`,
+    'nft flush set ip skein_node0001 members',
+  ]) {
+    n1.plane.forget()
+    t.is((await n1.plane.apply(overlay.desired(n1))).changes, 0)
+    overlay.run(n1.netns, damage)
+    n1.plane.forget()
+    t.true((await n1.plane.apply(overlay.desired(n1))).changes >= 1, damage)
+    t.deepEqual(
+      snapshot(overlay, n1).split('\n').toSorted(),
+      applied.split('\n').toSorted(),
+      damage,
+    )
+  }
 
   await overlay.removeTask(a1)
   overlay.network('more', '10.100.0.0/24')

@@ -35,15 +35,14 @@ import {
 } from './devices.ts'
 import type { DataPlaneDevices } from './devices.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
-import { enabledFamilies, rangeInFamily } from './families.ts'
 import { Firewall } from './firewall/firewall.ts'
 import { findHostFirewallProblems } from './firewall/host-firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
 import { PortGuard } from './firewall/port-guard.ts'
-import { ensurePeers, ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } from './routes.ts'
-import type { RouteSocket } from './routes.ts'
+import { PeerRouting } from './peer-routing.ts'
+import { ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } from './routes.ts'
 import { ensureSettings } from './settings.ts'
 import { ensureSubnetRules } from './firewall/subnet-rules.ts'
 import { ensureTunnelEnd } from './tunnel-end.ts'
@@ -104,6 +103,7 @@ export class DataPlane implements AsyncDisposable {
   readonly #firewalls: Readonly<Record<IpFamily, Firewall>>
   readonly #guard: PortGuard
   readonly #encryptedTasks: EncryptedTasks
+  readonly #peerRouting: PeerRouting
   readonly #tunnels: KernelTunnels
   /**
    * WireGuard failures do not block the rest of the data plane, because the mesh is the fallback.
@@ -136,6 +136,7 @@ export class DataPlane implements AsyncDisposable {
     this.#guard = new PortGuard(nftTarget, names)
     this.#tunnels = new KernelTunnels({ native, route: sockets.route, nft: nftTarget })
     this.#encryptedTasks = new EncryptedTasks(sockets.route)
+    this.#peerRouting = new PeerRouting(sockets.route)
   }
 
   /** Opens the sockets without changing anything. @throws NetlinkError */
@@ -237,16 +238,10 @@ export class DataPlane implements AsyncDisposable {
     const peers = addedPeers(before, requested)
     if (peers === undefined || host.takenRanges.length > 0) return false
     if (findConflicts(requested, host.foreign).length > 0) return false
-    const route = this.#route
-    const empty: RouteSocket = {
-      dump: () => Promise.resolve([]),
-      batch: (list) => route.batch(list),
-    }
     // If this fails, for example because a rule exists already, the full check puts it right.
     const attempt = new StepRunner()
     await attempt.run('routes', async () => {
-      attempt.add(await ensurePeers(empty, { ...requested, peers }, devices))
-      attempt.add(await ensureSubnetRules(empty, devices.bridge.name, subnetsOf(requested, peers)))
+      attempt.add(await this.#peerRouting.add(requested, devices, peers))
     })
     steps.changes += attempt.changes
     return attempt.problems.length === 0
@@ -330,9 +325,7 @@ export class DataPlane implements AsyncDisposable {
     })
     await steps.run('routes', async () => {
       steps.add(await ensureTunnelEnd(this.#route, desired))
-      steps.add(await ensurePeers(this.#route, desired, allDevices))
-      const subnets = subnetsOf(desired, [desired, ...desired.peers])
-      steps.add(await ensureSubnetRules(this.#route, allDevices.bridge.name, subnets))
+      steps.add(await this.#peerRouting.ensure(desired, allDevices))
     })
     return allDevices
   }
@@ -461,14 +454,4 @@ export class DataPlane implements AsyncDisposable {
     await steps.run('task port guard', () => this.#guard.remove())
     return steps.problems
   }
-}
-
-/** Returns the subnets of `nodes` in each family. */
-function subnetsOf(
-  desired: DesiredDataPlane,
-  nodes: readonly { readonly subnet: string }[],
-): string[] {
-  return enabledFamilies(desired).flatMap((family) =>
-    nodes.map(({ subnet }) => rangeInFamily(desired, family, subnet)),
-  )
 }

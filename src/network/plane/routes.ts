@@ -17,7 +17,9 @@
  * on the input device as well as the mark, because the tunnel's outer packet inherits the mark and
  * would otherwise be routed back into the tunnel.
  */
+import { crc32 } from 'node:zlib'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
+import type { NetlinkMessage } from '../netlink/message.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { decodeRoute, deleteRoute, dumpRoutes, setRoute } from '../netlink/rtnetlink/route.ts'
 import type { Route } from '../netlink/rtnetlink/route.ts'
@@ -30,15 +32,13 @@ import type { DataPlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
 import { addressInFamily, encryptedHop, enabledFamilies, rangeInFamily } from './families.ts'
 import { forwardingRequests, neighbourRequests } from './neighbours.ts'
-import { kernelNames } from '../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
 import type { IpFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
 import type { DataPlanePeer } from './desired-peers.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
-export const ROUTE_PROTOCOL = 83
 /**
  * The priority of our rules. They come before the rules of VPNs and network plugins, which would
  * send a reply along a different path from its request. Our rules only match packets from our
@@ -81,8 +81,8 @@ export function isEncryptedRoute({ encrypted, wireguard }: RouteDevices, { link 
   return link !== undefined && (link === encrypted?.index || link === wireguard?.inner.index)
 }
 
-/** Updates the neighbours, forwarding entries, routes and rules for all peers. */
-export async function ensurePeers(
+/** Updates the neighbours and forwarding entries for all peers. */
+export async function ensurePeerNeighbours(
   socket: RouteSocket,
   desired: DesiredDataPlane,
   devices: RouteDevices,
@@ -103,6 +103,16 @@ export async function ensurePeers(
     if (endpointOf === undefined) continue
     requests.push(...(await forwardingRequests(socket, desired, device.index, endpointOf)))
   }
+  return sendBatch(socket, requests)
+}
+
+/** Updates the routes and the rules for replies for all peers. */
+export async function ensurePeerRoutes(
+  socket: RouteSocket,
+  desired: DesiredDataPlane,
+  devices: RouteDevices,
+): Promise<RouteChanges> {
+  const requests: NetlinkRequest[] = []
   for (const family of enabledFamilies(desired)) {
     requests.push(...(await routeRequests(socket, desired, { family, devices })))
     requests.push(...(await ruleRequests(socket, desired, { family, devices })))
@@ -296,15 +306,9 @@ export async function listDataPlaneRules(
  * support rules for the family.
  */
 export async function listRules(socket: RouteSocket, family: IpFamily): Promise<Rule[]> {
-  try {
-    const rules = (await socket.dump(dumpRules(family))).flatMap(
-      (message) => decodeRule(message) ?? [],
-    )
-    return rules.filter(({ protocol }) => protocol === ROUTE_PROTOCOL)
-  } catch (error) {
-    if (isNetlinkError(error, 'EOPNOTSUPP', 'EAFNOSUPPORT')) return []
-    throw error
-  }
+  const messages = await dumpIfSupported(socket, dumpRules(family))
+  const rules = messages.flatMap((message) => decodeRule(message) ?? [])
+  return rules.filter(({ protocol }) => protocol === ROUTE_PROTOCOL)
 }
 
 async function localRoutes(
@@ -321,13 +325,33 @@ export async function listRoutes(
   socket: RouteSocket,
   filter: { readonly family: IpFamily; readonly protocol: number; readonly table?: number },
 ): Promise<Route[]> {
+  const routes = (await dumpIfSupported(socket, dumpRoutes(filter))).map(decodeRoute)
+  return routes.filter(
+    (route) =>
+      route.protocol === filter.protocol &&
+      (filter.table === undefined || route.table === filter.table),
+  )
+}
+
+/** Returns a checksum of Skein's routes and of all rules, without decoding them. */
+export async function routingChecksum(socket: RouteSocket): Promise<number> {
+  let checksum = 0
+  for (const family of ['ipv4', 'ipv6'] as const) {
+    for (const request of [dumpRoutes({ family, protocol: ROUTE_PROTOCOL }), dumpRules(family)]) {
+      const messages = await dumpIfSupported(socket, request)
+      for (const { payload } of messages) checksum = crc32(payload, checksum)
+    }
+  }
+  return checksum
+}
+
+/** Returns nothing if the kernel lacks the table, policy routing or the address family. */
+async function dumpIfSupported(
+  socket: RouteSocket,
+  request: NetlinkRequest,
+): Promise<readonly NetlinkMessage[]> {
   try {
-    const routes = (await socket.dump(dumpRoutes(filter))).map(decodeRoute)
-    return routes.filter(
-      (route) =>
-        route.protocol === filter.protocol &&
-        (filter.table === undefined || route.table === filter.table),
-    )
+    return await socket.dump(request)
   } catch (error) {
     if (isNetlinkError(error, 'ENOENT', 'EOPNOTSUPP', 'EAFNOSUPPORT')) return []
     throw error

@@ -8,7 +8,7 @@
  * for that node is kept, so a daemon restart interrupts nothing.
  */
 import { randomBytes } from 'node:crypto'
-import { kernelNames } from '../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
 import { resolveFamily } from '../netlink/generic/generic.ts'
 import type { Link } from '../netlink/rtnetlink/link-reply.ts'
 import type { Native } from '../../host/addon.ts'
@@ -31,7 +31,7 @@ import { KernelRules } from '../nft/kernel-rules.ts'
 import type { NftTarget } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
-import { ROUTE_PROTOCOL, routeKey, listRoutes } from '../plane/routes.ts'
+import { routeKey, listRoutes } from '../plane/routes.ts'
 import type { DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import { wireguardAddress, innerVxlanId, wireguardPort } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'

@@ -188,6 +188,11 @@ export class RaftCore {
     return this.#raft.role
   }
 
+  /** The current leader, or 0 if none is known. */
+  get lead(): PeerId {
+    return this.#raft.lead
+  }
+
   get lastIndex(): Index {
     return this.#raft.log.lastIndex
   }

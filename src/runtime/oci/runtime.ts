@@ -56,7 +56,7 @@ interface RuntimeState {
 
 /** The runtime's per-container state file. It exists until the container is deleted. */
 const STATE_FILE = { crun: 'status', runc: 'state.json' } as const
-/** Both runtimes keep this FIFO beside the state file while a created container waits to start. */
+/** Both runtimes keep this FIFO next to the state file until a created container starts. */
 const START_FIFO = 'exec.fifo'
 
 /**

@@ -168,7 +168,7 @@ export function decodeRoute(message: NetlinkMessage): Route {
     type: parseRouteType(header.getUint8(7)),
     onlink: (hostOrder.u32(header, 8) & RTNH_F_ONLINK) !== 0,
     table: attributes.u32(RTA.table) ?? header.getUint8(4),
-    protocol: header.getUint8(5),
+    protocol: routeProtocolOf(message),
     ...withoutUndefined(fields),
   }
 }
@@ -288,4 +288,9 @@ function routeHeader(writer: MessageWriter, header: RouteHeader): void {
   writer.rawU8(header.scope)
   writer.rawU8(header.type)
   writer.rawU32(header.flags)
+}
+
+/** Returns a route's protocol number without decoding the rest. */
+export function routeProtocolOf(message: NetlinkMessage): number {
+  return headerView(message, ROUTE_HEADER_BYTES).getUint8(5)
 }

@@ -6,13 +6,13 @@
  * A rule for a destination subnet names no device, so its owner is recorded as a mark with an empty
  * mask. This lets several daemons on one host leave each other's rules alone.
  */
-import { ruleOwnerMark } from '../../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, ruleOwnerMark } from '../../../host/kernel-names.ts'
 import { isNetlinkError } from '../../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../../netlink/rtnetlink/route-layout.ts'
 import { deleteRule, newRule } from '../../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../../netlink/rtnetlink/rule.ts'
 import { difference } from '../difference.ts'
-import { ROUTE_PROTOCOL, RULE_PRIORITY, listRules } from '../routes.ts'
+import { RULE_PRIORITY, listRules } from '../routes.ts'
 import type { RouteChanges, RouteSocket } from '../routes.ts'
 
 /**

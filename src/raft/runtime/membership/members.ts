@@ -13,6 +13,7 @@ export class Members {
   readonly #selfId: ServerId
   readonly #names = new MemberNames(NON_MEMBERS_MAX)
   #membership: Membership
+  #others: readonly ServerId[] | undefined
 
   constructor(self: ServerId, membership: Membership) {
     this.#selfId = self
@@ -27,7 +28,8 @@ export class Members {
 
   /** IDs of all other members. */
   get others(): readonly ServerId[] {
-    return this.#membership.ids.filter((id) => id !== this.#selfId)
+    this.#others ??= this.#membership.ids.filter((id) => id !== this.#selfId)
+    return this.#others
   }
 
   /** Whether this member votes. */
@@ -60,6 +62,7 @@ export class Members {
 
   replace(membership: Membership): void {
     this.#membership = membership
+    this.#others = undefined
     this.#names.setMembers(membership.names)
   }
 }

@@ -16,8 +16,8 @@ const POLL_INTERVAL_MS = 100
 interface LinkTimingsComponents {
   readonly clock: Clock
   readonly transport: Transport
-  readonly members: Pick<Members, 'others' | 'recordSender'>
-  readonly core: Pick<RaftCore, 'setPeerTimings'>
+  readonly members: Pick<Members, 'self' | 'membership' | 'others' | 'nameOf' | 'recordSender'>
+  readonly core: Pick<RaftCore, 'lead' | 'setPeerTimings'>
 }
 
 /** Keeps the core's peer timings in sync with the transport's link measurements. */
@@ -38,7 +38,7 @@ export class LinkTimings {
     if (transport.line === undefined || nowMs - this.#lastPollMs < POLL_INTERVAL_MS) return
     this.#lastPollMs = nowMs
     const peerTimings = new Map<PeerId, PeerTiming>()
-    for (const peer of members.others) {
+    for (const peer of this.#timedPeers()) {
       const link = this.#link(peer)
       if (link.lateMs === 0 && link.beatMs === 0 && link.watched === undefined) continue
       peerTimings.set(members.recordSender(peer), toPeerTiming(link, tickMs))
@@ -65,6 +65,15 @@ export class LinkTimings {
   /** The largest extra delay (`Line.lateMs`) of any peer's link. */
   get lateMs(): number {
     return Math.max(0, ...this.#components.members.others.map((peer) => this.#link(peer).lateMs))
+  }
+
+  /** A learner only ever waits for a leader, so it skips the other learners. */
+  #timedPeers(): readonly ServerId[] {
+    const { members, core } = this.#components
+    const { voters, votersOutgoing } = members.membership.conf
+    const mayLead = new Set([...voters, ...votersOutgoing, core.lead])
+    if (mayLead.has(members.self)) return members.others
+    return [...mayLead].flatMap((peer) => members.nameOf(peer) ?? [])
   }
 
   #link(peer: ServerId): Line {
