@@ -55,6 +55,8 @@ interface DiallerOptions {
   readonly timers: LinkTimers
   /** True on the node with the smaller peer ID, which goes first so that duplicates are rare. */
   readonly goesFirst: boolean
+  /** Extra delay before the first dial. */
+  readonly waitMs: number
 }
 
 export class LinkDialler {
@@ -63,7 +65,8 @@ export class LinkDialler {
   readonly #timers: LinkTimers
   readonly #dialDelayMs: number
   readonly #tunnelDelayMs: number
-  readonly #createdMs: number
+  /** When the first dial is due. */
+  readonly #startMs: number
   readonly #dialLoop: RetryLoop
   readonly #tunnelLoop: RetryLoop
   /** Addresses already tried in this round. */
@@ -77,13 +80,13 @@ export class LinkDialler {
   #isStopped = false
 
   constructor(components: LinkComponents, link: DialledLink, options: DiallerOptions) {
-    const { timers, goesFirst } = options
+    const { timers, goesFirst, waitMs } = options
     this.#components = components
     this.#link = link
     this.#timers = timers
     this.#dialDelayMs = goesFirst ? 0 : timers.dialYieldMs
     this.#tunnelDelayMs = goesFirst ? TUNNEL_DELAY_MS : 2 * TUNNEL_DELAY_MS
-    this.#createdMs = components.clock.monotonicMs()
+    this.#startMs = components.clock.monotonicMs() + waitMs
     this.#dialLoop = new RetryLoop(components, timers, {
       isNeeded: () => link.needsDial(),
       attempt: async (failures) => {
@@ -97,8 +100,8 @@ export class LinkDialler {
       { backoffMinMs: timers.backoffMinMs, backoffMaxMs },
       { isNeeded: () => link.needsTunnel(), attempt: () => this.#openTunnel() },
     )
-    this.#dialLoop.schedule(this.#dialDelayMs)
-    this.#tunnelLoop.schedule(this.#tunnelDelayMs)
+    this.#dialLoop.schedule(waitMs + this.#dialDelayMs)
+    this.#tunnelLoop.schedule(waitMs + this.#tunnelDelayMs)
   }
 
   /** Whether a dial to each of the member's addresses has failed since the last session. */
@@ -123,13 +126,14 @@ export class LinkDialler {
 
   /** Dials soon regardless of backoff, because the network seems to be back. */
   retrySoon(): void {
+    if (this.#isWaiting) return
     this.#dialLoop.nudge()
     this.#tunnelLoop.nudge()
   }
 
   /** Tries a tunnel soon, because other members have new links. */
   retryTunnelSoon(): void {
-    this.#tunnelLoop.nudge()
+    if (!this.#isWaiting) this.#tunnelLoop.nudge()
   }
 
   onAddressesChanged(): void {
@@ -163,6 +167,10 @@ export class LinkDialler {
     this.#isStopped = true
     this.#dialLoop.stop()
     this.#tunnelLoop.stop()
+  }
+
+  get #isWaiting(): boolean {
+    return this.#firstDial === 'queued' && this.#components.clock.monotonicMs() < this.#startMs
   }
 
   async #dialAddresses(failures: number): Promise<void> {
@@ -219,7 +227,7 @@ export class LinkDialler {
     const { clock } = this.#components
     if (this.#handshake === 'bypassed' && this.#components.busyAllowanceMs() > 0) return true
     const isDialling = this.#firstDial === 'queued' || this.#firstDial === 'answered'
-    return isDialling && clock.monotonicMs() - this.#createdMs < FIRST_DIAL_WAIT_MS
+    return isDialling && clock.monotonicMs() - this.#startMs < FIRST_DIAL_WAIT_MS
   }
 
   async #openTunnel(): Promise<void> {

@@ -31,6 +31,11 @@ export interface LinkTimers {
    */
   readonly dialYieldMs: number
   /**
+   * How long a member that has just joined gets to dial first. It rejects connections until it has
+   * started, and then dials by itself.
+   */
+  readonly newMemberYieldMs: number
+  /**
    * A connection is replaced after this many messages in one direction, because Noise cannot send
    * more than 2^32.
    */
@@ -47,6 +52,7 @@ export const DEFAULT_LINK_TIMERS: LinkTimers = {
   backoffMinMs: 250,
   backoffMaxMs: 5_000,
   dialYieldMs: 100,
+  newMemberYieldMs: 3_000,
   renewAfterMessages: 2 ** 31,
   releaseAfterMs: 60_000,
 }

@@ -91,7 +91,7 @@ export class Link {
     member: Member,
     self: LinkSelf,
     components: LinkComponents,
-    options: { readonly timers: LinkTimers; readonly events: LinkEvents },
+    options: { readonly timers: LinkTimers; readonly events: LinkEvents; readonly waitMs: number },
   ) {
     this.#member = member
     this.#self = self
@@ -110,7 +110,7 @@ export class Link {
         isDirect: () => this.direct !== undefined && !this.#needsRenewal(this.direct),
         createSession: (connection) => this.getOrCreateSession(connection),
       },
-      { timers: options.timers, goesFirst: self.peerId < member.peerId },
+      { ...options, goesFirst: self.peerId < member.peerId },
     )
   }
 

@@ -180,7 +180,9 @@ export class LinkManager {
       onRaftFrame: (body) => this.#components.raft.onFrame(nodeId, body),
       onBusy: () => this.#scheduleTick(),
     }
-    const link = new Link(peer.member, this.#self, components, { timers: this.#timers, events })
+    const timers = this.#timers
+    const waitMs = peer.isNewcomer ? Math.max(0, timers.newMemberYieldMs - peer.ageMs) : 0
+    const link = new Link(peer.member, this.#self, components, { timers, events, waitMs })
     this.#links.add(link)
     return link
   }

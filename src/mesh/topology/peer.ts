@@ -35,6 +35,8 @@ export interface PeerComponents {
 }
 
 export class Peer {
+  /** Whether the member was missing from the list that this node started with. */
+  readonly isNewcomer: boolean
   readonly #components: PeerComponents
   #member: Member
   #link: Link | undefined
@@ -57,7 +59,8 @@ export class Peer {
   /** The format that the member advertised on an earlier link. */
   #format: number | undefined
 
-  constructor(member: Member, components: PeerComponents) {
+  constructor(member: Member, components: PeerComponents, isNewcomer: boolean) {
+    this.isNewcomer = isNewcomer
     this.#member = member
     this.#components = components
     this.#createdMs = components.clock.monotonicMs()

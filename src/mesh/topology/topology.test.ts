@@ -52,11 +52,15 @@ class Swarm {
     })
   }
 
-  publish() {
+  get handshakes() {
+    return this.#meshes.handshakeEnds / 2
+  }
+
+  publish(to = this.nodes) {
     const members = this.nodes.map(({ mesh, ip }, index) => {
       return { ...mesh.self, locality: ip, ...this.describe(index) }
     })
-    for (const { mesh } of this.nodes) mesh.setMembers(members)
+    for (const { mesh } of to) mesh.setMembers(members)
   }
 
   id = (index: number) => at(this.nodes, index).mesh.self.nodeId
@@ -233,6 +237,31 @@ test('a join opens links only to the managers and the new neighbours', async (t)
     swarm.changes.filter((change) => change.endsWith('false')),
     [],
   )
+})
+
+for (const size of [5, 12]) {
+  test(`each link of a node that joins ${size} others takes one handshake`, async (t) => {
+    const swarm = await Swarm.formed(size)
+    const before = swarm.handshakes
+    await swarm.add()
+    swarm.publish(swarm.nodes.slice(0, size))
+    await swarm.simulation.runFor(1_500)
+    swarm.publish()
+    await swarm.untilAllReach(swarm.all, 1_000)
+    await swarm.simulation.runFor(2 * releaseAfterMs)
+    t.is(swarm.linksOf(size).length, 5)
+    t.is(swarm.handshakes - before, 5)
+  })
+}
+
+test('a new node that cannot dial the others is dialled by them', async (t) => {
+  const swarm = await Swarm.formed(4)
+  await swarm.add()
+  swarm.publish(swarm.nodes.slice(0, 4))
+  const members = swarm.nodes.map(({ mesh }) => ({ ...mesh.self, addresses: [] }))
+  at(swarm.nodes, 4).mesh.setMembers(members)
+  await swarm.untilAllReach(swarm.all, 4_000)
+  t.deepEqual(swarm.linksOf(4), [0, 1, 2, 3])
 })
 
 test('a promoted worker links to everyone without becoming unreachable', async (t) => {

@@ -46,6 +46,7 @@ export class Topology {
   readonly #peers = new Map<string, Peer>()
   readonly #peersByPeerId = new Map<string, Peer>()
   #role: Member['role']
+  #hasMembers = false
   /** Undefined if this node keeps a link to every member. */
   #ring: Ring | undefined
   /** The linked members whose announcements count, best connected first. */
@@ -102,6 +103,7 @@ export class Topology {
         this.#remove(peer, 'no longer a member')
     }
     for (const member of desired.values()) this.#addOrUpdate(member)
+    this.#hasMembers ||= members.length > 0
     this.#ring = this.isSparse && this.#role === 'worker' ? new Ring(members, self) : undefined
   }
 
@@ -142,7 +144,7 @@ export class Topology {
   #addOrUpdate(member: Member): void {
     const existing = this.#peers.get(member.nodeId)
     if (existing !== undefined) return existing.update(member)
-    const peer = new Peer(member, this.#components)
+    const peer = new Peer(member, this.#components, this.#hasMembers)
     this.#peers.set(member.nodeId, peer)
     this.#peersByPeerId.set(member.peerId, peer)
   }

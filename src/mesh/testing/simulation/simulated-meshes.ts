@@ -21,6 +21,8 @@ export function machineIp(number: number): string {
 export class SimulatedMeshes {
   readonly simulation = new Simulation()
   readonly network: SimulatedNetwork
+  /** The number of handshakes so far, counted at both ends. */
+  handshakeEnds = 0
   readonly #random: Random
   #count = 0
 
@@ -38,7 +40,8 @@ export class SimulatedMeshes {
     this.#count += 1
     const random = this.#random
     const process = new SimulatedProcess(this.simulation, costs)
-    const startHost = simulatedHost({ network: this.network, ip, process })
+    const observer = { onHandshake: () => void (this.handshakeEnds += 1), onConnection: () => {} }
+    const startHost = simulatedHost({ network: this.network, ip, process, observer })
     const mesh = await createMesh(
       { clock: process, random, log: silentLogger, startHost },
       { privateKeySeed: random.bytes(32), listenAddresses: [`/ip4/${ip}/tcp/2377`], ...options },
