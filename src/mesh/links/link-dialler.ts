@@ -137,6 +137,8 @@ export class LinkDialler {
   }
 
   onAddressesChanged(): void {
+    const { addresses } = this.#link.member()
+    this.#answeringAddress = addresses.find((address) => address === this.#answeringAddress)
     this.#dialled.clear()
     this.#dialLoop.schedule(this.#dialDelayMs)
   }

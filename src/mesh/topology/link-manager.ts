@@ -181,7 +181,7 @@ export class LinkManager {
       onBusy: () => this.#scheduleTick(),
     }
     const timers = this.#timers
-    const waitMs = peer.isNewcomer ? Math.max(0, timers.newMemberYieldMs - peer.ageMs) : 0
+    const waitMs = Math.max(0, timers.newMemberYieldMs - peer.ageMs)
     const link = new Link(peer.member, this.#self, components, { timers, events, waitMs })
     this.#links.add(link)
     return link

@@ -35,8 +35,6 @@ export interface PeerComponents {
 }
 
 export class Peer {
-  /** Whether the member was missing from the list that this node started with. */
-  readonly isNewcomer: boolean
   readonly #components: PeerComponents
   #member: Member
   #link: Link | undefined
@@ -50,7 +48,7 @@ export class Peer {
   #timer: Timer | undefined
   /** Resolves at the next change, for callers that are waiting for a session. */
   #changed: PromiseWithResolvers<void> | undefined
-  readonly #createdMs: number
+  readonly #joinedMs: number
   #lastUsedMs: number
   /** When the member last refused to release the link. */
   #refusedMs = Number.NEGATIVE_INFINITY
@@ -60,12 +58,11 @@ export class Peer {
   #format: number | undefined
 
   constructor(member: Member, components: PeerComponents, isNewcomer: boolean) {
-    this.isNewcomer = isNewcomer
     this.#member = member
     this.#components = components
-    this.#createdMs = components.clock.monotonicMs()
-    this.#lastUsedMs = this.#createdMs
-    this.#reported = { reachable: false, sinceMs: this.#createdMs }
+    this.#lastUsedMs = components.clock.monotonicMs()
+    this.#joinedMs = isNewcomer ? this.#lastUsedMs : Number.NEGATIVE_INFINITY
+    this.#reported = { reachable: false, sinceMs: this.#lastUsedMs }
   }
 
   get member(): Member {
@@ -94,9 +91,9 @@ export class Peer {
     return this.#link?.session === undefined && this.#link?.dialler.hasAnswered === true
   }
 
-  /** The time since this node learnt of the member. */
+  /** The time since the member joined, or infinity if this node has known it from the start. */
   get ageMs(): number {
-    return this.#components.clock.monotonicMs() - this.#createdMs
+    return this.#components.clock.monotonicMs() - this.#joinedMs
   }
 
   /** The time since this node last sent something to the member, or saw the link in use. */

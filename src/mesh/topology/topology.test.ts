@@ -338,6 +338,33 @@ test('a manager that froze and then died does not slow down the search for other
   await t.notThrowsAsync(swarm.simulation.runUntil('a link', isLinked, 10_000))
 })
 
+test('a frozen manager that then changes its address does not slow down that search either', async (t) => {
+  const swarm = await Swarm.formed(10)
+  at(swarm.nodes, 2).process.spend(100_000)
+  await swarm.simulation.runFor(40_000)
+  const { describe } = swarm
+  const moved = { addresses: ['/ip4/10.9.9.9/tcp/2377'] }
+  swarm.describe = (index) => ({ ...describe(index), ...(index === 2 ? moved : {}) })
+  swarm.publish()
+  await swarm.simulation.runFor(50_000)
+  const site = [5, 8]
+  swarm.block((a, b) => site.includes(a) !== site.includes(b))
+  const isLinked = () => swarm.linksOf(5).includes(8)
+  await t.notThrowsAsync(swarm.simulation.runUntil('a link', isLinked, 5_000))
+})
+
+test('a worker that has just started finds a member that only it can dial', async (t) => {
+  const swarm = new Swarm(3)
+  while (swarm.nodes.length < 11) await swarm.add()
+  swarm.block((a, b) => (a === 8 || b === 8) && a + b !== 12)
+  swarm.publish(swarm.nodes.toSpliced(8, 1))
+  at(swarm.nodes, 8).mesh.setMembers(
+    swarm.nodes.map(({ mesh }) => ({ ...mesh.self, addresses: [] })),
+  )
+  const isLinked = () => swarm.linksOf(4).includes(8)
+  await t.notThrowsAsync(swarm.simulation.runUntil('a link', isLinked, releaseAfterMs / 2))
+})
+
 test('a link is relayed immediately if its direct path accepts connections and then stalls', async (t) => {
   const swarm = await Swarm.formed(10)
   swarm.stallNewConnections(0, 6)
