@@ -16,6 +16,8 @@ import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
 import { namespaceOf } from '../../cluster-tests/harness/task-dns.ts'
 import { runningTasks } from '../../cluster-tests/harness/running-tasks.ts'
 import { runWithDaemons } from '../../cluster-tests/guest/daemon-guest.ts'
+import { guestUnavailableReason } from '../../cluster-tests/guest/run-in-guest.ts'
+import { exitWithError } from '../../scripts/usage.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { otherLoadCores, readOtherLoad } from './other-load.ts'
 
@@ -173,6 +175,8 @@ async function runOnHost(rounds: number): Promise<void> {
 }
 
 async function runInQemu(rounds: string): Promise<void> {
+  const reason = guestUnavailableReason('qemu')
+  if (reason !== undefined) exitWithError(reason)
   const { status, stdout, stderr } = await runWithDaemons([
     import.meta.filename,
     '--rounds',
