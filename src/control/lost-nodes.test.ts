@@ -149,3 +149,23 @@ test('a node that announced a daemon restart gets a longer grace period', async 
   await swarm.settle(2_000)
   t.deepEqual(perNode(swarm.running(id)), { n0: 2 })
 })
+
+test('a new leader waits for the remaining nodes while others keep connecting', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(7)
+  await swarm.depose()
+  for (const id of ['n1', 'n2', 'n3', 'n4', 'n5']) swarm.unreachable.add(id)
+  swarm.control.start()
+  const down = () =>
+    swarm.store.list('nodes').flatMap(({ id, status }) => (status.state === 'down' ? id : []))
+  await swarm.settle(2_000)
+  swarm.unreachable.add('n6')
+  for (const id of ['n1', 'n2', 'n3', 'n4']) {
+    await swarm.settle(4_000)
+    t.false(down().includes(id))
+    swarm.unreachable.delete(id)
+  }
+  t.deepEqual(down(), ['n6'], 'a node that was reached and then lost gets no extra time')
+  await swarm.settle(NODE_DOWN_GRACE_MS / 2 + 2_000)
+  t.deepEqual(down(), ['n5', 'n6'])
+})

@@ -73,6 +73,9 @@ export class NodePlanner {
    * Node ID → when the node was marked down, and whether it has also been unreachable (`silent`).
    */
   readonly #downNodes = new Map<string, { readonly sinceMs: number; silent: boolean }>()
+  /** The ready nodes that this leader has not reached yet, and when it last reached one of them. */
+  readonly #awaited = new Set<string>()
+  #lastArrivalMs = -Infinity
   #checkIntervalMs = 0
   #nextSweepMs = -Infinity
 
@@ -118,6 +121,7 @@ export class NodePlanner {
   forget(nodeId: string): void {
     this.#firstSeenMs.delete(nodeId)
     this.#downNodes.delete(nodeId)
+    this.#awaited.delete(nodeId)
   }
 
   /**
@@ -131,9 +135,25 @@ export class NodePlanner {
 
   /** Whether the node is ready and reachable, which is all that most checks need to find out. */
   #isHealthy({ id, status }: Node, nowMs: number): boolean {
-    if (!this.#firstSeenMs.has(id)) this.#firstSeenMs.set(id, nowMs)
-    if (status.state !== 'ready' || this.#downNodes.has(id)) return false
-    return (this.#reachability.lastReachableMs(id) ?? -Infinity) >= nowMs
+    const isFirstCheck = !this.#firstSeenMs.has(id)
+    if (isFirstCheck) this.#firstSeenMs.set(id, nowMs)
+    if (status.state !== 'ready' || this.#downNodes.has(id)) {
+      this.#awaited.delete(id)
+      return false
+    }
+    const isReachable = (this.#reachability.lastReachableMs(id) ?? -Infinity) >= nowMs
+    if (isFirstCheck && !isReachable) this.#awaited.add(id)
+    if (isReachable && this.#awaited.delete(id)) this.#lastArrivalMs = nowMs
+    return isReachable
+  }
+
+  /**
+   * Whether the node may just be waiting for its turn. After a power cut, a leader needs longer
+   * than the grace period to connect to hundreds of nodes, so it waits while they keep arriving.
+   */
+  #isStillExpected(plan: Plan, nodeId: string): boolean {
+    const sinceArrivalMs = plan.context.nowMs - this.#lastArrivalMs
+    return this.#awaited.has(nodeId) && sinceArrivalMs <= downGraceMs(plan) / 2
   }
 
   #updateState(plan: Plan, node: Node): void {
@@ -146,6 +166,7 @@ export class NodePlanner {
     if (state !== 'ready' && hasRecentContact && mayBecomeReady) {
       setState(plan, node, 'ready', '')
     } else if (state !== 'down' && unreachableMs > this.#graceMs(plan, node.id)) {
+      if (this.#isStillExpected(plan, node.id)) return
       this.#downNodes.set(node.id, { sinceMs: nowMs, silent: true })
       setState(plan, node, 'down', outage ?? 'heartbeat failure')
     } else if (state === 'down' && outage !== undefined && outage !== message) {

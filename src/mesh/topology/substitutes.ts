@@ -14,6 +14,8 @@ import type { Peer } from './peer.ts'
 export const HUBS_MIN = 2
 /** Managers get this long to connect before any substitute is chosen. */
 const MANAGER_WAIT_MS = 2_000
+/** After a start they get longer in a large swarm, where a substitute has more handshakes to do. */
+const START_WAIT_PER_WORKER_MS = 20
 /** A favourite is given up if its address has not answered within this time. */
 export const ANSWER_WAIT_MS = 500
 /** A node that answers gets this long for its handshakes, of which it may have hundreds to do. */
@@ -64,7 +66,10 @@ export class Substitutes {
     const awaitsManagers = isStarting && peers.values().some(isBusyManager)
     if (linkedManagers >= HUBS_MIN) this.#dueMs = undefined
     else if (hasLostLast) this.#dueMs = nowMs
-    else if (this.#dueMs === undefined || awaitsManagers) this.#dueMs = nowMs + MANAGER_WAIT_MS
+    else if (this.#dueMs === undefined || awaitsManagers) {
+      const startWaitMs = this.#hasHadManager ? 0 : START_WAIT_PER_WORKER_MS * ranking.length
+      this.#dueMs = nowMs + Math.max(MANAGER_WAIT_MS, startWaitMs)
+    }
     if (linkedManagers > 0) this.#favourites = undefined
     else if (this.#favourites === undefined && this.waitMs === 0) {
       const alive = this.#hasHadManager ? ranking.filter((id) => this.#isAlive(id, peers)) : ranking
