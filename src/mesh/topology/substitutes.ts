@@ -67,7 +67,7 @@ export class Substitutes {
     if (linkedManagers >= HUBS_MIN) this.#dueMs = undefined
     else if (hasLostLast) this.#dueMs = nowMs
     else if (this.#dueMs === undefined || awaitsManagers) {
-      const startWaitMs = this.#hasHadManager ? 0 : START_WAIT_PER_WORKER_MS * ranking.length
+      const startWaitMs = isStarting ? START_WAIT_PER_WORKER_MS * ranking.length : 0
       this.#dueMs = nowMs + Math.max(MANAGER_WAIT_MS, startWaitMs)
     }
     if (linkedManagers > 0) this.#favourites = undefined
