@@ -55,6 +55,8 @@ interface LinkMeasurements {
    */
   readonly lateMs: number | undefined
   readonly isSettled: boolean
+  /** False while `lateMs` rests on a single response. */
+  readonly isConfirmed?: boolean
   /** The heartbeat interval of a metered link, or 0 if the link is not metered. */
   readonly beatMs: number
   readonly isInLargeSwarm?: boolean
@@ -80,14 +82,18 @@ export function meteredHeartbeatMs(linkCount: number): number {
 /** Derives a link's intervals from the defaults for a fast link and its own measurements. */
 export function heartbeatIntervals(
   timers: Pick<HeartbeatIntervals, 'pingIntervalMs' | 'deadAfterMs'>,
-  { lateMs: measuredMs, isSettled, beatMs, isInLargeSwarm = false }: LinkMeasurements,
+  measurements: LinkMeasurements,
 ): HeartbeatIntervals {
+  const { lateMs: measuredMs, isSettled, isConfirmed = true } = measurements
+  const { beatMs, isInLargeSwarm = false } = measurements
   const lateMs = measuredMs ?? INITIAL_ALLOWANCE_MS
   if (beatMs === 0) {
     const backoffMs = isInLargeSwarm ? BACKOFF_FRACTION * lateMs : 0
+    // A large swarm needs no minimum, because it also waits for peers whose kernel responds.
+    const minimumMs = isConfirmed || isInLargeSwarm ? 0 : INITIAL_ALLOWANCE_MS
     return {
       pingIntervalMs: timers.pingIntervalMs + backoffMs,
-      deadAfterMs: timers.deadAfterMs + lateMs,
+      deadAfterMs: timers.deadAfterMs + Math.max(lateMs, minimumMs),
       measureAfterMs: isSettled ? RTT_INTERVAL_MS : UNSETTLED_RTT_INTERVAL_MS + 2 * backoffMs,
     }
   }

@@ -190,10 +190,11 @@ export class Link {
   }
 
   get #intervals(): HeartbeatIntervals {
-    const { lateMs, isSettled } = this.#roundTrips
+    const { lateMs, isSettled, isConfirmed } = this.#roundTrips
     const beatMs = this.meteredMs
     const isInLargeSwarm = this.#components.busyAllowanceMs() > 0
-    return heartbeatIntervals(this.#timers, { lateMs, isSettled, beatMs, isInLargeSwarm })
+    const measurements = { lateMs, isSettled, isConfirmed, beatMs, isInLargeSwarm }
+    return heartbeatIntervals(this.#timers, measurements)
   }
 
   get #silentMs(): number {

@@ -119,6 +119,9 @@ async function createTimedFixture(
     await clock.advance(PING_WINDOW_MS)
     await until(() => receivedBytes() > before && mesh.peers()[0]?.rttMs !== undefined)
   }
+  // A link has a longer timeout until it has measured two round trips.
+  await beat()
+  await beat()
   return { mesh, lost, clock, peer, beat }
 }
 

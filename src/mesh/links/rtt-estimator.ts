@@ -42,6 +42,11 @@ export class RttEstimator {
     return length >= SETTLED_SAMPLES && last <= FAST_RTT_MS
   }
 
+  /** Whether there are two samples. A rate limiter lets the first packets through quickly. */
+  get isConfirmed(): boolean {
+    return this.#samples.length > 1
+  }
+
   /** The extra delay to allow compared with a fast network. Undefined before the first sample. */
   get lateMs(): number | undefined {
     if (this.#samples.length === 0) return undefined

@@ -264,6 +264,16 @@ test('a new node that cannot dial the others is dialled by them', async (t) => {
   t.deepEqual(swarm.linksOf(4), [0, 1, 2, 3])
 })
 
+test('a small swarm does not trust the first round trip of a link', async (t) => {
+  const swarm = new Swarm(1)
+  while (swarm.nodes.length < 2) await swarm.add()
+  swarm.publish()
+  await swarm.simulation.runUntil('a response', () => swarm.peer(0, 1)?.rttMs !== undefined, 1_000)
+  at(swarm.nodes, 1).process.spend(3_000)
+  await swarm.simulation.runFor(10_000)
+  t.deepEqual(swarm.changes.toSorted(), ['0 1 true', '1 0 true'])
+})
+
 test('a promoted worker links to everyone without becoming unreachable', async (t) => {
   const swarm = await Swarm.formed(12)
   swarm.describe = (index) => ({ role: index < 3 || index === 7 ? 'manager' : 'worker' })

@@ -169,6 +169,8 @@ test.serial(
     net.join()
     await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
     await until(() => net.path(A, B) === 'direct')
+    // Otherwise the ends of a link may disagree about which of two sessions to keep.
+    await until(() => net.meshes.every((mesh) => mesh.connectionCount() === 2))
     const paths: unknown[] = []
     net.mesh(A).onPeer(({ nodeId, reachable, via }) => {
       if (nodeId === net.id(C)) paths.push(reachable ? (via ?? 'direct') : 'none')
