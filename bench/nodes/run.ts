@@ -124,7 +124,8 @@ async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   const successor = await swarm.leader(managers.filter((daemon) => daemon !== leader))
   await skeinOk(successor, ...create, 'after', IMAGE)
   const recoveredMs = performance.now()
-  await untilRunning(growing, successor, 2 * (members.length - 1))
+  // The dead node keeps its task of the first service, because it might only be cut off.
+  await untilRunning(growing, successor, 2 * members.length - 1)
   const changes = growing.countLogLines(ELECTED) - 1
   if (changes !== 1) process.exitCode = 1
   return [
