@@ -83,6 +83,21 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'compose/ignore-rules.ts',
     'compose/source-text.ts',
   ],
+  monitoring: [
+    'raft',
+    'base',
+    'formats',
+    'host',
+    'identity',
+    'store',
+    'mesh',
+    'image',
+    'network',
+    'runtime',
+    'control',
+    'api',
+    'cluster',
+  ],
   // The composition root, with the adapters that connect the folders above.
   daemon: [
     'base',
@@ -102,6 +117,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'logs',
     'containers',
     'builder',
+    'monitoring',
   ],
   cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
 }

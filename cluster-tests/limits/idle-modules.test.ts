@@ -6,25 +6,34 @@ import { TestSwarm } from '../harness/swarm.ts'
 
 /** Paths, or their beginnings, relative to the repository. */
 const LOADED_ON_DEMAND = [
+  'node_modules/@prometheus-io/',
   'node_modules/yaml/',
+  'src/api/alerts/',
   'src/api/build/',
   'src/api/containers/exec.ts',
   'src/api/containers/schemas/',
   'src/api/dry-run/',
   'src/api/images/image-routes.ts',
+  'src/api/metrics/',
   'src/api/networks/',
+  'src/api/problems/',
   'src/api/registry/blobs.ts',
   'src/api/registry/manifests.ts',
   'src/api/secrets/',
   'src/api/services/service-schema.ts',
+  'src/api/stats/',
   'src/api/swarm/',
   'src/api/volumes/',
   'src/builder/node-builder.ts',
   'src/compose/schema.ts',
+  'src/control/autoscaling/',
   'src/control/explain/',
   'src/control/prediction/',
   'src/daemon/doctor/',
   'src/image/registry/transport/http-transport.ts',
+  'src/monitoring/alerts/',
+  'src/monitoring/metrics/',
+  'src/monitoring/serving/',
 ]
 
 /** Makes the daemon log the URL of every module that it loads. */

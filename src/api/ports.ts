@@ -18,6 +18,9 @@ import type { ContainerLifecycle, StopOptions } from '../runtime/standalone-cont
 import type { ClusterSpec } from '../store/specs/spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
+import type { Alerts } from './alerts/ports.ts'
+import type { Metrics } from './metrics/ports.ts'
+import type { SwarmUsage } from './stats/ports.ts'
 import type { Callers } from './access/callers.ts'
 import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
@@ -301,6 +304,12 @@ export interface ApiComponents {
   readonly registries?: RegistryImages
   /** Undefined if the registry endpoint is disabled. */
   readonly registryEndpoint?: RegistryEndpoint | undefined
+  /** If omitted, `stats` for the whole swarm returns 501. */
+  readonly usage?: SwarmUsage
+  /** If omitted, `/metrics` returns 501. */
+  readonly metrics?: Metrics
+  /** If omitted, alerts cannot be tested. */
+  readonly alerts?: Alerts
   /** If omitted, the log endpoints return 501. */
   readonly logs?: LogReader
   /** Describes this node. Works outside a swarm too. */

@@ -144,6 +144,23 @@ export const API_ROUTES: readonly RouteGroup[] = [
     needsDataKey: true,
     load: async () => (await import('./swarm/backup-routes.ts')).backupRoutes,
   },
+  {
+    areas: ['metrics', 'healthz', 'readyz', 'skein/metrics'],
+    load: async () => (await import('./metrics/metrics-routes.ts')).metricsRoutes,
+  },
+  {
+    areas: ['skein/stats'],
+    load: async () => (await import('./stats/stats-routes.ts')).statsRoutes,
+  },
+  {
+    areas: ['skein/status'],
+    load: async () => (await import('./problems/problem-routes.ts')).problemRoutes,
+  },
+  {
+    areas: ['skein/alerts'],
+    needsDataKey: true,
+    load: async () => (await import('./alerts/alert-routes.ts')).alertRoutes,
+  },
   { load: async () => (await import('./system/unsupported.ts')).unsupportedRoutes },
 ]
 

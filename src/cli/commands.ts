@@ -1,5 +1,6 @@
 /** The command tree. Each entry loads its module only when the command is run. */
 import type { Entry, Group } from './parser/entry.ts'
+import { alert } from './groups/alert-commands.ts'
 import {
   builder,
   context,
@@ -13,6 +14,7 @@ import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm
 
 /** Command groups, such as `skein service`. */
 export const GROUPS: Readonly<Record<string, Group>> = {
+  alert,
   builder,
   config: secretOrConfigGroup('config'),
   context,

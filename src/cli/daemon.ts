@@ -188,6 +188,11 @@ export const daemon: Command = {
         'limit registries; the most specific rule applies',
     },
     {
+      name: 'stats-history',
+      kind: 'string',
+      help: 'Keep 24 hours of resource usage in memory for "skein stats" ("on", "off") (default "on")',
+    },
+    {
       name: 'purge',
       kind: 'boolean',
       help: 'Stop the daemon for --data-dir, remove its tasks, interfaces and data, then exit',
@@ -275,6 +280,7 @@ export function daemonOptions(
     offline: parseBoolean('offline', option('offline')),
     registryListen: parseRegistryListen(option('registry-listen')),
     imageRates: options('image-rate').map(parseImageRate),
+    statsHistory: isOn('stats-history', option('stats-history')),
     logLevel: oneOf('log-level', option('log-level') ?? 'info', LOG_LEVELS),
     logFormat: oneOf('log-format', option('log-format') ?? (host.isTerminal ? 'text' : 'json'), [
       'text',

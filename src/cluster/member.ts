@@ -64,6 +64,7 @@ import type { MembershipRecord } from './membership-file.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 import { DecryptedStore } from './keys/decrypted-store.ts'
 import { OutageNotices } from './links/outage-notices.ts'
+import { RaftMetrics } from './raft-metrics.ts'
 import { RaftProposer } from './raft-proposer.ts'
 import { RaftSettings } from './raft-settings.ts'
 import { buildReachability } from './links/reachability.ts'
@@ -106,6 +107,7 @@ interface OpenedComponents {
   readonly formats: MemberFormats
   readonly proofs: ManagerProofs
   readonly histories: HistoryWatch
+  readonly metrics: RaftMetrics
 }
 
 /** A running member. */
@@ -113,6 +115,7 @@ export class SwarmMember {
   readonly nodeId: string
   readonly store: StoreView
   readonly raft: SwarmRaft
+  readonly raftMetrics: RaftMetrics
   readonly proposer: RaftProposer
   readonly mesh: MeshHost
   readonly keys: ClusterKeys
@@ -140,13 +143,14 @@ export class SwarmMember {
   private constructor(
     components: MemberComponents,
     options: MemberOptions,
-    { raft, store, formats, proofs, histories }: OpenedComponents,
+    { raft, store, formats, proofs, histories, metrics }: OpenedComponents,
   ) {
     const { mesh, keys, clock, random, log, describe, onHostChange } = components
     const { nodeId } = options.record
     this.nodeId = nodeId
     this.store = store
     this.raft = raft
+    this.raftMetrics = metrics
     this.mesh = mesh
     this.keys = keys
     this.formats = formats
@@ -222,8 +226,9 @@ export class SwarmMember {
       clock,
       log,
     })
+    const metrics = new RaftMetrics()
     const raft: SwarmRaft = await Raft.open(
-      { ...stores, transport, stateMachine, clock, random, log },
+      { ...stores, transport, stateMachine, clock, random, log, metrics },
       {
         id: nodeId,
         address,
@@ -240,7 +245,8 @@ export class SwarmMember {
       await raft.shutdown()
       throw error
     }
-    return new SwarmMember(components, options, { raft, store, formats, proofs, histories })
+    const opened = { raft, store, formats, proofs, histories, metrics }
+    return new SwarmMember(components, options, opened)
   }
 
   /** Opens the links to the other members. Call it once all request handlers are registered. */

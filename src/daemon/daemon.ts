@@ -68,7 +68,7 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   const engine = await openEngine(startup, host)
   // The mesh, Raft and the store, then the agent, overlay networks and service logs.
   const cluster = await openSwarm(startup, host, engine)
-  // The registry endpoint and the Docker-compatible API.
+  // Monitoring, the registry endpoint and the Docker-compatible API.
   await openApi(startup, { host, engine, ...cluster })
 
   if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))

@@ -44,6 +44,7 @@ import { MembershipNetwork } from './adapters/network/membership-network.ts'
 import type { MembershipNetworkComponents } from './adapters/network/membership-network.ts'
 import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
+import type { MemberHooks } from './member-hooks.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -72,6 +73,7 @@ export interface MemberServicesComponents {
   readonly relayListener: RelayListener
   readonly localNetworks: NodeLocalNetworks
   readonly overlays: NodeAttachableNetworks
+  readonly hooks: MemberHooks
 }
 
 /**
@@ -194,6 +196,7 @@ export class MemberServices implements AttachedServices {
         placed: localNetworks.placed,
       }
       overlays.start({ ...own, nodeId, store, proposer, clock, random, log })
+      components.hooks.start(member)
       return services
     } catch (error) {
       await services.stop({ purge: false })
@@ -213,6 +216,7 @@ export class MemberServices implements AttachedServices {
 
   async stop(options: { readonly purge: boolean }): Promise<void> {
     const { kernel, log, overlays, localNetworks, imagePeers, imageNames } = this.#components
+    await this.#components.hooks.stop()
     this.#logServer.close()
     this.logs.close()
     // Stop the agent first, so that no task starts without its network.

@@ -83,6 +83,8 @@ export interface DaemonOptions {
   readonly registryListen?: { readonly host: string; readonly port: number } | undefined
   /** Bandwidth limits for image transfers. */
   readonly imageRates?: readonly NetworkRate[]
+  /** Whether to keep a day of resource usage in memory. Defaults to true. */
+  readonly statsHistory?: boolean
   /** `text` writes short human-readable lines; `json` writes one object per line. */
   readonly logFormat: 'text' | 'json'
 }

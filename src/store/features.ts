@@ -70,6 +70,10 @@ const FIRST_FORMATS = {
   specVersions: 2,
   /** Volumes can have driver options. Older nodes would write to a plain directory instead. */
   volumeOptions: 2,
+  /** The store has the webhooks that receive alerts, and the state of each alert. */
+  alerts: 3,
+  /** Leaders scale services by their load. Older leaders would ignore the label. */
+  autoscaling: 3,
   /**
    * Tasks of 32-bit images are scheduled on 64-bit nodes. Older nodes cannot run 386 images, and an
    * older leader would stop such tasks of a global service.

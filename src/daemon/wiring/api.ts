@@ -1,4 +1,4 @@
-/** The last start-up step: the registry endpoint and the Docker-compatible API. */
+/** The last start-up step: monitoring, the registry endpoint and the Docker-compatible API. */
 import type { ApiComponents, LogReader } from '../../api/ports.ts'
 import { startRegistryServer } from '../../api/registry/registry-server.ts'
 import type { RegistryServer } from '../../api/registry/registry-server.ts'
@@ -16,17 +16,14 @@ import { createCallerIdentifier, grantSocketAccess } from '../adapters/access/ca
 import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
 import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
-import type { Engine } from './engine.ts'
-import type { Host } from './host.ts'
+import { openAlerts } from './alerts.ts'
+import { openAutoscaling } from './autoscaling.ts'
+import { openMetrics } from './metrics.ts'
+import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 import { nodeDescriber } from './swarm.ts'
 import type { Cluster } from './swarm.ts'
-
-/** The components built by the earlier start-up steps. */
-interface NodeComponents extends Cluster {
-  readonly host: Host
-  readonly engine: Engine
-}
+import { openUsage } from './usage.ts'
 
 /** Starts serving registry clients, requests relayed by managers, and the API socket. */
 export async function openApi(startup: Startup, node: NodeComponents): Promise<void> {
@@ -41,7 +38,8 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   const builder = started.use(
     new LazyBuilder({ ...base, store: engine.images }, options.dataDirectory),
   )
-  const components = { ...shared, registryEndpoint, builder }
+  const monitoring = await openMonitoring(startup, node, shared)
+  const components = { ...shared, ...monitoring, registryEndpoint, builder }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
   // The listener is registered after its server and is therefore disposed of first, which resets
   // relayed requests before the server closes.
@@ -51,6 +49,17 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   if (callers !== undefined) await grantSocketAccess(options.socketPath)
   if (options.dockerSocket === true) await openDockerSocket(base.log, options)
   engine.apiSocket.onListening()
+}
+
+async function openMonitoring(
+  startup: Startup,
+  node: NodeComponents,
+  api: ApiComponents,
+): Promise<Pick<ApiComponents, 'usage' | 'alerts' | 'metrics'>> {
+  const usage = openUsage(startup, node, api)
+  openAutoscaling(startup, node, usage)
+  const alerts = openAlerts(startup, node, api)
+  return { usage, alerts, metrics: await openMetrics(startup, node, { ...api, alerts }) }
 }
 
 async function openRegistry(

@@ -7,6 +7,7 @@ import { RelayListener } from '../../containers/container-relay.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
+import { MemberHooks } from '../member-hooks.ts'
 import { MemberServices } from '../member-services.ts'
 import type { DaemonOptions } from '../options.ts'
 import { removeTasks } from '../purge.ts'
@@ -19,6 +20,7 @@ import type { Startup } from './startup.ts'
 export interface Cluster {
   readonly swarm: Swarm<MemberServices>
   readonly relayListener: RelayListener
+  readonly hooks: MemberHooks
 }
 
 /** Resumes the membership stored in the data directory, if there is one. */
@@ -27,7 +29,8 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
   const { dataDirectory } = options
   const { membership, kernel, keeper, deadlines } = host
   const relayListener = new RelayListener(refs.containerServer.get)
-  const memberComponents = { ...base, ...engine, kernel, keeper, deadlines, relayListener }
+  const hooks = new MemberHooks()
+  const memberComponents = { ...base, ...engine, kernel, keeper, deadlines, relayListener, hooks }
   const swarm = await Swarm.open<MemberServices>(
     {
       ...base,
@@ -57,7 +60,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
   started.use(engine.apiSocket)
   refs.swarm.set(swarm)
   if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
-  return { swarm, relayListener }
+  return { swarm, relayListener, hooks }
 }
 
 /** Subscribes to the changes that affect the node's description. The result unsubscribes. */

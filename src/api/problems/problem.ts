@@ -1,0 +1,43 @@
+/** What can be wrong with a swarm. `skein status`, alerts and metrics all present this one list. */
+
+/** The kinds are part of the API, of alerts and of metric labels, so they never change. */
+export const PROBLEM_KINDS = [
+  'node-error',
+  'quorum-lost',
+  'quorum-at-risk',
+  'no-leader',
+  'node-down',
+  'node-refuses-tasks',
+  'node-unavailable',
+  'disk-nearly-full',
+  'last-image-copy',
+  'volume-moved',
+  'service-held',
+  'rollout-failed',
+  'job-failed',
+  'crash-loop',
+  'replicas-missing',
+  'task-problem',
+  'rebalance-paused',
+] as const
+
+export type ProblemKind = (typeof PROBLEM_KINDS)[number]
+
+export interface Problem {
+  readonly Kind: ProblemKind
+  /**
+   * Identifies the object that has the problem, in the same way on every manager: the ID of a node
+   * or service, an image digest, or `managers`. A kind and a subject ID occur together only once.
+   */
+  readonly SubjectID: string
+  /** The object's name. */
+  readonly Subject: string
+  readonly State: string
+  readonly Reason: string
+  /** A command to run or an action to take. */
+  readonly Advice: string
+  /** When the problem began (RFC 3339), if the store shows it. */
+  readonly Since?: string
+  /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
+  readonly Intended?: true
+}
