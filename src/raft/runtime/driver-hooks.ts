@@ -7,7 +7,8 @@ export interface DriverHooks {
   readonly onLeadership: () => void
   readonly onConfiguration: () => void
   readonly onApplied: () => void
-  readonly onTick: () => void
+  /** Called after the core's output has been processed, which follows every input. */
+  readonly onTurn: () => void
   readonly onObservation: (observation: Observation) => void
   /** Handles a command forwarded by another member. Resolves once it is applied locally. */
   readonly onCommand: (command: Uint8Array) => Promise<EntryId>

@@ -362,18 +362,12 @@ export class Driver<R> implements TransportHandler {
     if (this.reads.freshness.needsRenewal(this.appliedIndex)) this.reads.renew()
     this.reads.retry()
     this.calls.sweep()
-    this.#hooks.onTick()
   }
 
-  /**
-   * Returns how many ticks the ticker may skip. None are skipped while calls or reads are pending,
-   * or while metrics are collected.
-   */
+  /** Returns how many ticks the ticker may skip. None are while calls or reads are pending. */
   #idleTicks(): number {
     const isBusy = !this.calls.isEmpty || !this.reads.isIdle
-    return isBusy || this.#components.metrics !== undefined || this.#canCampaignAlone()
-      ? 0
-      : this.core.idleTicks
+    return isBusy || this.#canCampaignAlone() ? 0 : this.core.idleTicks
   }
 
   /**
@@ -392,6 +386,7 @@ export class Driver<R> implements TransportHandler {
     if (!this.#writer.busy) this.proposals.flush(this.core)
     while (this.isRunning && this.core.hasReady()) this.#handle(this.core.ready())
     this.ticker.reschedule()
+    this.#hooks.onTurn()
   }
 
   #handle(ready: Ready): void {

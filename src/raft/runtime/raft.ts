@@ -146,7 +146,7 @@ export class Raft<R> implements AsyncDisposable {
   ) {
     const { clock, metrics, logStore, stateMachine } = components
     this.#components = components
-    this.#metrics = metrics && new MetricsReporter(metrics, clock)
+    this.#metrics = metrics && new MetricsReporter(metrics, () => this.#driver.stats())
     const store = metrics === undefined ? logStore : withMetrics(logStore, metrics, clock)
     const hooks = this.#driverHooks()
     this.#driver = new Driver<R>({ ...components, logStore: store }, options, { recovered, hooks })
@@ -540,7 +540,7 @@ export class Raft<R> implements AsyncDisposable {
         this.#onConfiguration.notify(this.configuration)
       },
       onApplied: () => this.#appliedWaiters.onApplied(this.appliedIndex),
-      onTick: () => this.#metrics?.onTick(() => this.#driver.stats()),
+      onTurn: () => this.#metrics?.updateGauges(),
       onObservation: (observation) => this.#emit(observation),
       onCommand: (command) => applyForwarded(this, command),
       onFatal: (error) => this.#fail(error),

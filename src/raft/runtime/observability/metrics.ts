@@ -1,7 +1,8 @@
 /**
- * Optional metrics, for Prometheus, statsd or tests. Counters only increase, gauges are set about
- * once a second, and timings are individual durations in seconds. Metric names are stable and
- * include their unit. Nothing is measured without a sink. Modelled on hashicorp/raft's metrics.
+ * Optional metrics, for Prometheus, statsd or tests. Counters only increase, gauges are set when
+ * their value changes, and timings are individual durations in seconds. Metric names are stable
+ * and include their unit. Nothing is measured without a sink, and a sink does not wake an idle
+ * member. Modelled on hashicorp/raft's metrics.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { LogStore } from '../../storage/ports.ts'
@@ -10,44 +11,44 @@ import type { Observation } from './observations.ts'
 
 /** Counter names and their descriptions. */
 export const COUNTERS = {
-  raft_log_writes_total: 'durable writes to the log',
-  raft_log_write_entries_total: 'entries in those writes',
-  raft_log_write_bytes_total: 'bytes of entry data in those writes',
-  raft_leadership_won_total: 'times this member became leader',
-  raft_leader_changes_total: 'changes of the leader as this member sees it',
-  raft_heartbeats_failed_total: 'members that the leader lost contact with',
-  raft_heartbeats_resumed_total: 'members that came back',
-  raft_elections_started_total: 'elections in which this member was a candidate',
-  raft_quorum_lost_total: 'times this leader stepped down without a majority',
-  raft_proposals_dropped_total: 'proposals that did not enter the log',
-  raft_appends_refused_total: 'entries that a member did not take since it lacks earlier ones',
-  raft_log_conflicts_total: 'times another leader replaced the end of this log',
-  raft_peers_unreachable_total: 'broken connections to members that were up to date',
-  raft_snapshots_taken_total: 'snapshots of this state machine',
-  raft_snapshots_taken_bytes_total: 'their size',
-  raft_snapshots_sent_total: 'snapshots that arrived at other members',
-  raft_snapshots_sent_bytes_total: 'content sent, also by attempts that broke',
-  raft_snapshot_sends_resumed_total: 'broken transfers that went on',
-  raft_snapshot_sends_failed_total: 'transfers that were given up',
-  raft_snapshots_installed_total: 'snapshots taken over from a leader',
-  raft_snapshots_installed_bytes_total: 'their size',
+  raft_log_writes_total: 'Durable writes to the log.',
+  raft_log_write_entries_total: 'Entries written to the log.',
+  raft_log_write_bytes_total: 'Entry data written to the log.',
+  raft_leadership_won_total: 'Times that this member became the leader.',
+  raft_leader_changes_total: 'Leader changes that this member has seen.',
+  raft_heartbeats_failed_total: 'Times that this member, as the leader, lost contact with another.',
+  raft_heartbeats_resumed_total: 'Times that this member, as the leader, regained contact.',
+  raft_elections_started_total: 'Elections in which this member was a candidate.',
+  raft_quorum_lost_total: 'Times that this member stepped down because it had lost its quorum.',
+  raft_proposals_dropped_total: 'Proposals that did not enter the log.',
+  raft_appends_refused_total: 'Appends that a member rejected because it lacked earlier entries.',
+  raft_log_conflicts_total: "Times that a new leader overwrote the end of this member's log.",
+  raft_peers_unreachable_total: 'Broken connections to members that were up to date.',
+  raft_snapshots_taken_total: 'Snapshots taken.',
+  raft_snapshots_taken_bytes_total: 'Size of the snapshots taken.',
+  raft_snapshots_sent_total: 'Snapshots delivered to other members.',
+  raft_snapshots_sent_bytes_total: 'Snapshot data sent, including interrupted transfers.',
+  raft_snapshot_sends_resumed_total: 'Interrupted snapshot transfers that were resumed.',
+  raft_snapshot_sends_failed_total: 'Snapshot transfers that failed.',
+  raft_snapshots_installed_total: 'Snapshots received from a leader and installed.',
+  raft_snapshots_installed_bytes_total: 'Size of the snapshots installed.',
 } as const
 
 /** Gauge names and their descriptions. */
 export const GAUGES = {
-  raft_term: 'the term',
-  raft_is_leader: '1 on the leader, else 0',
-  raft_first_index: 'the first entry in the log',
-  raft_last_index: 'the last entry in the log',
-  raft_commit_index: 'the last committed entry',
-  raft_applied_index: 'the last applied entry',
-  raft_snapshot_index: 'position of the newest snapshot',
-  raft_log_bytes: 'entry data that the log holds in memory',
-  raft_proposals_waiting: 'proposals in the log whose fate is open',
+  raft_term: 'The current term.',
+  raft_is_leader: '1 on the leader, otherwise 0.',
+  raft_first_index: 'Index of the first entry in the log.',
+  raft_last_index: 'Index of the last entry in the log.',
+  raft_commit_index: 'Index of the last committed entry.',
+  raft_applied_index: 'Index of the last applied entry.',
+  raft_snapshot_index: 'Index of the newest snapshot.',
+  raft_log_bytes: 'Entry data held in memory.',
+  raft_proposals_waiting: 'Proposals in the log whose outcome is not known yet.',
 } as const
 
 /** Timing names and their descriptions. */
-export const TIMINGS = { raft_log_write_seconds: 'one durable write' } as const
+export const TIMINGS = { raft_log_write_seconds: 'Duration of durable writes to the log.' } as const
 
 export type CounterName = keyof typeof COUNTERS
 export type GaugeName = keyof typeof GAUGES
@@ -61,21 +62,6 @@ export interface MetricsSink {
   gauge(name: GaugeName, value: number): void
   /** Records one duration. */
   timing(name: TimingName, seconds: number): void
-}
-
-const GAUGE_INTERVAL_MS = 1000
-
-/** Sets every gauge. */
-function setGauges(sink: MetricsSink, stats: DriverStats): void {
-  sink.gauge('raft_term', stats.term)
-  sink.gauge('raft_is_leader', stats.role === 'leader' ? 1 : 0)
-  sink.gauge('raft_first_index', stats.firstIndex)
-  sink.gauge('raft_last_index', stats.lastIndex)
-  sink.gauge('raft_commit_index', stats.commitIndex)
-  sink.gauge('raft_applied_index', stats.appliedIndex)
-  sink.gauge('raft_snapshot_index', stats.snapshotIndex)
-  sink.gauge('raft_log_bytes', stats.logBytes)
-  sink.gauge('raft_proposals_waiting', stats.proposalsWaiting)
 }
 
 /** Updates the counters for an observation. */
@@ -136,24 +122,38 @@ function countTransfer(
 /** Reports a member's metrics to its sink. */
 export class MetricsReporter {
   readonly #sink: MetricsSink
-  readonly #clock: Clock
-  #nextGaugeUpdateMs = 0
+  readonly #stats: () => DriverStats
+  /** The values that the sink has. */
+  readonly #gauges = new Map<GaugeName, number>()
 
-  constructor(sink: MetricsSink, clock: Clock) {
+  constructor(sink: MetricsSink, stats: () => DriverStats) {
     this.#sink = sink
-    this.#clock = clock
+    this.#stats = stats
   }
 
   onObservation(observation: Observation): void {
     countObservation(this.#sink, observation)
+    this.updateGauges()
   }
 
-  /** Updates the gauges if they are due. */
-  onTick(stats: () => DriverStats): void {
-    const nowMs = this.#clock.monotonicMs()
-    if (nowMs < this.#nextGaugeUpdateMs) return
-    this.#nextGaugeUpdateMs = nowMs + GAUGE_INTERVAL_MS
-    setGauges(this.#sink, stats())
+  /** Sets the gauges whose values have changed. */
+  updateGauges(): void {
+    const stats = this.#stats()
+    this.#set('raft_term', stats.term)
+    this.#set('raft_is_leader', stats.role === 'leader' ? 1 : 0)
+    this.#set('raft_first_index', stats.firstIndex)
+    this.#set('raft_last_index', stats.lastIndex)
+    this.#set('raft_commit_index', stats.commitIndex)
+    this.#set('raft_applied_index', stats.appliedIndex)
+    this.#set('raft_snapshot_index', stats.snapshotIndex)
+    this.#set('raft_log_bytes', stats.logBytes)
+    this.#set('raft_proposals_waiting', stats.proposalsWaiting)
+  }
+
+  #set(name: GaugeName, value: number): void {
+    if (this.#gauges.get(name) === value) return
+    this.#gauges.set(name, value)
+    this.#sink.gauge(name, value)
   }
 }
 

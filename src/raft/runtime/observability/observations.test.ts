@@ -112,14 +112,39 @@ test('metrics are reported to the sink', async (t) => {
   const leader = await cluster.leader()
   await cluster.apply(leader, ['abc', 'de'])
   await cluster.settled(leader.snapshot())
-  await cluster.clock.advance(2000)
   t.is(counters.get('raft_log_write_bytes_total'), 5)
   t.true((counters.get('raft_log_writes_total') ?? 0) >= 2)
   t.is(counters.get('raft_leadership_won_total'), 1)
   t.is(counters.get('raft_snapshots_taken_total'), 1)
   t.is(gauges.get('raft_is_leader'), 1)
   t.is(gauges.get('raft_applied_index'), leader.appliedIndex)
+  t.is(gauges.get('raft_snapshot_index'), leader.appliedIndex)
+  t.is(gauges.get('raft_first_index'), leader.stats().firstIndex)
   t.is(timings.length, counters.get('raft_log_writes_total') ?? 0)
+})
+
+test('a metrics sink neither wakes an idle member nor is called by it', async (t) => {
+  let calls = 0
+  const record = (): void => void (calls += 1)
+  const metrics = { count: record, gauge: record, timing: record }
+  const countIdleTimers = async (options: { metrics?: typeof metrics }): Promise<number> => {
+    await using cluster = await MemoryCluster.start(1, options)
+    await cluster.leader()
+    await cluster.clock.advance(10_000)
+    calls = 0
+    let timers = 0
+    const after = cluster.clock.after.bind(cluster.clock)
+    cluster.clock.after = (...timer) => {
+      timers += 1
+      return after(...timer)
+    }
+    await cluster.clock.advance(120_000)
+    t.is(calls, 0)
+    return timers
+  }
+  const withoutSink = await countIdleTimers({})
+  t.true(withoutSink > 0)
+  t.is(await countIdleTimers({ metrics }), withoutSink)
 })
 
 test('observers are notified of added and removed peers', async (t) => {
