@@ -21,7 +21,7 @@ const LOADED_ON_DEMAND = [
   'src/api/registry/manifests.ts',
   'src/api/secrets/',
   'src/api/services/service-schema.ts',
-  'src/api/stats/',
+  'src/api/stats/stats-routes.ts',
   'src/api/swarm/',
   'src/api/volumes/',
   'src/builder/node-builder.ts',

@@ -15,6 +15,8 @@ export interface ContainerReading extends UsageCounters {
   readonly name: string
   /** Empty for a standalone container. */
   readonly serviceId: string
+  /** The task's name without its ID, such as `web.1`, or the name of a standalone container. */
+  readonly slot: string
   /** The working set: memory in use, without the cache that the kernel can reclaim at once. */
   readonly memoryBytes: number
   /** 0 if there is no limit. */
@@ -45,6 +47,52 @@ export interface ReadingOptions {
   readonly signal: AbortSignal
 }
 
+/** What a row of `skein stats` stands for. */
+export const GROUPINGS = ['service', 'task', 'node'] as const
+
+export type Grouping = (typeof GROUPINGS)[number]
+
+/** The figures of each point in a history, in the order in which they are stored. */
+export const FIGURES = [
+  'CPUPercent',
+  'MemoryBytes',
+  'ReceivedBytesPerSecond',
+  'SentBytesPerSecond',
+  'ReadBytesPerSecond',
+  'WrittenBytesPerSecond',
+] as const
+
+/** Usage over an interval. A `CPUPercent` of 100 is one core. */
+export type Figures = Readonly<Record<(typeof FIGURES)[number], number>>
+
+/** The resolutions at which a node keeps its history, finest first. */
+export const RESOLUTIONS = [
+  { stepMinutes: 1, points: 60 },
+  { stepMinutes: 10, points: 144 },
+] as const
+
+export interface HistoryQuery {
+  readonly by: Grouping
+  readonly stepMinutes: number
+  readonly points: number
+  readonly serviceIds?: readonly string[] | undefined
+}
+
+export interface Series {
+  /** Empty for the node itself and for a standalone container. */
+  readonly serviceId: string
+  /** The slot or container. Empty for the node itself and for the sum of a service's tasks. */
+  readonly name: string
+  /** The {@link FIGURES} of each point, oldest point first. NaN where the node took no sample. */
+  readonly values: Float32Array
+}
+
+export interface NodeHistory {
+  readonly series: readonly Series[]
+  /** False if the node runs more containers than its history has room for. */
+  readonly isComplete: boolean
+}
+
 /** Measures this node or, on a manager, any node. */
 export interface SwarmUsage {
   /**
@@ -52,4 +100,6 @@ export interface SwarmUsage {
    * @throws SwarmError if the node is unreachable or runs an older release
    */
   read(nodeId: string, options: ReadingOptions): Promise<NodeReading>
+  /** @throws as {@link read}, and FAILED_PRECONDITION if the node keeps no history */
+  history(nodeId: string, query: HistoryQuery, signal: AbortSignal): Promise<NodeHistory>
 }

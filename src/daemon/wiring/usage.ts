@@ -1,12 +1,26 @@
-import type { SwarmUsage } from '../../api/stats/ports.ts'
+/** Measures resource usage for `skein stats` and autoscaling, and starts recording its history. */
 import type { ApiComponents } from '../../api/ports.ts'
+import type { SwarmUsage } from '../../api/stats/ports.ts'
+import { assert } from '../../base/assert.ts'
+import { LocalUsage } from '../../monitoring/usage/local-usage.ts'
+import { MeshUsage } from '../../monitoring/usage/mesh-usage.ts'
+import { UsageRecorder } from '../../monitoring/usage/recorder.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
 export function openUsage(
-  _startup: Startup,
-  _node: NodeComponents,
-  _api: ApiComponents,
+  { options, base, started }: Startup,
+  { swarm, hooks }: NodeComponents,
+  { containers, operations }: ApiComponents,
 ): SwarmUsage {
-  return { read: () => Promise.resolve({ atMs: 0, containers: [] }) }
+  assert(operations !== undefined, 'the daemon provides container operations')
+  const local = new LocalUsage({ ...base, containers, operations }, options.dataDirectory)
+  const recorder =
+    options.statsHistory === false ? undefined : started.use(new UsageRecorder({ ...base, local }))
+  const usage = new MeshUsage({ local, history: recorder?.history, member: () => swarm.member })
+  hooks.add((member) => {
+    usage.serve(member)
+    return undefined
+  })
+  return usage
 }

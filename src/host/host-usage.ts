@@ -1,0 +1,142 @@
+/**
+ * Reads the machine's CPU, memory, network and disk statistics. The files are generated in memory,
+ * so reading them synchronously is cheaper than using the thread pool. Sources: proc(5) and the
+ * kernel's `admin-guide/iostats.rst`.
+ */
+import { readFileSync, readdirSync } from 'node:fs'
+import { hasErrno } from '../base/json-file.ts'
+
+/** The columns of a `cpu` line in /proc/stat. Guest time is included in the first two. */
+export const CPU_MODES = [
+  'user',
+  'nice',
+  'system',
+  'idle',
+  'iowait',
+  'irq',
+  'softirq',
+  'steal',
+] as const
+
+/** `USER_HZ` is 100 on every machine that Node runs on. */
+const TICKS_PER_SECOND = 100
+/** /proc/diskstats counts in this unit, whatever the disk's real sector size. */
+const SECTOR_BYTES = 512
+
+export type CpuSeconds = Readonly<Record<(typeof CPU_MODES)[number], number>>
+
+export interface InterfaceTraffic {
+  readonly bytes: number
+  readonly packets: number
+  readonly errors: number
+  readonly dropped: number
+}
+
+export interface InterfaceUsage {
+  readonly name: string
+  readonly received: InterfaceTraffic
+  readonly sent: InterfaceTraffic
+}
+
+export interface DiskUsage {
+  readonly name: string
+  readonly reads: number
+  readonly readBytes: number
+  readonly writes: number
+  readonly writtenBytes: number
+  readonly busySeconds: number
+}
+
+/** Reads the statistics under `root`, which only tests change. */
+export class HostUsage {
+  readonly #root: string
+
+  constructor(root = '') {
+    this.#root = root
+  }
+
+  /** Returns the time that each online processor has spent in each mode, by processor number. */
+  processors(): ReadonlyMap<string, CpuSeconds> {
+    const lines = this.#read('/proc/stat').matchAll(/^cpu(\d+) (.*)$/gm)
+    return new Map(
+      lines.map(([, number = '', columns = '']) => {
+        const ticks = parseNumbers(columns)
+        const modes = CPU_MODES.map((mode, at) => [mode, (ticks[at] ?? 0) / TICKS_PER_SECOND])
+        return [number, Object.fromEntries(modes) as CpuSeconds]
+      }),
+    )
+  }
+
+  /** Returns the sizes in /proc/meminfo in bytes, by their names, such as `MemAvailable`. */
+  memory(): ReadonlyMap<string, number> {
+    const lines = this.#read('/proc/meminfo').matchAll(/^(\S+): +(\d+) kB$/gm)
+    return new Map(lines.map(([, name = '', kib]) => [name, Number(kib) * 1024]))
+  }
+
+  /**
+   * Returns the traffic of the physical interfaces. Virtual ones would count the same packets
+   * again, and each container adds one. If there is no physical interface, as inside a container,
+   * the interfaces that have a default route are used instead.
+   */
+  interfaces(): readonly InterfaceUsage[] {
+    const virtual = new Set(['lo', ...this.#list('/sys/devices/virtual/net')])
+    const lines = [...this.#read('/proc/net/dev').matchAll(/^ *([^:\s]+): *(.*)$/gm)]
+    let chosen = lines.filter(([, name = '']) => !virtual.has(name))
+    if (chosen.length === 0) {
+      const routes = this.#read('/proc/net/route').matchAll(/^(\S+)\t0{8}\t/gm)
+      const uplinks = new Set(routes.map(([, name]) => name))
+      chosen = lines.filter(([, name]) => uplinks.has(name))
+    }
+    return chosen.map(([, name = '', columns = '']) => {
+      const numbers = parseNumbers(columns)
+      return { name, received: toTraffic(numbers), sent: toTraffic(numbers.slice(8)) }
+    })
+  }
+
+  /** Returns the I/O of whole physical disks, without partitions, loop devices and the like. */
+  disks(): readonly DiskUsage[] {
+    const virtual = new Set(this.#list('/sys/devices/virtual/block'))
+    const physical = new Set(this.#list('/sys/block')).difference(virtual)
+    return [...this.#read('/proc/diskstats').matchAll(/^ *\d+ +\d+ (\S+) (.*)$/gm)]
+      .filter(([, name = '']) => physical.has(name))
+      .map(([, name = '', columns = '']) => {
+        const numbers = parseNumbers(columns)
+        const field = (number: number): number => numbers[number - 1] ?? 0
+        return {
+          name,
+          reads: field(1),
+          readBytes: field(3) * SECTOR_BYTES,
+          writes: field(5),
+          writtenBytes: field(7) * SECTOR_BYTES,
+          busySeconds: field(10) / 1000,
+        }
+      })
+  }
+
+  #read(path: string): string {
+    return unlessHidden(() => readFileSync(this.#root + path, 'latin1')) ?? ''
+  }
+
+  #list(path: string): readonly string[] {
+    return unlessHidden(() => readdirSync(this.#root + path)) ?? []
+  }
+}
+
+/** Sandboxes and restricted service units hide parts of /proc and /sys. */
+function unlessHidden<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT', 'EACCES', 'EPERM')) return undefined
+    throw error
+  }
+}
+
+function parseNumbers(columns: string): readonly number[] {
+  return columns.trim().split(/ +/).map(Number)
+}
+
+function toTraffic(numbers: readonly number[]): InterfaceTraffic {
+  const [bytes = 0, packets = 0, errors = 0, dropped = 0] = numbers
+  return { bytes, packets, errors, dropped }
+}

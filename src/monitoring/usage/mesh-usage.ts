@@ -1,0 +1,101 @@
+/**
+ * Lets managers measure any node. Measurements cross the mesh only when a manager asks for them,
+ * and never enter the Raft log.
+ */
+import type { HistoryQuery, NodeHistory, NodeReading } from '../../api/stats/ports.ts'
+import type { ReadingOptions, SwarmUsage } from '../../api/stats/ports.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import type { Mesh } from '../../mesh/ports.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { UsageHistory } from './history.ts'
+import type { LocalUsage } from './local-usage.ts'
+import { decodeHistory, decodeHistoryQuery, decodeReading } from './usage-messages.ts'
+import { decodeServiceIds, encodeHistory } from './usage-messages.ts'
+
+const READ_METHOD = 'usage.read'
+const HISTORY_METHOD = 'usage.history'
+
+/** Allows for a satellite link, without letting one node hold up a live view for long. */
+const READ_TIMEOUT_MS = 5_000
+/** A history can take more than a megabyte. */
+const HISTORY_TIMEOUT_MS = 30_000
+
+interface Member {
+  readonly nodeId: string
+  readonly store: Pick<StoreView, 'get'>
+  readonly mesh: Pick<Mesh, 'handle' | 'request'>
+}
+
+interface Components {
+  readonly local: Pick<LocalUsage, 'read'>
+  /** Undefined if the history is turned off. */
+  readonly history: UsageHistory | undefined
+  readonly member: () => Member | undefined
+}
+
+export class MeshUsage implements SwarmUsage {
+  readonly #components: Components
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  /** Answers the requests of the swarm's managers. */
+  serve({ mesh, store }: Member): void {
+    const assertManager = (from: string): void => {
+      if (store.get('nodes', from)?.spec.Role === 'manager') return
+      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
+    }
+    mesh.handle(READ_METHOD, async (body, from) => {
+      assertManager(from)
+      return await this.#components.local.read(decodeServiceIds(body))
+    })
+    mesh.handle(HISTORY_METHOD, async (body, from) => {
+      assertManager(from)
+      return encodeHistory(await this.#localHistory(decodeHistoryQuery(body)))
+    })
+  }
+
+  async read(nodeId: string, { serviceIds, signal }: ReadingOptions): Promise<NodeReading> {
+    const member = this.#memberFor(nodeId)
+    if (member === undefined) return await this.#components.local.read(serviceIds)
+    const options = { signal, timeoutMs: READ_TIMEOUT_MS }
+    const request = member.mesh.request(nodeId, READ_METHOD, { serviceIds }, options)
+    const reading = decodeReading(await request.catch(explainOldRelease))
+    // A node may only report on its own tasks.
+    const containers = reading.containers.filter(({ id, serviceId }) => {
+      const task = member.store.get('tasks', id)
+      return serviceId === '' || (task?.nodeId === nodeId && task.serviceId === serviceId)
+    })
+    return { ...reading, containers }
+  }
+
+  async history(nodeId: string, query: HistoryQuery, signal: AbortSignal): Promise<NodeHistory> {
+    const member = this.#memberFor(nodeId)
+    if (member === undefined) return await this.#localHistory(query)
+    const options = { signal, timeoutMs: HISTORY_TIMEOUT_MS }
+    const request = member.mesh.request(nodeId, HISTORY_METHOD, query, options)
+    return decodeHistory(await request.catch(explainOldRelease), query)
+  }
+
+  #localHistory(query: HistoryQuery): Promise<NodeHistory> {
+    const { history } = this.#components
+    if (history !== undefined) return Promise.resolve(history.query(query))
+    const message = 'it keeps no history, because its daemon runs with --stats-history off'
+    return Promise.reject(new SwarmError('FAILED_PRECONDITION', message))
+  }
+
+  /** Returns the member through which to reach a node, or undefined if it is this node. */
+  #memberFor(nodeId: string): Member | undefined {
+    if (nodeId === '') return undefined
+    const member = this.#components.member()
+    if (member !== undefined) return member.nodeId === nodeId ? undefined : member
+    throw new SwarmError('NOT_SWARM_MEMBER', 'this node is no longer part of a swarm')
+  }
+}
+
+function explainOldRelease(cause: unknown): never {
+  if (!isSwarmError(cause, 'UNIMPLEMENTED')) throw cause
+  const message = 'it is still starting, or runs a release that cannot report its usage'
+  throw new SwarmError('UNIMPLEMENTED', message, { cause })
+}
