@@ -20,7 +20,7 @@ import type { CheckResult } from '../executor.ts'
 import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { containerProcesses } from '../operations/processes.ts'
+import { ProcessFinder } from '../operations/processes.ts'
 import { runtimeJson } from './host-limits.ts'
 import { runtimeCommand } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
@@ -84,7 +84,7 @@ async function killCheckProcesses(files: TaskFiles): Promise<void> {
   if (init === undefined || !isAlive(init)) return
   for (let round = 0; round < SWEEP_ROUNDS_MAX; round += 1) {
     let found = 0
-    for (const pid of await containerProcesses(init.pid, files.id)) {
+    for (const pid of await new ProcessFinder().inContainer(init.pid, files.id)) {
       if (await killIfMarked(pid)) found += 1
     }
     if (found === 0) return

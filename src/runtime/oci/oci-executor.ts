@@ -176,7 +176,11 @@ export class OciExecutor implements Executor {
   }
 
   async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
-    await updateContainerLimits(this.#components, new TaskFiles(directory), limits)
+    try {
+      await updateContainerLimits(this.#components, new TaskFiles(directory), limits)
+    } finally {
+      this.operations.meter.forget(directory)
+    }
   }
 
   securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity {
@@ -230,6 +234,7 @@ export class OciExecutor implements Executor {
   }
 
   async release(directory: string): Promise<void> {
+    this.operations.meter.forget(directory)
     const files = new TaskFiles(directory)
     if (!existsSync(join(directory, 'config.json')) && !existsSync(join(directory, 'rootfs'))) {
       return

@@ -16,16 +16,18 @@ import { openAttachSocket } from '../operations/attach-socket.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
 import { followLog } from '../operations/follow-log.ts'
 import { isFrozen, setFrozen } from '../operations/freezer.ts'
-import { containerProcesses } from '../operations/processes.ts'
+import { ProcessFinder } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
 import type { TaskOperations } from '../operations/task-operations.ts'
 import { resizeProcessTerminal } from '../operations/terminal.ts'
-import { readUsage } from '../operations/usage.ts'
+import { UsageMeter } from '../operations/usage.ts'
 import { readProcessSection, runInContainer } from './oci-exec.ts'
 import type { ExecComponents } from './oci-exec.ts'
 
 export class OciOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
+  readonly #finder = new ProcessFinder()
+  readonly meter = new UsageMeter((pid, id) => this.#finder.inContainer(pid, id))
   readonly #components: ExecComponents
   readonly #pendingAttachments = new PendingAttachments()
 
@@ -55,6 +57,7 @@ export class OciOperations implements TaskOperations {
    * created and just before its process starts.
    */
   async onStart(directory: string): Promise<void> {
+    this.meter.forget(directory)
     await this.#pendingAttachments.attachAll(directory, () =>
       this.#attach(new TaskFiles(directory)),
     )
@@ -73,7 +76,11 @@ export class OciOperations implements TaskOperations {
   async setFrozen(directory: string, frozen: boolean): Promise<void> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    await setFrozen(this.#components.clock, { pid, id: files.id }, frozen)
+    try {
+      await setFrozen(this.#components.clock, { pid, id: files.id }, frozen)
+    } finally {
+      this.meter.forget(directory)
+    }
   }
 
   async isFrozen(directory: string): Promise<boolean> {
@@ -84,13 +91,11 @@ export class OciOperations implements TaskOperations {
 
   async processes(directory: string): Promise<readonly number[]> {
     const files = new TaskFiles(directory)
-    return containerProcesses((await runningProcess(files)).pid, files.id)
+    return this.#finder.inContainer((await runningProcess(files)).pid, files.id)
   }
 
-  async usage(directory: string): Promise<ContainerUsage> {
-    const files = new TaskFiles(directory)
-    const { pid } = await runningProcess(files)
-    return readUsage(pid, files.id, await containerProcesses(pid, files.id))
+  usage(directory: string): Promise<ContainerUsage> {
+    return this.meter.read(directory)
   }
 
   async root(directory: string, { withMounts }: { readonly withMounts: boolean }): Promise<string> {

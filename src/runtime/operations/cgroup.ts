@@ -1,4 +1,4 @@
-/** Locates and reads a container's cgroups, in both version 1 and version 2. */
+/** Locates a container's cgroups, in both version 1 and version 2. */
 import { join } from 'node:path'
 import { readTextFile } from '../../base/json-file.ts'
 
@@ -26,26 +26,4 @@ export async function findCgroups(pid: number, id: string): Promise<Cgroups> {
     }
   }
   return found
-}
-
-/** Reads a number from a cgroup file. Returns undefined if there is no number, as with `max`. */
-export async function readCgroupNumber(
-  directory: string | undefined,
-  name: string,
-): Promise<number | undefined> {
-  if (directory === undefined) return undefined
-  const value = Number.parseInt((await readTextFile(join(directory, name))) ?? '', 10)
-  return Number.isNaN(value) ? undefined : value
-}
-
-/** Reads a cgroup file that has a name and a number on each line, such as `memory.stat`. */
-export async function readCgroupTable(
-  directory: string | undefined,
-  name: string,
-): Promise<ReadonlyMap<string, number>> {
-  if (directory === undefined) return new Map()
-  const text = (await readTextFile(join(directory, name))) ?? ''
-  return new Map(
-    [...text.matchAll(/^(\S+) (\d+)$/gm)].map(([, key = '', value]) => [key, Number(value)]),
-  )
 }

@@ -58,9 +58,14 @@ export interface ContainerUsage {
   readonly cpuNs: number
   readonly cpuUserNs: number
   readonly cpuSystemNs: number
+  /** Undefined if there is no limit. */
+  readonly cpuLimit?: CpuLimit | undefined
   readonly memoryBytes: number
   /** The part of `memoryBytes` that the kernel can reclaim immediately. */
   readonly memoryCacheBytes: number
+  readonly memoryAnonymousBytes?: number | undefined
+  /** The whole page cache, including the part that is in active use. */
+  readonly memoryFileBytes?: number | undefined
   /** Undefined if there is no limit. */
   readonly memoryLimitBytes?: number | undefined
   readonly processes: number
@@ -68,6 +73,20 @@ export interface ContainerUsage {
   readonly writtenBytes: number
   /** Traffic per interface. Empty if the container uses the host's network. */
   readonly networks: Readonly<Record<string, NetworkUsage>>
+  /** The wall time at which this run began, from which the counters count. */
+  readonly startedMs?: number | undefined
+  readonly isFrozen?: boolean
+}
+
+/** A CPU limit, and how often the container has reached it. */
+export interface CpuLimit {
+  /** CPU time allowed in each period. */
+  readonly quotaUs: number
+  readonly periodUs: number
+  /** Number of periods in which the container ran. */
+  readonly periods: number
+  readonly throttledPeriods: number
+  readonly throttledNs: number
 }
 
 /** Traffic on one interface, as seen from the container. */

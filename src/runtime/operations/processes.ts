@@ -1,47 +1,60 @@
 /** Finds the host processes that belong to a container. */
-import { readdir, readlink } from 'node:fs/promises'
+import { readlinkSync } from 'node:fs'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno, readTextFile } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
+import { sharedCall } from '../../base/shared-call.ts'
 import { findCgroups } from './cgroup.ts'
+import { readKernelFile } from './kernel-file.ts'
 
 /** Index of field 6 of `/proc/PID/stat`, counted from the state field that follows the name. */
 const SESSION_INDEX = 3
 
-/** Lists the processes of container `id`, whose init process is `initPid`. */
-export async function containerProcesses(initPid: number, id: string): Promise<readonly number[]> {
-  const [directory] = (await findCgroups(initPid, id)).values()
-  if (directory !== undefined) {
-    const list = await readTextFile(join(directory, 'cgroup.procs'))
-    return (list?.split('\n') ?? []).filter((pid) => pid !== '').map(Number)
+type AttributeReader = (pid: number) => string | undefined
+
+/** Concurrent calls share one scan of /proc, so measuring all containers needs only one. */
+export class ProcessFinder {
+  readonly #inSession = processMatcher(readSession)
+  readonly #inNamespace = processMatcher((pid) => readNamespace(pid, 'pid'))
+
+  /** Lists the processes of container `id`, whose init process is `initPid`. */
+  async inContainer(initPid: number, id: string): Promise<readonly number[]> {
+    const [directory] = (await findCgroups(initPid, id)).values()
+    if (directory === undefined) return this.#inNamespace(initPid)
+    const list = readKernelFile(join(directory, 'cgroup.procs')).split('\n')
+    return list.filter((pid) => pid !== '').map(Number)
   }
-  // The container has no cgroup, so list the processes in its PID namespace.
-  return processesWithSameAttribute(initPid, readPidNamespace)
+
+  /** Lists the processes in the session that `leader` leads. */
+  inSession(leader: number): Promise<readonly number[]> {
+    return this.#inSession(leader)
+  }
 }
 
-/** Lists the processes in the session that `leader` leads. */
-export function sessionProcesses(leader: number): Promise<readonly number[]> {
-  return processesWithSameAttribute(leader, async (pid) => {
-    const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
-    return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[SESSION_INDEX]
+/** Returns a function that lists the processes with the same attribute as a given one. */
+function processMatcher(read: AttributeReader): (pid: number) => Promise<readonly number[]> {
+  const scan = sharedCall(async () => {
+    const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number)
+    return Map.groupBy(pids, read)
   })
+  return async (pid) => {
+    const groups = await scan()
+    const attribute = read(pid)
+    // The process may have started after a shared scan had listed /proc.
+    return attribute === undefined ? [] : (groups.get(attribute) ?? [pid])
+  }
 }
 
-/** Lists the processes for which `readAttribute` returns the same value as for `initPid`. */
-async function processesWithSameAttribute(
-  initPid: number,
-  readAttribute: (pid: number) => Promise<string | undefined>,
-): Promise<readonly number[]> {
-  const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number)
-  const expected = await readAttribute(initPid)
-  const attributes = await Promise.all(pids.map(readAttribute))
-  return pids.filter((_, index) => expected !== undefined && attributes[index] === expected)
+function readSession(pid: number): string | undefined {
+  const stat = readKernelFile(`/proc/${pid}/stat`)
+  return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[SESSION_INDEX]
 }
 
-async function readPidNamespace(pid: number): Promise<string | undefined> {
+/** Identifies a namespace of a process. Undefined if it has exited or is a kernel thread. */
+export function readNamespace(pid: number | 'self', kind: 'pid' | 'net'): string | undefined {
   try {
-    return await readlink(`/proc/${pid}/ns/pid`)
+    return readlinkSync(`/proc/${pid}/ns/${kind}`)
   } catch (error) {
-    // The process has exited or is a kernel thread.
     if (hasErrno(error, 'ENOENT', 'ESRCH', 'EACCES')) return undefined
     throw error
   }

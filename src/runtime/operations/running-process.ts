@@ -8,11 +8,15 @@ import type { TaskFiles } from '../shared/task-files.ts'
 export async function runningProcess(files: TaskFiles): Promise<ProcessIdentity> {
   const identity = await files.readProcess()
   if (identity !== undefined && files.wasStarted() && isAlive(identity)) return identity
-  throw new SwarmError('FAILED_PRECONDITION', `container ${files.id} is not running`)
+  throw notRunningError(files.id)
 }
 
 /** @throws FAILED_PRECONDITION if the task is not running */
 export async function signalTask(files: TaskFiles, signalNumber: number): Promise<void> {
   if (signalProcess(await runningProcess(files), signalNumber)) return
-  throw new SwarmError('FAILED_PRECONDITION', `container ${files.id} is not running`)
+  throw notRunningError(files.id)
+}
+
+export function notRunningError(id: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', `container ${id} is not running`)
 }

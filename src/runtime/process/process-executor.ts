@@ -224,6 +224,7 @@ export class ProcessExecutor implements Executor {
 
   /** Kills leftover processes. The mounts disappear together with their namespace. */
   async release(directory: string): Promise<void> {
+    this.operations.meter.forget(directory)
     const mainProcess = await new TaskFiles(directory).readProcess()
     if (mainProcess !== undefined) killOrphans(mainProcess)
     await removeMemoryFiles(directory)
@@ -235,6 +236,7 @@ export class ProcessExecutor implements Executor {
   async remove(directory: string): Promise<void> {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+    this.operations.meter.forget(directory)
     await removeMemoryFiles(directory)
     await unlockWorkDirectory(directory)
     await rm(directory, { recursive: true, force: true })

@@ -18,10 +18,10 @@ import { TaskFiles } from '../shared/task-files.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
 import { startExecProcess } from '../operations/exec-process.ts'
 import { followLog } from '../operations/follow-log.ts'
-import { sessionProcesses } from '../operations/processes.ts'
+import { ProcessFinder } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
 import type { TaskOperations } from '../operations/task-operations.ts'
-import { readUsage } from '../operations/usage.ts'
+import { UsageMeter } from '../operations/usage.ts'
 import { commandInTask, effectiveMode, readProcessCheck } from './check-process.ts'
 import type { ProcessCheck } from './check-process.ts'
 import { canMount } from './launch-script.ts'
@@ -34,6 +34,8 @@ interface ProcessOperationsComponents {
 
 export class ProcessOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
+  readonly #finder = new ProcessFinder()
+  readonly meter = new UsageMeter((pid) => this.#finder.inSession(pid))
   readonly #components: ProcessOperationsComponents
   readonly #pendingAttachments = new PendingAttachments()
 
@@ -67,6 +69,7 @@ export class ProcessOperations implements TaskOperations {
    * starts.
    */
   async onStart(directory: string): Promise<void> {
+    this.meter.forget(directory)
     const files = new TaskFiles(directory)
     await this.#pendingAttachments.attachAll(directory, () => Promise.resolve(this.#follow(files)))
   }
@@ -92,13 +95,11 @@ export class ProcessOperations implements TaskOperations {
   }
 
   async processes(directory: string): Promise<readonly number[]> {
-    return sessionProcesses((await runningProcess(new TaskFiles(directory))).pid)
+    return this.#finder.inSession((await runningProcess(new TaskFiles(directory))).pid)
   }
 
-  async usage(directory: string): Promise<ContainerUsage> {
-    const files = new TaskFiles(directory)
-    const { pid } = await runningProcess(files)
-    return readUsage(pid, files.id, await sessionProcesses(pid))
+  usage(directory: string): Promise<ContainerUsage> {
+    return this.meter.read(directory)
   }
 
   async root(directory: string): Promise<string> {
