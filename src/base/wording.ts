@@ -18,3 +18,8 @@ export function nameList(names: readonly string[], limit = 3): string {
 export function shellWord(text: string): string {
   return /^[\w-][\w.,:/=@+-]*$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`
 }
+
+/** Compares names in natural order, as Docker does: embedded numbers are compared by value. */
+export function byName(a: string, b: string): number {
+  return a.localeCompare(b, 'en', { numeric: true })
+}

@@ -6,7 +6,7 @@ import type { ServiceJson, SwarmApi, TaskJson } from './client/swarm-api.ts'
 import { createNameResolver } from './commands/service/tasks.ts'
 import { CommandError } from './parser/command.ts'
 import type { Failure } from './progress-state.ts'
-import { latestTask, taskError } from './task-slots.ts'
+import { latestTask, taskError } from '../api/problems/task-history.ts'
 
 const LOG_LINES = 10
 const LOG_LINE_LENGTH_MAX = 1000

@@ -2,7 +2,14 @@
 import { filterQuery } from './client/swarm-api.ts'
 import type { NodeJson, ServiceJson, SwarmApi, TaskJson } from './client/swarm-api.ts'
 import { CommandError } from './parser/command.ts'
-import { finalTasks, hasFailed, isDesired, isJob, slotKey, taskReason } from './task-slots.ts'
+import {
+  finalTasks,
+  hasFailed,
+  isDesired,
+  isJob,
+  slotKey,
+  taskReason,
+} from '../api/problems/task-history.ts'
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000

@@ -6,7 +6,7 @@ import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
 import type { ServiceJson, TaskJson } from './client/swarm-api.ts'
-import { slotKey } from './task-slots.ts'
+import { slotKey } from '../api/problems/task-history.ts'
 
 /** Default time to wait for another task to start running. */
 const TIMEOUT_DEFAULT_MS = 300_000

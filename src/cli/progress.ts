@@ -15,7 +15,7 @@ import { Screen } from './progress-screen.ts'
 import { fetchProgress, isRollingBack, monitorMs, progressLine } from './progress-state.ts'
 import type { ProgressOptions, ServiceProgress } from './progress-state.ts'
 import { ProgressTimeout, progressTimeoutMs } from './progress-timeout.ts'
-import { taskNotice, taskReason } from './task-slots.ts'
+import { taskNotice, taskReason } from '../api/problems/task-history.ts'
 
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 100

@@ -1,8 +1,9 @@
 /**
  * Keeps this node's record up to date. If its description or addresses differ from the replicated
- * ones (after the first start, an upgrade, a new address or a change of runtime), it proposes the
- * new values. It checks when the record changes, when the host's addresses change, and
- * periodically. It writes nothing while the values are equal, so an idle cluster stays idle.
+ * ones (after the first start, an upgrade, a new address, a change of runtime or a disk that
+ * fills up), it proposes the new values. It checks when the record changes, when the host's
+ * addresses change, and periodically. It writes nothing while the values are equal, so an idle
+ * cluster stays idle.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { delay } from '../base/clock.ts'
@@ -27,7 +28,8 @@ export type OnHostChange = (listener: () => void) => () => void
 interface Components {
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly describe: () => NodeDescription
+  /** Receives the stored description, for conditions that depend on their previous state. */
+  readonly describe: (stored: NodeDescription) => NodeDescription
   readonly onHostChange?: OnHostChange
   readonly clock: Clock
   readonly log: Logger
@@ -106,7 +108,7 @@ export class SelfReport {
     const node = this.#components.store.get('nodes', nodeId)
     if (node === undefined) return undefined
     const { addresses, advertiseHost } = reachedAt(node)
-    const description = truncateReasons(this.#components.describe())
+    const description = truncateReasons(this.#components.describe(node.description))
     const stored = {
       description: node.description,
       addresses: node.addresses,

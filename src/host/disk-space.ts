@@ -1,5 +1,7 @@
 /** Measures free disk space and defines how much must stay free. */
+import { statfsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
+import { systemErrorCode } from '../base/storage-error.ts'
 
 /** Below this, a node is at risk: it stops participating when its Raft log cannot grow. */
 export const FREE_BYTES_MIN = 64 * 1024 ** 2
@@ -19,5 +21,37 @@ const RESERVED_FRACTION = 1 / 8
  */
 export async function bytesAboveReserve(directory: string): Promise<number> {
   const { bavail, blocks, bsize } = await statfs(directory)
-  return bavail * bsize - Math.min(FREE_BYTES_MIN, blocks * bsize * RESERVED_FRACTION)
+  return bavail * bsize - reservedBytes(blocks * bsize)
+}
+
+function reservedBytes(sizeBytes: number): number {
+  return Math.min(FREE_BYTES_MIN, sizeBytes * RESERVED_FRACTION)
+}
+
+/** A disk is nearly full when less than this fraction is free, unless that is still plenty. */
+const LOW_FRACTION = 1 / 10
+const LOW_BYTES_MAX = 5 * 1024 ** 3
+
+/** The condition ends only at this multiple of the threshold, so that it does not flap. */
+const RECOVERY_FACTOR = 1.5
+
+/**
+ * Returns the free space below which a disk is nearly full. It is at least twice the reserve, so
+ * that the warning comes before images are refused.
+ */
+export function lowSpaceBytes(sizeBytes: number, wasLow: boolean): number {
+  const share = Math.min(sizeBytes * LOW_FRACTION, LOW_BYTES_MAX)
+  return Math.max(share, 2 * reservedBytes(sizeBytes)) * (wasLow ? RECOVERY_FACTOR : 1)
+}
+
+/** Whether the file system that holds `directory` is nearly full, given the previous answer. */
+export function isLowOnDisk(directory: string, wasLow: boolean): boolean {
+  try {
+    const { bavail, blocks, bsize } = statfsSync(directory)
+    return bavail * bsize < lowSpaceBytes(blocks * bsize, wasLow)
+  } catch (error) {
+    if (systemErrorCode(error) === undefined) throw error
+    // A node with a failing disk must still describe itself. Its writes report the failure.
+    return wasLow
+  }
 }

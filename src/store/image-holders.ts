@@ -94,7 +94,7 @@ export class HolderSurvey {
 }
 
 /** Returns what a task's state implies about the image on its node. */
-function imageStatusOf({ status, desiredState }: Task): ImageStatus | undefined {
+export function imageStatusOf({ status, desiredState }: Task): ImageStatus | undefined {
   const imageStatus = STATUS_BY_TASK_STATE[status.state]
   const isAbandoned = imageStatus === 'fetching' && compareTaskStates(desiredState, 'running') > 0
   return isAbandoned ? undefined : imageStatus

@@ -16,6 +16,14 @@ const BUILD_STEP_VALUES = /(=|\bENV\s+[^\s=]+\s)[^]*/i
 /** The arguments in an action such as `exec_start: mysql -pPASSWORD`. */
 const EXEC_ARGUMENTS = /^(exec_\w+: \S*\s)[^]+/
 
+/** The output of a health check, and the template text quoted in an expansion error. */
+const ERROR_DETAILS = /(unhealthy container: |expanding template )[^]*/
+
+/** Masks the parts of a task's error, or of a text that ends with one, that may hold secrets. */
+export function redactError(text: string): string {
+  return text.replace(ERROR_DETAILS, `$1${HIDDEN}`)
+}
+
 /** Returns the reply with everything masked that `caller` may not see. */
 export function redactReply(caller: Caller | undefined, reply: Reply): Reply {
   if (caller?.access !== 'read' || reply.type !== 'json') return reply
@@ -41,10 +49,11 @@ function hideSecrets(name: string, value: unknown): unknown {
     case 'o':
     case 'device':
       return typeof value === 'string' ? withoutPasswords(value) : value
-    // The output of a health check, and the template text quoted in an expansion error.
+    // The reason for a problem quotes the error of a task.
     case 'err':
     case 'error':
-      return hide(value, /(unhealthy container: |expanding template )[^]*/)
+    case 'reason':
+      return hide(value, ERROR_DETAILS)
     case 'health':
       return hideCheckOutput(value)
     // The arguments of an exec command.

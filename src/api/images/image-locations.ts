@@ -97,7 +97,8 @@ export function lastCopyWarnings(store: StoreView): readonly string[] {
     : warnings
 }
 
-function describeRisk(locations: readonly ImageLocation[]): string {
+/** Completes a sentence about an image that at most one live node has. */
+export function describeRisk(locations: readonly ImageLocation[]): string {
   const present = locations.filter(({ state }) => state === 'present')
   const up = present.find(({ node }) => isUp(node))
   if (up === undefined) {

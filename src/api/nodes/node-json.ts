@@ -21,10 +21,6 @@ const DEFAULT_SWARM_PORT = 2377
 
 /** Builds one entry of `GET /nodes`. */
 export function nodeJson(node: Node, context: NodeJsonContext): object {
-  const link = context.swarm.linkState?.(node.id)
-  const foreignVersion = link?.foreignVersion
-  const restriction = taskRestriction(node.description.executor)
-  const message = linkProblem(link) ?? (node.status.message || (restriction ?? ''))
   return {
     ID: node.id,
     Version: { Index: versionOfSpec(node) },
@@ -32,14 +28,29 @@ export function nodeJson(node: Node, context: NodeJsonContext): object {
     UpdatedAt: node.meta.updatedAt,
     Spec: { ...node.spec, Labels: node.spec.Labels ?? {} },
     Description: descriptionJson(node.description, context.cluster),
-    Status: {
-      State: node.status.state,
-      ...(message === '' ? {} : { Message: message }),
-      ...(foreignVersion === undefined ? {} : { ForeignVersion: foreignVersion }),
-      ...(restriction === undefined ? {} : { Refuses: restriction }),
-      Addr: node.advertiseHost,
-    },
+    Status: nodeStatusJson(node, context.swarm.linkState?.(node.id)),
     ...(isStillManager(node) ? { ManagerStatus: managerJson(node, context) } : {}),
+  }
+}
+
+interface NodeStatusJson {
+  readonly State: string
+  readonly Message?: string
+  readonly ForeignVersion?: number
+  readonly Refuses?: string
+  readonly Addr: string
+}
+
+export function nodeStatusJson(node: Node, link: LinkState | undefined): NodeStatusJson {
+  const foreignVersion = link?.foreignVersion
+  const restriction = taskRestriction(node.description.executor)
+  const message = linkProblem(link) ?? (node.status.message || (restriction ?? ''))
+  return {
+    State: node.status.state,
+    ...(message === '' ? {} : { Message: message }),
+    ...(foreignVersion === undefined ? {} : { ForeignVersion: foreignVersion }),
+    ...(restriction === undefined ? {} : { Refuses: restriction }),
+    Addr: node.advertiseHost,
   }
 }
 

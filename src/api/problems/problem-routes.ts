@@ -1,6 +1,10 @@
+/** `GET /skein/status`, which every node answers, whether or not it is in a swarm. */
+import { json } from '../http/reply.ts'
+import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
+import { statusReport } from './list-problems.ts'
 
-export function problemRoutes(_components: ApiComponents): readonly Route[] {
-  return []
+export function problemRoutes(components: ApiComponents): readonly Route[] {
+  return [route('GET', '/skein/status', 'read', () => json(statusReport(components)))]
 }

@@ -33,11 +33,28 @@ export interface Problem {
   /** The object's name. */
   readonly Subject: string
   readonly State: string
+  /** May quote a health check's output. Apply `redactError` before it leaves the swarm. */
   readonly Reason: string
   /** A command to run or an action to take. */
   readonly Advice: string
-  /** When the problem began (RFC 3339), if the store shows it. */
+  /**
+   * When the problem began (RFC 3339), if the store shows it. This is an estimate that can move
+   * forwards while the problem lasts, so it is not part of the problem's identity.
+   */
   readonly Since?: string
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true
+}
+
+/**
+ * Returns the `Since` field for the earliest of `times`. Nodes supply these texts, so one that is
+ * not a time is ignored, and one in the future is replaced by the present.
+ */
+export function since(
+  nowMs: number,
+  times: readonly (string | undefined)[],
+): Pick<Problem, 'Since'> {
+  const valid = times.map((time) => Date.parse(time ?? '')).filter((timeMs) => timeMs > 0)
+  if (valid.length === 0) return {}
+  return { Since: new Date(valid.reduce((a, b) => Math.min(a, b), nowMs)).toISOString() }
 }

@@ -129,7 +129,7 @@ function updateStatusJson(status: Service['updateStatus']): object | undefined {
   }
 }
 
-function holdJson(service: Service): object | undefined {
+export function holdJson(service: Service): Record<'Reason' | 'Advice', string> | undefined {
   const Reason = holdReason(service)
   return Reason === undefined ? undefined : { Reason, Advice: holdAdvice(service.spec.Name) }
 }

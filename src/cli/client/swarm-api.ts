@@ -3,6 +3,7 @@
  * the CLI reads. The daemon is trusted to respond in Docker's format, and this is the only place
  * where its JSON is cast to a type.
  */
+import type { StatusReport } from '../../api/problems/status-report.ts'
 import type {
   ClusterSpec,
   Labels,
@@ -326,6 +327,16 @@ export class SwarmApi {
   async info(): Promise<InfoJson> {
     const response = await this.#get<InfoJson>('/info')
     return { ...response, ServerVersion: response.SkeinVersion ?? response.ServerVersion }
+  }
+
+  /** Resolves to undefined if the daemon is older than release 0.3.0. */
+  async status(): Promise<StatusReport | undefined> {
+    try {
+      return await this.#get('/skein/status')
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 404) return undefined
+      throw error
+    }
   }
 
   images(query: Query = {}): Promise<ImageJson[]> {

@@ -1,5 +1,7 @@
 /** Formats times, sizes and names as Docker does. The behaviour follows Docker's go-units. */
 
+export { byName } from '../../base/wording.ts'
+
 const SECOND_MS = 1000
 
 /** Formats a duration: `About a minute`, `3 hours`, `2 weeks`. */
@@ -50,11 +52,6 @@ export function shortId(id: string): string {
 export function imageText(reference: string): string {
   const [name = '', digest] = reference.split('@', 2)
   return digest === undefined || name === '' ? reference : name
-}
-
-/** Compares names in natural order, as Docker does: embedded numbers are compared by value. */
-export function byName(a: string, b: string): number {
-  return a.localeCompare(b, 'en', { numeric: true })
 }
 
 /** Formats labels as Docker does: `tier=front,zone=a`. */

@@ -24,6 +24,7 @@ const ESCAPED = String.raw`x\u001b]0;title\u0007\u009b2J\u202e\r`
 const FREE_TEXT_FIELDS = new Set([
   'Name',
   'Hostname',
+  'Leader',
   'Image',
   'Command',
   'Error',

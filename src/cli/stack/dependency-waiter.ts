@@ -11,7 +11,7 @@ import type { CommandContext } from '../parser/command.ts'
 import type { SwarmApi } from '../client/swarm-api.ts'
 import { fetchProgress, progressLine } from '../progress-state.ts'
 import type { Failure, ServiceProgress } from '../progress-state.ts'
-import { isJob } from '../task-slots.ts'
+import { isJob } from '../../api/problems/task-history.ts'
 
 /**
  * Timeout for one service. It is generous because the image may have to be downloaded over a slow

@@ -4,6 +4,7 @@
  */
 import { Swarm } from '../../cluster/swarm.ts'
 import { RelayListener } from '../../containers/container-relay.ts'
+import { isLowOnDisk } from '../../host/disk-space.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
@@ -83,19 +84,20 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
 }
 
 /**
- * Returns a function that builds the node's current description. The executor and the host's
- * addresses can change at run time.
+ * Returns a function that builds the node's current description. The executor, the host's
+ * addresses and the disk's condition can change at run time.
  */
 export function nodeDescriber(
-  { hostname, genericResources }: DaemonOptions,
+  { hostname, genericResources, dataDirectory }: DaemonOptions,
   { kernel, deadlines }: Host,
   { executor }: Engine,
-): () => NodeDescription {
+): (stored?: NodeDescription) => NodeDescription {
   const { driver, reason } = kernel.choice
   const balancer = { name: driver, reason }
   const description = describeNode({ hostname, balancer }, genericResources)
-  return () => ({
+  return (stored) => ({
     ...description,
+    ...(isLowOnDisk(dataDirectory, stored?.isLowOnDisk === true) ? { isLowOnDisk: true } : {}),
     ...(kernel.encrypts && executor.hasNetwork ? { encrypts: true } : {}),
     ...(deadlines.leaseProblem(executor) === undefined ? { enforcesLeases: true } : {}),
     executor: describeExecutor(executor),

@@ -61,6 +61,11 @@ export interface NodeDescription {
    * Absent if it cannot, as on older daemons.
    */
   readonly enforcesLeases?: boolean
+  /**
+   * Whether the file system of the data directory is nearly full. Absent if it is not, and on older
+   * daemons. The free space itself is not reported, because it changes all the time.
+   */
+  readonly isLowOnDisk?: boolean
 }
 
 /** A member of the swarm. Its `id` is derived from its key and never changes. */

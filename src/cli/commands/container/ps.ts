@@ -19,7 +19,7 @@ import { SwarmApi, ignoreNotManager } from '../../client/swarm-api.ts'
 import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
-import { currentTasks, slotKey, taskReason } from '../../task-slots.ts'
+import { currentTasks, slotKey, taskReason } from '../../../api/problems/task-history.ts'
 import { createNameResolver } from '../service/tasks.ts'
 import { withSizes } from './sizes.ts'
 

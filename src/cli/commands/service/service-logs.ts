@@ -12,7 +12,7 @@ import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../client/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { SwarmApi, filterQuery, ignoreNotManager } from '../../client/swarm-api.ts'
-import { latestTask } from '../../task-slots.ts'
+import { latestTask } from '../../../api/problems/task-history.ts'
 import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 
 export const logs: Command = {

@@ -9,7 +9,6 @@ import type { RebalanceStatus } from '../../../store/tables/rebalance-status.ts'
 import { serviceSpec } from '../../../store/testing/fixtures.ts'
 import type { ServiceJson } from '../../client/swarm-api.ts'
 import { manager, skein } from '../../testing/skein.ts'
-import { serviceProblem } from '../system/service-problems.ts'
 
 const ON = { 'skein.rebalance': 'on' }
 
@@ -105,8 +104,8 @@ test('the command reports the result of each service', async (t) => {
   ])
   t.regex(err, /^Service bad was not fully rebalanced \(0 replicas moved, 1 failed\): paused/)
   t.is(exitCode, 1)
-  const problem = serviceProblem(await inspect('bad'), { tasks: [], nowMs: 0 })
-  t.is(problem?.Reason, `rebalancing ${message}`)
+  const { out: status } = await skein(fixture, 'status')
+  t.true(status.includes(`: rebalancing ${message}\n`), status)
 })
 
 test('the command stops waiting after --timeout and leaves the request in place', async (t) => {

@@ -1,10 +1,10 @@
 import test from 'ava'
-import type { RestartPolicy } from '../store/specs/spec.ts'
-import type { TaskJson } from './client/swarm-api.ts'
-import { finalTasks, taskReason } from './task-slots.ts'
+import type { RestartPolicy } from '../../store/specs/spec.ts'
+import type { TaskFacts } from './facts.ts'
+import { finalTasks, taskReason } from './task-history.ts'
 
 /** Builds a slot's history from `DESIRED STATE` pairs. Each task lives for 10 s. */
-function history(policy: RestartPolicy, ...states: readonly string[]): TaskJson[] {
+function history(policy: RestartPolicy, ...states: readonly string[]): TaskFacts[] {
   return states.map((pair, index) => {
     const [DesiredState, State] = pair.split(' ')
     const changedMs = (index + Number(State !== 'running')) * 10_000
@@ -16,11 +16,11 @@ function history(policy: RestartPolicy, ...states: readonly string[]): TaskJson[
       Spec: { RestartPolicy: policy },
       DesiredState,
       Status: { State, Err, Timestamp: new Date(changedMs).toISOString() },
-    } as TaskJson
+    } as TaskFacts
   })
 }
 
-function latestReason(tasks: readonly TaskJson[], nowMs = 0): string | undefined {
+function latestReason(tasks: readonly TaskFacts[], nowMs = 0): string | undefined {
   return tasks.map((task) => taskReason(task, tasks, nowMs)).at(-1)
 }
 
@@ -42,9 +42,9 @@ test('a task that is not running is explained by the one just before it', (t) =>
   t.is(latestReason(history({}, 'shutdown failed', 'shutdown shutdown', 'running ready')), '')
 })
 
-test('a restart loop is reported until a task outlives its predecessor', (t) => {
+test('a restart loop is reported until a task has stayed up', (t) => {
   const tasks = history({}, 'shutdown failed', 'shutdown failed', 'running running')
   t.is(latestReason(tasks, 25_000), 'keeps restarting; last error: task: non-zero exit (1)')
-  t.is(latestReason(tasks, 35_000), '')
+  t.is(latestReason(tasks, 51_000), '')
   t.is(latestReason(tasks.slice(1), 25_000), '')
 })

@@ -2,7 +2,8 @@
  * Groups tasks by slot and interprets each slot's history. For a global service, the node acts as
  * the slot.
  */
-import type { ServiceJson, TaskJson } from './client/swarm-api.ts'
+import { restartDelayNs } from '../../store/specs/restart-policy.ts'
+import type { ServiceFacts, TaskFacts } from './facts.ts'
 
 /** Terminal task states, split into normal and abnormal ones. */
 const FINISHED_STATES = new Set(['complete', 'shutdown', 'remove'])
@@ -14,35 +15,40 @@ const EXITED_STATES = new Set(['complete', 'failed', 'rejected'])
 /** The desired states of a task that the swarm still wants. `complete` is used by jobs. */
 const ACTIVE_DESIRED_STATES = new Set(['ready', 'running', 'complete'])
 
-/** A task that has been up for this long is no longer considered to be in a restart loop. */
-const RESTART_LOOP_MS = 60_000
+/** A task that fails after running for longer than this is not part of a crash loop. */
+const CRASH_LIFETIME_MS_MAX = 5 * 60_000
+
+/** A crash loop ends once a task has run for this long, and twice as long as those that crashed. */
+const STABLE_UPTIME_MS_MIN = 30_000
+
+const NANOSECONDS_PER_MS = 1_000_000
 
 /** Returns a key that identifies the task's slot. */
-export function slotKey({ ServiceID, Slot, NodeID }: TaskJson): string {
+export function slotKey({ ServiceID, Slot, NodeID }: TaskFacts): string {
   return `${ServiceID} ${Slot ?? NodeID}`
 }
 
-export function isJob({ Spec: { Mode: mode } }: ServiceJson): boolean {
+export function isJob({ Spec: { Mode: mode } }: ServiceFacts): boolean {
   return Boolean(mode?.ReplicatedJob ?? mode?.GlobalJob)
 }
 
 /** Whether the swarm still wants the task to run or, in a job, to complete. */
-export function isDesired({ DesiredState }: TaskJson): boolean {
+export function isDesired({ DesiredState }: TaskFacts): boolean {
   return ACTIVE_DESIRED_STATES.has(DesiredState)
 }
 
-function hasEnded({ Status: { State } }: TaskJson): boolean {
+export function hasEnded({ Status: { State } }: TaskFacts): boolean {
   return FINISHED_STATES.has(State) || FAILED_STATES.has(State)
 }
 
 /** Whether the task exited with status 0 although its service expects it to keep running. */
-export function hasExitedEarly({ Status, Spec, JobIteration }: TaskJson): boolean {
+export function hasExitedEarly({ Status, Spec, JobIteration }: TaskFacts): boolean {
   const { Condition: condition = 'any' } = Spec.RestartPolicy ?? {}
   return Status.State === 'complete' && JobIteration === undefined && condition === 'any'
 }
 
 /** Whether the task failed, or exited although it was expected to keep running. */
-export function hasFailed(task: TaskJson): boolean {
+export function hasFailed(task: TaskFacts): boolean {
   return FAILED_STATES.has(task.Status.State) || hasExitedEarly(task)
 }
 
@@ -51,10 +57,10 @@ export function hasFailed(task: TaskJson): boolean {
  * failed and has no replacement yet. Tasks of removed services are left out, because they are
  * shutting down and no longer have a name.
  */
-export function currentTasks(
-  tasks: readonly TaskJson[],
-  services: ReadonlyMap<string, ServiceJson>,
-): readonly TaskJson[] {
+export function currentTasks<T extends TaskFacts>(
+  tasks: readonly T[],
+  services: ReadonlyMap<string, ServiceFacts>,
+): readonly T[] {
   const serviceTasks = tasks.filter(({ ServiceID: id }) => services.has(id))
   return [...Map.groupBy(serviceTasks, slotKey).values()].flatMap((slotTasks) => {
     const alive = slotTasks.filter((task) => !hasEnded(task))
@@ -69,7 +75,7 @@ export function currentTasks(
  * Returns whether the task's slot still exists. A slot keeps its task history for a while after it
  * was removed by scaling down, or by a new run of its job.
  */
-function isSlotInUse(task: TaskJson, service: ServiceJson | undefined): boolean {
+function isSlotInUse(task: TaskFacts, service: ServiceFacts | undefined): boolean {
   if (task.JobIteration?.Index !== service?.JobStatus?.JobIteration.Index) return false
   const replicas = service?.Spec.Mode?.Replicated?.Replicas ?? Infinity
   return task.DesiredState !== 'remove' && (isDesired(task) || (task.Slot ?? 0) <= replicas)
@@ -80,14 +86,14 @@ function isSlotInUse(task: TaskJson, service: ServiceJson | undefined): boolean 
  * a task down in the same transaction that creates its successor, so such a slot has no task that
  * is still desired.
  */
-export function finalTasks(tasks: readonly TaskJson[]): TaskJson[] {
+export function finalTasks<T extends TaskFacts>(tasks: readonly T[]): T[] {
   return [...Map.groupBy(tasks, slotKey).values()].flatMap((slotTasks) => {
     const last = slotTasks.some(isDesired) ? undefined : latestTask(slotTasks)
     return last !== undefined && mayBeFinal(last) ? [last] : []
   })
 }
 
-function mayBeFinal({ Status, Spec, DesiredState }: TaskJson): boolean {
+function mayBeFinal({ Status, Spec, DesiredState }: TaskFacts): boolean {
   if (DesiredState !== 'shutdown' || !EXITED_STATES.has(Status.State)) return false
   const { Condition: condition, MaxAttempts: attempts = 0 } = Spec.RestartPolicy ?? {}
   if (attempts > 0 || condition === 'none') return true
@@ -95,18 +101,18 @@ function mayBeFinal({ Status, Spec, DesiredState }: TaskJson): boolean {
 }
 
 /** Returns the task that ran in the slot before `task`. */
-export function previousTask(task: TaskJson, tasks: readonly TaskJson[]): TaskJson | undefined {
+export function previousTask(task: TaskFacts, tasks: readonly TaskFacts[]): TaskFacts | undefined {
   const key = slotKey(task)
   return latestTask(tasks.filter((other) => slotKey(other) === key && byAge(other, task) < 0))
 }
 
 /** Returns the task's error, or else the reason why its exit was unexpected. */
-export function taskError(task: TaskJson): string {
+export function taskError(task: TaskFacts): string {
   return task.Status.Err ?? (hasExitedEarly(task) ? 'the program exited with status 0' : '')
 }
 
 /** Returns the error of a running task, such as a closed port, other than a volume notice. */
-export function taskNotice({ Status, SkeinVolumeMove: move }: TaskJson): string {
+export function taskNotice({ Status, SkeinVolumeMove: move }: TaskFacts): string {
   return Status.State === 'running' && Status.Err !== move?.Message ? (Status.Err ?? '') : ''
 }
 
@@ -114,31 +120,78 @@ export function taskNotice({ Status, SkeinVolumeMove: move }: TaskJson): string 
  * Explains what is wrong with a task, using its own error or the error of the task that it
  * replaces. Returns an empty string if nothing is.
  */
-export function taskReason(task: TaskJson, tasks: readonly TaskJson[], nowMs: number): string {
+export function taskReason(task: TaskFacts, tasks: readonly TaskFacts[], nowMs: number): string {
   const error = taskError(task)
   if (error !== '' || hasEnded(task)) return error
   const previous = previousTask(task, tasks)
   if (previous === undefined || taskError(previous) === '') return ''
-  const cause = hasExitedEarly(previous)
-    ? taskError(previous)
-    : `last error: ${taskError(previous)}`
-  if (task.Status.State !== 'running') return `restarting; ${cause}`
-  const earlier = previousTask(previous, tasks)
-  const isLooping = earlier !== undefined && [earlier, previous].every(hasFailed)
-  // The loop is over once a task outlives its predecessor.
-  const lifetimeMs = Date.parse(previous.Status.Timestamp) - Date.parse(previous.CreatedAt)
-  const uptimeMs = nowMs - Date.parse(task.Status.Timestamp)
-  const isYoung = uptimeMs < Math.min(lifetimeMs, RESTART_LOOP_MS)
-  return isLooping && isYoung ? `keeps restarting; ${cause}` : ''
+  if (task.Status.State !== 'running') return `restarting; ${restartCause(previous)}`
+  const [crash] = crashLoop(task, tasks, nowMs)
+  return crash === undefined ? '' : crashLoopReason(crash)
+}
+
+function restartCause(ended: TaskFacts): string {
+  return hasExitedEarly(ended) ? taskError(ended) : `last error: ${taskError(ended)}`
+}
+
+export function crashLoopReason(lastCrash: TaskFacts): string {
+  return `keeps restarting; ${restartCause(lastCrash)}`
+}
+
+/**
+ * Returns the crashes that led up to `current`, newest first, if its slot is in a crash loop: at
+ * least two tasks in a row crashed soon after they started, and `current` has not stayed up yet.
+ * Otherwise the result is empty.
+ */
+export function crashLoop(
+  current: TaskFacts,
+  tasks: readonly TaskFacts[],
+  nowMs: number,
+): readonly TaskFacts[] {
+  const key = slotKey(current)
+  const history = tasks
+    .filter(
+      (task) => slotKey(task) === key && task.JobIteration?.Index === current.JobIteration?.Index,
+    )
+    .filter((task) => (task === current ? hasEnded(task) : byAge(task, current) < 0))
+    .toSorted((a, b) => byAge(b, a))
+  const lifetimes = history.map((task, index) => lifetimeMs(task, history[index + 1]))
+  const end = history.findIndex((task, index) => {
+    return !hasCrashed(task) || (lifetimes[index] ?? 0) > CRASH_LIFETIME_MS_MAX
+  })
+  const crashes = end === -1 ? history : history.slice(0, end)
+  if (crashes.length < 2) return []
+  if (current.Status.State !== 'running') return crashes
+  const stableMs = Math.max(STABLE_UPTIME_MS_MIN, 2 * Math.max(...lifetimes.slice(0, 2)))
+  const uptimeMs = current.uptimeMs ?? nowMs - Date.parse(current.Status.Timestamp)
+  return uptimeMs < stableMs ? crashes : []
+}
+
+/** A rejected or orphaned task has failed too, but not because of its program. */
+function hasCrashed(task: TaskFacts): boolean {
+  return task.Status.State === 'failed' || hasExitedEarly(task)
+}
+
+/**
+ * Estimates how long an ended task ran. A restart is measured from the end of its predecessor,
+ * because both times then come from the same node's clock.
+ */
+function lifetimeMs(task: TaskFacts, previous: TaskFacts | undefined): number {
+  const isRestart =
+    previous !== undefined && previous.NodeID === task.NodeID && hasCrashed(previous)
+  const since = isRestart ? previous.Status.Timestamp : task.CreatedAt
+  const delayMs = restartDelayNs(task.Spec.RestartPolicy) / NANOSECONDS_PER_MS
+  return Date.parse(task.Status.Timestamp) - Date.parse(since) - delayMs || 0
 }
 
 /** Returns the most recently created task. */
-export function latestTask(tasks: readonly TaskJson[]): TaskJson | undefined {
+export function latestTask<T extends TaskFacts>(tasks: readonly T[]): T | undefined {
   return tasks.toSorted(byAge).at(-1)
 }
 
 /** Orders tasks oldest first. Restarts that a node reports together have the same creation time. */
-function byAge(a: TaskJson, b: TaskJson): number {
+function byAge(a: TaskFacts, b: TaskFacts): number {
+  if (a.position !== undefined && b.position !== undefined) return a.position - b.position
   return (
     a.CreatedAt.localeCompare(b.CreatedAt) || a.Status.Timestamp.localeCompare(b.Status.Timestamp)
   )

@@ -1,29 +1,35 @@
 import test from 'ava'
-import type { InfoJson, NodeJson } from '../../client/swarm-api.ts'
-import { failsCheck, localReport, swarmReport } from './status.ts'
+import type { LocalFacts, NodeFacts } from './facts.ts'
+import { localReport, reportFromObjects } from './status-report.ts'
 
-function info(state: string, error = ''): InfoJson {
-  return { Name: 'n1', Swarm: { LocalNodeState: state, Error: error } } as InfoJson
+function info(state: string, error = ''): LocalFacts {
+  return {
+    Name: 'n1',
+    Swarm: { NodeID: 'id1', LocalNodeState: state, Error: error, RemoteManagers: null },
+  }
 }
 
 function manager(
   hostname: string,
   { state = 'ready', isReachable = true, isLeader = false } = {},
-): NodeJson {
+): NodeFacts {
   return {
+    ID: hostname,
     Description: { Hostname: hostname },
     Spec: { Role: 'manager', Availability: 'active' },
     Status: { State: state },
     ManagerStatus: { Reachability: isReachable ? 'reachable' : 'unreachable', Leader: isLeader },
-  } as NodeJson
+  }
 }
 
 const DOWN = { state: 'down', isReachable: false }
 const LEADER = manager('n1', { isLeader: true })
 
-test('--check fails for real problems, but not for a small swarm or a drained node', (t) => {
-  const fails = (...nodes: NodeJson[]): boolean =>
-    failsCheck(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0))
+test('a small swarm and a drained node are intended, but a missing manager or leader is not', (t) => {
+  const fails = (...nodes: NodeFacts[]): boolean =>
+    reportFromObjects(info('active'), { nodes, services: [], tasks: [] }, 0).Problems.some(
+      ({ Intended }) => !Intended,
+    )
   const [n2, n3] = [manager('n2'), manager('n3')]
   t.false(fails(LEADER, n2))
   t.false(fails(LEADER, n2, { ...n3, Spec: { ...n3.Spec, Availability: 'drain' } }))
@@ -33,7 +39,7 @@ test('--check fails for real problems, but not for a small swarm or a drained no
 
 test('a manager that is down must be demoted before it is removed', (t) => {
   const nodes = [LEADER, manager('n2'), manager('n3', DOWN)]
-  t.like(swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0), {
+  t.like(reportFromObjects(info('active'), { nodes, services: [], tasks: [] }, 0), {
     Nodes: '2/3 ready',
     Problems: [
       { Reason: '2 of 3 managers are reachable; one more failure loses the quorum' },
@@ -49,7 +55,7 @@ test('a manager that is down must be demoted before it is removed', (t) => {
 test('without a quorum, status advises forcing a new cluster only as a last resort', (t) => {
   const cutOff = { isReachable: false }
   const nodes = [manager('n1'), manager('n3', cutOff), manager('n2', cutOff)]
-  const report = swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0)
+  const report = reportFromObjects(info('active'), { nodes, services: [], tasks: [] }, 0)
   t.like(report, { Leader: 'unknown', Nodes: 'unknown (3/3 ready at last contact)' })
   const [problem] = report.Problems
   t.regex(problem?.Reason ?? '', /cannot reach a majority .*\(unreachable: n2, n3\)/)
@@ -61,7 +67,11 @@ test('without a quorum, status advises forcing a new cluster only as a last reso
 
 test('removing a node is not advised without a quorum', (t) => {
   const nodes = [manager('n1'), manager('n2', DOWN)]
-  const { Problems: problems } = swarmReport(info('active'), { nodes, services: [], tasks: [] }, 0)
+  const { Problems: problems } = reportFromObjects(
+    info('active'),
+    { nodes, services: [], tasks: [] },
+    0,
+  )
   t.like(problems.at(-1), { Subject: 'n2', Advice: 'start the node' })
 })
 

@@ -1,0 +1,74 @@
+/**
+ * The input from which problems are derived. Each type is a subset of the API's JSON, so that the
+ * CLI can pass the responses of an older daemon, which has no `/skein/status`, to the same code.
+ * The daemon builds the facts from its store, and adds the fields that are marked "daemon only".
+ */
+import type { NodeSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+
+/** The node that answers the request. */
+export interface LocalFacts {
+  readonly Name: string
+  readonly Swarm: {
+    readonly NodeID: string
+    readonly LocalNodeState: string
+    readonly Error: string
+    readonly RemoteManagers: readonly { readonly Addr: string }[] | null
+  }
+  /** Daemon only. */
+  readonly isLowOnDisk?: boolean
+}
+
+export interface NodeFacts {
+  readonly ID: string
+  readonly UpdatedAt?: string
+  readonly Spec: NodeSpec
+  readonly Description: { readonly Hostname: string }
+  readonly Status: {
+    readonly State: string
+    readonly Message?: string | undefined
+    readonly Refuses?: string | undefined
+  }
+  readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string } | undefined
+  /** Daemon only. */
+  readonly isLowOnDisk?: boolean
+}
+
+export interface ServiceFacts {
+  readonly ID: string
+  readonly UpdatedAt?: string
+  readonly Spec: ServiceSpec
+  readonly Endpoint: { readonly Ports?: readonly object[] }
+  readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number }
+  readonly UpdateStatus?:
+    | { readonly State: string; readonly Message: string; readonly StartedAt?: string }
+    | undefined
+  readonly JobStatus?: { readonly JobIteration: { readonly Index?: number } } | undefined
+  readonly SkeinHold?: { readonly Reason: string; readonly Advice: string } | undefined
+  readonly SkeinRebalance?: { readonly State: string; readonly Message: string } | undefined
+  /** Daemon only: whether the swarm, and not a user, started the latest rollback. */
+  readonly wasRolledBack?: boolean
+}
+
+export interface TaskFacts {
+  readonly ID: string
+  readonly CreatedAt: string
+  readonly Spec: Pick<TaskSpec, 'RestartPolicy'>
+  readonly ServiceID: string
+  readonly Slot?: number | undefined
+  readonly NodeID?: string | undefined
+  readonly DesiredState: string
+  readonly JobIteration?: { readonly Index?: number } | undefined
+  readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string } | undefined
+  readonly Status: {
+    readonly Timestamp: string
+    readonly State: string
+    readonly Message: string
+    readonly Err?: string | undefined
+    /** Present once the task's program has started. */
+    readonly ContainerStatus?: object | undefined
+  }
+  /** Daemon only: the task's position in the order of creation, which depends on no clock. */
+  readonly position?: number
+  /** Daemon only: how long the task has been running, corrected for its node's clock. */
+  readonly uptimeMs?: number | undefined
+}

@@ -1,0 +1,179 @@
+/** Finds the problems of nodes, of their disks, and of the managers' quorum. */
+import { byName } from '../../base/wording.ts'
+import type { LocalFacts, NodeFacts } from './facts.ts'
+import { since } from './problem.ts'
+import type { Problem } from './problem.ts'
+
+const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
+  inactive: 'skein swarm init, or skein swarm join --token TOKEN',
+  locked: 'skein swarm unlock',
+  pending: 'wait for the node to finish joining; for details: skein info',
+}
+
+/** A node that cannot write to its disk cannot update its record. It only sends this text. */
+const FULL_DISK = /the disk is full/
+
+/** The managers, as this node sees them. */
+export interface Quorum {
+  readonly managers: readonly NodeFacts[]
+  readonly unreachable: readonly NodeFacts[]
+  /** Number of managers that can still fail. Negative if the quorum is lost. */
+  readonly tolerance: number
+  readonly leader: NodeFacts | undefined
+}
+
+export function quorumOf(nodes: readonly NodeFacts[]): Quorum {
+  const managers = nodes.filter(({ ManagerStatus }) => ManagerStatus !== undefined)
+  const unreachable = managers.filter((node) => node.ManagerStatus?.Reachability !== 'reachable')
+  const majority = Math.floor(managers.length / 2) + 1
+  const leader = managers.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)
+  return {
+    managers,
+    unreachable,
+    tolerance: managers.length - unreachable.length - majority,
+    leader,
+  }
+}
+
+/** Returns the problems of a node that is not a working manager and knows only its own state. */
+export function localProblems(local: LocalFacts): Problem[] {
+  const { LocalNodeState: State, Error: Reason } = local.Swarm
+  const subject = localSubject(local)
+  const isWorker = State === 'active'
+  const Advice = isWorker ? '' : (ADVICE_BY_STATE[State] ?? 'for details: skein info')
+  const error = { Kind: 'node-error', ...subject, State, Reason, Advice } as const
+  return [
+    ...(isWorker && Reason === '' ? [] : [error]),
+    ...diskProblems(subject, { isLow: local.isLowOnDisk, error: Reason }),
+  ]
+}
+
+/** Returns the error that a working manager reports about itself, if any. */
+export function managerErrors(local: LocalFacts): Problem[] {
+  const { Error: Reason } = local.Swarm
+  if (Reason === '') return []
+  return [
+    { Kind: 'node-error', ...localSubject(local), State: 'error', Reason, Advice: 'skein info' },
+  ]
+}
+
+function localSubject({ Name, Swarm }: LocalFacts): Pick<Problem, 'SubjectID' | 'Subject'> {
+  return { SubjectID: Swarm.NodeID === '' ? Name : Swarm.NodeID, Subject: Name }
+}
+
+const MANAGERS = { SubjectID: 'managers', Subject: 'managers' } as const
+
+const NO_LEADER: Problem = {
+  Kind: 'no-leader',
+  ...MANAGERS,
+  State: 'pending',
+  Reason: 'no leader has been elected',
+  Advice: "an election takes a few seconds; if this persists, read the managers' logs",
+}
+
+export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number): Problem[] {
+  if (quorum.tolerance < 0) return [quorumLost(quorum)]
+  return [
+    ...(quorum.tolerance === 0 && nodeCount > 1 ? [quorumAtRisk(quorum, nowMs)] : []),
+    ...(quorum.leader === undefined ? [NO_LEADER] : []),
+  ]
+}
+
+/**
+ * This node cannot tell whether the other managers are down or merely unreachable from here.
+ * Forcing a new cluster while they still have a quorum would split the swarm.
+ */
+function quorumLost({ unreachable }: Quorum): Problem {
+  const names = unreachable.map(({ Description }) => Description.Hostname).toSorted(byName)
+  const Reason =
+    `this node cannot reach a majority of the managers (unreachable: ${names.join(', ')}); ` +
+    'services keep running, but the swarm cannot be changed from here'
+  const Advice =
+    "check this node's network, and run skein status on another manager; " +
+    'if the managers are down, start them; ' +
+    'only if they are gone for good: skein swarm init --force-new-cluster'
+  return { Kind: 'quorum-lost', ...MANAGERS, State: 'down', Reason, Advice }
+}
+
+function quorumAtRisk(
+  { managers: { length: count }, unreachable }: Quorum,
+  nowMs: number,
+): Problem {
+  const Reason =
+    count === 1
+      ? 'the swarm has only one manager'
+      : `${count - unreachable.length} of ${count} managers are reachable; ` +
+        'one more failure loses the quorum'
+  const Advice =
+    count < 3
+      ? 'run at least three managers: skein node promote NODE'
+      : 'bring the unreachable managers back'
+  const problem = { Kind: 'quorum-at-risk', ...MANAGERS, State: 'at risk', Reason, Advice } as const
+  if (unreachable.length === 0) return { ...problem, Intended: true }
+  // The risk began when the last of them went down.
+  const times = unreachable.map((node) =>
+    node.Status.State === 'down' ? node.UpdatedAt : undefined,
+  )
+  return {
+    ...problem,
+    ...since(nowMs, times.includes(undefined) ? [] : times.map(String).toSorted().slice(-1)),
+  }
+}
+
+interface NodeContext {
+  readonly hasQuorum: boolean
+  readonly nowMs: number
+}
+
+export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
+  const subject = { SubjectID: node.ID, Subject: node.Description.Hostname }
+  const problem = stateProblem(node, context)
+  const problems = [
+    ...(problem === undefined ? [] : [{ ...problem, ...subject }]),
+    ...diskProblems(subject, { isLow: node.isLowOnDisk, error: node.Status.Message }),
+  ]
+  // The store records when the node last changed, but not which field did.
+  return problems.map((found) => ({ ...found, ...since(context.nowMs, [node.UpdatedAt]) }))
+}
+
+function stateProblem(
+  { Description: { Hostname: name }, Status, Spec }: NodeFacts,
+  { hasQuorum }: NodeContext,
+): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
+  const { State, Message = '', Refuses } = Status
+  if (State !== 'ready') {
+    const remedy = FULL_DISK.test(Message) ? 'free disk space on the node' : 'start the node'
+    const demote = Spec.Role === 'manager' ? `skein node demote ${name}, then ` : ''
+    const removal = `if it is gone for good: ${demote}skein node rm --force ${name}`
+    // Removing a node requires a quorum.
+    const Advice = hasQuorum ? `${remedy}; ${removal}` : remedy
+    return { Kind: 'node-down', State, Reason: Message, Advice }
+  }
+  if (Refuses !== undefined) {
+    const Advice = `skein node inspect ${name}`
+    return { Kind: 'node-refuses-tasks', State: 'pending', Reason: Refuses, Advice }
+  }
+  if (Spec.Availability === 'active') return undefined
+  const Advice = `skein node update --availability active ${name}`
+  const Reason =
+    Spec.Availability === 'drain'
+      ? 'the node is drained, so it runs no tasks'
+      : 'the node is paused, so it accepts no new tasks'
+  return { Kind: 'node-unavailable', State: Spec.Availability, Reason, Advice, Intended: true }
+}
+
+function diskProblems(
+  subject: Pick<Problem, 'SubjectID' | 'Subject'>,
+  {
+    isLow,
+    error = '',
+  }: { readonly isLow: boolean | undefined; readonly error: string | undefined },
+): Problem[] {
+  const isFull = FULL_DISK.test(error)
+  if (!isFull && isLow !== true) return []
+  const Reason = isFull
+    ? 'the disk that holds the data directory is full'
+    : 'the disk that holds the data directory is nearly full; the node drops out when it is full'
+  const Advice = `free space on ${subject.Subject}; run there: skein system df, skein image prune`
+  return [{ Kind: 'disk-nearly-full', ...subject, State: 'at risk', Reason, Advice }]
+}

@@ -1,0 +1,213 @@
+/** Finds what is wrong with a service, and suggests a fix. */
+import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
+import type { ServiceFacts, TaskFacts } from './facts.ts'
+import { since } from './problem.ts'
+import type { Problem } from './problem.ts'
+import {
+  crashLoop,
+  crashLoopReason,
+  currentTasks,
+  finalTasks,
+  hasEnded,
+  hasExitedEarly,
+  hasFailed,
+  isJob,
+  previousTask,
+  slotKey,
+  taskError,
+  taskNotice,
+  taskReason,
+} from './task-history.ts'
+
+export interface ServiceState {
+  /** The service's tasks. Slots in which nothing has gone wrong may be left out. */
+  readonly tasks: readonly TaskFacts[]
+  readonly isNodeDown: (nodeId: string) => boolean
+  readonly nowMs: number
+}
+
+export interface ServiceHealth {
+  /** Whether the service runs as its spec says. It may still have been moved or rolled back. */
+  readonly isConverged: boolean
+  readonly problems: readonly Problem[]
+}
+
+type Finding = Omit<Problem, 'SubjectID' | 'Subject' | 'State'>
+
+/** Reports the main reason why the service has not converged, and any events that need a review. */
+export function serviceHealth(service: ServiceFacts, state: ServiceState): ServiceHealth {
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
+  const subject = { SubjectID: service.ID, Subject: service.Spec.Name }
+  const main = mainFinding(service, state)
+  const rollback = main?.Kind === 'rollout-failed' ? undefined : rolledBack(service, state)
+  const move = volumeMove(service, state)
+  const counted = [main, rollback].filter((finding) => finding !== undefined)
+  return {
+    isConverged: main === undefined,
+    problems: [
+      ...(move === undefined ? [] : [{ ...subject, State: 'moved', ...move }]),
+      ...counted.map((finding) => ({ ...subject, State: `${running}/${desired}`, ...finding })),
+    ],
+  }
+}
+
+function mainFinding(service: ServiceFacts, state: ServiceState): Finding | undefined {
+  const { UpdateStatus, Spec, SkeinHold } = service
+  if (SkeinHold !== undefined) return { Kind: 'service-held', ...SkeinHold }
+  if (UpdateStatus?.State.endsWith('paused') === true) {
+    return {
+      Kind: 'rollout-failed',
+      Reason: `update paused: ${UpdateStatus.Message}`,
+      Advice: `skein service rollback ${Spec.Name}`,
+      ...since(state.nowMs, [service.UpdatedAt]),
+    }
+  }
+  const bySlot = Map.groupBy(state.tasks, slotKey)
+  const slots = {
+    ...state,
+    current: currentTasks(state.tasks, new Map([[service.ID, service]])),
+    final: new Set(finalTasks(state.tasks)),
+    historyOf: (task: TaskFacts) => bySlot.get(slotKey(task)) ?? [],
+  }
+  return (
+    failedJob(service, slots) ??
+    crashingSlot(service, slots) ??
+    troubledTask(service, slots) ??
+    pausedRebalance(service)
+  )
+}
+
+interface Slots extends ServiceState {
+  readonly current: readonly TaskFacts[]
+  /** The tasks that have ended and will not be restarted. */
+  readonly final: ReadonlySet<TaskFacts>
+  readonly historyOf: (task: TaskFacts) => readonly TaskFacts[]
+}
+
+function failedJob(service: ServiceFacts, slots: Slots): Finding | undefined {
+  const failed = isJob(service) ? slots.current.filter((task) => slots.final.has(task)) : []
+  const [task] = failed
+  if (task === undefined) return undefined
+  return {
+    Kind: 'job-failed',
+    Reason: taskError(task),
+    Advice: adviceFor(service, task, slots.historyOf(task)),
+    ...since(slots.nowMs, failed.map(changedAt)),
+  }
+}
+
+function crashingSlot(service: ServiceFacts, slots: Slots): Finding | undefined {
+  for (const task of slots.current) {
+    // In these cases, the slot is not being restarted.
+    const isWaiting = task.Status.State === 'pending' && taskError(task) !== ''
+    if (isWaiting || slots.final.has(task) || slots.isNodeDown(task.NodeID ?? '')) continue
+    const crashes = crashLoop(task, slots.historyOf(task), slots.nowMs)
+    const [last] = crashes
+    if (last === undefined) continue
+    return {
+      Kind: 'crash-loop',
+      Reason: crashLoopReason(last),
+      Advice: adviceFor(service, last, crashes),
+      ...since(slots.nowMs, crashes.map(changedAt)),
+    }
+  }
+  return undefined
+}
+
+/** Explains the first task that is in trouble, looking at those that are not running first. */
+function troubledTask(service: ServiceFacts, slots: Slots): Finding | undefined {
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
+  const finished = [...slots.final].filter((task) => !hasFailed(task))
+  // The desired count of a job is its concurrency, which it need not reach.
+  const lacksTasks = !isJob(service) && running + finished.length < desired
+  const stopped = slots.current.filter(({ Status }) => Status.State !== 'running')
+  const suspects = [
+    ...(lacksTasks || isJob(service) ? stopped : []),
+    // The notice about a moved volume is reported as a problem of its own.
+    ...slots.current.filter((task) => taskNotice(task) !== ''),
+  ]
+  const Kind = lacksTasks ? 'replicas-missing' : 'task-problem'
+  const missingSince = stopped.map((task) => (hasEnded(task) ? changedAt(task) : task.CreatedAt))
+  const start = lacksTasks ? since(slots.nowMs, missingSince) : undefined
+  for (const task of suspects) {
+    const history = slots.historyOf(task)
+    const Reason = taskReason(task, history, slots.nowMs)
+    if (Reason === '') continue
+    const Advice = adviceFor(service, task, history)
+    return { Kind, Reason, Advice, ...(start ?? since(slots.nowMs, [changedAt(task)])) }
+  }
+  if (!lacksTasks) return undefined
+  return { Kind, Reason: stopped[0]?.Status.Message ?? '', Advice: listTasks(service), ...start }
+}
+
+function changedAt({ Status }: TaskFacts): string {
+  return Status.Timestamp
+}
+
+/** A paused request has already been reported to its client, but no client watches the label. */
+function pausedRebalance(service: ServiceFacts): Finding | undefined {
+  const { SkeinRebalance: rebalance, Spec } = service
+  if (rebalance?.State !== 'paused' || !rebalancesAutomatically(Spec.Labels)) return undefined
+  const Advice = `${listTasks(service)}, fix the cause, then: skein service rebalance ${Spec.Name}`
+  return { Kind: 'rebalance-paused', Reason: `rebalancing ${rebalance.Message}`, Advice }
+}
+
+/** The service looks healthy after an automatic rollback, but does not run what was deployed. */
+function rolledBack(service: ServiceFacts, { nowMs }: ServiceState): Finding | undefined {
+  if (service.wasRolledBack !== true) return undefined
+  return {
+    Kind: 'rollout-failed',
+    Reason: 'the last update failed and was rolled back',
+    Advice:
+      `${listTasks(service)}, fix the cause and update again; ` +
+      `to keep the old version: skein service update ${service.Spec.Name}`,
+    ...since(nowMs, [service.UpdateStatus?.StartedAt]),
+  }
+}
+
+/** Reports a task that moved to another node and runs without its slot's volume data. */
+function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | undefined {
+  const move = tasks.find((task) => task.SkeinVolumeMove !== undefined)?.SkeinVolumeMove
+  if (move === undefined) return undefined
+  const { Name: name, Mode: mode, Labels: labels } = Spec
+  // Moving back also requires unpinning the service, because a pinned task would keep waiting for
+  // the node that it moved to.
+  const unpin = labels?.['skein.volumes'] === 'pin' ? ' --label-rm skein.volumes' : ''
+  const moveBackFlags = `--constraint-add node.id==${move.NodeID}${unpin}`
+  // Suggest moving back only if there is one replica, because the constraint would apply to every
+  // replica.
+  const alternative =
+    (mode?.Replicated?.Replicas ?? 1) === 1
+      ? `to move back: skein service update ${moveBackFlags} ${name}`
+      : `to see all tasks: skein service ps ${name}`
+  const Advice = `to accept: skein service accept-volumes ${name}; ${alternative}`
+  return { Kind: 'volume-moved', Reason: move.Message, Advice }
+}
+
+function listTasks({ Spec }: ServiceFacts): string {
+  return `skein service ps --no-trunc ${Spec.Name}`
+}
+
+/** Chooses the advice by how far the task, or the one that it replaces, got. */
+function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly TaskFacts[]): string {
+  const { Name: name, TaskTemplate: template } = service.Spec
+  const task = taskError(current) === '' ? (previousTask(current, tasks) ?? current) : current
+  const { State: taskState, ContainerStatus: container, Err: error = '' } = task.Status
+  if (taskState === 'pending') return `to see what would help: skein explain ${name}`
+  if (hasExitedEarly(task)) {
+    return (
+      `keep the program in the foreground (see: skein logs ${name}); if it is meant to finish: ` +
+      `skein service update --restart-condition on-failure ${name}`
+    )
+  }
+  if (taskState === 'running' && (service.Endpoint.Ports ?? []).length > 0) {
+    return `check which port and address the program listens on: skein logs ${name}`
+  }
+  if (container !== undefined) return `skein logs ${name}`
+  // Nodes report only the text of the error that kept them from preparing a task.
+  if (/image .*not found|No such image/.test(error)) {
+    const [image] = template.ContainerSpec.Image.split('@', 1)
+    return `load an archive that contains ${image}: skein image load --input FILE`
+  }
+  return listTasks(service)
+}

@@ -1,0 +1,97 @@
+/**
+ * Remembers what was found out about each service until a commit affects it, so that repeated
+ * scrapes and alert checks do not walk all tasks. It has no timer, and ends with its store.
+ */
+import type { Clock } from '../../base/clock.ts'
+import { imageStatusOf } from '../../store/image-holders.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Change, Commit, StoreView } from '../../store/view.ts'
+import type { ImageUse } from './image-problems.ts'
+import { serviceHealth } from './service-problems.ts'
+import type { ServiceHealth } from './service-problems.ts'
+import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
+
+/** These tables decide which tasks count as running, are desired, or have left data behind. */
+const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['nodes', 'cluster', 'slotVolumes'])
+
+type SurveyedService = ServiceHealth & ImageUse
+
+export class ServiceSurvey {
+  readonly #store: StoreView
+  readonly #clock: Clock
+  readonly #results = new Map<string, SurveyedService>()
+  /** Task ID → monotonic time at which a task that replaces another was seen to start running. */
+  readonly #runningSinceMs = new Map<string, number>()
+  /** Monotonic time since which this survey has seen every commit. */
+  #watchingSinceMs: number
+
+  constructor({ store, clock }: { readonly store: StoreView; readonly clock: Clock }) {
+    this.#store = store
+    this.#clock = clock
+    this.#watchingSinceMs = clock.monotonicMs()
+    store.onCommit((commit) => this.#onCommit(commit))
+  }
+
+  services(): SurveyedService[] {
+    return this.#store.list('services').map((service) => {
+      const result = this.#results.get(service.id) ?? this.#examine(service)
+      // A crash loop is the only problem that ends without a commit.
+      const isLooping = result.problems.some(({ Kind }) => Kind === 'crash-loop')
+      if (!isLooping) this.#results.set(service.id, result)
+      return result
+    })
+  }
+
+  #examine(service: Service): SurveyedService {
+    const store = this.#store
+    const tasks = store.find('tasks', 'serviceId', service.id)
+    const health = serviceHealth(serviceFacts(store, service), {
+      tasks: suspectTaskFacts(store, tasks, (task) => this.#uptimeMs(task)),
+      isNodeDown: (nodeId) => store.get('nodes', nodeId)?.status.state === 'down',
+      nowMs: this.#clock.wallMs(),
+    })
+    const { Image: image } = service.spec.TaskTemplate.ContainerSpec
+    const [holders, formerHolders] = [new Set<string>(), new Set<string>()]
+    for (const task of tasks) {
+      const status = task.spec.ContainerSpec.Image === image ? imageStatusOf(task) : undefined
+      if (status === 'present') holders.add(task.nodeId)
+      else if (status === 'former' && task.status.container) formerHolders.add(task.nodeId)
+    }
+    return { ...health, service, holders, formerHolders }
+  }
+
+  /** Relies on the clock of the task's node only if the task started before the survey did. */
+  #uptimeMs({ id, status }: Task): number | undefined {
+    if (status.state !== 'running') return undefined
+    const nowMs = this.#clock.monotonicMs()
+    const sinceMs = this.#runningSinceMs.get(id)
+    if (sinceMs !== undefined) return nowMs - sinceMs
+    const reportedMs = this.#clock.wallMs() - Date.parse(status.timestamp)
+    return Math.max(reportedMs || 0, nowMs - this.#watchingSinceMs)
+  }
+
+  #onCommit(commit: Commit): void {
+    if (commit.type === 'changes') {
+      for (const change of commit.changes) this.#onChange(change)
+      return
+    }
+    this.#results.clear()
+    this.#runningSinceMs.clear()
+    this.#watchingSinceMs = this.#clock.monotonicMs()
+  }
+
+  #onChange(change: Change): void {
+    if (change.table === 'services') this.#results.delete(change.id)
+    else if (change.table === 'tasks') this.#onTaskChange(change)
+    else if (SHARED_INPUTS.has(change.table)) this.#results.clear()
+  }
+
+  #onTaskChange({ id, before, after }: Extract<Change, { table: 'tasks' }>): void {
+    this.#results.delete((after ?? before)?.serviceId ?? '')
+    if (after?.status.state !== 'running') this.#runningSinceMs.delete(id)
+    else if (before?.status.state !== 'running' && after.predecessor !== undefined) {
+      this.#runningSinceMs.set(id, this.#clock.monotonicMs())
+    }
+  }
+}

@@ -1,0 +1,103 @@
+/** Assembles the response of `GET /skein/status`: a summary of the swarm, and its problems. */
+import { byName, pluralise } from '../../base/wording.ts'
+import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
+import {
+  localProblems,
+  managerErrors,
+  nodeProblems,
+  quorumOf,
+  quorumProblems,
+} from './node-problems.ts'
+import type { Problem } from './problem.ts'
+import { serviceHealth } from './service-problems.ts'
+import type { ServiceHealth } from './service-problems.ts'
+
+/** A summary line is empty if this node knows nothing about its topic. */
+export interface StatusReport {
+  readonly Swarm: string
+  readonly Leader: string
+  readonly Nodes: string
+  readonly Services: string
+  /** Causes come before their effects: first managers, then nodes, images and services. */
+  readonly Problems: readonly Problem[]
+}
+
+const MEMBERSHIP_BY_STATE: Readonly<Record<string, string>> = {
+  active: 'is a worker',
+  inactive: 'is not part of a swarm',
+  pending: 'is joining or leaving a swarm',
+  locked: 'is part of a swarm, but must be unlocked',
+  error: 'is part of a swarm, but an error keeps it from participating',
+}
+
+/** Builds the report for a node that is not a manager and knows only its own state. */
+export function localReport(local: LocalFacts): StatusReport {
+  const { LocalNodeState: state, RemoteManagers: managers } = local.Swarm
+  const addresses = (managers ?? []).map(({ Addr: address }) => address).join(', ')
+  return {
+    Swarm: `${local.Name} ${MEMBERSHIP_BY_STATE[state] ?? `is in the ${state} state`}`,
+    Leader: state === 'active' ? `unknown; run skein status on a manager (${addresses})` : '',
+    Nodes: '',
+    Services: '',
+    Problems: localProblems(local),
+  }
+}
+
+interface SwarmFacts {
+  readonly nodes: readonly NodeFacts[]
+  readonly services: readonly ServiceHealth[]
+  readonly imageProblems: readonly Problem[]
+}
+
+/** Builds the report for a manager. */
+export function swarmReport(local: LocalFacts, facts: SwarmFacts, nowMs: number): StatusReport {
+  const { nodes, services, imageProblems } = facts
+  const quorum = quorumOf(nodes)
+  const hasQuorum = quorum.tolerance >= 0
+  const ready = nodes.filter(({ Status }) => Status.State === 'ready')
+  const converged = services.filter(({ isConverged }) => isConverged)
+  const serviceProblems = services.flatMap(({ problems }) => problems).toSorted(bySubject)
+  // Without a quorum, this node's copy of the swarm's state receives no updates.
+  const describeCount = (count: string): string =>
+    hasQuorum ? count : `unknown (${count} at last contact)`
+  const noLeader = hasQuorum ? 'none (the swarm cannot be changed)' : 'unknown'
+  return {
+    Swarm: `${pluralise(nodes.length, 'node')}, ${pluralise(quorum.managers.length, 'manager')}`,
+    Leader: quorum.leader?.Description.Hostname ?? noLeader,
+    Nodes: describeCount(`${ready.length}/${nodes.length} ready`),
+    Services: describeCount(`${converged.length}/${services.length} converged`),
+    Problems: [
+      ...managerErrors(local),
+      ...quorumProblems(quorum, nodes.length, nowMs),
+      ...nodes.flatMap((node) => nodeProblems(node, { hasQuorum, nowMs })).toSorted(bySubject),
+      ...imageProblems.toSorted(bySubject),
+      ...serviceProblems.filter(({ Kind }) => Kind === 'volume-moved'),
+      ...serviceProblems.filter(({ Kind }) => Kind !== 'volume-moved'),
+    ],
+  }
+}
+
+interface SwarmObjects {
+  readonly nodes: readonly NodeFacts[]
+  readonly services: readonly ServiceFacts[]
+  readonly tasks: readonly TaskFacts[]
+}
+
+/** Builds a manager's report from the objects of Docker's API, which say nothing about images. */
+export function reportFromObjects(
+  local: LocalFacts,
+  { nodes, services, tasks }: SwarmObjects,
+  nowMs: number,
+): StatusReport {
+  const byService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
+  const down = new Set(nodes.filter(({ Status }) => Status.State === 'down').map(({ ID }) => ID))
+  const isNodeDown = (nodeId: string): boolean => down.has(nodeId)
+  const health = services.map((service) => {
+    return serviceHealth(service, { tasks: byService.get(service.ID) ?? [], isNodeDown, nowMs })
+  })
+  return swarmReport(local, { nodes, services: health, imageProblems: [] }, nowMs)
+}
+
+function bySubject(a: Problem, b: Problem): number {
+  return byName(a.Subject, b.Subject)
+}

@@ -1,0 +1,127 @@
+/** Builds facts from the store. This is far cheaper than building the API's JSON. */
+import { serviceCounts } from '../../control/commands/commands.ts'
+import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { moveNotice } from '../../control/volumes/volume-notices.ts'
+import { isStillManager } from '../../store/tables/nodes.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { LOCKED_TEXT } from '../http/status.ts'
+import { nodeStatusJson } from '../nodes/node-json.ts'
+import type { ApiComponents, SwarmControl } from '../ports.ts'
+import { holdJson } from '../services/service-json.ts'
+import { reportedDesiredState } from '../services/task-json.ts'
+import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
+
+export function localFacts(components: ApiComponents): LocalFacts {
+  const { state, nodeId, error, remoteManagers } = components.swarm.status()
+  const { hostname, isLowOnDisk } = components.describe()
+  // The reported condition lasts longer than the current one, because of its hysteresis.
+  const reported = components.context()?.store.get('nodes', nodeId)?.description
+  return {
+    Name: hostname,
+    Swarm: {
+      NodeID: nodeId,
+      LocalNodeState: state,
+      Error: state === 'locked' ? LOCKED_TEXT : error,
+      RemoteManagers: remoteManagers.map(({ address }) => ({ Addr: address })),
+    },
+    isLowOnDisk: isLowOnDisk === true || reported?.isLowOnDisk === true,
+  }
+}
+
+export function nodeFacts(node: Node, swarm: SwarmControl): NodeFacts {
+  return {
+    ID: node.id,
+    UpdatedAt: node.meta.updatedAt,
+    Spec: node.spec,
+    Description: { Hostname: node.description.hostname },
+    Status: nodeStatusJson(node, swarm.linkState?.(node.id)),
+    ManagerStatus: isStillManager(node)
+      ? { Leader: swarm.leaderId() === node.id, Reachability: swarm.reachability(node.id) }
+      : undefined,
+    isLowOnDisk: node.description.isLowOnDisk === true,
+  }
+}
+
+export function serviceFacts(store: StoreView, service: Service): ServiceFacts {
+  const { runningTasks, desiredTasks } = serviceCounts(store, service)
+  const { updateStatus: update, rebalanceStatus: rebalance } = service
+  return {
+    ID: service.id,
+    UpdatedAt: service.meta.updatedAt,
+    Spec: service.spec,
+    Endpoint: { Ports: service.endpoint?.ports ?? [] },
+    ServiceStatus: { RunningTasks: runningTasks, DesiredTasks: desiredTasks },
+    UpdateStatus: update && {
+      State: update.state,
+      Message: update.message,
+      StartedAt: update.startedAt,
+    },
+    JobStatus: isJob(service.spec) ? { JobIteration: { Index: iterationOf(service) } } : undefined,
+    SkeinHold: holdJson(service),
+    SkeinRebalance: rebalance && { State: rebalance.state, Message: rebalance.message },
+    wasRolledBack: wasRolledBack(service),
+  }
+}
+
+/**
+ * A completed rollback has the same status whoever started it. However, a user's request sets
+ * `updatedFrom` to the version that it replaces or keeps, and the swarm's own rollback does not.
+ */
+function wasRolledBack(service: Service): boolean {
+  const { updateStatus, updatedFrom, specVersion, previousSpecVersion } = service
+  if (updateStatus?.state.startsWith('rollback_') !== true || updatedFrom === undefined)
+    return false
+  return updatedFrom !== previousSpecVersion && updatedFrom !== specVersion
+}
+
+/** Describes the tasks of those slots in which something is wrong, or was. */
+export function suspectTaskFacts(
+  store: StoreView,
+  tasks: readonly Task[],
+  uptimeMs: (task: Task) => number | undefined,
+): TaskFacts[] {
+  const suspects = new Set(tasks.filter((task) => isSuspect(store, task)).map(slotOf))
+  if (suspects.size === 0) return []
+  return tasks
+    .filter((task) => suspects.has(slotOf(task)))
+    .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt)
+    .map((task, position) => ({ ...taskFacts(store, task), position, uptimeMs: uptimeMs(task) }))
+}
+
+function slotOf({ slot, nodeId }: Task): number | string {
+  return slot > 0 ? slot : nodeId
+}
+
+function isSuspect(store: StoreView, task: Task): boolean {
+  const { state, err } = task.status
+  if (state === 'shutdown') return false
+  const isFine = state === 'running' || (state === 'complete' && task.jobIteration !== undefined)
+  return !isFine || err !== undefined || moveNotice(store, task) !== undefined
+}
+
+function taskFacts(store: StoreView, task: Task): TaskFacts {
+  const { status, jobIteration } = task
+  const move = moveNotice(store, task)
+  const errors = [status.err, move?.message].filter((text) => text !== undefined)
+  return {
+    ID: task.id,
+    CreatedAt: task.meta.createdAt,
+    Spec: task.spec,
+    ServiceID: task.serviceId,
+    Slot: task.slot > 0 ? task.slot : undefined,
+    NodeID: task.nodeId,
+    DesiredState: reportedDesiredState(task),
+    JobIteration: jobIteration === undefined ? undefined : { Index: jobIteration },
+    SkeinVolumeMove: move && { Message: move.message, NodeID: move.nodeId },
+    Status: {
+      Timestamp: status.timestamp,
+      State: status.state,
+      Message: status.message,
+      Err: errors.length === 0 ? undefined : errors.join('; '),
+      ContainerStatus: status.container,
+    },
+  }
+}
