@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, skopeo and Buildah.
-# Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
+# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
+# skopeo and Buildah. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
 #
-# Installing the first three as packages would start dockerd or a registry, so only their binaries are extracted.
+# Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail
 
 target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
-if has docker && has docker-compose && has docker-registry && has skopeo && has buildah; then exit 0; fi
+has_all() { for program; do has "$program" || return; done; }
+if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager; then
+  exit 0
+fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -29,6 +32,11 @@ apt-get update -qq
 has skopeo || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo
 has buildah || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends buildah
 unpack docker-registry docker-registry
+unpack prometheus prometheus
+# promtool has had its own package since Debian 13.
+promtool_package=$(apt-cache search --names-only '^promtool$' | cut -d' ' -f1)
+unpack promtool "${promtool_package:-prometheus}"
+unpack prometheus-alertmanager prometheus-alertmanager
 if has docker && has docker-compose; then exit 0; fi
 
 . /etc/os-release
