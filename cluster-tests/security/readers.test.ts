@@ -132,7 +132,7 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
       return subjects.map((name) => `${pattern}?name=${name}`)
     }
     if (!pattern.includes('{')) return [`${pattern}?${query}`]
-    const objects = names[pattern.split('/')[1] ?? '']
+    const objects = names[/(\w+)\/\{/.exec(pattern)?.[1] ?? '']
     if (objects === undefined) throw new Error(`${pattern}: add an object to request`)
     return objects.map((name) => `${pattern.replace(/\{.*\}/, name)}?${query}`)
   })

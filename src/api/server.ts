@@ -178,6 +178,7 @@ class DockerApiServer implements ApiServer {
       apiVersion,
       parameters: target.parameters,
       query: search,
+      headers: message.headers,
       body: drainableBody(message),
       signal,
       registryConfig: String(message.headers['x-registry-config'] ?? ''),

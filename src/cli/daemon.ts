@@ -12,7 +12,6 @@ import { systemRandom } from '../base/random.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from './parser/command.ts'
 import type { Command } from './parser/command.ts'
 import {
   BALANCERS,
@@ -30,11 +29,11 @@ import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
 import { assertPurgeTarget } from './client/hosts.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
+import { PORT_MAX, invalidFlag, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
+import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253
-
-const PORT_MAX = 65_535
 
 export const daemon: Command = {
   usage: '[OPTIONS]',
@@ -187,10 +186,13 @@ export const daemon: Command = {
         'second, or "unlimited". Use 10.0.0.0/8=500k to limit links to one network, or registry=2M to ' +
         'limit registries; the most specific rule applies',
     },
+    ...METRICS_FLAGS,
     {
       name: 'stats-history',
       kind: 'string',
-      help: 'Keep 24 hours of resource usage in memory for "skein stats" ("on", "off") (default "on")',
+      help:
+        'Keep 24 hours of resource usage in memory for "skein stats" ("on", "off") ' +
+        '(default "on")',
     },
     {
       name: 'purge',
@@ -280,6 +282,7 @@ export function daemonOptions(
     offline: parseBoolean('offline', option('offline')),
     registryListen: parseRegistryListen(option('registry-listen')),
     imageRates: options('image-rate').map(parseImageRate),
+    metricsPort: parseMetricsPort(option),
     statsHistory: isOn('stats-history', option('stats-history')),
     logLevel: oneOf('log-level', option('log-level') ?? 'info', LOG_LEVELS),
     logFormat: oneOf('log-format', option('log-format') ?? (host.isTerminal ? 'text' : 'json'), [
@@ -379,27 +382,6 @@ function isNetwork(text: string): boolean {
   return bits > 0 && rest.length === 0 && (prefix === undefined || parseUint(prefix) <= bits)
 }
 
-function invalidFlag(name: string, text: string, rule: string): CommandError {
-  return new CommandError(`invalid argument "${text}" for "--${name}" flag: ${rule}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
-}
-
-function isOn(name: string, text: string | undefined, fallback = 'on'): boolean {
-  return oneOf(name, text ?? fallback, ['on', 'off'] as const) === 'on'
-}
-
-function parseBoolean(name: string, text = 'false'): boolean {
-  return /^(1|t|true)$/i.test(text) || oneOf(name, text.toLowerCase(), ['true', 'false']) === 'true'
-}
-
 function socketPath(text: string): string {
   return text.replace(/^unix:\/\//, '')
-}
-
-function oneOf<T extends string>(name: string, text: string, choices: readonly T[]): T {
-  const found = choices.find((item) => item === text)
-  if (found !== undefined) return found
-  throw invalidFlag(name, text, `must be one of ${choices.join(', ')}`)
 }

@@ -1,5 +1,6 @@
 /** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
+import type { MetricsPortOptions } from '../monitoring/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 
@@ -83,6 +84,8 @@ export interface DaemonOptions {
   readonly registryListen?: { readonly host: string; readonly port: number } | undefined
   /** Bandwidth limits for image transfers. */
   readonly imageRates?: readonly NetworkRate[]
+  /** The TCP port for metrics and health checks. Disabled if undefined. */
+  readonly metricsPort?: MetricsPortOptions | undefined
   /** Whether to keep a day of resource usage in memory. Defaults to true. */
   readonly statsHistory?: boolean
   /** `text` writes short human-readable lines; `json` writes one object per line. */

@@ -5,6 +5,7 @@
  * Invariants: when a client disconnects, its request is aborted; `close` ends open streams, gives
  * requests in flight `CLOSE_GRACE_MS` to finish, and leaves no open handles.
  */
+import { once } from 'node:events'
 import type { IncomingMessage, Server, ServerResponse as Response } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -59,10 +60,16 @@ export class HttpServer implements AsyncDisposable {
   readonly #upgraded = new Set<Duplex>()
   #closed: Promise<void> | undefined
 
-  constructor(components: { readonly clock: Clock; readonly log: Logger }, handler: HttpHandler) {
+  /** The default `listener` suits local clients. Pass another one for TLS or stricter limits. */
+  constructor(
+    components: { readonly clock: Clock; readonly log: Logger },
+    handler: HttpHandler,
+    listener: Server = createServer(HTTP_OPTIONS),
+  ) {
     this.#components = components
     this.#handler = handler
-    this.listener = createServer(HTTP_OPTIONS, (request, response) => {
+    this.listener = listener
+    this.listener.on('request', (request, response) => {
       void this.#serve(request, response)
     })
     this.listener.on('upgrade', (request, connection, head) => {
@@ -70,6 +77,17 @@ export class HttpServer implements AsyncDisposable {
       if (head.length > 0) connection.unshift(head)
       void this.#upgrade(request, connection)
     })
+  }
+
+  /** Listens on a TCP port, by default on all addresses. A failed attempt can be repeated. */
+  async listen({
+    host,
+    port,
+  }: {
+    readonly host: string | undefined
+    readonly port: number
+  }): Promise<void> {
+    await once(this.listener.listen({ host, port }), 'listening')
   }
 
   /** Ends streams and waits briefly for requests in flight. Idempotent. */

@@ -2,6 +2,7 @@
  * A request as handlers see it: path parameters, query, body, and a signal that aborts when the
  * client disconnects or the server closes. Body sizes are limited.
  */
+import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
@@ -29,6 +30,7 @@ export interface ApiRequest {
   readonly apiVersion: string
   readonly parameters: Readonly<Record<string, string>>
   readonly query: URLSearchParams
+  readonly headers: IncomingHttpHeaders
   readonly body: AsyncIterable<Uint8Array>
   /** Aborts when the client disconnects or the server closes. */
   readonly signal: AbortSignal

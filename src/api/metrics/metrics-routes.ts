@@ -1,6 +1,96 @@
+/**
+ * Metrics, health checks and service discovery for Prometheus. Both the API socket and the metrics
+ * port (`monitoring/serving/`) serve these routes, so a route added here is reachable over TCP.
+ */
+import { promisify } from 'node:util'
+import { constants, gzip } from 'node:zlib'
+import { SwarmError } from '../../base/errors.ts'
+import { requireManager } from '../access/manager.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
+import { findNode } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
+import type { Metrics } from './ports.ts'
+import { readinessReply } from './readiness.ts'
+import { NODE_METRICS_PATH, scrapeTargets } from './scrape-targets.ts'
 
-export function metricsRoutes(_components: ApiComponents): readonly Route[] {
-  return []
+export type MetricsRequest = Pick<ApiRequest, 'parameters' | 'query' | 'headers' | 'signal'>
+export type MetricsHandler = (request: MetricsRequest) => Reply | Promise<Reply>
+
+const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+
+const TIMEOUT_HEADER = 'x-prometheus-scrape-timeout-seconds'
+/** Prometheus's default scrape timeout. */
+const TIMEOUT_DEFAULT_MS = 10_000
+const TIMEOUT_MAX_MS = 300_000
+/** The share of the client's timeout that a node gets. The rest is left for sending the reply. */
+const NODE_TIMEOUT_SHARE = 0.9
+
+export function metricsRoutes(components: ApiComponents): readonly Route<MetricsHandler>[] {
+  const get = (pattern: string, handler: MetricsHandler): Route<MetricsHandler> =>
+    route('GET', pattern, 'read', handler)
+  return [
+    get('/healthz', () => ({ type: 'text', status: 200, text: 'ok\n' })),
+    get('/readyz', ({ query }) => readinessReply(components, { isVerbose: query.has('verbose') })),
+    get('/metrics', async (request) =>
+      metricsReply(request, await requireMetrics(components).scrape()),
+    ),
+    get('/skein/metrics/targets', ({ headers }) =>
+      json(scrapeTargets(requireManager(components).store, headers.host)),
+    ),
+    get(`${NODE_METRICS_PATH}/{id}`, async (request) =>
+      metricsReply(request, await scrapeNode(components, request)),
+    ),
+  ]
+}
+
+function requireMetrics({ metrics }: ApiComponents): Metrics {
+  if (metrics !== undefined) return metrics
+  throw new SwarmError('UNIMPLEMENTED', 'metrics: not available on this node')
+}
+
+function scrapeNode(
+  components: ApiComponents,
+  request: MetricsRequest,
+): Promise<string | Uint8Array> {
+  const metrics = requireMetrics(components)
+  const { store, nodeId } = requireManager(components)
+  const { id } = findNode(store, request.parameters['id'] ?? '')
+  if (id === nodeId) return metrics.scrape()
+  const timeoutMs = Math.ceil(clientTimeoutMs(request) * NODE_TIMEOUT_SHARE)
+  return metrics.scrapeNode(id, { signal: request.signal, timeoutMs })
+}
+
+function clientTimeoutMs({ headers }: MetricsRequest): number {
+  const header = headers[TIMEOUT_HEADER]
+  if (header === undefined) return TIMEOUT_DEFAULT_MS
+  const seconds = Number(header)
+  if (seconds > 0) return Math.min(seconds * 1000, TIMEOUT_MAX_MS)
+  throw new SwarmError('INVALID_ARGUMENT', `header ${TIMEOUT_HEADER}: must be a positive number`)
+}
+
+async function metricsReply(request: MetricsRequest, text: string | Uint8Array): Promise<Reply> {
+  const isCompressed = acceptsGzip(request.headers['accept-encoding'])
+  const plain = typeof text === 'string' ? Buffer.from(text) : text
+  const body = isCompressed
+    ? await promisify(gzip)(plain, { level: constants.Z_BEST_SPEED })
+    : plain
+  const headers = {
+    'Content-Type': CONTENT_TYPE,
+    'Content-Length': body.byteLength,
+    Vary: 'Accept-Encoding',
+    ...(isCompressed && { 'Content-Encoding': 'gzip' }),
+  }
+  return { type: 'bytes', status: 200, headers, chunks: [body] }
+}
+
+/** A weight of zero, as in `gzip;q=0`, refuses an encoding (RFC 9110, 12.5.3). */
+function acceptsGzip(header = ''): boolean {
+  return header.split(',').some((entry) => {
+    const [name, weight = 'q=1'] = entry.toLowerCase().replaceAll(/\s/g, '').split(';')
+    return name === 'gzip' && Number(weight.replace('q=', '')) > 0
+  })
 }

@@ -2,4 +2,24 @@
 export interface Metrics {
   /** Returns this node's metrics in Prometheus's text format. */
   scrape(): Promise<string>
+  /**
+   * Fetches another node's metrics through the mesh. Only a manager may call this.
+   * @throws UNAVAILABLE, TIMED_OUT, RESOURCE_EXHAUSTED, UNIMPLEMENTED if the node is too old
+   */
+  scrapeNode(nodeId: string, options: NodeScrapeOptions): Promise<Uint8Array>
+  /** Undefined unless the daemon runs with `--metrics-addr`. */
+  readonly endpoint?: MetricsEndpoint | undefined
+}
+
+export interface NodeScrapeOptions {
+  readonly signal: AbortSignal
+  readonly timeoutMs: number
+}
+
+/** The TCP port that serves metrics and health checks. */
+export interface MetricsEndpoint {
+  /** For example `https://0.0.0.0:9323`. */
+  readonly url: string
+  /** If the port is not open, explains why and what to do. */
+  readonly problem: string | undefined
 }

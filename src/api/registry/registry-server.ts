@@ -114,7 +114,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       handle: (message, signal) => this.#respond(message, signal),
     })
     try {
-      await listen(server, this.#bindAddress)
+      await server.listen(this.#bindAddress)
       this.#server = server
       this.#problem = undefined
       this.#components.log.info({ address: this.address }, 'registry is listening')
@@ -216,14 +216,4 @@ async function loadRouter(components: RegistryComponents): Promise<Router<Regist
 function mayAffectPorts({ table, before, after }: Change): boolean {
   if (table !== 'services') return false
   return [before, after].some((service) => (service?.endpoint?.ports.length ?? 0) > 0)
-}
-
-function listen({ listener }: HttpServer, { host, port }: RegistryAddress): Promise<void> {
-  return new Promise((done, reject) => {
-    listener.once('error', reject)
-    listener.listen({ host, port }, () => {
-      listener.off('error', reject)
-      done()
-    })
-  })
 }

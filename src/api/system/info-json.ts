@@ -41,6 +41,7 @@ export function infoJson(
       ['Balancer Reason', description.balancer.reason],
       ...keeperStatus(components),
       ...registryStatus(components),
+      ...metricsStatus(components),
       ...imageRates(components),
       ...offlineStatus(components),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
@@ -87,6 +88,16 @@ function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly
   return [
     ['Registry', 'not reachable'],
     ['Registry Reason', endpoint.problem],
+  ]
+}
+
+function metricsStatus({ metrics }: ApiComponents): readonly string[][] {
+  const endpoint = metrics?.endpoint
+  if (endpoint === undefined) return []
+  if (endpoint.problem === undefined) return [['Metrics', endpoint.url]]
+  return [
+    ['Metrics', 'not reachable'],
+    ['Metrics Reason', endpoint.problem],
   ]
 }
 

@@ -1,13 +1,39 @@
+/** Serves this node's metrics to the API, to managers, and on the port of `--metrics-addr`. */
 import type { Metrics } from '../../api/metrics/ports.ts'
-import { createScraper } from './metric-sources.ts'
 import type { ApiComponents } from '../../api/ports.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { METRICS_STREAM } from '../../monitoring/metrics-stream.ts'
+import { createScraper } from './metric-sources.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
-export function openMetrics(
+/** @throws INVALID_ARGUMENT if the port's token or a TLS file is unusable */
+export async function openMetrics(
   startup: Startup,
   node: NodeComponents,
   api: ApiComponents,
 ): Promise<Metrics> {
-  return Promise.resolve({ scrape: createScraper(startup, node, api) })
+  const { options, base, started } = startup
+  const scrape = createScraper(startup, node, api)
+  node.hooks.add(({ mesh, store }) => {
+    mesh.handleStream(METRICS_STREAM, async (_header, stream) => {
+      const { sendMetrics } = await import('../../monitoring/serving/mesh-metrics.ts')
+      await sendMetrics({ store, scrape }, stream)
+    })
+    return undefined
+  })
+  const metrics: Metrics = {
+    scrape,
+    async scrapeNode(nodeId, request) {
+      const { fetchMetrics } = await import('../../monitoring/serving/mesh-metrics.ts')
+      const { member } = node.swarm
+      if (member === undefined) throw new SwarmError('NOT_SWARM_MEMBER', 'metrics: not in a swarm')
+      const { mesh, store } = member
+      return await fetchMetrics({ mesh, store, clock: base.clock }, nodeId, request)
+    },
+  }
+  if (options.metricsPort === undefined) return metrics
+  const { startMetricsServer } = await import('../../monitoring/serving/metrics-server.ts')
+  const endpoint = started.use(await startMetricsServer({ ...api, metrics }, options.metricsPort))
+  return { ...metrics, endpoint }
 }
