@@ -149,6 +149,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Start one or more stopped containers',
     load: async () => (await import('./commands/container/lifecycle.ts')).start,
   },
+  stats: {
+    short: 'Show CPU, memory, network and disk usage across the swarm',
+    load: async () => (await import('./commands/stats/stats.ts')).stats,
+  },
   status: {
     short: 'Show the health of the swarm, with suggested fixes for any problems',
     load: async () => (await import('./commands/system/status.ts')).status,

@@ -30,6 +30,7 @@ function processConsole(): Console {
     isTerminal: process.stdout.isTTY,
     // Terminals that do not know their width report 0.
     columns: process.stdout.isTTY ? process.stdout.columns || Infinity : Infinity,
+    rows: process.stdout.rows || undefined,
     write: (text) => {
       process.stdout.write(text)
     },

@@ -1,4 +1,5 @@
-/** Turns two readings of the same counters into rates. */
+/** Computes the figures that `skein stats` shows. */
+import { FIGURES } from './ports.ts'
 import type { Figures, UsageCounters } from './ports.ts'
 
 const NS_PER_MS = 1e6
@@ -24,4 +25,15 @@ export function figuresBetween(
     ReadBytesPerSecond: perMs('readBytes') * 1000,
     WrittenBytesPerSecond: perMs('writtenBytes') * 1000,
   }
+}
+
+/** Computes a value for each figure. */
+export function mapFigures<T>(compute: (name: keyof Figures) => T): Record<keyof Figures, T> {
+  const entries = FIGURES.map((name) => [name, compute(name)])
+  return Object.fromEntries(entries) as Record<keyof Figures, T>
+}
+
+/** Rounds a percentage to two decimals, and bytes to a whole number. */
+export function roundFigure(name: keyof Figures, value: number): number {
+  return name === 'CPUPercent' ? Math.round(value * 100) / 100 : Math.round(value)
 }

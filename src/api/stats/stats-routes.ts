@@ -1,6 +1,79 @@
+/** `GET /skein/stats`, a Skein extension: the resource usage of the whole swarm. */
+import { delay, wallTimeText } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
+import { statsRows } from './current-stats.ts'
+import type { StatsFrame } from './current-stats.ts'
+import { mapFigures, roundFigure } from './figures.ts'
+import { historyRows, resolutionFor } from './past-stats.ts'
+import type { StatsHistory } from './past-stats.ts'
+import type { SwarmUsage } from './ports.ts'
+import { StatsScope } from './stats-scope.ts'
 
-export function statsRoutes(_components: ApiComponents): readonly Route[] {
-  return []
+/** The first frame of a stream arrives sooner than the others. */
+const FIRST_INTERVAL_MS = 1_000
+const INTERVAL_MS = 2_000
+
+export function statsRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/stats', 'read', (request) => current(components, request)),
+    route('GET', '/skein/stats/history', 'read', (request) => history(components, request)),
+  ]
+}
+
+/** Sends one frame as a line of JSON or, with `stream`, one after another. */
+function current(components: ApiComponents, request: ApiRequest): Reply {
+  const { clock } = components
+  const { signal } = request
+  const usage = requireUsage(components)
+  const scope = new StatsScope(components, request)
+  const read = () =>
+    scope.ask('running', ({ id }) => usage.read(id, { serviceIds: scope.serviceIds, signal }))
+  const lines = async function* (): AsyncGenerator<string> {
+    let before = (await read()).answers
+    for (let intervalMs = FIRST_INTERVAL_MS; ; intervalMs = INTERVAL_MS) {
+      await delay(clock, intervalMs, signal)
+      const { answers: after, warnings } = await read()
+      const Rows = statsRows(scope, { before, after }).map((row) => ({
+        ...row,
+        ...mapFigures((name) => roundFigure(name, row[name])),
+      }))
+      const frame: StatsFrame = { Time: wallTimeText(clock.wallMs()), Rows, Warnings: warnings }
+      yield `${JSON.stringify(frame)}\n`
+      if (!flag(request, 'stream')) return
+      before = after
+    }
+  }
+  return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
+}
+
+async function history(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const usage = requireUsage(components)
+  const scope = new StatsScope(components, request)
+  const { by, serviceIds } = scope
+  const query = { by, serviceIds, ...resolutionFor(request.query.get('minutes') ?? '60') }
+  const { answers, warnings } = await scope.ask('all', ({ id }) => {
+    return usage.history(id, query, request.signal)
+  })
+  const incomplete = answers
+    .filter(({ value }) => !value.isComplete)
+    .map(({ node }) => `node ${node.name} runs more containers than its history has room for`)
+  const body: StatsHistory = {
+    Time: wallTimeText(components.clock.wallMs()),
+    StepSeconds: query.stepMinutes * 60,
+    Rows: historyRows(scope, answers),
+    Warnings: [...warnings, ...incomplete],
+  }
+  return json(body)
+}
+
+function requireUsage({ usage }: ApiComponents): SwarmUsage {
+  if (usage !== undefined) return usage
+  throw new SwarmError('UNIMPLEMENTED', 'this node cannot measure resource usage')
 }

@@ -11,6 +11,7 @@ export const READER_ROUTES = `
   /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
   /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
+  /skein/stats /skein/stats/history
   /plugins /plugins/{name*}/json
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
   /skein/status`

@@ -7,7 +7,7 @@ import { readEnvFile } from '../../compose/variable-files.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { invalidFlag } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
 
 /**
@@ -194,12 +194,4 @@ export function parseOomScore(text: string | undefined): number | undefined {
   const score = /^-?\d+$/.test(text) ? Number(text) : Infinity
   if (Math.abs(score) <= 1000) return score
   throw invalidFlag('oom-score-adj', text, 'must be an integer from -1000 to 1000')
-}
-
-/** Returns Docker's error for a flag with an invalid value. */
-export function invalidFlag(flag: string, text: string, reason: string): CommandError {
-  return new CommandError(`invalid argument "${text}" for "--${flag}" flag: ${reason}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
 }

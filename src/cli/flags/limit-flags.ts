@@ -4,7 +4,8 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { parseBytes } from '../../formats/quantity.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { invalidFlag, parseUlimit } from './container-flags.ts'
+import { invalidFlag } from '../parser/command.ts'
+import { parseUlimit } from './container-flags.ts'
 
 /** Reads a flag whose value may be negative. @throws CommandError */
 export function parseInteger(args: Arguments, name: string): number | undefined {

@@ -2,8 +2,7 @@
 import type { ContainerBody, HostConfig } from '../../api/containers/schemas/container-body.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError } from '../parser/command.ts'
-import { invalidFlag } from './container-flags.ts'
+import { CommandError, invalidFlag } from '../parser/command.ts'
 import { parsePortBindings } from './publish.ts'
 
 /** Network modes in which a container has no interface of its own. */

@@ -10,7 +10,7 @@ import type {
   SecretReference,
 } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { CommandError, invalidFlag } from '../parser/command.ts'
 import { filterQuery } from '../client/swarm-api.ts'
 import type { SwarmApi } from '../client/swarm-api.ts'
 
@@ -41,9 +41,9 @@ type Kind = 'secret' | 'config'
 export function parseSecretOrConfigFlag(text: string, kind: Kind): UnresolvedReference {
   const fields = /[,=]/.test(text) ? parseLongForm(text, kind) : { source: text }
   const { source = '', target = '', uid = '0', gid = '0', mode = MODE_DEFAULT } = fields
-  if (source === '') throw invalidFlag(text, kind, 'source is required')
+  if (source === '') throw invalidFlag(kind, text, 'source is required')
   const Mode = parseMode(mode)
-  if (Mode === undefined) throw invalidFlag(text, kind, `invalid mode specified: "${mode}"`)
+  if (Mode === undefined) throw invalidFlag(kind, text, `invalid mode specified: "${mode}"`)
   return {
     name: source,
     target: { Name: target === '' ? source : target, UID: uid, GID: gid, Mode },
@@ -56,11 +56,11 @@ function parseLongForm(text: string, kind: Kind): { [name in (typeof FIELDS)[num
   const entries = text.split(',').map((field) => {
     const [key = '', ...value] = field.split('=')
     if (key === '' || value.length === 0) {
-      throw invalidFlag(text, kind, `invalid field '${field}' must be a key=value pair`)
+      throw invalidFlag(kind, text, `invalid field '${field}' must be a key=value pair`)
     }
     const name = FIELDS.find((item) => item === key.toLowerCase().replace(/^src$/, 'source'))
     if (name === undefined)
-      throw invalidFlag(text, kind, `invalid field in ${kind} request: ${key}`)
+      throw invalidFlag(kind, text, `invalid field in ${kind} request: ${key}`)
     return [name, value.join('=')] as const
   })
   return Object.fromEntries(entries)
@@ -72,13 +72,6 @@ function parseMode(text: string): number | undefined {
   const mode = octal === undefined ? Number(text) : parseInt(octal, 8)
   const isNumber = octal !== undefined || /^(?:[1-9]\d*|0|0x[\da-f]+|0b[01]+)$/i.test(text)
   return isNumber && mode <= MODE_MAX ? mode : undefined
-}
-
-function invalidFlag(text: string, kind: Kind, reason: string): CommandError {
-  return new CommandError(`invalid argument "${text}" for "--${kind}" flag: ${reason}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
 }
 
 /**

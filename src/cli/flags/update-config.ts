@@ -4,7 +4,7 @@
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { UpdateConfig } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { invalidFlag } from '../parser/command.ts'
 
 const ACTIONS = ['pause', 'continue', 'rollback'] as const
 const ORDERS = ['start-first', 'stop-first'] as const
@@ -49,11 +49,4 @@ function parseRatio(args: Arguments, name: string): number | undefined {
   const ratio = /^\d*\.?\d+$/.test(text) ? Number(text) : NaN
   if (ratio >= 0 && ratio <= 1) return ratio
   throw invalidFlag(name, text, 'must be between 0 and 1')
-}
-
-function invalidFlag(name: string, text: string, reason: string): CommandError {
-  return new CommandError(`invalid argument "${text}" for "--${name}" flag: ${reason}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
 }

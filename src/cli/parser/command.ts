@@ -27,6 +27,8 @@ export interface Console {
   readonly isTerminal: boolean
   /** Width of the terminal in characters. */
   readonly columns: number
+  /** Height of the terminal in lines, if it is known. */
+  readonly rows?: number | undefined
   /** Whether status values may be shown in colour. Defaults to false. */
   readonly hasColours?: boolean
   /** Writes to standard output. */
@@ -109,6 +111,14 @@ export class CommandError extends Error {
 
 /** Exit code for an invalid flag. */
 export const EXIT_INVALID_FLAG = 125
+
+/** Returns Docker's error for a flag with an invalid value. */
+export function invalidFlag(flag: string, text: string, reason: string): CommandError {
+  return new CommandError(`invalid argument "${text}" for "--${flag}" flag: ${reason}`, {
+    exitCode: EXIT_INVALID_FLAG,
+    showUsage: true,
+  })
+}
 
 /** `--format` for commands that print a listing. */
 export const FORMAT_FLAG: Flag = {

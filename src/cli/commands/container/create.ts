@@ -4,7 +4,7 @@
  */
 import { indentedMessage } from '../../../base/printable.ts'
 import { ApiError } from '../../client/connection.ts'
-import { invalidFlag } from '../../flags/container-flags.ts'
+import { invalidFlag } from '../../parser/command.ts'
 import type { RunBody } from '../../flags/run-body.ts'
 import { discardedPortsWarning } from '../../flags/run-network.ts'
 import type { Arguments } from '../../parser/arguments.ts'

@@ -1,0 +1,171 @@
+/** `skein stats` shows the resource usage of the whole swarm, live or over the last day. */
+import type { StatsFrame } from '../../../api/stats/current-stats.ts'
+import type { Points, StatsHistory } from '../../../api/stats/past-stats.ts'
+import { GROUPINGS } from '../../../api/stats/ports.ts'
+import type { Grouping } from '../../../api/stats/ports.ts'
+import type { RowSubject } from '../../../api/stats/stats-scope.ts'
+import { hasErrno } from '../../../base/json-file.ts'
+import { ApiError, readJsonLines } from '../../client/connection.ts'
+import type { Query } from '../../client/connection.ts'
+import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
+import { Canvas } from '../../output/canvas.ts'
+import { byName } from '../../output/human.ts'
+import { printRows, tableText } from '../../output/table.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { CommandError, FORMAT_FLAG, invalidFlag } from '../../parser/command.ts'
+import type { Command, CommandContext, Console } from '../../parser/command.ts'
+import { average, currentColumns, currentRow, historyColumns, historyRow } from './stats-rows.ts'
+
+const ORDERS = ['name', 'cpu', 'memory'] as const
+const HISTORY_MINUTES_MAX = 24 * 60
+
+/** A live view leaves room for the table by showing only this many warnings. */
+const WARNINGS_MAX = 3
+
+interface View {
+  readonly args: Arguments
+  readonly by: Grouping
+  readonly order: (typeof ORDERS)[number]
+  readonly query: Query
+}
+
+export const stats: Command = {
+  usage: '[OPTIONS] [SERVICE...]',
+  short: 'Show CPU, memory, network and disk usage across the swarm',
+  minimum: 0,
+  flags: [
+    {
+      name: 'by',
+      kind: 'string',
+      help: 'Show a row for each "service", "task" or "node" (default "service")',
+    },
+    FORMAT_FLAG,
+    { name: 'no-stream', kind: 'boolean', help: 'Print one result and exit' },
+    { name: 'node', kind: 'list', help: 'Only include this node' },
+    {
+      name: 'since',
+      kind: 'string',
+      help: `Show up to 24 hours of history, since timestamp ${TIMESTAMP_EXAMPLES}`,
+    },
+    { name: 'sort', kind: 'string', help: 'Sort by "name", "cpu" or "memory" (default "name")' },
+  ],
+  async run(context, args) {
+    const by = choice(args, 'by', GROUPINGS)
+    const query = { by, service: args.positionals, node: args.list('node') }
+    const view = { args, by, order: choice(args, 'sort', ORDERS), query }
+    const since = args.text('since')
+    try {
+      await (since === undefined ? showCurrent(context, view) : showHistory(context, view, since))
+      return 0
+    } catch (error) {
+      if (!(error instanceof ApiError) || error.message !== 'page not found') throw error
+      throw new CommandError('the daemon is too old for "skein stats"; upgrade and restart it')
+    }
+  },
+}
+
+async function showCurrent(context: CommandContext, view: View): Promise<void> {
+  const { console } = context
+  const { args, by } = view
+  const isStream = !args.flag('no-stream')
+  const isLive = isStream && console.isTerminal && (args.text('format') ?? 'table') === 'table'
+  const canvas = new Canvas(console)
+  const columns = currentColumns(by)
+  let warned: readonly string[] = []
+  for await (const { Time, Rows, Warnings } of readFrames(context, view.query, isStream)) {
+    const rows = sortRows(Rows, view)
+    const cells = rows.map((row) => currentRow(row, by))
+    if (isLive) {
+      canvas.draw(fitScreen(console, tableText(cells, columns), Warnings))
+      continue
+    }
+    warn(
+      console,
+      Warnings.filter((warning) => !warned.includes(warning)),
+    )
+    warned = Warnings
+    if (args.text('format') === 'json') printJson(console, rows, { Time })
+    else await printRows(context, cells, { args, columns, identifier: 'Name' })
+  }
+}
+
+async function* readFrames(
+  { client }: CommandContext,
+  query: Query,
+  isStream: boolean,
+): AsyncGenerator<StatsFrame> {
+  const options = { query: { ...query, stream: String(isStream) } }
+  const response = await client.open('GET', '/skein/stats', options)
+  try {
+    for await (const frame of readJsonLines(response)) {
+      yield frame as StatsFrame
+      if (!isStream) return
+    }
+  } catch (error) {
+    if (!hasErrno(error, 'ECONNRESET')) throw error
+  }
+  throw new CommandError('the stream ended: the daemon stopped or the connection was lost')
+}
+
+async function showHistory(context: CommandContext, view: View, since: string): Promise<void> {
+  const { client, console } = context
+  const { args, by } = view
+  const query = { ...view.query, minutes: String(minutesSince(since, context.now())) }
+  const history = (await client.get('/skein/stats/history', query)) as StatsHistory
+  const { Time, StepSeconds, Warnings } = history
+  const rows = sortRows(history.Rows, view).filter((row) => row.MemoryBytes.some((p) => p !== null))
+  const emptyHint = 'there is no history yet: nodes take a sample once a minute, in memory only'
+  warn(console, rows.length === 0 && Warnings.length === 0 ? [emptyHint] : Warnings)
+  if (args.text('format') === 'json') printJson(console, rows, { Time, StepSeconds })
+  else {
+    const cells = rows.map((row) => historyRow(row, by, StepSeconds))
+    await printRows(context, cells, { args, columns: historyColumns(by), identifier: 'Name' })
+  }
+}
+
+function minutesSince(text: string, nowMs: number): number {
+  const minutes = (nowMs - Number(toUnixSeconds('since', text, nowMs)) * 1000) / 60_000
+  if (minutes > 0 && Math.round(minutes) <= HISTORY_MINUTES_MAX) return Math.round(minutes) || 1
+  throw invalidFlag('since', text, 'must be within the last 24 hours, such as "1h" or "24h"')
+}
+
+/** Shortens a frame to the terminal's height, because lines that scroll away cannot be redrawn. */
+function fitScreen(console: Console, table: string, warnings: readonly string[]): string[] {
+  const notes = warnings.slice(0, WARNINGS_MAX).map((warning) => `WARNING: ${warning}`)
+  if (warnings.length > WARNINGS_MAX) notes.push(`and ${warnings.length - WARNINGS_MAX} more`)
+  const lines = table.trimEnd().split('\n')
+  // The cursor takes the last line.
+  const room = Math.max(3, (console.rows ?? Infinity) - notes.length - 1)
+  if (lines.length <= room) return [...lines, ...notes]
+  const hidden = `and ${lines.length - room + 1} more rows; use --sort cpu or --no-stream`
+  return [...lines.slice(0, room - 1), hidden, ...notes]
+}
+
+type Sortable = RowSubject & Readonly<Record<'CPUPercent' | 'MemoryBytes', number | Points>>
+
+function sortRows<T extends Sortable>(rows: readonly T[], { order }: View): T[] {
+  const amount = (row: T): number => {
+    const value = { name: 0, cpu: row.CPUPercent, memory: row.MemoryBytes }[order]
+    return typeof value === 'number' ? value : average(value)
+  }
+  return rows.toSorted((a, b) => {
+    return amount(b) - amount(a) || byName(a.Name, b.Name) || byName(a.Node ?? '', b.Node ?? '')
+  })
+}
+
+function printJson(console: Console, rows: readonly object[], common: object): void {
+  for (const row of rows) console.write(`${JSON.stringify({ ...common, ...row })}\n`)
+}
+
+function warn(console: Console, warnings: readonly string[]): void {
+  for (const warning of warnings) console.writeError(`WARNING: ${warning}\n`)
+}
+
+/** Returns the flag's value, which may be in the plural. The first choice is the default. */
+function choice<T extends string>(args: Arguments, flag: string, choices: readonly T[]): T {
+  const text = args.text(flag)
+  const word = text?.trim().toLowerCase().replace(/s$/, '')
+  const found = choices.find((name) => word === undefined || name === word)
+  if (found !== undefined) return found
+  throw invalidFlag(flag, text ?? '', `must be one of ${choices.join(', ')}`)
+}
