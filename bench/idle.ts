@@ -1,11 +1,12 @@
 /**
- * Measures the cost of idle swarms of one and three nodes: each daemon's CPU time, wake-ups, and
- * bytes sent and received, including headers. The daemons run in network namespaces, so this
- * requires root.
+ * Measures the cost of idle swarms of one and three nodes: each daemon's CPU time, wake-ups, bytes
+ * sent and received, including headers, and bytes written to disk. The daemons run in network
+ * namespaces, so this requires root.
  *
  * `node bench/idle.ts [--rest 300] [--seconds 180] [--tasks 12] [--profile DIRECTORY]`. `--three`
  * measures only three managers on a fast network. `--first` also measures release 0.1.0.
  */
+import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { skeinOk, type Daemon } from '../scripts/daemon-process.ts'
@@ -30,6 +31,10 @@ const { values } = parseArgs({
 const seconds = Number(values.seconds)
 const rows: string[][] = []
 
+function writtenBytes(pid: number): number {
+  return Number(/^write_bytes: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1])
+}
+
 /** Measures the running daemons and adds a table row for each. */
 async function measure(label: string, hosts: TestHosts, swarm: HostSwarm): Promise<void> {
   await sleep(1_000 * Number(values.rest))
@@ -37,13 +42,14 @@ async function measure(label: string, hosts: TestHosts, swarm: HostSwarm): Promi
   const read = (): readonly (readonly number[])[] =>
     swarm.daemons.map(({ pid }, index) => {
       const bytes = [hosts.bytes(index, 'tx'), hosts.bytes(index, 'rx')]
-      return [readCpuSeconds(pid) ?? 0, countWakeups(pid), ...bytes]
+      return [readCpuSeconds(pid) ?? 0, countWakeups(pid), ...bytes, writtenBytes(pid)]
     })
   const before = read()
   await sleep(1_000 * seconds)
   for (const [index, after] of read().entries()) {
     const [cpu = 0, ...rest] = after.map((value, at) => {
-      return (value - (before[index]?.[at] ?? 0)) / seconds
+      // Disk writes are a total, because a small rate would be rounded to zero.
+      return (value - (before[index]?.[at] ?? 0)) / (at === after.length - 1 ? 1 : seconds)
     })
     const role = swarm.daemons[index] === leader ? 'leader' : 'follower'
     const row = [label, role, (100 * cpu).toFixed(2), ...rest.map((value) => value.toFixed(0))]
@@ -103,5 +109,13 @@ if (values.first) {
   await measure('three managers, release 0.1.0', hosts, swarm)
   await Promise.all(swarm.daemons.map((item) => item.kill('SIGTERM')))
 }
-const heading = ['Swarm', 'Node', 'CPU (%)', 'Wake-ups/s', 'Sent (bytes/s)', 'Received (bytes/s)']
+const heading = [
+  'Swarm',
+  'Node',
+  'CPU (%)',
+  'Wake-ups/s',
+  'Sent (bytes/s)',
+  'Received (bytes/s)',
+  'Written to disk (bytes)',
+]
 process.stdout.write(`${markdownTable([heading, ...rows])}\n`)
