@@ -1,4 +1,4 @@
-/** Checks the limits of real containers on a kernel with cgroup v2, with each OCI runtime. */
+/** Checks the limits and usage of real containers under cgroup v2, with each OCI runtime. */
 import { join } from 'node:path'
 import { guestTest } from '../guest/guest-test.ts'
 import { runInGuest } from '../guest/run-in-guest.ts'

@@ -1,9 +1,11 @@
 /**
  * Runs in a guest: starts a container with the given runtime, changes its limits twice, and prints
- * what the container sees each time. It also asks for settings that cgroup v2 lacks.
+ * what the container sees each time. It also asks for settings that cgroup v2 lacks, and fails if
+ * the measured usage differs from the cgroup's files.
  */
+import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   decodeContainerChanges,
@@ -12,6 +14,7 @@ import {
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { systemRandom } from '../../src/base/random.ts'
+import { until } from '../../src/base/testing/until.ts'
 import { applyChanges } from '../../src/containers/standalone/container-changes.ts'
 import { copyLayers } from '../../src/image/storage/layer-copy.ts'
 import type { TaskNetworks } from '../../src/runtime/executor.ts'
@@ -66,16 +69,30 @@ const options = { script: 'sleep 600', resources: request.spec.Resources }
 const plan = { ...(await testPlan({ dataDirectory, rootfs }, options)), local: request.local }
 await executor.prepare(plan, { signal: new AbortController().signal })
 const { pid } = await executor.start(plan)
-const print = (): void => {
+// The figures are steady once the program is asleep.
+await until(() => readFileSync(`/proc/${pid}/stat`, 'utf8').includes(') S '))
+const print = async (): Promise<void> => {
   execFileSync('nsenter', [`--target=${pid}`, '--mount', '/bin/sh', '-c', PRINT_LIMITS], {
     stdio: 'inherit',
   })
+  const read = (name: string): string =>
+    readFileSync(`/proc/${pid}/root/sys/fs/cgroup/${name}`, 'utf8')
+  const usage = await executor.operations.usage(plan.directory)
+  const { quotaUs = 'max', periodUs = 100_000 } = usage.cpuLimit ?? {}
+  assert.equal(`${quotaUs} ${periodUs}\n`, read('cpu.max'))
+  assert.equal(usage.memoryLimitBytes, Number(read('memory.max')))
+  assertClose(usage.memoryBytes, Number(read('memory.current')))
+  assertClose(usage.cpuNs, 1000 * Number(/usage_usec (\d+)/.exec(read('cpu.stat'))?.[1]))
 }
-print()
+await print()
 for (const change of CHANGES) {
   request = applyChanges(request, decodeContainerChanges(change))
   const limits = { resources: request.spec.Resources, kernel: request.local.limits }
   await executor.updateLimits(plan.directory, limits)
-  print()
+  await print()
 }
 await executor.remove(plan.directory)
+
+function assertClose(measured: number, actual: number): void {
+  assert.ok(Math.abs(measured / actual - 1) <= 0.05, `measured ${measured}, but it is ${actual}`)
+}

@@ -20,6 +20,7 @@ import type { NodeAddresses } from '../cluster/discovery/advertise.ts'
 import type { SwarmMember } from '../cluster/member.ts'
 import type { AttachedServices } from '../cluster/swarm-state.ts'
 import type { Images } from '../image/ports.ts'
+import type { BalancerReport } from '../network/balancer-report.ts'
 import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
 import { DrainBarrier } from '../network/drain/drain-barrier.ts'
 import type { DrainComponents } from '../network/drain/drain-barrier.ts'
@@ -207,6 +208,10 @@ export class MemberServices implements AttachedServices {
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems(): readonly string[] {
     return this.#network?.problems() ?? []
+  }
+
+  async balancerReport(): Promise<BalancerReport | undefined> {
+    return await this.#network?.balancerReport()
   }
 
   /** Returns the path from this node's containers to another node's, or undefined if unknown. */

@@ -5,6 +5,10 @@ import { readFile } from 'node:fs/promises'
 export interface MountEntry {
   /** The mount point, relative to the process's root. */
   readonly point: string
+  /** The file system's type, such as `ext4`. */
+  readonly fileSystem: string
+  /** The device or other source that is mounted. */
+  readonly source: string
   /** Whether mounts below this one propagate to and from its peers. */
   readonly isShared: boolean
   /** Whether this mount receives mounts from a master. A mount can be both shared and a slave. */
@@ -22,9 +26,12 @@ export function parseMountTable(text: string): readonly MountEntry[] {
     .split('\n')
     .map((line) => {
       const fields = line.split(' ')
-      const tags = fields.slice(6, fields.indexOf('-', 6))
+      const separator = fields.indexOf('-', 6)
+      const tags = fields.slice(6, separator)
       return {
         point: unescapeField(fields[4] ?? ''),
+        fileSystem: fields[separator + 1] ?? '',
+        source: unescapeField(fields[separator + 2] ?? ''),
         isShared: tags.some((tag) => tag.startsWith('shared:')),
         isSlave: tags.some((tag) => tag.startsWith('master:')),
       }

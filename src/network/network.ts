@@ -7,7 +7,7 @@ import { isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { StoreView } from '../store/view.ts'
 import type { AppliedProgress } from './drain/progress.ts'
-import type { BalancerFailure, LoadBalancer, ServerChange } from './ports.ts'
+import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
 import type { OwnTasks } from './own-tasks.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
@@ -90,6 +90,11 @@ export class NetworkReconciler {
   /** Stops following changes. The balancer keeps its state until its owner closes it. */
   stop(): Promise<void> {
     return this.#follower.stop()
+  }
+
+  /** Returns the desired servers. */
+  servers(): readonly VirtualServer[] {
+    return [...this.#derivation.servers.values()]
   }
 
   /** Returns the active driver, the number of servers and any failures. */

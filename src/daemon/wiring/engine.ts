@@ -5,6 +5,7 @@ import type { Logger } from '../../base/log.ts'
 import { ContainerPauses } from '../../containers/pauses.ts'
 import { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
 import { lazyTransport } from '../../image/registry/transport/fetcher.ts'
+import type { RegistryTraffic } from '../../image/registry/transport/fetcher.ts'
 import { ImageStore } from '../../image/image-store.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
@@ -30,6 +31,7 @@ interface ImageComponents {
   readonly images: ImageStore
   readonly imagePeers: MeshImagePeers
   readonly imageNames: SwarmImageNames
+  readonly registryTraffic: Readonly<RegistryTraffic>
 }
 
 export interface Engine extends ImageComponents {
@@ -62,7 +64,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   refs.localNetworks.set(localNetworks)
 
   const apiSocket = new ApiSocket(options.socketPath)
-  const [executor, { images, imagePeers, imageNames }] = await Promise.all([
+  const [executor, { images, ...imageAdapters }] = await Promise.all([
     openExecutor(base, () =>
       chooseExecutor(
         { ...base, networks: kernel.taskNetworks, copyLayers },
@@ -85,8 +87,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
 
   return {
     ...shared,
-    imagePeers,
-    imageNames,
+    ...imageAdapters,
     apiSocket,
     localNetworks,
     pauses,
@@ -105,6 +106,7 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
     swarm: refs.swarm.get,
     standaloneContainers: refs.standaloneContainers.get,
   })
+  const registryTraffic = { receivedBytes: 0 }
   const images = await ImageStore.open(
     {
       ...base,
@@ -113,7 +115,7 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
       pullRules,
       access,
       wanted: access.read,
-      fetch: rates.throttle(lazyTransport(base.clock)),
+      fetch: rates.throttle(lazyTransport(base.clock, registryTraffic)),
     },
     {
       directory: join(options.dataDirectory, 'images'),
@@ -121,7 +123,7 @@ async function openImages({ options, base, refs }: Startup): Promise<ImageCompon
       isOffline: options.offline,
     },
   )
-  return { images, imagePeers: peers, imageNames: names }
+  return { images, imagePeers: peers, imageNames: names, registryTraffic }
 }
 
 function logChoices(log: Logger, { kernel }: Host, { name, reason, needs }: Executor): void {

@@ -1,12 +1,31 @@
 import type { ApiComponents } from '../../api/ports.ts'
+import { Lazy } from '../../base/lazy.ts'
+import { countEvents } from '../../monitoring/event-counts.ts'
+import type { MetricSources } from '../../monitoring/metrics/collector.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
 /** Returns a function that renders this node's metrics. Its first call loads the collectors. */
 export function createScraper(
-  _startup: Startup,
-  _node: NodeComponents,
-  _api: ApiComponents,
+  { base }: Startup,
+  { swarm, engine }: NodeComponents,
+  api: ApiComponents,
 ): () => Promise<string> {
-  return () => Promise.resolve('')
+  const sources: MetricSources = {
+    api,
+    eventCounts: countEvents(base.events),
+    member: () => swarm.member,
+    balancer: async () => await swarm.attachment?.balancerReport(),
+    imageTransfers: () => ({
+      fromPeersBytes: engine.imagePeers.traffic.receivedBytes,
+      toPeersBytes: engine.imagePeers.traffic.sentBytes,
+      fromRegistriesBytes: engine.registryTraffic.receivedBytes,
+      activeFetches: engine.images.fetches?.count ?? 0,
+    }),
+  }
+  const scraper = new Lazy(async () => {
+    const { openScraper } = await import('../../monitoring/metrics/scraper.ts')
+    return openScraper(sources)
+  })
+  return async () => await (await scraper.get())()
 }

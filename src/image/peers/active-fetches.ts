@@ -73,6 +73,11 @@ export class ActiveFetches implements ImageFetches {
     })
   }
 
+  /** Number of different images that are being fetched. */
+  get count(): number {
+    return new Set(this.#active.values().map(({ digest }) => digest)).size
+  }
+
   /** Reports on a fetch until the result is disposed of. */
   track(reference: string, digest: Digest): Disposable & { readonly progress: FetchProgress } {
     const progress = new FetchProgress((layer) => this.#components.fetcher.transferOf(layer))

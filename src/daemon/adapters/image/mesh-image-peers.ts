@@ -24,6 +24,8 @@ const RATE_FIELD = 'bytesPerSecond'
 
 /** The image store's peers. There are none while this node is not in a swarm. */
 export class MeshImagePeers implements ImagePeers {
+  /** The totals of all downloads since start-up. */
+  readonly traffic = { receivedBytes: 0, sentBytes: 0 }
   readonly #requests = new Map<string, RequestHandler>()
   readonly #downloads = new Map<string, DownloadHandler>()
   readonly #rates: ImageRates
@@ -91,7 +93,10 @@ export class MeshImagePeers implements ImagePeers {
     try {
       options.signal.throwIfAborted()
       await stream.end()
-      yield* limit === undefined ? stream.source : limit.throttle(stream.source, options.signal)
+      for await (const chunk of limit?.throttle(stream.source, options.signal) ?? stream.source) {
+        this.traffic.receivedBytes += chunk.length
+        yield chunk
+      }
       complete = true
     } finally {
       options.signal.removeEventListener('abort', onAbort)
@@ -125,7 +130,10 @@ export class MeshImagePeers implements ImagePeers {
       for (const limit of [requested, this.#linkLimit(nodeId)]) {
         if (limit !== undefined) source = limit.throttle(source, signal)
       }
-      for await (const chunk of source) await stream.write(chunk)
+      for await (const chunk of source) {
+        await stream.write(chunk)
+        this.traffic.sentBytes += chunk.length
+      }
       await stream.end()
     })
   }

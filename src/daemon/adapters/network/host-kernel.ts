@@ -22,6 +22,7 @@ import { IpvsBalancer } from '../../../network/ipvs/ipvs-balancer.ts'
 import { NftMarks } from '../../../network/ipvs/nft-marks.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { loadNative } from '../../../host/addon.ts'
+import type { ServerStatistics } from '../../../network/ipvs/statistics.ts'
 import { NftablesBalancer } from '../../../network/nftables/balancer.ts'
 import { chooseDriver, probeCapabilities } from '../../../network/plane/capabilities.ts'
 import type { DriverChoice } from '../../../network/plane/capabilities.ts'
@@ -61,6 +62,8 @@ interface KernelOptions {
 /** A kernel driver that can also remove all of its state from the kernel. */
 export interface KernelBalancer extends LoadBalancer {
   remove(): Promise<void>
+  /** Only IPVS counts traffic. */
+  statistics?(): Promise<readonly ServerStatistics[]>
 }
 
 interface ProbedHost {

@@ -12,6 +12,7 @@ import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
+import type { BalancerReport } from '../../../network/balancer-report.ts'
 import type { CarrierComponents, PacketCarrier } from '../../../network/carrier/packet-carrier.ts'
 import { DnsService } from '../../../network/dns/dns-service.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
@@ -182,6 +183,19 @@ export class MembershipNetwork {
   problems(): readonly string[] {
     const ports = this.#network.status().failures.map(({ message }) => message)
     return [...(this.#kernel?.reconciler.problems ?? []), ...new Set(ports)]
+  }
+
+  async balancerReport(): Promise<BalancerReport> {
+    const kernelCounters = (await this.#kernel?.balancer.statistics?.()) ?? []
+    const { driver, failures } = this.#network.status()
+    const proxiedConnections = this.#userspace.connections
+    return {
+      driver,
+      failures,
+      servers: this.#network.servers(),
+      proxiedConnections,
+      kernelCounters,
+    }
   }
 
   /** Tracks the store index up to which the data plane and balancers are fully programmed. */

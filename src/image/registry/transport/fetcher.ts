@@ -18,11 +18,20 @@ export interface HttpRequest {
 /** Sends one request, without following redirects. */
 export type Fetcher = (url: string, request: HttpRequest) => Promise<Response>
 
+/** A running total of the response bodies that a transport has read. */
+export interface RegistryTraffic {
+  receivedBytes: number
+}
+
 /** Returns the real transport, whose code and CA certificates are loaded by the first request. */
-export function lazyTransport(clock: Clock): Fetcher {
+export function lazyTransport(clock: Clock, traffic?: RegistryTraffic): Fetcher {
   const transport = new Lazy(async () => {
     const { httpTransport } = await import('./http-transport.ts')
-    return httpTransport(clock, { environment: process.env, certsDirectory: CERTS_DIRECTORY })
+    return httpTransport(clock, {
+      environment: process.env,
+      certsDirectory: CERTS_DIRECTORY,
+      traffic,
+    })
   })
   return async (url, request) => await (await transport.get())(url, request)
 }

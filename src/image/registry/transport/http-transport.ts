@@ -17,7 +17,7 @@ import { rejectOnAbort } from '../../../base/deadline.ts'
 import { isSwarmError } from '../../../base/errors.ts'
 import { Certificates } from './certificates.ts'
 import { dial } from './dial.ts'
-import type { Fetcher, HttpRequest } from './fetcher.ts'
+import type { Fetcher, HttpRequest, RegistryTraffic } from './fetcher.ts'
 import { bareHostname, portOf } from './hosts.ts'
 import { ProxyError } from './proxy-error.ts'
 import { proxyFor } from './proxy.ts'
@@ -31,6 +31,7 @@ const STATUSES_WITHOUT_BODY = new Set([204, 205, 304])
 interface TransportOptions {
   readonly environment: Environment
   readonly certsDirectory: string
+  readonly traffic?: RegistryTraffic | undefined
 }
 
 interface Route {
@@ -69,9 +70,11 @@ class HttpTransport {
   readonly #clock: Clock
   readonly #environment: Environment
   readonly #certificates: Certificates
+  readonly #traffic: RegistryTraffic
   readonly #pool = new ConnectionPool({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
 
-  constructor(clock: Clock, { environment, certsDirectory }: TransportOptions) {
+  constructor(clock: Clock, { environment, certsDirectory, traffic }: TransportOptions) {
+    this.#traffic = traffic ?? { receivedBytes: 0 }
     this.#clock = clock
     this.#environment = environment
     this.#certificates = new Certificates(certsDirectory)
@@ -103,7 +106,7 @@ class HttpTransport {
       message.destroy()
       throw new ProxyError(forwarder, { status: message.statusCode })
     }
-    return toResponse(message, method)
+    return toResponse(message, method, this.#traffic)
   }
 
   async #open({ url, proxy, tls }: Route, signal: AbortSignal): Promise<Socket> {
@@ -209,7 +212,7 @@ function exchange(
   })
 }
 
-function toResponse(message: IncomingMessage, method: string): Response {
+function toResponse(message: IncomingMessage, method: string, traffic: RegistryTraffic): Response {
   const { statusCode: status = 0, headersDistinct } = message
   if (status < 200 || status > 599) {
     message.destroy()
@@ -226,8 +229,13 @@ function toResponse(message: IncomingMessage, method: string): Response {
   const body = new ReadableStream<Uint8Array>({
     async pull(controller) {
       const next = await chunks.next()
-      if (next.done === true) controller.close()
-      else controller.enqueue(next.value as Uint8Array)
+      if (next.done === true) {
+        controller.close()
+        return
+      }
+      const chunk = next.value as Uint8Array
+      traffic.receivedBytes += chunk.length
+      controller.enqueue(chunk)
     },
     cancel() {
       // Draining a response that has fully arrived keeps its connection reusable.

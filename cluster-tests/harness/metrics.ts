@@ -1,0 +1,21 @@
+/** Scrapes a daemon through its API socket. */
+import { once } from 'node:events'
+import { get } from 'node:http'
+import type { IncomingMessage } from 'node:http'
+import { buffer } from 'node:stream/consumers'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { Exposition } from '../../src/monitoring/metrics/testing/exposition.ts'
+
+/** Returns the body as it was sent. */
+export async function fetchMetrics({ socket }: Daemon, encoding = 'identity'): Promise<Buffer> {
+  const headers = { 'Accept-Encoding': encoding }
+  const request = get({ socketPath: socket, path: '/metrics', headers })
+  const [response] = (await once(request, 'response')) as [IncomingMessage]
+  const body = await buffer(response)
+  if (response.statusCode === 200) return body
+  throw new Error(`GET /metrics: ${response.statusCode} ${body.toString()}`)
+}
+
+export async function scrape(daemon: Daemon): Promise<Exposition> {
+  return new Exposition((await fetchMetrics(daemon)).toString())
+}
