@@ -93,6 +93,8 @@ export interface NodeRevocation {
   readonly keepsKeys?: boolean
   /** Names of the secrets that the node could read. */
   readonly secrets: readonly string[]
+  /** Names of the webhooks whose URLs the node could read. */
+  readonly webhooks?: readonly string[]
   /** The services whose sensitive settings the node could read. */
   readonly services: readonly {
     readonly name: string

@@ -30,6 +30,8 @@ function missingFeatures(format: number): readonly string[] {
 test('each feature is available in its own format and all later ones, even unknown ones', (t) => {
   t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
   t.deepEqual(missingFeatures(2), [
+    'alerts',
+    'autoscaling',
     'compatiblePlatforms',
     'hubNames',
     'offlineSetting',

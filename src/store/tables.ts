@@ -12,6 +12,7 @@
  * `api/objects.proto`, `api/types.proto`.
  */
 import type { TableDefinition } from './table-definition.ts'
+import { alerts } from './tables/alerts.ts'
 import { attachments } from './tables/attachments.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
@@ -26,6 +27,7 @@ import { secrets } from './tables/secrets.ts'
 import { services } from './tables/services.ts'
 import { slotVolumes } from './tables/slot-volumes.ts'
 import { tasks } from './tables/tasks.ts'
+import { webhooks } from './tables/webhooks.ts'
 
 export const TABLES = {
   cluster,
@@ -42,6 +44,8 @@ export const TABLES = {
   attachments,
   slotVolumes,
   localRepositories,
+  webhooks,
+  alerts,
 }
 
 export type TableName = keyof typeof TABLES

@@ -123,13 +123,14 @@ async function revoke(components: ApiComponents, request: ApiRequest): Promise<R
     { force: flag(request, 'force') },
     request.requester,
   )
-  const { name, wasManager, keepsKeys = false, secrets, services } = revocation
+  const { name, wasManager, keepsKeys = false, secrets, webhooks = [], services } = revocation
   return json({
     ID: id,
     Name: name,
     WasManager: wasManager,
     KeepsKeys: keepsKeys,
     Secrets: secrets,
+    Webhooks: webhooks,
     Services: services.map((service) => ({
       Name: service.name,
       Variables: service.variables,

@@ -12,6 +12,7 @@ import {
   saveDefinitions,
   parseDefinitions,
 } from '../../control/commands/backup.ts'
+import { createWebhook } from '../../control/commands/webhook-commands.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { FIRST_FORMAT } from '../../store/format.ts'
@@ -86,7 +87,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const { objects, repositories } = parseDefinitions(content)
+  const { objects, repositories, webhooks } = parseDefinitions(content)
   const records = restoreRepositories(store, repositories)
   // The lower part numbers belong to the objects.
   if (records.length > 0) await requireWriter(components, request).propose(records, objects.length)
@@ -95,25 +96,41 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }
   for (const [part, saved] of objects.entries()) {
     const name = `${saved.table.slice(0, -1)} ${saved.spec.Name}`
-    try {
+    await recordOutcome(result, name, async () => {
       const restoration = restoreDefinition(store, saved, { ids, at })
-      if (restoration === undefined) {
-        result.Kept.push(name)
-        continue
-      }
+      if (restoration === undefined) return 'Kept'
       const { actions, notes } = restoration
       const labels = saved.table === 'services' ? saved.spec.Labels : {}
       const holdFormat = notes.length > 0 ? requiredFormat('restoreHold') : FIRST_FORMAT
       const options = { minimumFormat: Math.max(holdFormat, formatForLabels(labels)) }
       await requireWriter(components, request, options).propose(actions, part)
-      result.Restored.push(name)
       result.Notes.push(...notes.map((note) => `${name}: ${note}`))
-    } catch (error) {
-      if (!isSwarmError(error) || !PER_OBJECT_ERRORS.includes(error.code)) throw error
-      result.Refused.push(`${name}: ${error.message}`)
-    }
+      return 'Restored'
+    })
+  }
+  for (const [position, saved] of webhooks.entries()) {
+    await recordOutcome(result, `webhook ${saved.spec.Name}`, async () => {
+      if (store.find('webhooks', 'name', saved.spec.Name).length > 0) return 'Kept'
+      const part = objects.length + 1 + position
+      await requireWriter(components, request).propose(createWebhook(saved), part)
+      return 'Restored'
+    })
   }
   return json(result)
+}
+
+/** Restores one object, and adds its name to the matching list of `result`. */
+async function recordOutcome(
+  result: RestoreResult,
+  name: string,
+  restoreObject: () => Promise<'Restored' | 'Kept'>,
+): Promise<void> {
+  try {
+    result[await restoreObject()].push(name)
+  } catch (error) {
+    if (!isSwarmError(error) || !PER_OBJECT_ERRORS.includes(error.code)) throw error
+    result.Refused.push(`${name}: ${error.message}`)
+  }
 }
 
 /**

@@ -5,7 +5,7 @@ export const swarm: Group = {
   short: 'Manage Swarm',
   entries: {
     backup: {
-      short: 'Back up services, networks, configs and secrets to an encrypted file',
+      short: 'Back up services, networks, configs, secrets and webhooks to an encrypted file',
       load: async () => (await import('../commands/swarm/swarm-backup.ts')).backup,
     },
     ca: {

@@ -4,10 +4,11 @@
  */
 import type { AuditEvent } from '../../store/audit/audit-event.ts'
 import type { Indexes, TableName, Tables } from '../../store/tables.ts'
-import type { Secret } from '../../store/tables/secrets.ts'
+import type { SealedContent } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
+import { hasSealedContent } from './sealed-specs.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
 
 /** A store view that decrypts the objects it returns. */
@@ -62,7 +63,7 @@ export class DecryptedStore implements StoreView {
   }
 
   #decryptAll<T extends TableName>(table: T, objects: Tables[T][]): Tables[T][] {
-    if (table !== 'services' && table !== 'tasks' && table !== 'secrets') return objects
+    if (table !== 'services' && table !== 'tasks' && !hasSealedContent(table)) return objects
     return objects.map((object) => this.#decrypt(table, object))
   }
 
@@ -71,7 +72,7 @@ export class DecryptedStore implements StoreView {
     const sealedSpecs = this.#sealedSpecs
     if (table === 'services') return sealedSpecs.decryptService(object as Service) as Tables[T]
     if (table === 'tasks') return sealedSpecs.decryptTask(object as Task) as Tables[T]
-    if (table === 'secrets') return sealedSpecs.decryptSecret(object as Secret) as Tables[T]
-    return object
+    if (!hasSealedContent(table)) return object
+    return sealedSpecs.decryptSecret(object as Tables[T] & SealedContent)
   }
 }

@@ -22,7 +22,7 @@ import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
-import { keyIdsOf, templatesOf } from './sealed-specs.ts'
+import { CONTENT_TABLES, hasSealedContent, keyIdsOf, templatesOf } from './sealed-specs.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
 import { RESEAL_RETRY_MAX_MS, RESEAL_RETRY_MIN_MS } from '../limits.ts'
 
@@ -146,7 +146,7 @@ function affectsDataKey({ table, before, after }: Change): boolean {
  */
 function mayReleaseKey({ table, before, after }: Change): boolean {
   if (before === undefined) return false
-  if (table === 'secrets') return after === undefined
+  if (hasSealedContent(table)) return after === undefined
   if (table === 'tasks') return after === undefined && keyIdsOf(before.spec).length > 0
   if (table !== 'services') return false
   const kept = after === undefined ? [] : templatesOf(after).flatMap(keyIdsOf)
@@ -194,13 +194,13 @@ function removeAction({ id, meta }: SealedKey): Action {
 }
 
 /**
- * Returns the keys that no secret, service or task uses. Tasks are only scanned if a key is not
- * used by any secret or service.
+ * Returns the keys that no secret, webhook, service or task uses. Tasks are only scanned if nothing
+ * else uses a key.
  */
 function unneededKeys(store: StoreView, rows: readonly SealedKey[]): readonly SealedKey[] {
-  const usedBySecrets = store.list('secrets').map(({ keyId }) => keyId)
+  const contents = CONTENT_TABLES.flatMap((table) => store.list(table))
   const usedByServices = store.list('services').flatMap(templatesOf).flatMap(keyIdsOf)
-  const needed = new Set([...usedBySecrets, ...usedByServices])
+  const needed = new Set([...contents.map(({ keyId }) => keyId), ...usedByServices])
   const candidates = rows.filter(({ id }) => !needed.has(id))
   if (candidates.length === 0) return []
   const usedByTasks = new Set(store.list('tasks').flatMap(({ spec }) => keyIdsOf(spec)))

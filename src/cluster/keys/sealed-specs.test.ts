@@ -8,6 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { scaleService } from '../../control/commands/commands.ts'
+import { createWebhook, webhookUrl } from '../../control/commands/webhook-commands.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
@@ -535,4 +536,20 @@ test('the leader looks for unused keys only after a key may have lost its last u
   t.deepEqual(listed, [])
   t.is(await keysAfter({ type: 'remove', table: 'services', id: 'web' }), 1)
   t.is(await keysAfter({ type: 'remove', table: 'tasks', id: 'task' }), 0)
+})
+
+test("only managers can read a webhook's URL, also after the data key has changed", async (t) => {
+  const swarm = await TestCluster.create(t, 3)
+  const url = 'https://hooks.example/token-of-the-webhook'
+  swarm.write(...createWebhook({ id: 'ops', spec: { Name: 'ops', Type: 'json', ForMs: 1 }, url }))
+  const urlOn = (id: string): string => webhookUrl(swarm.view(id).list('webhooks')[0] ?? fail())
+  t.is(urlOn('b'), url)
+  t.throws(() => urlOn('c'), { code: 'UNAVAILABLE' })
+  t.false(await swarm.isInSnapshot('hooks.example'))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes('hooks.example')))
+  swarm.apply(swarm.keysOf('a').rotateDataKey(swarm.store))
+  t.deepEqual(swarm.reseal(), ['keys', 'former data keys'])
+  t.is(urlOn('b'), url)
+  swarm.write({ type: 'remove', table: 'webhooks', id: 'ops' })
+  t.deepEqual(swarm.reseal(), ['unneeded keys'])
 })

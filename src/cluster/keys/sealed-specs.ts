@@ -8,6 +8,7 @@
  *
  * The content of a secret (`tables/secrets.ts`) is handled in the same way, and its key is added to
  * each task that references it. A task's node decrypts these values with `task-secrets.ts`.
+ * A webhook's URL is sealed like a secret that no task references.
  *
  * Sealing happens when proposing and decryption when reading, so the code in between is unaware of
  * both. An unchanged value keeps its ciphertext, so tasks are only replaced when a spec really
@@ -28,10 +29,11 @@ import {
 } from '../../store/specs/sealed-parts.ts'
 import type { SealedPart, Plaintext } from '../../store/specs/sealed-parts.ts'
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { TableName } from '../../store/tables.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
-import type { Secret } from '../../store/tables/secrets.ts'
+import type { SealedContent } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { secretsWithoutKeys } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -91,7 +93,11 @@ export class SealedSpecs {
         return [object === action.object ? action : { ...action, object }]
       }
       if (action.table === 'secrets') {
-        const { object, added } = this.#sealSecret(action.object)
+        const { object, added } = this.#sealContent(action.object)
+        return [{ ...action, object }, ...added]
+      }
+      if (action.table === 'webhooks') {
+        const { object, added } = this.#sealContent(action.object)
         return [{ ...action, object }, ...added]
       }
       if (action.table !== 'services') return [action]
@@ -119,8 +125,8 @@ export class SealedSpecs {
     return spec === task.spec ? task : { ...task, spec }
   }
 
-  /** Returns the secret with content that is decrypted on access, if this node may read it. */
-  decryptSecret(secret: Secret): Secret {
+  /** Returns a secret or webhook whose content is decrypted on access, if this node may read it. */
+  decryptSecret<T extends SealedContent>(secret: T): T {
     const content = (): Uint8Array | undefined => {
       const key = this.#findKey(secret.keyId)
       return key === undefined ? undefined : unseal(key, SECRET_PURPOSE, secret.box)
@@ -190,12 +196,15 @@ export class SealedSpecs {
     return { spec: { ...draft.spec, TaskTemplate }, added }
   }
 
-  /** Seals a new secret's content. An existing secret keeps its ciphertext. */
-  #sealSecret({ [CONTENT]: content, ...secret }: Draft<Secret>): {
-    readonly object: Draft<Secret>
+  /** Seals the content of a new secret or webhook. An existing one keeps its ciphertext. */
+  #sealContent<T extends SealedContent>(
+    draft: T,
+  ): {
+    readonly object: Omit<T, typeof CONTENT>
     readonly added: readonly Action[]
   } {
-    if (content === undefined || secret.keyId !== '') return { object: secret, added: [] }
+    const { [CONTENT]: content, ...secret } = draft
+    if (content === undefined || draft.keyId !== '') return { object: secret, added: [] }
     const key = this.#newKey()
     const box = seal(this.#components, key.key, SECRET_PURPOSE, content)
     return { object: { ...secret, keyId: key.id, box }, added: [this.#storeKeyAction(key)] }
@@ -381,4 +390,11 @@ export function templatesOf({ spec, previousSpec }: Service): readonly TaskSpec[
 /** Returns the IDs of the keys that decrypt a template's sealed parts. */
 export function keyIdsOf({ ContainerSpec: container }: TaskSpec): readonly string[] {
   return SEALED_PARTS.flatMap(({ sealed }) => container[sealed] ?? []).map(keyIdOf)
+}
+
+/** The tables whose objects are {@link SealedContent}. */
+export const CONTENT_TABLES = ['secrets', 'webhooks'] as const
+
+export function hasSealedContent(table: TableName): boolean {
+  return CONTENT_TABLES.some((name) => name === table)
 }

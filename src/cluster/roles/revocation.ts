@@ -67,7 +67,9 @@ function assessExposure(member: Revoker, id: string): NodeRevocation {
   })
   const secrets = exposedSecrets(store, id, wasManager)
   const { hostname: name } = node.description
-  return { name, wasManager, keepsKeys, secrets, services: services.flatMap(exposedParts) }
+  const webhooks = wasManager ? store.list('webhooks').map(({ spec }) => spec.Name) : []
+  const exposed = { secrets, webhooks, services: services.flatMap(exposedParts) }
+  return { name, wasManager, keepsKeys, ...exposed }
 }
 
 /** Removes a node that the quorum does not need, and replaces the data key and the join tokens. */

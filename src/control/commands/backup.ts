@@ -7,7 +7,7 @@
  * completed since. Services with node-local volumes wait for their data (`restored-volumes.ts`).
  *
  * A backup also holds the swarm's local image repositories. Without them, a restored service could
- * take an image of the same name from Docker Hub.
+ * take an image of the same name from Docker Hub. Webhooks are saved without their alerts.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -28,6 +28,8 @@ import { createNetwork } from './network-commands.ts'
 import { activeNetworks } from '../allocator/networks.ts'
 import { awaitedVolumes, holdAdvice, holdReason, saveVolumes } from '../volumes/restored-volumes.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
+import { webhookUrl } from './webhook-commands.ts'
+import type { WebhookDefinition } from './webhook-commands.ts'
 
 const VERSION = 1
 
@@ -56,6 +58,8 @@ interface Definitions {
   readonly objects: readonly SavedObject[]
   /** IDs in the `localRepositories` table. Release 0.2.0 does not save or read them. */
   readonly repositories: readonly string[]
+  /** Kept apart from `objects`, where release 0.2.0 would fail on them. */
+  readonly webhooks: readonly WebhookDefinition[]
 }
 
 /**
@@ -76,7 +80,10 @@ export function saveDefinitions(store: StoreView): Uint8Array {
   const services = store.list('services').map((service) => saveService(store, service))
   const objects = [...networks, ...configs, ...secrets, ...services]
   const repositories = store.list('localRepositories').map(({ id }) => id)
-  return pack({ version: VERSION, objects, repositories })
+  const webhooks = store
+    .list('webhooks')
+    .map((webhook) => ({ id: webhook.id, spec: webhook.spec, url: webhookUrl(webhook) }))
+  return pack({ version: VERSION, objects, repositories, webhooks })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -101,7 +108,8 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
   if (isRecord(value) && value['version'] === VERSION && Array.isArray(value['objects'])) {
     // The casts are safe: only `saveDefinitions` writes this data, and a backup is encrypted.
     const repositories = (value['repositories'] ?? []) as readonly string[]
-    return { objects: value['objects'] as readonly SavedObject[], repositories }
+    const webhooks = (value['webhooks'] ?? []) as readonly WebhookDefinition[]
+    return { objects: value['objects'] as readonly SavedObject[], repositories, webhooks }
   }
   throw new SwarmError(
     'NEWER_FORMAT',

@@ -15,14 +15,18 @@ import { requiredFormat } from '../features.ts'
  */
 export const CONTENT = Symbol('content of a secret')
 
-/** A secret. Only its labels ever change. */
-export interface Secret extends StoredObject {
-  readonly spec: SecretSpec
+/** Content that is encrypted with its own key. */
+export interface SealedContent {
   /** ID of the row in the `keys` table that decrypts `box`. */
   readonly keyId: string
   /** The encrypted content. */
   readonly box: Uint8Array
   readonly [CONTENT]?: Uint8Array | undefined
+}
+
+/** A secret. Only its labels ever change. */
+export interface Secret extends StoredObject, SealedContent {
+  readonly spec: SecretSpec
 }
 
 export const secrets: TableDefinition<Secret, 'name'> = {

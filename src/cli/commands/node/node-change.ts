@@ -140,6 +140,8 @@ interface RevocationJson {
   readonly KeepsKeys?: boolean
   /** Names of the secrets that the node had access to. Older daemons omit this field. */
   readonly Secrets?: readonly string[]
+  /** Names of the webhooks whose URLs the node had access to. Older daemons omit this field. */
+  readonly Webhooks?: readonly string[]
   readonly Services: readonly {
     readonly Name: string
     readonly Variables: readonly string[]
@@ -161,12 +163,22 @@ function rotationText({ WasManager: wasManager, KeepsKeys: keepsKeys }: Revocati
 }
 
 function revocationText(revocation: RevocationJson): string {
-  const { Name: name, Secrets: secrets = [], Services: services } = revocation
+  const {
+    Name: name,
+    Secrets: secrets = [],
+    Webhooks: webhooks = [],
+    Services: services,
+  } = revocation
   const lines = [
     `${name} was removed from the swarm. ${rotationText(revocation)}`,
     ...(secrets.length === 0
       ? []
       : [`It had access to these secrets, which you should replace: ${secrets.join(', ')}`]),
+    ...(webhooks.length === 0
+      ? []
+      : [
+          `It had access to the URLs of these webhooks, which you should replace: ${webhooks.join(', ')}`,
+        ]),
   ]
   if (services.length === 0)
     return [...lines, 'It had no access to service variables or credentials.'].join('\n')
