@@ -11,6 +11,7 @@ import type { TableName, Tables } from '../store/tables.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import type { Webhook } from '../store/tables/webhooks.ts'
 import type { StoreView } from '../store/view.ts'
 import { withDockerSlot } from './services/task-slots.ts'
 
@@ -65,6 +66,21 @@ export function findSecretOrConfig<T extends FileTable>(
     nounOf(table),
     reference,
     named.length > 0 ? named : findByIdPrefix(store, table, reference),
+  )
+}
+
+/** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
+export function findWebhook(store: StoreView, reference: string): Webhook {
+  // The usual error would repeat the URL.
+  if (reference.includes('/')) {
+    const message = 'webhook: give a name or ID instead of a URL; to list them: skein alert ls'
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  const named = store.find('webhooks', 'name', reference)
+  return requireSingleMatch(
+    'webhook',
+    reference,
+    named.length > 0 ? named : findByIdPrefix(store, 'webhooks', reference),
   )
 }
 

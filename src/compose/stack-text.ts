@@ -4,6 +4,7 @@
  */
 import { Document, Scalar, visit } from 'yaml'
 import type { z } from 'zod'
+import { formatGoDuration } from '../formats/quantity.ts'
 import type { Stack } from './load.ts'
 import { parsePlainScalar } from './scalar.ts'
 import { stackFile } from './schema.ts'
@@ -144,16 +145,4 @@ function definitionOf(schema: Schema): Definition {
   if (def.type !== 'pipe') return def
   const out = definitionOf(def.out)
   return out.type === 'transform' ? definitionOf(def.in) : out
-}
-
-/** Formats nanoseconds as Go does: `1m30s`, `500ms`. */
-function formatGoDuration(ns: number): string {
-  if (ns === 0) return '0s'
-  if (ns < 1e3) return `${ns}ns`
-  if (ns < 1e6) return `${ns / 1e3}µs`
-  if (ns < 1e9) return `${ns / 1e6}ms`
-  const hours = Math.floor(ns / 3600e9)
-  const minutes = Math.floor((ns % 3600e9) / 60e9)
-  const seconds = (ns % 60e9) / 1e9
-  return `${hours > 0 ? `${hours}h` : ''}${hours + minutes > 0 ? `${minutes}m` : ''}${seconds}s`
 }

@@ -80,3 +80,15 @@ export const QUANTITIES = {
   bytes: parseBytes,
   duration: parseDuration,
 } as const
+
+/** Formats nanoseconds as Go does: `1m30s`, `500ms`. */
+export function formatGoDuration(ns: number): string {
+  if (ns === 0) return '0s'
+  if (ns < 1e3) return `${ns}ns`
+  if (ns < 1e6) return `${ns / 1e3}µs`
+  if (ns < 1e9) return `${ns / 1e6}ms`
+  const hours = Math.floor(ns / 3600e9)
+  const minutes = Math.floor((ns % 3600e9) / 60e9)
+  const seconds = (ns % 60e9) / 1e9
+  return `${hours > 0 ? `${hours}h` : ''}${hours + minutes > 0 ? `${minutes}m` : ''}${seconds}s`
+}

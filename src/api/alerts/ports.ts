@@ -1,4 +1,22 @@
+/** How the messages for one webhook are getting through. */
+export interface DeliveryState {
+  /** Number of alerts that have begun and not ended. */
+  readonly firing: number
+  /** Number of beginnings and ends that the receiver has not accepted yet. */
+  readonly queued: number
+  /** Number of alerts that a full queue has discarded since the last delivery. */
+  readonly dropped: number
+  /** Why the last attempt failed, or '' if it did not. It never contains any part of the URL. */
+  readonly lastError: string
+}
+
 /** The API's interface to alerts. Implemented by `monitoring/alerts/`. */
 export interface Alerts {
-  test(id: string): Promise<void>
+  /**
+   * Sends a test message, bypassing the queue. Resolves to the ID of the manager that delivered it.
+   * @throws UNAVAILABLE, FAILED_PRECONDITION if the receiver rejects it
+   */
+  test(webhookId: string, signal: AbortSignal): Promise<string>
+  /** Returns the state of each webhook, by ID. */
+  states(signal: AbortSignal): Promise<ReadonlyMap<string, DeliveryState>>
 }

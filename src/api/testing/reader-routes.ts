@@ -13,6 +13,7 @@ export const READER_ROUTES = `
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
   /skein/stats /skein/stats/history
   /plugins /plugins/{name*}/json
+  /skein/alerts
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
   /skein/status`
   .trim()

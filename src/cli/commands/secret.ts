@@ -136,7 +136,7 @@ function removeCommand(kind: Kind): Command {
 }
 
 /** @throws CommandError if the file cannot be opened */
-async function readContent(path: string): Promise<Buffer> {
+export async function readContent(path: string): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   let sizeBytes = 0
   for await (const chunk of (await openInput('content', path)) as AsyncIterable<Uint8Array>) {

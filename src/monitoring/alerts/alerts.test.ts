@@ -1,0 +1,241 @@
+/** Tests damping, queues and leader changes, with a manual clock and a real store. */
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { silentLogger } from '../../base/log.ts'
+import { LocalLedger } from './local-ledger.ts'
+import { ALERTS_MAX, EMPTY_OUTBOX, FIRING_MAX, withDecisions } from './outbox.ts'
+import { MANAGERS, MINUTE_MS, SimulatedManagers, problem } from './testing/simulated-managers.ts'
+
+const N1 = problem('n1')
+const N2 = problem('n2')
+
+function manyProblems(count: number, prefix = 'node-') {
+  return Array.from({ length: count }, (_, index) => problem(`${prefix}${index}`))
+}
+
+test('a problem is reported when it begins and ends, with one ID, and is then forgotten', async (t) => {
+  const swarm = new SimulatedManagers()
+  await swarm.run([N1], 55_000)
+  t.deepEqual(swarm.history(), [])
+  await swarm.run([N1], 10 * MINUTE_MS)
+  await swarm.run([], 55_000)
+  t.deepEqual(swarm.history(), ['firing n1'])
+  await swarm.run([], MINUTE_MS)
+  t.deepEqual(swarm.history(), ['firing n1', 'resolved n1'])
+  t.is(new Set(swarm.notices().map(({ id }) => id)).size, 1)
+  t.deepEqual(swarm.store.list('alerts'), [])
+  await swarm.stop()
+  t.is(swarm.clock.pending, 0)
+})
+
+test('a healthy swarm, a brief problem and an intended one write and send nothing', async (t) => {
+  const swarm = new SimulatedManagers(['json', 'alertmanager'])
+  const { index } = swarm.store
+  await swarm.run([N1], 40_000)
+  await swarm.run([{ ...N2, Intended: true }], 60 * MINUTE_MS)
+  t.is(swarm.store.index, index)
+  t.is(swarm.attempts, 0)
+  t.is(swarm.clock.pending, 1, 'only the leader polls')
+})
+
+test('a problem that is present most of the time is reported once', async (t) => {
+  const swarm = new SimulatedManagers()
+  for (let round = 0; round < 50; round += 1) {
+    await swarm.run([N1], 40_000)
+    await swarm.run([N2], 10_000)
+  }
+  t.deepEqual(swarm.history(), ['firing n1'])
+})
+
+test('a problem that keeps returning has to stay away for longer', async (t) => {
+  const swarm = new SimulatedManagers()
+  for (let round = 0; round < 20; round += 1) {
+    await swarm.run([N1], 2 * MINUTE_MS)
+    await swarm.run([], 3 * MINUTE_MS)
+  }
+  t.is(swarm.history().length, 5, 'the alert ends after 1 and 2 minutes, but not after 4')
+  await swarm.run([], 70 * MINUTE_MS)
+  await swarm.run([N1], 2 * MINUTE_MS)
+  await swarm.run([], 2 * MINUTE_MS)
+  t.deepEqual(swarm.history().slice(5), ['resolved n1', 'firing n1', 'resolved n1'])
+})
+
+test('messages wait in order for one webhook, without writes and without delaying another', async (t) => {
+  const swarm = new SimulatedManagers(['json', 'slack'])
+  swarm.unreachable.add('json')
+  await swarm.run([N1], 2 * MINUTE_MS)
+  await swarm.run([N1, N2], 2 * MINUTE_MS)
+  await swarm.run([N2], 2 * MINUTE_MS)
+  const expected = ['firing n1', 'firing n2', 'resolved n1']
+  t.deepEqual(swarm.history('slack'), expected)
+  const [index, attempts] = [swarm.store.index, swarm.attempts]
+  await swarm.run([N2], 60 * MINUTE_MS)
+  t.is(swarm.store.index, index)
+  t.is(swarm.attempts - attempts, 60)
+  swarm.unreachable.clear()
+  await swarm.run([N2], MINUTE_MS)
+  t.deepEqual(swarm.history('json'), expected)
+})
+
+test('a leader change at any moment loses nothing, reorders nothing and keeps the IDs', async (t) => {
+  const STEP_MS = 500
+  const script = (nowMs: number) => (nowMs < 100_000 ? [N1, N2] : [N2])
+  let repetitions = 0
+  for (let changeMs = 0; changeMs < 190_000; changeMs += STEP_MS) {
+    const swarm = new SimulatedManagers()
+    let nowMs = 0
+    for (const untilMs of [changeMs, 100_000, 400_000].toSorted((a, b) => a - b)) {
+      await swarm.run(script(nowMs), untilMs - nowMs)
+      nowMs = untilMs
+      if (nowMs === changeMs) swarm.elect('b')
+    }
+    const distinct = new Map(swarm.notices().map((each) => [`${each.id} ${each.status}`, each]))
+    const history = [...distinct.values()].map(({ status, subject }) => `${status} ${subject}`)
+    // A new leader counts from zero, so a problem that ends too soon after the change is damped.
+    const isDamped = changeMs > 40_000 && changeMs <= 60_000 && history.length === 1
+    const expected = isDamped ? ['firing n2'] : ['firing n1', 'firing n2', 'resolved n1']
+    t.deepEqual(history.toSorted(), expected, `change at ${changeMs} ms`)
+    if (!isDamped) t.is(swarm.history().at(-1), 'resolved n1')
+    if (swarm.notices().length > distinct.size) repetitions += 1
+  }
+  t.true(repetitions > 0 && repetitions <= 4, 'only a message in flight is repeated')
+})
+
+test('a series of leaders neither resolves nor repeats a firing alert', async (t) => {
+  const swarm = new SimulatedManagers()
+  await swarm.run([N1], 2 * MINUTE_MS)
+  for (const leader of [...MANAGERS, ...MANAGERS]) {
+    swarm.elect(leader)
+    await swarm.run([], 10_000)
+    await swarm.run([N1], 2 * MINUTE_MS)
+  }
+  t.deepEqual(swarm.history(), ['firing n1'])
+})
+
+test('without a leader, each manager reports that and nothing else', async (t) => {
+  const swarm = new SimulatedManagers()
+  await swarm.run([N1], 2 * MINUTE_MS)
+  const lost = problem('managers', 'quorum-lost')
+  swarm.hasQuorum = false
+  await swarm.run([lost, N2], 2 * MINUTE_MS)
+  t.deepEqual(swarm.history(), ['firing n1'], 'a leader without a quorum decides nothing')
+  swarm.elect(undefined)
+  await swarm.run([lost, N2], 10 * MINUTE_MS)
+  swarm.elect(undefined)
+  await swarm.run([problem('managers', 'no-leader')], 10 * MINUTE_MS)
+  swarm.elect('c')
+  await swarm.run([N1], 10 * MINUTE_MS)
+  const reports = swarm.received.slice(1).map(({ message }) => message)
+  t.is(reports.length, 2 * MANAGERS.length)
+  for (const own of Map.groupBy(reports, ({ notices }) => notices[0]?.id).values()) {
+    const notices = own.flatMap((message) => message.notices)
+    t.deepEqual(
+      notices.map(({ status, kind }) => `${status} ${kind}`),
+      ['firing quorum-lost', 'resolved quorum-lost'],
+    )
+    t.not(own[0]?.reporter, '')
+  }
+})
+
+test('a leader that Raft confirms keeps reporting, however many managers are unreachable', async (t) => {
+  const swarm = new SimulatedManagers()
+  await swarm.run([problem('managers', 'quorum-lost'), N1], 2 * MINUTE_MS)
+  t.deepEqual(swarm.history(), ['firing n1'])
+})
+
+test('the output of a health check is masked, and a text is one line of limited length', async (t) => {
+  const swarm = new SimulatedManagers()
+  const texts = { Subject: 'a\nb', Reason: 'unhealthy container: horse', Advice: 'x'.repeat(999) }
+  await swarm.run([{ ...N1, ...texts }], 2 * MINUTE_MS)
+  const [notice] = swarm.notices()
+  t.like(notice, { subject: String.raw`a\nb`, reason: 'unhealthy container: ******' })
+  t.is(notice?.advice.length, 300)
+})
+
+test('100 nodes that go down within 20 seconds cause at most three messages', async (t) => {
+  const swarm = new SimulatedManagers(['json', 'ntfy'])
+  const problems = manyProblems(100)
+  for (let count = 1; count <= 100; count += 1) await swarm.run(problems.slice(0, count), 200)
+  await swarm.run(problems, 5 * MINUTE_MS)
+  for (const id of ['json', 'ntfy']) {
+    t.is(swarm.history(id).length, 100)
+    const messages = swarm.received.filter(({ webhookId }) => webhookId === id).length
+    t.true(messages <= 3, `${messages} messages`)
+  }
+})
+
+test('a full queue discards the oldest alerts that were never sent, and says so', async (t) => {
+  const swarm = new SimulatedManagers()
+  await swarm.run([N1], 2 * MINUTE_MS)
+  swarm.unreachable.add('json')
+  for (const prefix of 'abcd') await swarm.run([N2, ...manyProblems(200, prefix)], 2 * MINUTE_MS)
+  t.is(swarm.store.list('alerts').length, ALERTS_MAX)
+  swarm.unreachable.clear()
+  await swarm.run([N2], 10 * MINUTE_MS)
+  const history = swarm.history()
+  t.deepEqual(history.slice(0, 3), ['firing n1', 'resolved n1', 'firing n2'])
+  t.false(history.some((line) => line.includes(' a')))
+  t.deepEqual(swarm.received.map(({ message }) => message.dropped).filter(Boolean), [302])
+  t.is(history.length, 3 + 2 * (800 - 302))
+  t.is(swarm.store.list('alerts').length, 1)
+})
+
+test('problems beyond the limit are announced, and are reported once there is room', async (t) => {
+  const swarm = new SimulatedManagers()
+  const problems = manyProblems(FIRING_MAX + 50)
+  await swarm.run(problems, 5 * MINUTE_MS)
+  t.is(swarm.history().length, FIRING_MAX)
+  t.is(swarm.notices()[0]?.kind, 'too-many-problems')
+  await swarm.run(problems.slice(-60), 5 * MINUTE_MS)
+  t.is(swarm.store.list('alerts').length, 60)
+  t.true(swarm.history().includes('resolved swarm'))
+})
+
+test('only Alertmanager gets firing alerts again, also from a new leader', async (t) => {
+  const swarm = new SimulatedManagers(['json', 'alertmanager'])
+  await swarm.run([N1], 18 * MINUTE_MS)
+  t.is(swarm.history('alertmanager').length, 4)
+  const { index } = swarm.store
+  swarm.elect('b')
+  await swarm.run([N1], 6 * MINUTE_MS)
+  t.is(swarm.history('alertmanager').length, 6)
+  t.is(swarm.history('json').length, 1)
+  t.is(swarm.store.index, index)
+  await swarm.run([], 60 * MINUTE_MS)
+  t.deepEqual(swarm.history('alertmanager').slice(6), ['resolved n1'])
+})
+
+test('removing a webhook removes its alerts and stops its retries', async (t) => {
+  const swarm = new SimulatedManagers()
+  swarm.unreachable.add('json')
+  await swarm.run(manyProblems(300), 2 * MINUTE_MS)
+  swarm.apply([{ type: 'remove', table: 'webhooks', id: 'json' }])
+  await swarm.run([N1], 2 * MINUTE_MS)
+  t.deepEqual(swarm.store.list('alerts'), [])
+  t.is(swarm.clock.pending, 0)
+})
+
+test("a manager's own alerts survive a restart, and a failing disk does not stop them", async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-alerts-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const components = { store: new SimulatedManagers().store, log: silentLogger }
+  const description = { kind: 'no-leader', subjectId: 'managers', subject: 'managers' }
+  const decision = {
+    type: 'begin',
+    recurrences: 0,
+    agoMs: 0,
+    problem: { ...description, state: '', reason: '', advice: '' },
+  } as const
+  const context = { webhookId: 'json', wallMs: 0, newId: () => 'one' }
+  const outbox = withDecisions(EMPTY_OUTBOX, [decision], context)
+  const path = join(directory, 'alerts.json')
+  await (await LocalLedger.open(components, path)).update('json', () => outbox)
+  t.deepEqual((await LocalLedger.open(components, path)).read('json'), outbox)
+  await writeFile(path, '[{"id":"json"}]')
+  t.is((await LocalLedger.open(components, path)).read('json'), EMPTY_OUTBOX)
+  const unwritable = await LocalLedger.open(components, join(path, 'below-a-file'))
+  await unwritable.update('json', () => outbox)
+  t.is(unwritable.read('json'), outbox)
+})

@@ -1,0 +1,109 @@
+/**
+ * Decides when the alert for a problem begins and ends.
+ *
+ * - It begins once the problem has lasted for `forMs`. Time without the problem is subtracted, so
+ *   a problem that is present most of the time is reported even if it is often interrupted.
+ * - It ends once the problem has been gone for `forMs` without interruption. That time doubles
+ *   whenever the problem returns soon after its alert ended.
+ *
+ * The damper has no timers and does no I/O. Its state is not replicated: a new leader starts
+ * counting from zero, which can delay a decision but never causes one.
+ */
+import { backoffMs } from '../../base/backoff.ts'
+import { problemKey } from './outbox.ts'
+import type { Alert, Decision, Description } from './outbox.ts'
+
+/** Doubling stops at this time. */
+export const HOLD_MAX_MS = 30 * 60_000
+
+/** A problem counts as a recurrence if its alert begins this soon after the previous one ended. */
+export const RECURRENCE_WINDOW_MS = 60 * 60_000
+
+/** A problem without an alert. */
+interface Candidate {
+  readonly firstSeenMs: number
+  /** Time with the problem, minus time without it, up to the last observation. */
+  readonly balanceMs: number
+  readonly isPresent: boolean
+}
+
+interface Verdict {
+  /** They are repeated by each observation until the firing alerts reflect them. */
+  readonly decisions: readonly Decision[]
+  /** The time until another decision is due if nothing changes, or infinity. */
+  readonly nextInMs: number
+}
+
+export class Damper {
+  readonly #forMs: number
+  #observedMs = 0
+  #candidates = new Map<string, Candidate>()
+  /** The time since which the problem of each firing alert has been gone, by alert ID. */
+  #goneSinceMs = new Map<string, number>()
+  readonly #ended = new Map<string, { readonly atMs: number; readonly recurrences: number }>()
+
+  constructor(forMs: number) {
+    this.#forMs = forMs
+  }
+
+  /** `nowMs` is monotonic. The previous observation is assumed to have held until now. */
+  observe(problems: readonly Description[], firing: readonly Alert[], nowMs: number): Verdict {
+    for (const [key, { atMs }] of this.#ended) {
+      if (nowMs - atMs > RECURRENCE_WINDOW_MS) this.#ended.delete(key)
+    }
+    const present = new Map(problems.map((problem) => [problemKey(problem), problem]))
+    const gone = firing.filter((alert) => !present.has(problemKey(alert)))
+    for (const alert of firing) present.delete(problemKey(alert))
+    const ends = this.#findEnds(gone, nowMs)
+    const beginnings = this.#findBeginnings(present, nowMs)
+    this.#observedMs = nowMs
+    return {
+      decisions: [...ends.decisions, ...beginnings.decisions],
+      nextInMs: Math.min(ends.nextInMs, beginnings.nextInMs),
+    }
+  }
+
+  #findEnds(gone: readonly Alert[], nowMs: number): Verdict {
+    this.#goneSinceMs = new Map(gone.map(({ id }) => [id, this.#goneSinceMs.get(id) ?? nowMs]))
+    const range = { minMs: this.#forMs, maxMs: Math.max(this.#forMs, HOLD_MAX_MS) }
+    const decisions: Decision[] = []
+    let nextInMs = Number.POSITIVE_INFINITY
+    for (const alert of gone) {
+      const agoMs = nowMs - (this.#goneSinceMs.get(alert.id) ?? nowMs)
+      const remainingMs = backoffMs(alert.recurrences, range) - agoMs
+      if (remainingMs > 0) {
+        nextInMs = Math.min(nextInMs, remainingMs)
+        continue
+      }
+      decisions.push({ type: 'end', alertId: alert.id, agoMs })
+      this.#ended.set(problemKey(alert), { atMs: nowMs, recurrences: alert.recurrences })
+      this.#candidates.delete(problemKey(alert))
+    }
+    return { decisions, nextInMs }
+  }
+
+  #findBeginnings(unreported: ReadonlyMap<string, Description>, nowMs: number): Verdict {
+    const elapsedMs = nowMs - this.#observedMs
+    const candidates = new Map<string, Candidate>()
+    for (const [key, { firstSeenMs, balanceMs: before, isPresent }] of this.#candidates) {
+      const balanceMs = Math.min(this.#forMs, before + (isPresent ? elapsedMs : -elapsedMs))
+      if (balanceMs <= 0) continue
+      candidates.set(key, { firstSeenMs, balanceMs, isPresent: unreported.has(key) })
+    }
+    const decisions: Decision[] = []
+    let nextInMs = Number.POSITIVE_INFINITY
+    for (const [key, problem] of unreported) {
+      const candidate = candidates.get(key) ?? { firstSeenMs: nowMs, balanceMs: 0, isPresent: true }
+      candidates.set(key, candidate)
+      const remainingMs = this.#forMs - candidate.balanceMs
+      if (remainingMs > 0) {
+        nextInMs = Math.min(nextInMs, remainingMs)
+        continue
+      }
+      const recurrences = (this.#ended.get(key)?.recurrences ?? -1) + 1
+      decisions.push({ type: 'begin', problem, recurrences, agoMs: nowMs - candidate.firstSeenMs })
+    }
+    this.#candidates = candidates
+    return { decisions, nextInMs }
+  }
+}

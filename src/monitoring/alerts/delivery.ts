@@ -1,0 +1,153 @@
+/**
+ * Sends the queue of one webhook, in order, until the receiver has accepted all of it. A delivery
+ * is recorded after the response, so a crash in between repeats the message. A failed attempt
+ * writes nothing.
+ */
+import { backoffMs } from '../../base/backoff.ts'
+import { delay } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Webhook } from '../../store/tables/webhooks.ts'
+import { batchSize } from './bodies.ts'
+import type { Courier } from './courier.ts'
+import type { Ledger } from './ledger.ts'
+import { noticeOf } from './message.ts'
+import type { Notice } from './message.ts'
+import { firingAlerts, queuedEvents, withDelivery } from './outbox.ts'
+
+/** The longest wait for further alerts, so that one incident causes few messages. */
+const GATHER_MAX_MS = 10_000
+
+/** The pause between the messages of a backlog. Slack accepts one message per second. */
+const PACE_MS = 1_000
+
+const BACKOFF = { minMs: 1_000, maxMs: 60_000 }
+
+/** A receiver that rejects messages is reachable, so each attempt costs traffic on the uplink. */
+const REJECTED_BACKOFF = { minMs: 1_000, maxMs: 5 * 60_000 }
+
+/** Alertmanager forgets its alerts when it restarts, and expects them to be repeated. */
+export const REPEAT_INTERVAL_MS = 5 * 60_000
+
+export interface DeliveryComponents {
+  readonly ledger: Ledger
+  readonly courier: Pick<Courier, 'send'>
+  /** Returns the `reporter` of each message. */
+  readonly reporter: () => string
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+export class Delivery {
+  readonly #components: DeliveryComponents
+  readonly #webhook: Pick<Webhook, 'id' | 'spec'>
+  readonly #stop = new AbortController()
+  /** The loop in progress. It never rejects. */
+  #running: Promise<void> | undefined
+  #repeatTimer: Timer | undefined
+  #isRepeatDue: boolean
+  #lastError = ''
+
+  constructor(components: DeliveryComponents, webhook: Pick<Webhook, 'id' | 'spec'>) {
+    this.#components = components
+    this.#webhook = webhook
+    this.#isRepeatDue = webhook.spec.Type === 'alertmanager'
+  }
+
+  /** Why the last attempt failed, or '' if it did not. */
+  get lastError(): string {
+    return this.#lastError
+  }
+
+  /** Starts sending if anything is waiting. */
+  wake(): void {
+    if (this.#running === undefined && this.#hasWork()) this.#running = this.#run()
+  }
+
+  async stop(): Promise<void> {
+    this.#stop.abort()
+    await this.#running
+    this.#repeatTimer?.cancel()
+  }
+
+  #hasWork(): boolean {
+    if (this.#stop.signal.aborted) return false
+    const outbox = this.#components.ledger.read(this.#webhook.id)
+    return queuedEvents(outbox).length > 0 || (this.#isRepeatDue && outbox.alerts.length > 0)
+  }
+
+  async #run(): Promise<void> {
+    const { signal } = this.#stop
+    const gatherMs = Math.min(GATHER_MAX_MS, this.#webhook.spec.ForMs / 4)
+    let waitMs = gatherMs
+    let failures = 0
+    do {
+      try {
+        await delay(this.#components.clock, waitMs, signal)
+        const hasBacklog = await this.#sendNext()
+        this.#setError('')
+        failures = 0
+        waitMs = hasBacklog ? PACE_MS : gatherMs
+      } catch (error) {
+        if (signal.aborted) break
+        this.#setError(errorText(error))
+        const isRejected = isSwarmError(error, 'FAILED_PRECONDITION')
+        waitMs = backoffMs(failures, isRejected ? REJECTED_BACKOFF : BACKOFF)
+        failures += 1
+      }
+    } while (this.#hasWork())
+    this.#running = undefined
+  }
+
+  /** Resolves to whether the message was full. */
+  async #sendNext(): Promise<boolean> {
+    const { ledger } = this.#components
+    const { id, spec } = this.#webhook
+    const outbox = ledger.read(id)
+    const queued = queuedEvents(outbox)
+    const batch = queued.slice(0, batchSize(spec.Type, queued.map(noticeOf)))
+    const last = batch.at(-1)
+    if (last === undefined) {
+      const firing = firingAlerts(outbox).map((alert) => noticeOf({ status: 'firing', alert }))
+      if (this.#isRepeatDue && firing.length > 0) await this.#send(firing, 0)
+      this.#scheduleRepeat()
+      return false
+    }
+    const { dropped } = outbox.queue
+    await this.#send(batch.map(noticeOf), dropped)
+    const receipt = { sequence: last.sequence, dropped }
+    await ledger.update(id, (current) => withDelivery(current, receipt), this.#stop.signal)
+    const isComplete = firingAlerts(outbox).every(({ began }) => {
+      return began.sequence > outbox.queue.delivered && began.sequence <= last.sequence
+    })
+    // A message that contains every firing alert serves as a repetition.
+    if (isComplete) this.#scheduleRepeat()
+    return batch.length < queued.length
+  }
+
+  async #send(notices: readonly Notice[], dropped: number): Promise<void> {
+    const { courier, reporter } = this.#components
+    const message = { notices, dropped, reporter: reporter() }
+    await courier.send({ webhookId: this.#webhook.id, message }, this.#stop.signal)
+  }
+
+  #scheduleRepeat(): void {
+    if (this.#webhook.spec.Type !== 'alertmanager') return
+    this.#isRepeatDue = false
+    this.#repeatTimer?.cancel()
+    this.#repeatTimer = this.#components.clock.after(REPEAT_INTERVAL_MS, () => {
+      this.#isRepeatDue = true
+      this.wake()
+    })
+  }
+
+  /** Logs only the first of a series of failures, and the recovery. */
+  #setError(err: string): void {
+    const { log } = this.#components
+    const webhook = this.#webhook.spec.Name
+    if (err !== '' && this.#lastError === '') log.warn({ webhook, err }, 'could not deliver alerts')
+    if (err === '' && this.#lastError !== '') log.info({ webhook }, 'alerts are delivered again')
+    this.#lastError = err
+  }
+}

@@ -1,0 +1,79 @@
+/** Messages as text for people, for Slack and ntfy. */
+import { printableLine } from '../../base/printable.ts'
+import { pluralise } from '../../base/wording.ts'
+import { TEST_KIND } from './message.ts'
+import type { Message, Notice } from './message.ts'
+
+/** ntfy turns a message of over 4,096 bytes into an attachment. This leaves room for the footer. */
+const TEXT_BYTES_MAX = 3_800
+
+/** A message with more notices lists only their subjects. */
+const DETAILED_MAX = 8
+
+const SHORT_ID_LENGTH = 8
+
+/** Returns a one-line summary, such as `node-down: pump-3` or `2 alerts firing, 1 resolved`. */
+export function titleOf({ notices }: Message): string {
+  const [first] = notices
+  if (first?.kind === TEST_KIND) return 'test message'
+  if (first !== undefined && notices.length === 1) {
+    return `${first.status === 'resolved' ? 'resolved ' : ''}${first.kind}: ${first.subject}`
+  }
+  const firing = notices.filter(({ status }) => status === 'firing').length
+  const resolved = notices.length - firing
+  if (firing === 0) return `${pluralise(resolved, 'alert')} resolved`
+  return `${pluralise(firing, 'alert')} firing${resolved === 0 ? '' : `, ${resolved} resolved`}`
+}
+
+export function textOf({ notices, dropped, reporter }: Message, swarmId: string): string {
+  const source = reporter === '' ? '' : `, reported by manager ${printableLine(reporter)}`
+  const loss = dropped === 0 ? [] : [droppedText(dropped)]
+  return [noticesText(notices), ...loss, `Swarm ${swarmId}${source}`].join('\n')
+}
+
+export function droppedText(count: number): string {
+  return `The queue was full and discarded ${pluralise(count, 'alert')} that had already ended.`
+}
+
+export function fitsInText(notices: readonly Notice[]): boolean {
+  return Buffer.byteLength(noticesText(notices)) <= TEXT_BYTES_MAX
+}
+
+function noticesText(notices: readonly Notice[]): string {
+  if (notices.length > DETAILED_MAX) return summaryText(notices)
+  const detailed = notices.map(detailedText).join('\n')
+  return Buffer.byteLength(detailed) <= TEXT_BYTES_MAX ? detailed : summaryText(notices)
+}
+
+function detailedText(notice: Notice): string {
+  const { kind, reason, state, advice, startedAt, endedAt } = notice
+  if (kind === TEST_KIND) return reason
+  const heading = `${headingOf(notice)}: ${subjectText(notice)}`
+  if (endedAt !== undefined) return `${heading}, ${timeText(startedAt)} to ${timeText(endedAt)}`
+  const lines = [`${heading}, since ${timeText(startedAt)}`, reason || state, advice]
+  return lines.filter((line) => line !== '').join('\n  ')
+}
+
+/** Puts consecutive notices of the same status and kind on one line, which keeps their order. */
+function summaryText(notices: readonly Notice[]): string {
+  const lines: { readonly heading: string; readonly subjects: string[] }[] = []
+  for (const notice of notices) {
+    const heading = headingOf(notice)
+    if (lines.at(-1)?.heading !== heading) lines.push({ heading, subjects: [] })
+    lines.at(-1)?.subjects.push(subjectText(notice))
+  }
+  const texts = lines.map(({ heading, subjects }) => `${heading}: ${subjects.join(', ')}`)
+  return [...texts, 'For details: skein status'].join('\n')
+}
+
+function headingOf({ status, kind }: Notice): string {
+  return `${status.toUpperCase()} ${kind}`
+}
+
+function subjectText({ subject, id }: Notice): string {
+  return `${subject} [${id.slice(-SHORT_ID_LENGTH)}]`
+}
+
+function timeText(time: string): string {
+  return `${time.slice(0, 19).replace('T', ' ')} UTC`
+}

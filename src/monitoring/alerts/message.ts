@@ -1,0 +1,64 @@
+/** The content of one request to a webhook, before it is given the form of the webhook's type. */
+import { fields, listOf, maybe, natural, oneOf, text } from '../../store/transactions/shape.ts'
+import type { Description, QueuedEvent } from './outbox.ts'
+
+/** The kind of the notice that `skein alert test` sends. */
+export const TEST_KIND = 'test'
+
+/** The beginning or end of an alert. */
+export interface Notice extends Description {
+  /** The same for the beginning and the end, and in every attempt to deliver them. */
+  readonly id: string
+  readonly status: 'firing' | 'resolved'
+  readonly startedAt: string
+  readonly endedAt?: string
+}
+
+export interface Message {
+  readonly notices: readonly Notice[]
+  /** Number of alerts that a full queue has discarded. */
+  readonly dropped: number
+  /** The host name of a manager that reports on its own, or '' for the leader's alerts. */
+  readonly reporter: string
+}
+
+export const messageShape = fields({
+  notices: listOf(
+    fields({
+      id: text,
+      status: oneOf(['firing', 'resolved']),
+      kind: text,
+      subjectId: text,
+      subject: text,
+      state: text,
+      reason: text,
+      advice: text,
+      startedAt: text,
+      endedAt: maybe(text),
+    }),
+  ),
+  dropped: natural,
+  reporter: text,
+})
+
+/** The kinds that mean that something is out of service. */
+const CRITICAL_KINDS: ReadonlySet<string> = new Set([
+  'quorum-lost',
+  'no-leader',
+  'node-error',
+  'node-down',
+  'crash-loop',
+  'replicas-missing',
+])
+
+export function severityOf({ kind }: Notice): 'critical' | 'warning' | 'info' {
+  if (kind === TEST_KIND) return 'info'
+  return CRITICAL_KINDS.has(kind) ? 'critical' : 'warning'
+}
+
+export function noticeOf({ status, alert }: Omit<QueuedEvent, 'sequence'>): Notice {
+  const { id, kind, subjectId, subject, state, reason, advice, began, ended } = alert
+  const notice = { id, status, kind, subjectId, subject, state, reason, advice }
+  const end = status === 'resolved' && ended !== undefined ? { endedAt: ended.at } : {}
+  return { ...notice, startedAt: began.at, ...end }
+}

@@ -1,0 +1,194 @@
+/** Tests the requests that webhooks receive, with real servers and the real Alertmanager. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { text as readAll } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { systemClock, wallTimeText } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
+import { until } from '../../base/testing/until.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
+import { httpTransport } from '../../image/registry/transport/http-transport.ts'
+import type { WebhookType } from '../../store/tables/webhooks.ts'
+import { batchSize, buildBody } from './bodies.ts'
+import type { Message, Notice } from './message.ts'
+import { POST_TIMEOUT_MS, WebhookClient } from './webhook-client.ts'
+
+const FIRING: Notice = {
+  id: '0000000000000000012345678',
+  status: 'firing',
+  kind: 'node-down',
+  subjectId: 'id3',
+  subject: 'pump-3',
+  state: 'down',
+  reason: 'no heartbeat',
+  advice: 'check its power',
+  startedAt: '2026-01-01T00:00:00.000Z',
+}
+const RESOLVED: Notice = { ...FIRING, status: 'resolved', endedAt: '2026-01-01T00:05:00.000Z' }
+
+function messageOf(...notices: readonly Notice[]): Message {
+  return { notices, dropped: 0, reporter: '' }
+}
+
+interface PostOptions {
+  readonly Type?: WebhookType
+  readonly message?: Message
+  readonly clock?: Clock
+  readonly environment?: Readonly<Record<string, string>>
+}
+
+function post(url: string, options: PostOptions = {}): Promise<void> {
+  const { Type = 'json', message = messageOf(FIRING), clock = systemClock } = options
+  const settings = { environment: options.environment ?? {}, certsDirectory: '/nonexistent' }
+  const client = new WebhookClient({ clock, fetch: httpTransport(systemClock, settings) })
+  return client.post({ url, spec: { Name: 'ops', Type, ForMs: 1 }, swarmId: 'sw' }, message)
+}
+
+async function receiver(
+  t: ExecutionContext,
+  respond: (response: ServerResponse) => void = (response) => response.end(),
+) {
+  const requests: { readonly request: IncomingMessage; readonly body: string }[] = []
+  const server = createServer((request, response) => {
+    void readAll(request).then((body) => [requests.push({ request, body }), respond(response)])
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const close = (): void => server.close().closeAllConnections()
+  t.teardown(close)
+  return { host: `127.0.0.1:${(server.address() as AddressInfo).port}`, requests, close }
+}
+
+test('a JSON webhook gets the alerts, with credentials as basic authentication', async (t) => {
+  const { host, requests } = await receiver(t)
+  await post(`http://ann:p%40ss%@${host}/hook?token=1`, { message: messageOf(FIRING, RESOLVED) })
+  const [{ request, body } = t.fail()] = requests
+  t.is(request.url, '/hook?token=1')
+  t.is(request.headers.authorization, `Basic ${btoa('ann:p@ss%')}`)
+  t.deepEqual(JSON.parse(body), {
+    swarmId: 'sw',
+    webhook: 'ops',
+    summary: '1 alert firing, 1 resolved',
+    dropped: 0,
+    alerts: [FIRING, RESOLVED].map((notice) => ({ ...notice, severity: 'critical' })),
+  })
+})
+
+test('text stays text for Slack and in the headers for ntfy', async (t) => {
+  const { host, requests } = await receiver(t)
+  const subject = 'über\r\nX-Email: a@b'
+  const message = messageOf({ ...FIRING, subject, reason: '<!channel> & @here' })
+  await post(`http://${host}/`, { Type: 'slack', message: { ...message, dropped: 2 } })
+  await post(`http://${host}/topic`, { Type: 'ntfy', message })
+  const [slack = t.fail(), ntfy = t.fail()] = requests
+  t.true(slack.body.includes('&lt;!channel&gt; &amp; @\u200Bhere'))
+  t.regex(slack.body, /discarded 2 alerts.*"mrkdwn":false/)
+  const title = Buffer.from(`Skein (ops): node-down: ${subject}`).toString('base64')
+  t.like(ntfy.request.headers, { title: `=?UTF-8?B?${title}?=`, priority: 'high' })
+  t.is(ntfy.request.headers['x-email'], undefined)
+})
+
+test('a batch for ntfy stays below the size at which it becomes an attachment', (t) => {
+  const context = { spec: { Name: 'ops', Type: 'ntfy', ForMs: 1 }, swarmId: 's', nowMs: 0 } as const
+  const long = '語'.repeat(300)
+  for (const notice of [FIRING, { ...FIRING, subject: long, reason: long, advice: long }]) {
+    const notices = Array.from({ length: 400 }, (_, index) => {
+      return { ...notice, status: index % 2 === 0 ? 'firing' : 'resolved' } as const
+    })
+    const batch = notices.slice(0, batchSize('ntfy', notices))
+    t.true(Buffer.byteLength(buildBody(messageOf(...batch), context).text) <= 4_096)
+  }
+})
+
+test('a redirect is not followed, and no error repeats the URL or the response', async (t) => {
+  const { host, requests, close } = await receiver(t, (response) => {
+    response.writeHead(307, { Location: '/token/moved' }).end('Cannot POST /token')
+  })
+  await t.throwsAsync(post(`http://${host}/token`), {
+    code: 'FAILED_PRECONDITION',
+    message: /^the receiver returned 307 Temporary Redirect; redirects are not followed[^/]*$/,
+  })
+  t.is(requests.length, 1)
+  await t.throwsAsync(post(`https://${host}/token`), { message: 'the receiver does not speak TLS' })
+  close()
+  await t.throwsAsync(post(`http://${host}/token`), {
+    code: 'UNAVAILABLE',
+    message: 'the connection was refused; check the port',
+  })
+})
+
+test('an endless response is not read, and a missing one times out', async (t) => {
+  const endless = await receiver(t, (response) => response.write('ok'))
+  await post(`http://${endless.host}/`)
+  const clock = new ManualClock()
+  const silent = await receiver(t, () => void clock.advance(POST_TIMEOUT_MS))
+  await t.throwsAsync(post(`http://${silent.host}/`, { clock }), { message: /^no response within/ })
+})
+
+test("requests use the daemon's proxy", async (t) => {
+  const { host, requests } = await receiver(t)
+  await post('http://hooks.invalid/token', { environment: { HTTP_PROXY: host } })
+  t.is(requests[0]?.request.url, 'http://hooks.invalid/token')
+})
+
+/** Starts Alertmanager on a free loopback port, and returns the URL of its alerts. */
+async function startAlertmanager(t: ExecutionContext): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-alertmanager-'))
+  const config = join(directory, 'config.yml')
+  await writeFile(config, 'route: { receiver: none }\nreceivers: [{ name: none }]\n')
+  const flags = [`--config.file=${config}`, `--storage.path=${directory}`]
+  const listening = ['--web.listen-address=127.0.0.1:0', '--cluster.listen-address=']
+  const child = spawn('prometheus-alertmanager', [...flags, ...listening])
+  const closed = once(child, 'close')
+  t.teardown(async () => {
+    child.kill('SIGKILL')
+    await closed
+    await rm(directory, { recursive: true })
+  })
+  let log = ''
+  child.stderr.on('data', (chunk: Buffer) => (log += chunk.toString()))
+  const address = (): string | undefined => /Listening on.*address=(\S+)/.exec(log)?.[1]
+  await until(() => address() !== undefined, 'Alertmanager to listen')
+  return `http://${address()}/api/v2/alerts`
+}
+
+testRequiring('alertmanager')(
+  'Alertmanager fires and resolves alerts, whatever the time on the node',
+  async (t) => {
+    const url = await startAlertmanager(t)
+    const active = async () => {
+      const alerts = (await (await fetch(url)).json()) as readonly {
+        readonly labels: Readonly<Record<string, string>>
+        readonly endsAt: string
+      }[]
+      return alerts
+    }
+    const DAY_MS = 24 * 3_600_000
+    for (const offsetMs of [0, -Date.now(), 400 * DAY_MS]) {
+      const clock = { ...systemClock, wallMs: () => Date.now() + offsetMs }
+      const startedAt = wallTimeText(clock.wallMs())
+      const send = (...notices: readonly Notice[]): Promise<void> => {
+        const message = messageOf(...notices.map((notice) => ({ ...notice, startedAt })))
+        return post(url, { Type: 'alertmanager', message, clock })
+      }
+      await send(RESOLVED, FIRING)
+      await send(FIRING)
+      const [alert = t.fail(`no alert with an offset of ${offsetMs} ms`), ...others] =
+        await active()
+      t.deepEqual(others, [])
+      t.like(alert.labels, { alertname: 'SkeinNodeDown', subject: 'pump-3', severity: 'critical' })
+      t.true(Math.abs(Date.parse(alert.endsAt) - Date.now() - DAY_MS) < DAY_MS / 2, 'expiry')
+      await send(RESOLVED)
+      t.deepEqual(await active(), [], `offset of ${offsetMs} ms`)
+    }
+    await post(url, { Type: 'alertmanager', message: { ...messageOf(RESOLVED), dropped: 3 } })
+    t.is((await active())[0]?.labels['alertname'], 'SkeinAlertsDropped')
+  },
+)

@@ -1,0 +1,117 @@
+/**
+ * Posts messages to webhooks from this node, through the registry client's transport and therefore
+ * through the daemon's proxy. Errors are built from status and error codes alone, because system
+ * errors name the host and responses often repeat the path. Response bodies are never read.
+ */
+import { STATUS_CODES } from 'node:http'
+import { unescape } from 'node:querystring'
+import { Readable } from 'node:stream'
+import type { Clock } from '../../base/clock.ts'
+import { deadline, rejectOnAbort } from '../../base/deadline.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { systemErrorCode } from '../../base/storage-error.ts'
+import { CERTS_DIRECTORY } from '../../image/registry/transport/fetcher.ts'
+import type { Fetcher } from '../../image/registry/transport/fetcher.ts'
+import { ProxyError } from '../../image/registry/transport/proxy-error.ts'
+import type { WebhookSpec } from '../../store/tables/webhooks.ts'
+import { buildBody } from './bodies.ts'
+import type { Body } from './bodies.ts'
+import type { Message } from './message.ts'
+
+/** Time for delivering one message. It allows for a TLS handshake on a satellite link. */
+export const POST_TIMEOUT_MS = 15_000
+
+/** A larger difference from Alertmanager's clock is corrected. */
+const CLOCK_TOLERANCE_MS = 30_000
+
+const CONNECTION_ERRORS: readonly (readonly [RegExp, string])[] = [
+  [/^ECONNREFUSED$/, 'the connection was refused; check the port'],
+  [/^(ENOTFOUND|EAI_)/, 'the host name was not resolved; check the name and the uplink'],
+  [/UNREACH$|^ETIMEDOUT$/, 'the host is unreachable; check the uplink'],
+  [/^(ECONNRESET|EPIPE)$/, 'the connection was closed without a response'],
+  [/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|EPROTO/, 'the receiver does not speak TLS'],
+  [/EXPIRED|NOT_YET_VALID/, "the certificate is not valid now; check it and this node's clock"],
+  [/ALTNAME_INVALID/, 'the certificate is for another host name'],
+  [/CERT|VERIFY/, `the certificate is not trusted; put its CA in ${CERTS_DIRECTORY}/HOST/ca.crt`],
+]
+
+export interface Destination {
+  readonly url: string
+  readonly spec: WebhookSpec
+  readonly swarmId: string
+}
+
+interface Components {
+  readonly clock: Clock
+  readonly fetch: Fetcher
+}
+
+export class WebhookClient {
+  readonly #components: Components
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  /** @throws UNAVAILABLE without a response, FAILED_PRECONDITION if the response is not 2xx */
+  async post(destination: Destination, message: Message, signal?: AbortSignal): Promise<void> {
+    const { clock } = this.#components
+    using limit = deadline(clock, POST_TIMEOUT_MS, 'webhook', signal)
+    const postAt = (nowMs: number): Promise<Response> =>
+      this.#exchange(destination.url, buildBody(message, { ...destination, nowMs }), limit.signal)
+    const { headers } = await postAt(clock.wallMs())
+    if (destination.spec.Type !== 'alertmanager') return
+    // Alertmanager compares the times in the body with its own clock, so it would take every alert
+    // from a board that believes it is 1970 for resolved.
+    const receiverMs = Date.parse(headers.get('date') ?? '')
+    if (Math.abs(receiverMs - clock.wallMs()) > CLOCK_TOLERANCE_MS) await postAt(receiverMs)
+  }
+
+  async #exchange(address: string, body: Body, signal: AbortSignal): Promise<Response> {
+    const url = new URL(address)
+    const bytes = Buffer.from(body.text)
+    const request = this.#components.fetch(`${url.origin}${url.pathname}${url.search}`, {
+      method: 'POST',
+      headers: { ...body.headers, ...authorization(url), 'Content-Length': String(bytes.length) },
+      body: Readable.from([bytes]),
+      registry: { host: url.host, isInsecure: false },
+      signal,
+    })
+    const response = await rejectOnAbort(signal, request).catch((error: unknown) => {
+      throw new SwarmError('UNAVAILABLE', connectionErrorText(error))
+    })
+    // Only the status matters, so a body that broke off is of no consequence.
+    await Promise.allSettled([response.body?.cancel()])
+    if (!response.ok) throw new SwarmError('FAILED_PRECONDITION', statusText(response.status))
+    return response
+  }
+}
+
+function authorization({ username, password }: URL): Readonly<Record<string, string>> {
+  if (username === '' && password === '') return {}
+  const credentials = Buffer.from(unescape(`${username}:${password}`)).toString('base64')
+  return { Authorization: `Basic ${credentials}` }
+}
+
+function statusText(status: number): string {
+  const text = `the receiver returned ${status} ${STATUS_CODES[status] ?? ''}`.trimEnd()
+  if (status < 400) return `${text}; redirects are not followed, so use the final URL`
+  if (status === 401 || status === 403) return `${text}; check the credentials in the URL`
+  return status === 429 || status >= 500 ? text : `${text}; check the URL and the webhook's type`
+}
+
+function connectionErrorText(error: unknown): string {
+  if (isSwarmError(error, 'TIMED_OUT')) {
+    return `no response within ${POST_TIMEOUT_MS / 1_000} seconds; check the uplink`
+  }
+  if (isSwarmError(error)) return error.message
+  if (error instanceof ProxyError) {
+    const { proxy, status, cause } = error
+    if (status !== undefined) return `the proxy ${proxy} returned status ${status}`
+    return `the proxy ${proxy} failed: ${connectionErrorText(cause)}`
+  }
+  if (error instanceof AggregateError) return connectionErrorText(error.errors[0])
+  const code = systemErrorCode(error) ?? 'invalid response'
+  const known = CONNECTION_ERRORS.find(([pattern]) => pattern.test(code))
+  return known?.[1] ?? `the request failed (${code})`
+}
