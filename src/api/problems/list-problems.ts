@@ -1,22 +1,22 @@
 /** Derives the problems from this node's replica and from its own state. It needs no data key. */
 import type { StoreView } from '../../store/view.ts'
-import type { ApiComponents } from '../ports.ts'
 import { imageProblems } from './image-problems.ts'
 import type { Problem } from './problem.ts'
 import { ServiceSurvey } from './service-survey.ts'
 import { localReport, swarmReport } from './status-report.ts'
 import type { StatusReport } from './status-report.ts'
 import { localFacts, nodeFacts } from './store-facts.ts'
+import type { ProblemSources } from './store-facts.ts'
 
 /** The API, metrics and alerts share one survey, so that they agree on when a crash loop ends. */
 const surveys = new WeakMap<StoreView, ServiceSurvey>()
 
 /** Returns the swarm's problems on a manager, and only the node's own on any other node. */
-export function listProblems(components: ApiComponents): Promise<readonly Problem[]> {
+export function listProblems(components: ProblemSources): Promise<readonly Problem[]> {
   return Promise.resolve().then(() => statusReport(components).Problems)
 }
 
-export function statusReport(components: ApiComponents): StatusReport {
+export function statusReport(components: ProblemSources): StatusReport {
   const { swarm, clock, pullPolicy } = components
   const local = localFacts(components)
   const store = components.context()?.store

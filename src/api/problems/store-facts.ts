@@ -14,7 +14,15 @@ import { holdJson } from '../services/service-json.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
 
-export function localFacts(components: ApiComponents): LocalFacts {
+type Swarm = Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
+
+/** The part of the API's components from which problems are derived. */
+export interface ProblemSources extends Pick<ApiComponents, 'describe' | 'clock' | 'pullPolicy'> {
+  readonly swarm: Swarm
+  context(): { readonly store: StoreView } | undefined
+}
+
+export function localFacts(components: ProblemSources): LocalFacts {
   const { state, nodeId, error, remoteManagers } = components.swarm.status()
   const { hostname, isLowOnDisk } = components.describe()
   // The reported condition lasts longer than the current one, because of its hysteresis.
@@ -31,7 +39,7 @@ export function localFacts(components: ApiComponents): LocalFacts {
   }
 }
 
-export function nodeFacts(node: Node, swarm: SwarmControl): NodeFacts {
+export function nodeFacts(node: Node, swarm: Swarm): NodeFacts {
   return {
     ID: node.id,
     UpdatedAt: node.meta.updatedAt,
@@ -123,5 +131,6 @@ function taskFacts(store: StoreView, task: Task): TaskFacts {
       Err: errors.length === 0 ? undefined : errors.join('; '),
       ContainerStatus: status.container,
     },
+    restarts: task.attempt - (task.interruptions ?? 0),
   }
 }

@@ -160,7 +160,9 @@ export function crashLoop(
     return !hasCrashed(task) || (lifetimes[index] ?? 0) > CRASH_LIFETIME_MS_MAX
   })
   const crashes = end === -1 ? history : history.slice(0, end)
-  if (crashes.length < 2) return []
+  // A swarm may be set to keep only one ended task per slot.
+  const isTrimmed = end === -1 && (crashes.at(-1)?.restarts ?? 0) > 0
+  if (crashes.length < 2 && !isTrimmed) return []
   if (current.Status.State !== 'running') return crashes
   const stableMs = Math.max(STABLE_UPTIME_MS_MIN, 2 * Math.max(...lifetimes.slice(0, 2)))
   const uptimeMs = current.uptimeMs ?? nowMs - Date.parse(current.Status.Timestamp)

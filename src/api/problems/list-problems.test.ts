@@ -1,0 +1,280 @@
+/** Follows problems from beginning to end, with the real control plane and simulated nodes. */
+import test from 'ava'
+import { wallTimeText } from '../../base/clock.ts'
+import { defined } from '../../base/assert.ts'
+import { silentLogger } from '../../base/log.ts'
+import { CopyLoop } from '../../control/image-copies/copy-loop.ts'
+import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { CopyState } from '../../store/tables/image-copies.ts'
+import type { TaskStatus } from '../../store/tables/tasks.ts'
+import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
+import { HIDDEN } from '../access/callers.ts'
+import { redactError, redactReply } from '../access/reader-view.ts'
+import { json } from '../http/reply.ts'
+import { statusReport } from './list-problems.ts'
+import type { Problem } from './problem.ts'
+import type { ProblemSources } from './store-facts.ts'
+
+const HOUR_MS = 3_600_000
+const EXIT = 'task: non-zero exit (1)'
+const CONTAINER = { id: 'container', pid: 1 }
+
+async function start(nodeCount = 1) {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(nodeCount)
+  swarm.updateNode('n0', ({ spec }) => ({ spec: { ...spec, Role: 'manager' } }))
+  const status = { nodeId: 'n0', nodeAddress: '', error: '', remoteManagers: [] }
+  const sources: ProblemSources = {
+    swarm: {
+      status: () => ({ ...status, state: 'active', controlAvailable: true }),
+      leaderId: () => 'n0',
+      reachability: () => 'reachable',
+    },
+    clock: swarm.clock,
+    context: () => ({ store: swarm.store }),
+    describe: () => nodeDraft('n0').description,
+  }
+  const problems = (): Problem[] =>
+    statusReport(sources).Problems.filter(({ Intended }) => !Intended)
+  const kinds = (): string =>
+    problems()
+      .map(({ Kind }) => Kind)
+      .join()
+  /** Lets time pass, and returns every list of kinds that appeared. */
+  const watch = async (durationMs: number): Promise<string[]> => {
+    const seen = new Set([kinds()])
+    swarm.afterEachStep.push(() => seen.add(kinds()))
+    await swarm.settle(durationMs)
+    swarm.afterEachStep.pop()
+    return [...seen]
+  }
+  /** Reports a new status for a running task, from a node whose clock is wrong by `skewMs`. */
+  const report = (serviceId: string, fields: Partial<TaskStatus>, skewMs = 0): void => {
+    const { id, nodeId, status: before } = defined(swarm.running(serviceId)[0], 'running task')
+    const timestamp = wallTimeText(swarm.clock.wallMs() + skewMs)
+    swarm.write([{ type: 'observeTask', id, nodeId, status: { ...before, timestamp, ...fields } }])
+  }
+  const crash = (serviceId: string, { err = EXIT, skewMs = 0 } = {}): void =>
+    report(serviceId, { state: 'failed', err, container: CONTAINER }, skewMs)
+  const create = async (spec: ServiceSpec): Promise<string> => {
+    const id = swarm.createService(spec)
+    await swarm.settle(200)
+    return id
+  }
+  const crashTimes = async (serviceId: string, count: number, options = {}): Promise<void> => {
+    for (let crashes = 0; crashes < count; crashes += 1) {
+      crash(serviceId, options)
+      await swarm.settle(200)
+    }
+  }
+  return { swarm, sources, problems, kinds, watch, report, crash, crashTimes, create }
+}
+
+function withImage(spec: ServiceSpec, Image: string): ServiceSpec {
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: { Image } } }
+}
+
+test('starting, scaling and updating a service only ever lacks replicas', async (t) => {
+  const { swarm, watch, kinds } = await start()
+  const id = swarm.createService(serviceSpec('web', 2))
+  t.deepEqual(await watch(200), ['replicas-missing', ''])
+  swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 4 } } }))
+  t.deepEqual(await watch(200), ['replicas-missing', ''])
+  for (const image of ['web:2', 'web:3', 'web:4']) {
+    swarm.updateService(id, (spec) => withImage(spec, image))
+    t.deepEqual(await watch(6_000), ['', 'replicas-missing'])
+  }
+  t.is(kinds(), '')
+})
+
+for (const skewMs of [0, -HOUR_MS, HOUR_MS]) {
+  test(`a crash loop lasts until a task stays up, with a clock that is off by ${skewMs} ms`, async (t) => {
+    const { swarm, problems, kinds, watch, report, crash, crashTimes, create } = await start()
+    const id = await create(serviceSpec('web'))
+    await crashTimes(id, 1, { skewMs })
+    t.is(kinds(), '', 'one crash is not a loop')
+    await crashTimes(id, 2, { skewMs })
+    for (let crashes = 0; crashes < 8; crashes += 1) {
+      crash(id, { skewMs })
+      t.deepEqual(await watch(1_000), ['crash-loop'])
+    }
+    report(id, { message: 'up' }, skewMs)
+    const Reason = `keeps restarting; last error: ${EXIT}`
+    t.like(problems(), [{ SubjectID: id, State: '1/1', Reason, Advice: 'skein logs web' }])
+    t.true(Date.parse(problems()[0]?.Since ?? '') <= swarm.clock.wallMs())
+    await swarm.clock.advance(25_000)
+    t.is(kinds(), 'crash-loop')
+    await swarm.clock.advance(5_000)
+    t.is(kinds(), '')
+  })
+}
+
+test('a slow crash loop lasts between its crashes, and rare crashes are not a loop', async (t) => {
+  const { swarm, kinds, crashTimes, create } = await start()
+  const id = await create(serviceSpec('web'))
+  const kindsBeforeCrashes = async (lifetimeMs: number): Promise<string[]> => {
+    const seen = []
+    for (let crashes = 0; crashes < 3; crashes += 1) {
+      await crashTimes(id, 1)
+      await swarm.clock.advance(lifetimeMs)
+      seen.push(kinds())
+    }
+    return seen
+  }
+  t.is((await kindsBeforeCrashes(120_000)).at(-1), 'crash-loop')
+  t.deepEqual(await kindsBeforeCrashes(600_000), ['', '', ''])
+  await crashTimes(id, 1)
+  t.is(kinds(), '')
+})
+
+test('a crash loop is found even if the swarm keeps only one ended task', async (t) => {
+  const { swarm, kinds, crashTimes, create } = await start()
+  const { meta, ...cluster } = defined(swarm.store.cluster(), 'cluster')
+  const object = {
+    ...cluster,
+    spec: { Name: 'default', Orchestration: { TaskHistoryRetentionLimit: 1 } },
+  }
+  swarm.write([{ type: 'update', table: 'cluster', object, version: meta.version }])
+  const id = await create(serviceSpec('web'))
+  await crashTimes(id, 3)
+  t.is(swarm.tasks(id).length, 2)
+  t.is(kinds(), 'crash-loop')
+})
+
+test('tasks that are rejected, or no longer restarted, are missing replicas', async (t) => {
+  const { swarm, kinds, watch, crashTimes, create } = await start()
+  swarm.behaviours.set('absent:1', 'reject')
+  const TaskTemplate = taskSpec({ RestartPolicy: { MaxAttempts: 2 } })
+  const id = await create(serviceSpec('web', 1, { TaskTemplate }))
+  await crashTimes(id, 3)
+  t.is(kinds(), 'replicas-missing')
+  swarm.createService(withImage(serviceSpec('api'), 'absent:1'))
+  t.deepEqual(await watch(20_000), ['replicas-missing,replicas-missing'])
+})
+
+test('a job has failed once it is out of attempts, and until it runs again', async (t) => {
+  const { swarm, problems, kinds, report, crashTimes, create } = await start()
+  const TaskTemplate = taskSpec({ RestartPolicy: { Condition: 'on-failure', MaxAttempts: 2 } })
+  const id = await create(serviceSpec('import', 1, { TaskTemplate, Mode: { ReplicatedJob: {} } }))
+  await crashTimes(id, 2)
+  t.is(kinds(), 'crash-loop')
+  const Since = wallTimeText(swarm.clock.wallMs())
+  await crashTimes(id, 1)
+  t.like(problems(), [{ Kind: 'job-failed', Reason: EXIT, Advice: 'skein logs import', Since }])
+  swarm.updateService(id, (spec) => spec)
+  await swarm.settle(200)
+  t.is(kinds(), '')
+  report(id, { state: 'complete' })
+  await swarm.settle(200)
+  t.is(kinds(), '')
+})
+
+for (const FailureAction of ['pause', 'rollback'] as const) {
+  test(`a rollout that fails with action ${FailureAction} is reported until the next update`, async (t) => {
+    const { swarm, sources, kinds, watch, create } = await start()
+    swarm.behaviours.set('bad:1', 'fail')
+    const id = await create(
+      serviceSpec('web', 2, { UpdateConfig: { Parallelism: 1, FailureAction } }),
+    )
+    swarm.updateService(id, (spec) => withImage(spec, 'bad:1'))
+    await swarm.settle(500)
+    for (const seen of await watch(40_000)) t.regex(seen, /rollout-failed/)
+    t.is(kinds(), 'rollout-failed')
+    t.is(statusReport(sources).Services, `${FailureAction === 'pause' ? 0 : 1}/1 converged`)
+    swarm.updateService(id, (spec) => withImage(spec, 'web:1'))
+    await swarm.settle(40_000)
+    t.is(kinds(), '')
+  })
+}
+
+test('a rollback that a user requested is not a problem', async (t) => {
+  const { swarm, watch, create } = await start()
+  const id = await create(serviceSpec('web', 1, { UpdateConfig: { FailureAction: 'rollback' } }))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+  await swarm.settle(6_000)
+  swarm.updateService(id, (spec) => spec, true)
+  t.deepEqual(await watch(6_000), ['', 'replicas-missing'])
+  t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
+})
+
+test("a health check's output is masked for read-only users and webhooks", async (t) => {
+  const { sources, problems, crashTimes, create } = await start()
+  const id = await create(serviceSpec('web'))
+  await crashTimes(id, 3, { err: 'task: unhealthy container: PASSWORD=hunter2' })
+  const reason = problems()[0]?.Reason ?? ''
+  t.regex(reason, /hunter2$/)
+  t.is(redactError(reason), `keeps restarting; last error: task: unhealthy container: ${HIDDEN}`)
+  const reply = redactReply({ user: 'ann', access: 'read' }, json(statusReport(sources)))
+  t.regex(JSON.stringify(reply), /unhealthy container/)
+  t.notRegex(JSON.stringify(reply), /hunter2/)
+})
+
+test('a nearly full disk remains the same problem when it stops its node', async (t) => {
+  const { swarm, problems, kinds } = await start(2)
+  swarm.updateNode('n1', ({ description }) => ({
+    description: { ...description, isLowOnDisk: true },
+  }))
+  t.like(problems(), [{ Kind: 'disk-nearly-full', SubjectID: 'n1', Subject: 'host-n1' }])
+  swarm.outages.set('n1', 'raft log: the disk is full')
+  swarm.unreachable.add('n1')
+  await swarm.settle(60_000)
+  t.is(kinds(), 'node-down,disk-nearly-full')
+  t.regex(problems()[0]?.Advice ?? '', /^free disk space on the node; /)
+})
+
+const DIGEST = `sha256:${'a'.repeat(64)}`
+
+/** Starts two nodes and a service on `n0`, and lets the test play the part of the copy on `n1`. */
+async function startWithImage(template: Partial<TaskSpec> = {}) {
+  const started = await start(2)
+  const { swarm, create } = started
+  const { store, clock, random } = swarm
+  new CopyLoop({ store, proposer: swarm, clock, random, log: silentLogger }).start()
+  const TaskTemplate = {
+    ContainerSpec: { Image: `web:1@${DIGEST}` },
+    Placement: { Constraints: ['node.id==n0'] },
+    ...template,
+  }
+  const serviceId = await create(serviceSpec('web', 1, { TaskTemplate }))
+  const reportCopy = (state: CopyState, message = ''): void => {
+    const { id } = defined(swarm.store.find('imageCopies', 'nodeId', 'n1')[0], 'copy')
+    swarm.write([{ type: 'observeCopy', id, nodeId: 'n1', state, message }])
+  }
+  return { ...started, serviceId, reportCopy }
+}
+
+test('the last copy of an image is reported only if no second copy is on its way', async (t) => {
+  const { swarm, serviceId, problems, kinds, watch, crash, reportCopy } = await startWithImage()
+  t.deepEqual(await watch(5_000), [''])
+  reportCopy('full', 'no space')
+  const Reason =
+    'the image of web is in no registry and is on one node only, host-n0 (host-n1 has no disk space)'
+  t.like(problems(), [{ Kind: 'last-image-copy', SubjectID: DIGEST, Subject: 'web:1', Reason }])
+  crash(serviceId)
+  for (const seen of await watch(200)) t.regex(seen, /^last-image-copy/)
+  reportCopy('present')
+  t.is(kinds(), '')
+  swarm.unreachable.add('n1')
+  await swarm.settle(60_000)
+  t.is(kinds(), 'node-down,last-image-copy')
+})
+
+test('a copy that has not arrived after ten minutes no longer counts', async (t) => {
+  const { swarm, kinds } = await startWithImage()
+  await swarm.settle(5_000)
+  t.is(kinds(), '')
+  await swarm.clock.advance(10 * 60_000)
+  t.is(kinds(), 'last-image-copy')
+})
+
+test('an image that a registry can supply again has no last copy', async (t) => {
+  const fromRegistry = { ContainerSpec: { Image: `registry.example/web:1@${DIGEST}` } }
+  for (const template of [{ ImageLookup: 'hub' } as const, fromRegistry]) {
+    const { swarm, kinds, reportCopy } = await startWithImage(template)
+    await swarm.settle(5_000)
+    reportCopy('full', 'no space')
+    t.is(kinds(), '')
+  }
+})
