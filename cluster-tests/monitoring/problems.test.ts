@@ -1,7 +1,6 @@
 /** Checks the problems that real daemons report, and `skein status` with an older daemon. */
 import { rmSync, statfsSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import test from 'ava'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import type { Problem } from '../../src/api/problems/problem.ts'

@@ -24,14 +24,18 @@ function createFixture() {
       return Promise.resolve({ index: store.index })
     },
   }
-  const host = { addresses: ['192.0.2.1'], notify: () => {} }
+  const host = { addresses: ['192.0.2.1'], notify: () => {}, isLow: (_wasLow: boolean) => false }
   const report = new SelfReport(
     {
       store,
       proposer,
       clock,
       log: silentLogger,
-      describe: () => ({ ...object.description, addresses: host.addresses }),
+      describe: (stored) => ({
+        ...object.description,
+        addresses: host.addresses,
+        isLowOnDisk: host.isLow(stored.isLowOnDisk === true),
+      }),
       onHostChange: (listener) => {
         host.notify = listener
         return () => {
@@ -77,5 +81,17 @@ test('a change that is not signalled is detected within a minute', async (t) => 
   t.deepEqual(storedAddresses(), ['192.0.2.9'])
   await clock.advance(600_000)
   t.is(store.index, index + 1, 'an idle cluster stays idle')
+  await report.stop()
+})
+
+test('a condition with hysteresis continues from its stored state', async (t) => {
+  const { clock, store, host, report } = createFixture()
+  host.isLow = () => true
+  await clock.advance(60_000)
+  const { index } = store
+  host.isLow = (wasLow) => wasLow
+  await clock.advance(600_000)
+  t.true(store.get('nodes', 'self')?.description.isLowOnDisk)
+  t.is(store.index, index)
   await report.stop()
 })
