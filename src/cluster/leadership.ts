@@ -7,8 +7,10 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
+import type { AutoscalingStatus, TaskUsage } from '../control/autoscaling/ports.ts'
 import { ControlPlane } from '../control/control-plane.ts'
 import { CopyLoop } from '../control/image-copies/copy-loop.ts'
+import { LazyAutoscaler } from '../control/lazy-autoscaler.ts'
 import type { LeaseGranter } from '../control/leases/lease-granter.ts'
 import type { Reachability } from '../control/node-planner.ts'
 import type { FailureCounts } from '../control/observations.ts'
@@ -29,6 +31,9 @@ import { RoleReconciler } from './roles/role-reconciler.ts'
 interface Components {
   readonly raft: SwarmRaft
   readonly store: StoreView
+  /** The store with its specs decrypted. */
+  readonly decrypted: StoreView
+  readonly usage: TaskUsage
   readonly proposer: Proposer
   readonly keys: ClusterKeys
   readonly sealedSpecs: SealedSpecs
@@ -47,6 +52,7 @@ interface LeaderLoops {
   readonly format: FormatSwitch
   readonly resealing: Resealing
   readonly copies: CopyLoop
+  readonly autoscaler: LazyAutoscaler
 }
 
 /** Watches this node's Raft role and runs the leader loops while it is the leader. */
@@ -93,6 +99,11 @@ export class Leadership {
     return this.#loops?.control.failureCounts()
   }
 
+  /** Returns undefined unless this node is acting as the leader and has assessed the service. */
+  autoscalingStatus(serviceId: string): AutoscalingStatus | undefined {
+    return this.#loops?.autoscaler.status(serviceId)
+  }
+
   /** Returns the granter of the current term, or undefined if this node is not its leader. */
   leaseGranter(): LeaseGranter | undefined {
     const { raft } = this.#components
@@ -119,7 +130,7 @@ export class Leadership {
     }
     if (raft.role !== 'leader' || raft.term !== term) return
     const control = new ControlPlane(this.#components, { nodeId: this.#nodeId })
-    const { formats, store } = this.#components
+    const { formats, store, decrypted } = this.#components
     // Raft still counts a member as active for a while after its link has closed, so ask
     // `MemberFormats` whether the member can commit entries.
     const isBehind = (id: string): boolean => !formats.canCommit(id, formatOf(store))
@@ -128,12 +139,14 @@ export class Leadership {
     const format = new FormatSwitch({ ...this.#components, exclusive })
     const resealing = new Resealing(this.#components)
     const copies = new CopyLoop(this.#components)
-    this.#loops = { term, control, roles, format, resealing, copies }
+    const autoscaler = new LazyAutoscaler({ ...this.#components, store: decrypted }, this.#nodeId)
+    this.#loops = { term, control, roles, format, resealing, copies, autoscaler }
     control.start()
     roles.start()
     format.start()
     resealing.start()
     copies.start()
+    autoscaler.start()
     log.info({ term }, 'this node is the leader')
   }
 
@@ -141,8 +154,8 @@ export class Leadership {
     const loops = this.#loops
     this.#loops = undefined
     if (loops === undefined) return
-    const { control, roles, format, resealing, copies } = loops
-    await Promise.all([control, roles, format, resealing, copies].map((loop) => loop.stop()))
-    this.#components.log.info({ term: loops.term }, 'this node is no longer the leader')
+    const { term, ...running } = loops
+    await Promise.all(Object.values(running).map((loop) => loop.stop()))
+    this.#components.log.info({ term }, 'this node is no longer the leader')
   }
 }

@@ -14,6 +14,7 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
+import type { AutoscalingContext, TaskUsage } from '../control/autoscaling/ports.ts'
 import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
@@ -52,7 +53,9 @@ import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './keys/key-lock.ts'
 import type { NodeKeyFileState } from './keys/key-lock.ts'
 import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
-import { LeaderFailures } from './leader-failures.ts'
+import { autoscalingQuery } from './leader-autoscaling.ts'
+import { failuresQuery } from './leader-failures.ts'
+import type { QueryComponents } from './leader-query.ts'
 import { Leadership } from './leadership.ts'
 import { MeshLeases } from './mesh-leases.ts'
 import { SelfReport } from './self-report.ts'
@@ -123,9 +126,10 @@ export class SwarmMember {
   readonly sealedSpecs: SealedSpecs
   readonly duplicates: DuplicateNotices
   readonly leases: MeshLeases
-  readonly #context: SwarmContext
+  readonly #context: SwarmContext & AutoscalingContext
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
+  #usage: TaskUsage | undefined
   #failure: SwarmError | undefined
   /** Resolves when a failed member has disconnected. */
   #disconnected: Promise<void> | undefined
@@ -167,10 +171,11 @@ export class SwarmMember {
     this.#notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
-    this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
+    const usage: TaskUsage = { read: (...request) => this.#taskUsage().read(...request) }
+    this.#leadership = new Leadership({ ...shared, reachability, decrypted, usage }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.#leadership }, nodeId)
-    const leaderFailures = new LeaderFailures({ ...shared, leadership: this.#leadership }, nodeId)
-    this.#context = { nodeId, store: decrypted, proposer, leaderFailures }
+    const queries = leaderQueries({ ...shared, leadership: this.#leadership }, nodeId)
+    this.#context = { nodeId, store: decrypted, proposer, ...queries }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
@@ -287,6 +292,16 @@ export class SwarmMember {
   readonly raiseFormat = (format: number, origin?: Origin): Promise<void> =>
     this.#leadership.raiseFormat(format, origin)
 
+  /** Sets the autoscaler's source of measurements, which the daemon may build after the member. */
+  measureTasksWith(usage: TaskUsage): void {
+    this.#usage = usage
+  }
+
+  #taskUsage(): TaskUsage {
+    if (this.#usage !== undefined) return this.#usage
+    throw new SwarmError('UNAVAILABLE', 'the leader is still starting')
+  }
+
   /** The store and proposer that the API uses. */
   get context(): SwarmContext {
     return this.#context
@@ -399,6 +414,13 @@ export class SwarmMember {
     } catch (error) {
       this.#log.error({ err: errorText(error) }, 'could not close the mesh')
     }
+  }
+}
+
+function leaderQueries(components: QueryComponents & { leadership: Leadership }, nodeId: string) {
+  return {
+    leaderFailures: failuresQuery(components, nodeId),
+    leaderAutoscaling: autoscalingQuery(components, nodeId),
   }
 }
 

@@ -9,9 +9,8 @@ import { defined } from '../base/assert.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
 import { performAction } from './transactions/actions.ts'
-import { AUDIT_EVENTS_MAX } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
-import { buildAuditEvent } from './audit/audit.ts'
+import { appendAuditEvent, buildAuditEvent } from './audit/audit.ts'
 import { featuresAt } from './features.ts'
 import { FIRST_FORMAT } from './format.ts'
 import { OBJECTS_PER_TURN, byId } from './id-order.ts'
@@ -59,7 +58,7 @@ export class Store implements StoreView {
   #tables: ReadonlyMap<TableName, Table<AnyObject>>
   /** Results by request ID, oldest first. Holds at most REQUEST_HISTORY_MAX. */
   #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
-  /** The audit events, oldest first. Holds at most AUDIT_EVENTS_MAX. */
+  /** The audit events, oldest first. `appendAuditEvent` limits their number. */
   #audit: AuditEvent[] = []
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #waiters = new Set<Waiter>()
@@ -153,7 +152,8 @@ export class Store implements StoreView {
     for (const change of changes) this.#commit(change)
     if (transaction.origin !== undefined && featuresAt(format).auditEvents) {
       const { at, actions } = transaction
-      this.#recordAudit(buildAuditEvent(transaction.origin, { index, at, changes, actions }, this))
+      const event = buildAuditEvent(transaction.origin, { index, at, changes, actions }, this)
+      if (event !== undefined) appendAuditEvent(this.#audit, event)
     }
     this.#advance(index)
     if (changes.length > 0) this.#notify({ type: 'changes', index, changes })
@@ -255,12 +255,6 @@ export class Store implements StoreView {
   #commit({ table, id, after }: Change): void {
     if (after === undefined) this.#table(table).remove(id)
     else this.#table<TableName>(table).put(after)
-  }
-
-  #recordAudit(event: AuditEvent | undefined): void {
-    if (event === undefined) return
-    this.#audit.push(event)
-    if (this.#audit.length > AUDIT_EVENTS_MAX) this.#audit.shift()
   }
 
   #advance(index: number): void {

@@ -6,6 +6,7 @@ import type { Verdict } from '../../control/explain/verdicts.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskName } from '../lookup.ts'
+import type { AutoscalingJson } from './explain-autoscaling.ts'
 
 export interface ExplanationJson {
   readonly Name: string
@@ -16,6 +17,8 @@ export interface ExplanationJson {
   readonly Running: readonly TaskReferenceJson[]
   readonly Waits: readonly WaitJson[]
   readonly Placement?: PlacementJson
+  /** Present if a service with the label `skein.autoscale` was explained. */
+  readonly Autoscaling?: AutoscalingJson
   readonly Warnings: readonly string[]
 }
 

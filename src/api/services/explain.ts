@@ -15,6 +15,7 @@ import type { Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { hasFullName, taskName } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
+import { explainAutoscaling } from './explain-autoscaling.ts'
 import { explanationJson } from './explain-json.ts'
 
 const NO_LEADER_WARNING =
@@ -29,7 +30,8 @@ export async function explainRequest(
   { query, signal }: ApiRequest,
 ): Promise<Reply> {
   const { clock, random, swarm } = components
-  const { store, leaderFailures } = requireManager(components)
+  const context = requireManager(components)
+  const { store, leaderFailures } = context
   const failures = await leaderFailures?.fetch(signal)
   const subject = findSubject(store, query.get('name') ?? '')
   const nowMs = clock.monotonicMs()
@@ -39,7 +41,11 @@ export async function explainRequest(
   const explanation = await explain(plan, subject, observations)
   const warning = swarm.leaderId() === undefined ? NO_LEADER_WARNING : NO_FAILURES_WARNING
   const Warnings = failures === undefined ? [warning] : []
-  return json({ ...explanationJson(store, subject, explanation), Warnings })
+  const Autoscaling =
+    subject.task === undefined
+      ? await explainAutoscaling(context, subject.service, signal)
+      : undefined
+  return json({ ...explanationJson(store, subject, explanation), Autoscaling, Warnings })
 }
 
 /**

@@ -6,13 +6,15 @@ import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { wallTimeText } from '../../base/clock.ts'
+import { assertCountApplies, autoscaleWarnings } from '../../control/commands/autoscale-rules.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { acceptMoves, pinAdvice } from '../../control/volumes/volume-notices.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
-import { serviceMode } from '../../control/orchestrator/service-mode.ts'
+import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
+import { replicasOf, serviceMode } from '../../control/orchestrator/service-mode.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
 import { toStoredForm, withSwapSettings } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
@@ -103,7 +105,12 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
   const pinned = await pinImage(components, withAuth, request)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
-  const warnings = [...pinned.warnings, ...specWarnings(store, spec), ...pinAdvice(store, spec)]
+  const warnings = [
+    ...pinned.warnings,
+    ...specWarnings(store, spec),
+    ...pinAdvice(store, spec),
+    ...autoscaleWarnings(store, { next: spec }),
+  ]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
   const minimumFormat = formatForLabels(spec.Labels)
   await requireWriter(components, request, { minimumFormat }).propose(actions)
@@ -114,7 +121,8 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const service = findService(store, parameter(request, 'id'))
   const version = versionParameter(request, 'service')
-  const decoded = decodeServiceSpec(await jsonBody(request))
+  const defaultReplicas = isAutoscaled(store, service.spec) ? replicasOf(service.spec) : 1
+  const decoded = decodeServiceSpec(await jsonBody(request), defaultReplicas)
   const completed = request.isSkeinClient ? decoded : withSwapSettings(decoded, service.spec)
   const submitted = toStoredForm(completed, service.spec)
   const rollback = request.query.get('rollback') === 'previous'
@@ -130,10 +138,14 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   if (maySkip && version === versionOfSpec(service) && isUnchangedJob(store, service, spec)) {
     return json({ Warnings: null, SkeinSkipped: true })
   }
+  const specs = { next: spec, current: service.spec }
+  // A Skein extension for commands in which the user has typed the count.
+  if (flag(request, 'requireReplicas')) assertCountApplies(store, specs)
   const warnings = [
     ...pinned.warnings,
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
+    ...(rollback ? [] : autoscaleWarnings(store, specs)),
   ]
   if (!rollback) assertValidSpecStrings(spec, service.spec)
   const at = wallTimeText(components.clock.wallMs())

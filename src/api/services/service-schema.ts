@@ -160,24 +160,30 @@ export const serviceSpec = z
   .exactPartial()
   .extend({ Name: text.default(''), TaskTemplate: taskTemplate.prefault({}) })
 
-/** Decodes a service spec and makes its mode explicit. @throws INVALID_ARGUMENT */
-export function decodeServiceSpec(body: unknown): ServiceSpec {
+/**
+ * Decodes a service spec and makes its mode explicit. `replicas` is the count if it has none.
+ * @throws INVALID_ARGUMENT
+ */
+export function decodeServiceSpec(body: unknown, replicas = 1): ServiceSpec {
   const spec = decode(serviceSpec, body)
-  return { ...spec, Mode: explicitMode(spec.Mode) }
+  return { ...spec, Mode: explicitMode(spec.Mode ?? {}, replicas) }
 }
 
 const MODES = ['Replicated', 'Global', 'ReplicatedJob', 'GlobalJob'] as const
 
 /**
- * Fills in the default of one replica if the mode or replica count is missing, because clients
+ * Fills in the default count if the mode or replica count is missing, because clients
  * refuse to show a spec without an explicit mode.
  * @throws INVALID_ARGUMENT with Docker's message if more than one mode is set
  */
-function explicitMode(requested: ServiceSpec['Mode'] = {}): NonNullable<ServiceSpec['Mode']> {
+function explicitMode(
+  requested: NonNullable<ServiceSpec['Mode']>,
+  replicas: number,
+): NonNullable<ServiceSpec['Mode']> {
   const chosen = MODES.filter((name) => requested[name] !== undefined)
   if (chosen.length > 1) {
     throw new SwarmError('INVALID_ARGUMENT', 'must specify only one service mode')
   }
   if (chosen.length === 1 && requested.Replicated === undefined) return requested
-  return { ...requested, Replicated: { Replicas: 1, ...requested.Replicated } }
+  return { ...requested, Replicated: { Replicas: replicas, ...requested.Replicated } }
 }

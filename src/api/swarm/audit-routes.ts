@@ -10,6 +10,7 @@ import { timeParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
+import { scalingJson } from '../services/scaling-json.ts'
 
 const AUDIT_FILTERS = ['user', 'node', 'command', 'type', 'name'] as const
 
@@ -68,6 +69,7 @@ function eventJson({
   command,
   changes,
   more,
+  scaling,
 }: AuditEvent): object {
   return {
     Index: index,
@@ -84,6 +86,7 @@ function eventJson({
       Members: change.members.map((field) => DISPLAY_NAMES[field] ?? field),
     })),
     More: more,
+    Scaling: scaling && scalingJson(scaling),
   }
 }
 

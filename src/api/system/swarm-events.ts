@@ -19,7 +19,9 @@ export function swarmEvent(change: Change): NodeEvent | undefined {
 function isDerivedChange({ table, before, after }: Change): boolean {
   if (table !== 'services' || before === undefined || after === undefined) return false
   const isSameUpdate = before.updateStatus?.state === after.updateStatus?.state
-  return isSameUpdate && before.specVersion === after.specVersion
+  // The autoscaler changes the count without changing the spec version.
+  const isSameCount = replicasText(before) === replicasText(after)
+  return isSameUpdate && isSameCount && before.specVersion === after.specVersion
 }
 
 interface Subject {

@@ -7,6 +7,7 @@ import type {
   WaitJson,
 } from '../../api/services/explain-json.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
+import { autoscalingLines } from './autoscaling-text.ts'
 import { byName } from './human.ts'
 import { tableText, type Row } from './table.ts'
 
@@ -18,13 +19,15 @@ const NAMES_MAX = 5
 
 interface Layout {
   readonly showsAll: boolean
+  readonly nowMs: number
 }
 
 export function explanationText(explanation: ExplanationJson, layout: Layout): string {
-  const { Name, Summary, Waits, Placement: placement } = explanation
+  const { Name, Summary, Waits, Autoscaling: autoscaling, Placement: placement } = explanation
   const sections = [
     [`${Name}: ${Summary}`, ...runningLines(explanation, layout)],
     waitLines(Waits, layout),
+    autoscaling ? autoscalingLines(autoscaling, layout.nowMs) : [],
     ...(placement ? [nodeLines(placement, layout), suggestionLines(placement)] : []),
   ]
   const paragraphs = sections.filter((lines) => lines.length > 0).map((lines) => lines.join('\n'))

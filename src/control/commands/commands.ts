@@ -11,11 +11,13 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeLabelProblem } from '../../store/specs/node-labels.ts'
+import { REPLICAS_MAX } from '../../store/specs/replicas.ts'
 import { labelProblem } from '../../store/specs/service-labels.ts'
 import type { ClusterSpec, NodeSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { parseConstraints } from '../scheduler/constraints.ts'
+import { autoscaleProblem } from './autoscale-rules.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
@@ -26,6 +28,7 @@ import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator
 import { assertPortsFree } from '../allocator/published-ports.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
 import { isJob, iterationOf, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { rollbackSpec, withAutoscaledCount } from '../orchestrator/autoscaled-count.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { completedCount, jobSize } from '../orchestrator/jobs.ts'
 import { contractProblem } from '../orchestrator/task-contract.ts'
@@ -38,7 +41,7 @@ export function createService(
   store: StoreView,
   request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes'>,
 ): Action[] {
-  const spec = withNetworkIds(store, request.spec)
+  const spec = withAutoscaledCount(store, withNetworkIds(store, request.spec))
   assertValidSpec(spec)
   assertValidJob(store, spec)
   assertSpecSize(`service "${spec.Name}"`, spec)
@@ -78,7 +81,9 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   const service = expectService(store, request.id)
   assertVersion(service, request.version)
   const spec =
-    request.rollback === true ? expectPreviousSpec(service) : withNetworkIds(store, request.spec)
+    request.rollback === true
+      ? rollbackSpec(store, { current: service.spec, previous: expectPreviousSpec(service) })
+      : withAutoscaledCount(store, withNetworkIds(store, request.spec), service.spec)
   assertNotOnHold(service, spec)
   assertValidSpec(spec)
   assertValidJob(store, spec)
@@ -289,13 +294,6 @@ function assertValidSpec(spec: ServiceSpec): void {
 }
 
 /**
- * Maximum number of tasks of one service, or total completions of a job. Every node stores every
- * task, at one or two kilobytes each. For comparison, 300 nodes with 30 replicas each have 9,000
- * tasks.
- */
-const REPLICAS_MAX = 10_000
-
-/**
  * Enforces {@link REPLICAS_MAX}. If an older release accepted a higher count in the `stored` spec,
  * that count may be kept or reduced.
  * @throws INVALID_ARGUMENT
@@ -326,7 +324,7 @@ function assertValidJob(store: StoreView, spec: ServiceSpec): void {
 
 /** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
 function assertValidLabels(spec: ServiceSpec): void {
-  const problem = labelProblem(spec.Labels ?? {}) ?? contractProblem(spec)
+  const problem = labelProblem(spec.Labels ?? {}) ?? contractProblem(spec) ?? autoscaleProblem(spec)
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }

@@ -21,6 +21,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { UpdateConfig } from '../../store/specs/spec.ts'
+import { rollbackSpec } from './autoscaled-count.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
@@ -340,7 +341,9 @@ function maybeFail({ plan, service, settings }: UpdateContext, update: UpdatePro
   else if (settings.failureAction === 'rollback' && service.previousSpec !== undefined) {
     const message = `update rolled back due to ${reason}`
     const updateStatus = { state: 'rollback_started', startedAt: plan.context.at, message } as const
-    plan.maybePut('services', { ...service, spec: service.previousSpec, updateStatus })
+    const spec = rollbackSpec(plan.store, { current: service.spec, previous: service.previousSpec })
+    const updatedFrom = service.previousSpecVersion ?? 0
+    plan.maybePut('services', { ...service, spec, updateStatus, updatedFrom })
   } else endUpdate(plan, service, 'paused', `update paused due to ${reason}`)
   return true
 }

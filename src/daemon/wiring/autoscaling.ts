@@ -1,9 +1,11 @@
+/** Gives the autoscaler, which runs among the leader's loops, its source of measurements. */
 import type { SwarmUsage } from '../../api/stats/ports.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
-export function openAutoscaling(
-  _startup: Startup,
-  _node: NodeComponents,
-  _usage: SwarmUsage,
-): void {}
+export function openAutoscaling(_startup: Startup, node: NodeComponents, usage: SwarmUsage): void {
+  node.hooks.add((member) => {
+    member.measureTasksWith(usage)
+    return undefined
+  })
+}

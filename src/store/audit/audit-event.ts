@@ -1,14 +1,19 @@
 /** The types of audit events, which record changes that users request. `audit.ts` builds them. */
 import type { Requester } from '../../identity/requester.ts'
-import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
+import { fields, identifier, listOf, maybe, natural, text } from '../transactions/shape.ts'
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
+import { scalingDecision } from './scaling-decision.ts'
+import type { ScalingDecision } from './scaling-decision.ts'
 
 /**
  * Number of events that are kept before the oldest is dropped. Together they take up about 300 KB
  * on each node.
  */
 export const AUDIT_EVENTS_MAX = 1_000
+
+/** Number of the autoscaler's events that are kept in addition, so that they displace no others. */
+export const SCALING_EVENTS_MAX = 200
 
 /** Maximum length of a user name or command, in characters. */
 export const ORIGIN_CHARACTERS_MAX = 120
@@ -31,7 +36,7 @@ export interface AuditedChange {
   readonly members: readonly string[]
 }
 
-/** One transaction that a user requested. */
+/** One transaction that a user or the autoscaler requested. */
 export interface AuditEvent extends Origin {
   readonly index: number
   /** RFC 3339 time from the clock of the node that received the request. */
@@ -41,6 +46,8 @@ export interface AuditEvent extends Origin {
   readonly changes: readonly AuditedChange[]
   /** Number of additional changes that are not listed in `changes`. */
   readonly more: number
+  /** Present if the autoscaler made the change. Its service is the only entry of `changes`. */
+  readonly scaling?: ScalingDecision
 }
 
 const shortText: Rule = (value) =>
@@ -73,4 +80,5 @@ export const auditEventShape: Rule = fields({
     fields({ table: text, id: text, name: text, action: text, members: listOf(text) }),
   ),
   more: natural,
+  scaling: maybe(scalingDecision),
 })

@@ -1,6 +1,6 @@
 /** Tests how replicas create and keep audit events. */
 import test from 'ava'
-import { AUDIT_EVENTS_MAX } from './audit-event.ts'
+import { AUDIT_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
 import { encodeTransaction } from '../codec.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import {
@@ -149,4 +149,29 @@ test('access to a task’s container is recorded without changing the task', (t)
   const name = `${before?.serviceName}.${before?.slot}`
   const changes = [{ table: 'tasks', id: 't1', name, action: 'use', members: [] }]
   t.like(replica.events, { length: 1, 0: { user: 'ann', command: 'exec', changes } })
+})
+
+test("scaling decisions displace neither users' events nor those of a quieter service", async (t) => {
+  const replica = new AuditingReplica()
+  replica.raise()
+  const format = 3
+  replica.request([{ type: 'raiseFormat', cluster: 'cluster', format, release: '0.3.0' }], {
+    format,
+  })
+  replica.request([create.service('quiet', 'quiet'), create.service('busy', 'busy')], { format })
+  const byUsers = replica.store.audit()
+  const scale = (id: string, from: number): void => {
+    const specVersion = replica.store.get('services', id)?.specVersion ?? 0
+    const decision = { from, to: from + 1, loads: [], reason: '' }
+    replica.request([{ type: 'scaleService', id, specVersion, decision }], { format })
+  }
+  scale('quiet', 1)
+  for (let from = 1; from <= AUDIT_EVENTS_MAX; from += 1) scale('busy', from)
+  const events = replica.store.audit()
+  t.is(events.length, byUsers.length + SCALING_EVENTS_MAX)
+  t.like(events, [...byUsers, { changes: [{ name: 'quiet' }] }])
+  t.is(events.at(-1)?.scaling?.from, AUDIT_EVENTS_MAX)
+  const restored = new StoreStateMachine()
+  await restored.restore(chunked(await snapshotBytes(replica.machine), 10_000), replica.store.index)
+  t.deepEqual(restored.store.audit(), events)
 })

@@ -1,11 +1,13 @@
 /**
  * The audit log. The state machine records an event for each user-requested transaction that
  * changed something, and keeps the most recent events, including in snapshots. Writes that the
- * control plane and the agents initiate have no origin and are not recorded.
+ * control plane and the agents initiate have no origin and are not recorded, except for the
+ * autoscaler's decisions.
  *
- * Events name the objects and fields that changed, but never their values, which may be secret.
+ * Events name the objects and fields that changed, but never a user's values, which may be secret.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { AUDIT_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
 import type { AuditEvent, AuditedChange, Origin } from './audit-event.ts'
 import { isRecord } from '../plain-value.ts'
 import type { Action } from '../transactions/transaction.ts'
@@ -43,7 +45,24 @@ export function buildAuditEvent(
   const nodeName = store.get('nodes', nodeId)?.description.hostname ?? ''
   const more = Math.max(0, changes.length - OBJECTS_MAX)
   const listed = changes.slice(0, OBJECTS_MAX)
-  return Object.freeze({ index, at, user, nodeId, nodeName, command, changes: listed, more })
+  const event = { index, at, user, nodeId, nodeName, command, changes: listed, more }
+  const scaling = entry.actions.find((action) => action.type === 'scaleService')?.decision
+  return Object.freeze(scaling === undefined ? event : { ...event, scaling })
+}
+
+/**
+ * Appends `event` to `log`, and drops an event of the same kind if there are too many. Among the
+ * autoscaler's events it drops the oldest one of the service that has the most, so that a busy
+ * service does not erase the history of the others.
+ */
+export function appendAuditEvent(log: AuditEvent[], event: AuditEvent): void {
+  log.push(event)
+  const isScaling = event.scaling !== undefined
+  const sameKind = log.filter(({ scaling }) => (scaling !== undefined) === isScaling)
+  if (sameKind.length <= (isScaling ? SCALING_EVENTS_MAX : AUDIT_EVENTS_MAX)) return
+  const groups = Map.groupBy(sameKind, ({ changes }) => (isScaling ? changes[0]?.id : ''))
+  const [oldest = event] = groups.values().reduce((a, b) => (b.length > a.length ? b : a))
+  log.splice(log.indexOf(oldest), 1)
 }
 
 function describeTaskAccess(

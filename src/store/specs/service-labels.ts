@@ -2,6 +2,7 @@
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
+import { AUTOSCALE_LABEL, parseAutoscalePolicy } from './autoscale-policy.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
@@ -53,34 +54,43 @@ export const SCHEDULERS = [
 ] as const
 
 interface LabelRule {
-  readonly accepts: (value: string) => boolean
-  /** Describes the accepted values, for error messages. */
-  readonly expected: string
+  /** Completes an error message about the value, or returns undefined if the value is valid. */
+  readonly problem: (value: string) => string | undefined
   /** The first format in which every node supports the label. By default, all formats do. */
   readonly since?: number
+}
+
+/** `expected` describes the accepted values. */
+function accepting(accepts: (value: string) => boolean, expected: string): LabelRule {
+  return { problem: (value) => (accepts(value) ? undefined : `is not ${expected}`) }
+}
+
+function autoscaleValueProblem(value: string): string | undefined {
+  const policy = parseAutoscalePolicy(value)
+  return typeof policy === 'string' ? `is invalid: ${policy}` : undefined
 }
 
 function oneOf(values: readonly string[]): LabelRule {
   const quoted = values.map((value) => `"${value}"`).join(', ')
   const expected = values.length === 1 ? quoted : `one of ${quoted}`
-  return { accepts: (value) => values.includes(value), expected }
+  return accepting((value) => values.includes(value), expected)
 }
 
 /** Every service label that Skein interprets. */
 export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [AFFINITY_LABEL, oneOf(['client-ip'])],
+  [AUTOSCALE_LABEL, { problem: autoscaleValueProblem, since: requiredFormat('autoscaling') }],
   [
     CONFIG_UPDATE_LABEL,
-    {
-      accepts: (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
-      expected: '"signal:" followed by a signal name, such as "signal:HUP"',
-    },
+    accepting(
+      (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
+      '"signal:" followed by a signal name, such as "signal:HUP"',
+    ),
   ],
   [
     PARTITION_LABEL,
     {
-      accepts: isPartitionValue,
-      expected: PARTITION_VALUES,
+      ...accepting(isPartitionValue, PARTITION_VALUES),
       since: requiredFormat('partitionContracts'),
     },
   ],
@@ -92,10 +102,10 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
 
 /** Returns the problem with a service's labels, or undefined if they are valid. */
 export function labelProblem(labels: Labels): string | undefined {
-  for (const [label, { accepts, expected }] of SERVICE_LABELS) {
+  for (const [label, rule] of SERVICE_LABELS) {
     const value = labels[label]
-    if (value === undefined || accepts(value)) continue
-    return `label ${label} "${value}" is not ${expected}`
+    const problem = value === undefined ? undefined : rule.problem(value)
+    if (problem !== undefined) return `label ${label} "${value}" ${problem}`
   }
   return undefined
 }

@@ -38,13 +38,17 @@ export interface SavedVolumes {
 /** A service: its spec, its allocated resources, and the progress of its update. */
 export interface Service extends StoredObject {
   readonly spec: ServiceSpec
-  /** Raft index of the last change to `spec`. Tasks record the version they were created from. */
+  /**
+   * Raft index of the last change to `spec`, other than by the autoscaler. Tasks record the version
+   * they were created from.
+   */
   readonly specVersion: number
   readonly previousSpec?: ServiceSpec
   readonly previousSpecVersion?: number
   /**
    * The value of `specVersion` before the user's last update. If it equals the current
-   * `specVersion`, that update changed nothing. For display only.
+   * `specVersion`, that update changed nothing. An automatic rollback sets it to the version that
+   * it restores, which distinguishes it from a user's rollback. For display only.
    */
   readonly updatedFrom?: number
   /**

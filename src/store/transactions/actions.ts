@@ -11,6 +11,7 @@ import { assertNotAttached, attachContainer, detachNode } from './attach-contain
 import { featuresAt } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import { sealClearText } from './seal-clear-text.ts'
+import { withReplicas } from '../specs/replicas.ts'
 import { buildSuccessor, successorTaskId } from '../specs/restart-policy.ts'
 import type { Staging } from './staging.ts'
 import type {
@@ -23,16 +24,16 @@ import type {
   RecordRepositoriesAction,
   ReloadTaskAction,
   RestartTaskAction,
+  ScaleServiceAction,
 } from './transaction.ts'
 
 /** Performs `action`. @throws SwarmError if a rule forbids it */
 export function performAction(staging: Staging, action: Action): void {
+  if (isWrite(action)) {
+    writeObject(staging, action)
+    return
+  }
   switch (action.type) {
-    case 'create':
-    case 'update':
-    case 'remove':
-      writeObject(staging, action)
-      return
     case 'attachContainer':
       attachContainer(staging, action)
       return
@@ -57,6 +58,9 @@ export function performAction(staging: Staging, action: Action): void {
     case 'restartTask':
       restartTask(staging, action)
       return
+    case 'scaleService':
+      scaleService(staging, action)
+      return
     case 'useTask':
       return
     case 'raiseFormat':
@@ -70,7 +74,13 @@ export function performAction(staging: Staging, action: Action): void {
   }
 }
 
-function writeObject(staging: Staging, action: Extract<Action, { table: string }>): void {
+type WriteAction = Extract<Action, { table: string }>
+
+function isWrite(action: Action): action is WriteAction {
+  return action.type === 'create' || action.type === 'update' || action.type === 'remove'
+}
+
+function writeObject(staging: Staging, action: WriteAction): void {
   if (action.type === 'remove') {
     staging.remove(action.table, action.id, action.version)
     if (action.table === 'nodes') detachNode(staging, action.id)
@@ -94,6 +104,15 @@ function reloadTask(staging: Staging, { id, configs, reload }: ReloadTaskAction)
   const ContainerSpec = { ...task.spec.ContainerSpec, Configs: configs }
   const spec = { ...task.spec, ContainerSpec }
   staging.write('tasks', { ...task, spec, specVersion: reload.specVersion, reload }, task.meta)
+}
+
+function scaleService(staging: Staging, { id, specVersion, decision }: ScaleServiceAction): void {
+  const service = staging.expect('services', id)
+  const replicas = service.spec.Mode?.Replicated?.Replicas ?? 1
+  if (service.specVersion !== specVersion || replicas !== decision.from) {
+    throw new SwarmError('OUT_OF_SEQUENCE', `services ${id}: update out of sequence`)
+  }
+  staging.rewrite('services', { ...service, spec: withReplicas(service.spec, decision.to) })
 }
 
 function observeTask(staging: Staging, action: ObserveTaskAction): void {

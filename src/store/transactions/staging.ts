@@ -77,8 +77,8 @@ export class Staging {
   }
 
   /**
-   * Stores a different representation of the same object, such as its sealed form, without updating
-   * the fields that its table derives.
+   * Stores an object without updating the fields that its table derives, for a change that does not
+   * count as a new spec, such as sealing it.
    */
   rewrite<T extends TableName>(table: T, object: Tables[T]): void {
     const meta = Object.freeze({ ...object.meta, version: this.stamp.index })

@@ -1,6 +1,7 @@
 /** The minimum shape of a transaction. A malformed one is rejected before anything is applied. */
 import { SwarmError } from '../../base/errors.ts'
 import { origin } from '../audit/audit-event.ts'
+import { scalingDecision } from '../audit/scaling-decision.ts'
 import { featuresAt } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import type { PlainRecord } from '../plain-value.ts'
@@ -55,6 +56,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
     reload: fields({ specVersion: natural, signal: text }),
   }),
   attachContainer: fields(ENDPOINT_FIELDS),
+  scaleService: fields({ id: identifier, specVersion: natural, decision: scalingDecision }),
   useTask: fields({ id: identifier }),
   raiseFormat: fields({ cluster: identifier, format: natural, release: text }),
 }
@@ -68,6 +70,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   useTask: 2,
   attachContainer: 2,
   recordRepositories: 3,
+  scaleService: 3,
 }
 
 const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))

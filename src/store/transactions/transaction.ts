@@ -11,6 +11,7 @@
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../audit/audit-event.ts'
+import type { ScalingDecision } from '../audit/scaling-decision.ts'
 import type { SealedPart } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'
 import type { TableName, Tables } from '../tables.ts'
@@ -133,6 +134,18 @@ export interface ReloadTaskAction {
 }
 
 /**
+ * The autoscaler's change of a service's replica count. It leaves the spec version and the previous
+ * spec alone, so it replaces no task, cannot be rolled back and does not conflict with a user's
+ * update. Fails with OUT_OF_SEQUENCE if the service has another spec version or count by now.
+ */
+export interface ScaleServiceAction {
+  readonly type: 'scaleService'
+  readonly id: string
+  readonly specVersion: number
+  readonly decision: ScalingDecision
+}
+
+/**
  * Records an audit event for access to a task's container, such as `exec`. It changes no object.
  */
 interface UseTaskAction {
@@ -201,6 +214,7 @@ export type Action =
   | RaiseFormatAction
   | SealAction
   | ReloadTaskAction
+  | ScaleServiceAction
   | UseTaskAction
   | AttachContainerAction
 

@@ -27,7 +27,10 @@ export const explain: Command = {
     for (const warning of explanation.Warnings) context.console.writeError(`WARNING: ${warning}\n`)
     if (await printObject(context, args, explanation)) return 0
     context.console.write(
-      explanationText(printableData(explanation), { showsAll: args.flag('all') }),
+      explanationText(printableData(explanation), {
+        showsAll: args.flag('all'),
+        nowMs: context.now(),
+      }),
     )
     return 0
   },

@@ -87,7 +87,7 @@ async function scaleService(
     job === undefined
       ? { Replicated: { ...mode.Replicated, Replicas: replicas } }
       : { ReplicatedJob: { ...job, TotalCompletions: replicas } }
-  await api.updateService(service, { ...service.Spec, Mode: scaled })
+  await api.updateService(service, { ...service.Spec, Mode: scaled }, {}, { requireReplicas: '1' })
   return service.ID
 }
 

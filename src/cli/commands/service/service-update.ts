@@ -76,7 +76,8 @@ async function applyUpdate(
   const files = await resolveSecretAndConfigFlags(api, args, '-add')
   const spec = applyUpdateFlags(args, service.Spec, { environment, networkNames, files })
   const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
-  const { Warnings } = await api.updateService(service, spec, headers)
+  const query = args.has('replicas') ? { requireReplicas: '1' } : {}
+  const { Warnings } = await api.updateService(service, spec, headers, query)
   for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }
 

@@ -1,4 +1,5 @@
 /** `skein audit` prints the audit log. */
+import type { ScalingJson } from '../../../api/services/scaling-json.ts'
 import { FILTER_FLAG, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
@@ -20,6 +21,7 @@ interface AuditEventJson {
     readonly Members: readonly string[]
   }[]
   readonly More: number
+  readonly Scaling?: ScalingJson
 }
 
 const PAST_TENSE: Readonly<Record<string, string>> = {
@@ -85,7 +87,11 @@ export const audit: Command = {
  * Summarises an event's changes: `service web changed (Image, Replicas); 3 more`. `Members` lists
  * the fields that changed, and `More` counts the changes that are not listed.
  */
-function changeText({ Changes: changes, More: more }: AuditEventJson): string {
+function changeText({ Changes: changes, More: more, Scaling: scaling }: AuditEventJson): string {
+  if (scaling !== undefined) {
+    const { From, To, Reason } = scaling
+    return `service ${changes[0]?.Name} scaled from ${From} to ${To}: ${Reason}`
+  }
   const summaries = changes.map(({ Type, ID, Name, Action, Members }) => {
     const verb = Type === 'node' && Action === 'create' ? 'joined' : (PAST_TENSE[Action] ?? Action)
     const summary = `${Type === 'swarm' ? Type : `${Type} ${Name || ID}`} ${verb}`

@@ -1,0 +1,202 @@
+/**
+ * Measures the autoscaled services and proposes the planner's decisions. It runs on the leader and
+ * keeps its state in memory, so a new leader starts every warm-up and scale-down delay again.
+ *
+ * A service is due at each multiple of its interval. Services with the same interval are therefore
+ * measured together, with one request to each of their nodes.
+ */
+import type { Clock, Timer } from '../../base/clock.ts'
+import { deadline } from '../../base/deadline.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { LatestTask } from '../../base/latest-task.ts'
+import type { Logger } from '../../base/log.ts'
+import { Semaphore } from '../../base/semaphore.ts'
+import type { ScalingDecision } from '../../store/audit/scaling-decision.ts'
+import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Proposer } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { autoscaleProblem } from '../commands/autoscale-rules.ts'
+import { autoscalePolicyOf } from '../orchestrator/autoscaled-count.ts'
+import { shouldRun } from '../task-state.ts'
+import { measurementIntervalMs } from './interval.ts'
+import type { AutoscalingStatus, TaskUsage } from './ports.ts'
+import { planScaling } from './scaling-plan.ts'
+import type { ScalingPlan } from './scaling-plan.ts'
+import { TaskMeter } from './task-meter.ts'
+import type { NodeResult, Round } from './task-meter.ts'
+
+/** Maximum number of nodes that are asked at once. The others wait for their turn. */
+export const CONCURRENT_READS_MAX = 16
+
+/** A node that takes longer counts as unmeasured in this round. */
+const READ_TIMEOUT_MS = 5_000
+
+export interface AutoscaleComponents {
+  /** Must decrypt the options of volumes. */
+  readonly store: StoreView
+  readonly proposer: Proposer
+  readonly usage: TaskUsage
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+interface Watched {
+  readonly meter: TaskMeter
+  dueMs: number
+  latest?: { readonly plan: ScalingPlan; readonly specVersion: number; readonly atMs: number }
+}
+
+export class AutoscaleLoop {
+  readonly #components: AutoscaleComponents
+  readonly #nodeId: string
+  readonly #watched = new Map<string, Watched>()
+  readonly #reads = new Semaphore(CONCURRENT_READS_MAX)
+  readonly #stop = new AbortController()
+  readonly #rounds: LatestTask<void>
+  #timer: Timer | undefined
+
+  constructor(components: AutoscaleComponents, nodeId: string) {
+    this.#components = components
+    this.#nodeId = nodeId
+    this.#rounds = new LatestTask(
+      () => this.#runDueServices(),
+      (error) => {
+        if (this.#stop.signal.aborted) return
+        components.log.error({ err: errorText(error) }, 'autoscaling failed')
+      },
+    )
+  }
+
+  /** Follows the services that have the label. Call it again whenever one of them changes. */
+  watch(serviceIds: ReadonlySet<string>): void {
+    for (const id of this.#watched.keys()) if (!serviceIds.has(id)) this.#watched.delete(id)
+    for (const id of serviceIds) {
+      const watched = this.#watched.get(id) ?? { meter: new TaskMeter(), dueMs: Infinity }
+      watched.dueMs = Math.min(watched.dueMs, this.#nextDueMs(id))
+      this.#watched.set(id, watched)
+    }
+    this.#schedule()
+  }
+
+  /** Returns undefined until the service has been assessed. */
+  status(serviceId: string): AutoscalingStatus | undefined {
+    const latest = this.#watched.get(serviceId)?.latest
+    if (latest === undefined) return undefined
+    const { reason, loads, measured } = latest.plan
+    const ageMs = Math.round(this.#components.clock.monotonicMs() - latest.atMs)
+    return { reason, loads, measured, ageMs }
+  }
+
+  async stop(): Promise<void> {
+    this.#stop.abort(new SwarmError('ABORTED', 'autoscaling has stopped'))
+    this.#timer?.cancel()
+    await this.#rounds.settled()
+  }
+
+  #schedule(): void {
+    const { clock } = this.#components
+    this.#timer?.cancel()
+    const dueMs = this.#watched.values().reduce((min, next) => Math.min(min, next.dueMs), Infinity)
+    if (dueMs === Infinity || this.#stop.signal.aborted) return
+    const delayMs = Math.max(0, Math.ceil(dueMs - clock.monotonicMs()))
+    this.#timer = clock.after(delayMs, () => this.#rounds.request())
+  }
+
+  #nextDueMs(serviceId: string): number {
+    const { store, clock } = this.#components
+    const found = this.#find(serviceId)
+    if (found === undefined) return Infinity
+    const intervalMs = measurementIntervalMs(store, serviceId, found.policy)
+    return (Math.floor(clock.monotonicMs() / intervalMs) + 1) * intervalMs
+  }
+
+  /** Returns undefined if the service is gone, or if an older release stored an unusable label. */
+  #find(id: string): { readonly service: Service; readonly policy: AutoscalePolicy } | undefined {
+    const { store } = this.#components
+    const service = store.get('services', id)
+    if (service === undefined || autoscaleProblem(service.spec) !== undefined) return undefined
+    const policy = autoscalePolicyOf(store, service.spec)
+    return policy && { service, policy }
+  }
+
+  #tasksOf(serviceId: string): Task[] {
+    const tasks = this.#components.store.find('tasks', 'serviceId', serviceId)
+    return tasks.filter(shouldRun).toSorted((a, b) => a.slot - b.slot)
+  }
+
+  async #runDueServices(): Promise<void> {
+    const startMs = this.#components.clock.monotonicMs()
+    const due = [...this.#watched].filter(([, { dueMs }]) => dueMs <= startMs)
+    try {
+      const nodes = await this.#measure(due.map(([id]) => id))
+      for (const [id, watched] of due) {
+        this.#stop.signal.throwIfAborted()
+        // The scheduled time is free of jitter, so a delay of N intervals takes exactly N rounds.
+        await this.#assess(id, watched, { nowMs: watched.dueMs, nodes })
+      }
+    } finally {
+      for (const [id, watched] of due) watched.dueMs = this.#nextDueMs(id)
+      this.#schedule()
+    }
+  }
+
+  async #measure(serviceIds: readonly string[]): Promise<Round['nodes']> {
+    const tasks = serviceIds.flatMap((id) => this.#tasksOf(id))
+    const running = tasks.filter(({ status }) => status.state === 'running')
+    const reads = [...Map.groupBy(running, ({ nodeId }) => nodeId)].map(async ([nodeId, own]) => {
+      const ids = [...new Set(own.map(({ serviceId }) => serviceId))]
+      const result = await this.#reads.run(this.#stop.signal, () => this.#read(nodeId, ids))
+      return [nodeId, result] as const
+    })
+    return new Map(await Promise.all(reads))
+  }
+
+  async #read(nodeId: string, serviceIds: readonly string[]): Promise<NodeResult> {
+    const { store, usage, clock } = this.#components
+    const node = store.get('nodes', nodeId)
+    const hostname = node?.description.hostname ?? nodeId
+    if (node === undefined || node.status.state === 'down')
+      return { hostname, error: 'the node is down' }
+    using timeout = deadline(clock, READ_TIMEOUT_MS, 'measurement', this.#stop.signal)
+    try {
+      const { atMs, containers } = await usage.read(nodeId, { serviceIds, signal: timeout.signal })
+      return { atMs, tasks: new Map(containers.map((reading) => [reading.id, reading])) }
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      return { hostname, error: error.message }
+    }
+  }
+
+  async #assess(id: string, watched: Watched, round: Round): Promise<void> {
+    const found = this.#find(id)
+    if (found === undefined) return
+    const { meter, latest } = watched
+    const { specVersion } = found.service
+    const plan = planScaling({
+      ...found,
+      replicas: meter.update(this.#tasksOf(id), round, found.policy.warmupMs),
+      isNewSpec: latest?.specVersion !== specVersion,
+      lowLoad: latest?.plan.lowLoad,
+      nowMs: round.nowMs,
+    })
+    watched.latest = { plan, specVersion, atMs: this.#components.clock.monotonicMs() }
+    if (plan.decision !== undefined) await this.#propose(found.service, plan.decision)
+  }
+
+  /** A failed proposal is not retried, because a later round decides from newer measurements. */
+  async #propose({ id, spec, specVersion }: Service, decision: ScalingDecision): Promise<void> {
+    const { proposer, log } = this.#components
+    const origin = { user: '', command: 'autoscale', nodeId: this.#nodeId }
+    const { from, to, reason } = decision
+    try {
+      const action = { type: 'scaleService', id, specVersion, decision } as const
+      await proposer.propose([action], { origin, signal: this.#stop.signal })
+      log.info({ service: spec.Name, from, to, reason }, 'autoscaled a service')
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      log.warn({ service: spec.Name, from, to, err: errorText(error) }, 'could not scale a service')
+    }
+  }
+}
