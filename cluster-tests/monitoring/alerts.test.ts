@@ -1,6 +1,6 @@
 /** Alerts from real daemons in network namespaces, through cut links and dying managers. */
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -63,5 +63,7 @@ rootTest('alerts survive a cut uplink, the death of the leader and a lost quorum
   await receiver.untilReceived({ id: lost.id, status: 'resolved' })
   await receiver.untilReceived({ id: risk.id, status: 'resolved' })
 
+  await skeinOk(survivor, 'alert', 'add', '--name', 'typo', '--webhook', `http://${RECEIVER}:1`)
+  t.regex((await skein(survivor, 'alert', 'test', 'typo')).stderr, /webhook typo: the /)
   t.deepEqual(findFilesContaining(TOKEN, swarm.directory), [], 'no disk or log has the URL')
 })

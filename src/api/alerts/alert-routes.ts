@@ -1,6 +1,6 @@
 /** `/skein/alerts`, a Skein extension: manages the webhooks that receive alerts. */
 import * as z from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { createWebhook, webhookUrl } from '../../control/commands/webhook-commands.ts'
 import { WEBHOOK_TYPES } from '../../store/tables/webhooks.ts'
@@ -104,11 +104,14 @@ function unusedName(type: string, webhooks: readonly Webhook[]): string {
 
 async function test(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
-  const { id } = findWebhook(store, parameter(request, 'id'))
+  const { id, spec } = findWebhook(store, parameter(request, 'id'))
   if (components.alerts === undefined) {
     throw new SwarmError('UNIMPLEMENTED', 'this node cannot send alerts')
   }
-  const NodeID = await components.alerts.test(id, request.signal)
+  const NodeID = await components.alerts.test(id, request.signal).catch((error: unknown) => {
+    if (!isSwarmError(error)) throw error
+    throw new SwarmError(error.code, `webhook ${spec.Name}: ${error.message}`)
+  })
   return json({ NodeID, Node: store.get('nodes', NodeID)?.description.hostname ?? NodeID })
 }
 

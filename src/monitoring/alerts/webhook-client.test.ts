@@ -132,9 +132,10 @@ test('an endless response is not read, and a missing one times out', async (t) =
   await t.throwsAsync(post(`http://${silent.host}/`, { clock }), { message: /^no response within/ })
 })
 
-test("requests use the daemon's proxy", async (t) => {
-  const { host, requests } = await receiver(t)
-  await post('http://hooks.invalid/token', { environment: { HTTP_PROXY: host } })
+test("requests use the daemon's proxy, whose gateway errors count as a lost uplink", async (t) => {
+  const { host, requests } = await receiver(t, (response) => response.writeHead(502).end())
+  const posting = post('http://hooks.invalid/token', { environment: { HTTP_PROXY: host } })
+  await t.throwsAsync(posting, { code: 'UNAVAILABLE', message: /502 Bad Gateway/ })
   t.is(requests[0]?.request.url, 'http://hooks.invalid/token')
 })
 

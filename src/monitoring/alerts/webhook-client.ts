@@ -24,6 +24,9 @@ export const POST_TIMEOUT_MS = 15_000
 /** A larger difference from Alertmanager's clock is corrected. */
 const CLOCK_TOLERANCE_MS = 30_000
 
+/** A local proxy returns these when the uplink is down, so another manager may get through. */
+const GATEWAY_ERRORS: ReadonlySet<number> = new Set([502, 503, 504])
+
 const CONNECTION_ERRORS: readonly (readonly [RegExp, string])[] = [
   [/^ECONNREFUSED$/, 'the connection was refused; check the port'],
   [/^(ENOTFOUND|EAI_)/, 'the host name was not resolved; check the name and the uplink'],
@@ -53,7 +56,7 @@ export class WebhookClient {
     this.#components = components
   }
 
-  /** @throws UNAVAILABLE without a response, FAILED_PRECONDITION if the response is not 2xx */
+  /** @throws UNAVAILABLE if the receiver was not reached, FAILED_PRECONDITION if it refused */
   async post(destination: Destination, message: Message, signal?: AbortSignal): Promise<void> {
     const { clock } = this.#components
     using limit = deadline(clock, POST_TIMEOUT_MS, 'webhook', signal)
@@ -82,8 +85,9 @@ export class WebhookClient {
     })
     // Only the status matters, so a body that broke off is of no consequence.
     await Promise.allSettled([response.body?.cancel()])
-    if (!response.ok) throw new SwarmError('FAILED_PRECONDITION', statusText(response.status))
-    return response
+    if (response.ok) return response
+    const code = GATEWAY_ERRORS.has(response.status) ? 'UNAVAILABLE' : 'FAILED_PRECONDITION'
+    throw new SwarmError(code, statusText(response.status))
   }
 }
 
