@@ -61,56 +61,57 @@ containerTest('a crash loop, a failed job and a rolled-back update are reported'
   await untilKinds(node, 'web', 'rollout-failed')
   await skeinOk(node, 'service', 'rm', 'loop', 'import')
   t.is((await skein(node, 'status', '--check')).code, 1)
-  await skeinOk(node, 'service', 'update', 'web')
+  await skeinOk(node, 'service', 'update', '--detach', 'web')
   await untilKinds(node, 'web', '')
   t.is((await skein(node, 'status', '--check')).code, 0)
 })
 
-containerTest(
-  "a worker's disk is reported when it is nearly full, and when it is full",
-  async (t) => {
-    // A disk of this size is nearly full below 16 MiB, and recovers at 24 MiB.
-    using disk = new SmallDisk(64)
-    await using swarm = new TestSwarm(2, 59, [{}, { dataDirectory: join(disk.path, 'n2') }])
-    await swarm.start()
-    await swarm.form(1)
-    const [manager, worker] = [swarm.node(0), swarm.node(1)]
-    const filler = join(disk.path, 'filler')
-    let changes = 0
-    // A node checks its disk when its record changes, which saves waiting for the next poll.
-    const changeRecord = (label = String((changes += 1))): Promise<string> =>
-      skeinOk(manager, 'node', 'update', '--label-add', `change=${label}`, 'n2')
-    t.is(await kindsOf(manager, 'n2'), '')
+containerTest("a worker's disk fills up, which leaves an image on only one node", async (t) => {
+  // A disk of this size is nearly full below 16 MiB, and recovers at 24 MiB.
+  using disk = new SmallDisk(64)
+  await using swarm = new TestSwarm(2, 59, [{}, { dataDirectory: join(disk.path, 'n2') }])
+  await swarm.start()
+  await swarm.form(1)
+  const [manager, worker] = [swarm.node(0), swarm.node(1)]
+  const filler = join(disk.path, 'filler')
+  let changes = 0
+  // A node checks its disk when its record changes, which saves waiting for the next poll.
+  const changeRecord = (label = String((changes += 1))): Promise<string> =>
+    skeinOk(manager, 'node', 'update', '--label-add', `change=${label}`, 'n2')
+  await swarm.loadImage()
+  await create(manager, 'web', '--replicas 0', 'true')
+  await until('the worker to get a copy of the image', async () => {
+    t.is(await kindsOf(manager, IMAGE), '')
+    return (await skeinOk(worker, 'image', 'ls', '--quiet')) !== ''
+  })
+  t.is(await kindsOf(manager, 'n2'), '')
 
-    const { bavail, bsize } = statfsSync(disk.path)
-    const fillerBytes = bavail * bsize - 12 * MIB
-    writeFileSync(filler, Buffer.alloc(fillerBytes, 1))
-    await changeRecord()
-    await untilKinds(manager, 'n2', 'disk-nearly-full')
-    t.is((await skein(worker, 'status', '--check')).code, 1)
+  const { bavail, bsize } = statfsSync(disk.path)
+  const fillerBytes = bavail * bsize - 12 * MIB
+  writeFileSync(filler, Buffer.alloc(fillerBytes, 1))
+  await changeRecord()
+  await untilKinds(manager, 'n2', 'disk-nearly-full')
+  t.is((await skein(worker, 'status', '--check')).code, 1)
 
-    truncateSync(filler, fillerBytes - 8 * MIB)
-    await changeRecord()
-    t.is(await kindsOf(worker, 'n2'), 'disk-nearly-full')
-    t.is(await kindsOf(manager, 'n2'), 'disk-nearly-full')
+  truncateSync(filler, fillerBytes - 8 * MIB)
+  await changeRecord()
+  t.is(await kindsOf(worker, 'n2'), 'disk-nearly-full')
+  t.is(await kindsOf(manager, 'n2'), 'disk-nearly-full')
 
-    rmSync(filler)
-    await changeRecord()
-    await untilKinds(manager, 'n2', '')
+  rmSync(filler)
+  await changeRecord()
+  await untilKinds(manager, 'n2', '')
 
-    disk.fill()
-    await until('the worker to run out of space for its log', async () => {
-      await changeRecord(`${(changes += 1)}${'x'.repeat(4_000)}`)
-      return (await kindsOf(worker, 'n2')) === 'node-error,disk-nearly-full'
-    })
-    await untilKinds(manager, 'n2', 'node-down,disk-nearly-full')
-    t.regex(
-      await skeinOk(manager, 'status'),
-      /n2 down: .*the disk is full.*\n {2}→ free disk space/,
-    )
-    disk.free()
-  },
-)
+  disk.fill()
+  await until('the worker to run out of space for its log', async () => {
+    await changeRecord(`${(changes += 1)}${'x'.repeat(4_000)}`)
+    return (await kindsOf(worker, 'n2')) === 'node-error,disk-nearly-full'
+  })
+  await untilKinds(manager, 'n2', 'node-down,disk-nearly-full')
+  t.regex(await skeinOk(manager, 'status'), /n2 down: .*the disk is full.*\n {2}→ free disk space/)
+  t.is(await kindsOf(manager, IMAGE), 'last-image-copy')
+  disk.free()
+})
 
 const previous = earlierRelease('0.2.0')
 
