@@ -101,7 +101,10 @@ export function nodeDescriber(
     ...(kernel.encrypts && executor.hasNetwork ? { encrypts: true } : {}),
     ...(deadlines.leaseProblem(executor) === undefined ? { enforcesLeases: true } : {}),
     executor: describeExecutor(executor),
-    addresses: hostAddresses(),
+    // Listing the interfaces is slow on a host with many containers, and few callers need them.
+    get addresses() {
+      return hostAddresses()
+    },
   })
 }
 
