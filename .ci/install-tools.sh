@@ -37,6 +37,10 @@ unpack prometheus prometheus
 promtool_package=$(apt-cache search --names-only '^promtool$' | cut -d' ' -f1)
 unpack promtool "${promtool_package:-prometheus}"
 unpack prometheus-alertmanager prometheus-alertmanager
+# Debian's Alertmanager does not start without its templates.
+if [ -d prometheus-alertmanager/usr/share/prometheus ]; then
+  cp -r prometheus-alertmanager/usr/share/prometheus /usr/share/
+fi
 if has docker && has docker-compose; then exit 0; fi
 
 . /etc/os-release
