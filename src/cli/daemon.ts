@@ -12,6 +12,7 @@ import { systemRandom } from '../base/random.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
+import { invalidFlag } from './parser/command.ts'
 import type { Command } from './parser/command.ts'
 import {
   BALANCERS,
@@ -29,7 +30,7 @@ import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
 import { assertPurgeTarget } from './client/hosts.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
-import { PORT_MAX, invalidFlag, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
+import { PORT_MAX, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */

@@ -22,6 +22,9 @@ export type MetricsHandler = (request: MetricsRequest) => Reply | Promise<Reply>
 
 const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
+/** Large chunks save round trips to the thread pool. */
+const GZIP_OPTIONS = { level: constants.Z_BEST_SPEED, chunkSize: 256 * 1024 }
+
 const TIMEOUT_HEADER = 'x-prometheus-scrape-timeout-seconds'
 /** Prometheus's default scrape timeout. */
 const TIMEOUT_DEFAULT_MS = 10_000
@@ -75,9 +78,7 @@ function clientTimeoutMs({ headers }: MetricsRequest): number {
 async function metricsReply(request: MetricsRequest, text: string | Uint8Array): Promise<Reply> {
   const isCompressed = acceptsGzip(request.headers['accept-encoding'])
   const plain = typeof text === 'string' ? Buffer.from(text) : text
-  const body = isCompressed
-    ? await promisify(gzip)(plain, { level: constants.Z_BEST_SPEED })
-    : plain
+  const body = isCompressed ? await promisify(gzip)(plain, GZIP_OPTIONS) : plain
   const headers = {
     'Content-Type': CONTENT_TYPE,
     'Content-Length': body.byteLength,

@@ -1,7 +1,7 @@
 /** The API's interface to the metrics. Implemented by `monitoring/`. */
 export interface Metrics {
   /** Returns this node's metrics in Prometheus's text format. */
-  scrape(): Promise<string>
+  scrape(): Promise<string | Uint8Array>
   /**
    * Fetches another node's metrics through the mesh. Only a manager may call this.
    * @throws UNAVAILABLE, TIMED_OUT, RESOURCE_EXHAUSTED, UNIMPLEMENTED if the node is too old

@@ -1,14 +1,7 @@
 /** Parsers for the values of `skein daemon` flags. */
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { invalidFlag } from '../parser/command.ts'
 
 export const PORT_MAX = 65_535
-
-export function invalidFlag(name: string, text: string, rule: string): CommandError {
-  return new CommandError(`invalid argument "${text}" for "--${name}" flag: ${rule}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
-}
 
 export function isOn(name: string, text: string | undefined, fallback = 'on'): boolean {
   return oneOf(name, text ?? fallback, ['on', 'off'] as const) === 'on'

@@ -1,9 +1,9 @@
 /** The flags of `skein daemon` that open and protect the metrics port. */
 import { isIP } from 'node:net'
 import type { DaemonOptions } from '../../daemon/options.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
-import { PORT_MAX, invalidFlag, parseBoolean } from './daemon-values.ts'
+import { PORT_MAX, parseBoolean } from './daemon-values.ts'
 
 type PortOptions = NonNullable<DaemonOptions['metricsPort']>
 

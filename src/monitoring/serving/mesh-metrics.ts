@@ -5,7 +5,7 @@
  */
 import { promisify } from 'node:util'
 import { constants, zstdCompress, zstdDecompress } from 'node:zlib'
-import type { NodeScrapeOptions } from '../../api/metrics/ports.ts'
+import type { Metrics, NodeScrapeOptions } from '../../api/metrics/ports.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -33,7 +33,7 @@ type Nodes = Pick<StoreView, 'get'>
 
 /** Answers a manager's stream. @throws PERMISSION_DENIED */
 export async function sendMetrics(
-  { store, scrape }: { readonly store: Nodes; readonly scrape: () => Promise<string> },
+  { store, scrape }: { readonly store: Nodes; readonly scrape: Metrics['scrape'] },
   stream: Duplex,
 ): Promise<void> {
   if (store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
