@@ -30,7 +30,10 @@ function processConsole(): Console {
     isTerminal: process.stdout.isTTY,
     // Terminals that do not know their width report 0.
     columns: process.stdout.isTTY ? process.stdout.columns || Infinity : Infinity,
-    rows: process.stdout.rows || undefined,
+    size: () => ({
+      columns: process.stdout.columns || Infinity,
+      rows: process.stdout.rows || Infinity,
+    }),
     write: (text) => {
       process.stdout.write(text)
     },

@@ -21,15 +21,18 @@ export interface StatsFrame {
   readonly Warnings: readonly string[]
 }
 
-type Readings = readonly Answer<NodeReading>[]
+interface Readings {
+  /** By node ID. */
+  readonly before: ReadonlyMap<string, NodeReading>
+  readonly after: readonly Answer<NodeReading>[]
+}
 
 export function statsRows(
   scope: Pick<StatsScope, 'by' | 'serviceName'>,
-  { before, after }: { readonly before: Readings; readonly after: Readings },
+  { before, after }: Readings,
 ): readonly StatsRow[] {
-  const earlier = new Map(before.map(({ node, value }) => [node.id, value]))
-  if (scope.by === 'node') return after.flatMap((now) => nodeRow(earlier.get(now.node.id), now))
-  const containers = after.flatMap((now) => containerRows(earlier.get(now.node.id), now))
+  if (scope.by === 'node') return after.flatMap((now) => nodeRow(before.get(now.node.id), now))
+  const containers = after.flatMap((now) => containerRows(before.get(now.node.id), now))
   if (scope.by === 'task') return containers.map(({ row }) => row)
   return [...Map.groupBy(containers, ({ serviceId }) => serviceId)].flatMap(([ID, group]) => {
     const rows = group.map(({ row }) => row)

@@ -1,18 +1,27 @@
 /** Computes the figures that `skein stats` shows. */
-import { FIGURES } from './ports.ts'
-import type { Figures, UsageCounters } from './ports.ts'
+import { FIGURES, TOTALS } from './ports.ts'
+import type { Figures, Totals, UsageCounters } from './ports.ts'
 
 const NS_PER_MS = 1e6
 
+const ZERO: UsageCounters = {
+  cpuNs: 0,
+  receivedBytes: 0,
+  sentBytes: 0,
+  readBytes: 0,
+  writtenBytes: 0,
+}
+
 /**
- * Returns the usage between two readings. The rates are zero if there is no earlier reading, or if
- * a restart has reset the counters since then.
+ * Returns the usage between two readings. A container that started between them is counted from
+ * zero. The rates are zero if the earlier reading is missing for another reason.
  */
 export function figuresBetween(
-  before: UsageCounters | undefined,
-  after: UsageCounters & { readonly memoryBytes: number },
+  earlier: UsageCounters | undefined,
+  after: UsageCounters & { readonly memoryBytes: number; readonly ageMs?: number | undefined },
   elapsedMs: number,
 ): Figures {
+  const before = (after.ageMs ?? Infinity) < elapsedMs ? ZERO : earlier
   const perMs = (counter: keyof UsageCounters): number =>
     before === undefined || elapsedMs <= 0
       ? 0
@@ -31,6 +40,12 @@ export function figuresBetween(
 export function mapFigures<T>(compute: (name: keyof Figures) => T): Record<keyof Figures, T> {
   const entries = FIGURES.map((name) => [name, compute(name)])
   return Object.fromEntries(entries) as Record<keyof Figures, T>
+}
+
+/** Computes each total. */
+export function mapTotals(compute: (name: keyof Totals) => number): Totals {
+  const names = Object.keys(TOTALS) as (keyof Totals)[]
+  return Object.fromEntries(names.map((name) => [name, compute(name)])) as Totals
 }
 
 /** Rounds a percentage to two decimals, and bytes to a whole number. */

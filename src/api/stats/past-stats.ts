@@ -3,15 +3,15 @@
  * wall clocks do not matter, and a point's time is accurate only to one step.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { mapFigures, roundFigure } from './figures.ts'
+import { mapFigures, mapTotals, roundFigure } from './figures.ts'
 import { FIGURES, RESOLUTIONS } from './ports.ts'
-import type { Figures, HistoryQuery, NodeHistory, Series } from './ports.ts'
+import type { Figures, HistoryQuery, NodeHistory, Series, Totals } from './ports.ts'
 import type { Answer, RowSubject, ScopedNode, StatsScope } from './stats-scope.ts'
 
 /** A figure's points, oldest first. A point is null if no node has a sample for it. */
 export type Points = readonly (number | null)[]
 
-export type HistoryRow = RowSubject & Readonly<Record<keyof Figures, Points>>
+export type HistoryRow = RowSubject & Totals & Readonly<Record<keyof Figures, Points>>
 
 /** The response to `GET /skein/stats/history`. */
 export interface StatsHistory {
@@ -40,7 +40,7 @@ export function historyRows(
   const all = answers.flatMap(({ node, value }) => {
     return value.series.flatMap((series) => {
       const subject = subjectOf(scope, node, series)
-      return subject === undefined ? [] : [{ subject, values: series.values }]
+      return subject === undefined ? [] : [{ ...series, subject }]
     })
   })
   const groups = Map.groupBy(all, ({ subject }) =>
@@ -49,7 +49,10 @@ export function historyRows(
   return [...groups.values()].flatMap((group) => {
     const values = group.map((series) => series.values)
     const figures = mapFigures((name) => addPoints(values, name))
-    return group.slice(0, 1).map(({ subject }) => ({ ...subject, ...figures }))
+    const totals = mapTotals((name) => {
+      return Math.round(group.reduce((sum, series) => sum + series.totals[name], 0))
+    })
+    return group.slice(0, 1).map(({ subject }) => ({ ...subject, ...figures, ...totals }))
   })
 }
 

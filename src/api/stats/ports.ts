@@ -17,6 +17,8 @@ export interface ContainerReading extends UsageCounters {
   readonly serviceId: string
   /** The task's name without its ID, such as `web.1`, or the name of a standalone container. */
   readonly slot: string
+  /** The time since this run of the container began, if it is known. */
+  readonly ageMs?: number | undefined
   /** The working set: memory in use, without the cache that the kernel can reclaim at once. */
   readonly memoryBytes: number
   /** 0 if there is no limit. */
@@ -65,6 +67,16 @@ export const FIGURES = [
 /** Usage over an interval. A `CPUPercent` of 100 is one core. */
 export type Figures = Readonly<Record<(typeof FIGURES)[number], number>>
 
+/** The bytes that were transferred over a period, each with the figure that is its rate. */
+export const TOTALS = {
+  ReceivedBytes: 'ReceivedBytesPerSecond',
+  SentBytes: 'SentBytesPerSecond',
+  ReadBytes: 'ReadBytesPerSecond',
+  WrittenBytes: 'WrittenBytesPerSecond',
+} as const
+
+export type Totals = Readonly<Record<keyof typeof TOTALS, number>>
+
 /** The resolutions at which a node keeps its history, finest first. */
 export const RESOLUTIONS = [
   { stepMinutes: 1, points: 60 },
@@ -83,8 +95,9 @@ export interface Series {
   readonly serviceId: string
   /** The slot or container. Empty for the node itself and for the sum of a service's tasks. */
   readonly name: string
-  /** The {@link FIGURES} of each point, oldest point first. NaN where the node took no sample. */
+  /** The {@link FIGURES} of each point, oldest point first. NaN where there is no sample. */
   readonly values: Float32Array
+  readonly totals: Totals
 }
 
 export interface NodeHistory {

@@ -36,18 +36,27 @@ function current(components: ApiComponents, request: ApiRequest): Reply {
   const read = () =>
     scope.ask('running', ({ id }) => usage.read(id, { serviceIds: scope.serviceIds, signal }))
   const lines = async function* (): AsyncGenerator<string> {
-    let before = (await read()).answers
+    // A node's last reading is kept while it does not respond.
+    const before = new Map((await read()).answers.map(({ node, value }) => [node.id, value]))
     for (let intervalMs = FIRST_INTERVAL_MS; ; intervalMs = INTERVAL_MS) {
       await delay(clock, intervalMs, signal)
-      const { answers: after, warnings } = await read()
+      const { answers, warnings } = await read()
+      const after = answers.filter(({ node }) => before.has(node.id))
+      const pending = answers
+        .filter(({ node }) => !before.has(node.id))
+        .map(({ node }) => `node ${node.name} is not included: it has only just responded`)
       const Rows = statsRows(scope, { before, after }).map((row) => ({
         ...row,
         ...mapFigures((name) => roundFigure(name, row[name])),
       }))
-      const frame: StatsFrame = { Time: wallTimeText(clock.wallMs()), Rows, Warnings: warnings }
+      const frame: StatsFrame = {
+        Time: wallTimeText(clock.wallMs()),
+        Rows,
+        Warnings: [...warnings, ...pending],
+      }
       yield `${JSON.stringify(frame)}\n`
       if (!flag(request, 'stream')) return
-      before = after
+      for (const { node, value } of answers) before.set(node.id, value)
     }
   }
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }

@@ -27,8 +27,8 @@ export interface Console {
   readonly isTerminal: boolean
   /** Width of the terminal in characters. */
   readonly columns: number
-  /** Height of the terminal in lines, if it is known. */
-  readonly rows?: number | undefined
+  /** Returns the terminal's current size, for views that last long enough to be resized. */
+  readonly size?: () => { readonly columns: number; readonly rows: number }
   /** Whether status values may be shown in colour. Defaults to false. */
   readonly hasColours?: boolean
   /** Writes to standard output. */

@@ -6,8 +6,8 @@
  * took in that time. A task that ran for half of the time therefore counts half, and the series of
  * a service's tasks can simply be added.
  */
-import { figuresBetween } from '../../api/stats/figures.ts'
-import { FIGURES, RESOLUTIONS } from '../../api/stats/ports.ts'
+import { figuresBetween, mapTotals } from '../../api/stats/figures.ts'
+import { FIGURES, RESOLUTIONS, TOTALS } from '../../api/stats/ports.ts'
 import type { Figures, HistoryQuery, NodeHistory } from '../../api/stats/ports.ts'
 import type { NodeReading, Series } from '../../api/stats/ports.ts'
 
@@ -30,12 +30,14 @@ const RINGS = RESOLUTIONS.map((resolution, index) => ({
 
 type Ring = (typeof RINGS)[number]
 
-interface StoredSeries extends Series {
+/** `values` holds the sums of the samples. */
+interface StoredSeries extends Omit<Series, 'totals'> {
+  readonly firstMinute: number
   lastMinute: number
 }
 
 export class UsageHistory {
-  readonly #host = newSeries('', '')
+  readonly #host = newSeries('', '', 0)
   readonly #containers = new Map<string, StoredSeries>()
   /** For each position, the number of samples in it. */
   readonly #samples = new Uint8Array(POINTS)
@@ -59,6 +61,7 @@ export class UsageHistory {
     const positions = RINGS.map((ring) => this.#countSample(ring))
     const elapsedMs = reading.atMs - previous.atMs
     if (reading.host !== undefined) {
+      this.#host.lastMinute = this.#minute
       add(this.#host, positions, figuresBetween(previous.host, reading.host, elapsedMs))
     }
     const before = new Map(previous.containers.map((container) => [container.id, container]))
@@ -81,30 +84,45 @@ export class UsageHistory {
         : [...this.#containers.values()]
             .filter(({ lastMinute }) => lastMinute >= firstStep * stepMinutes)
             .filter(({ serviceId }) => serviceIds?.includes(serviceId) ?? true)
-    const isSummed = ({ serviceId }: Series): boolean => by === 'service' && serviceId !== ''
+    const isSummed = ({ serviceId }: StoredSeries): boolean => by === 'service' && serviceId !== ''
     const groups = Map.groupBy(stored, (series) => (isSummed(series) ? series.serviceId : series))
     const series = [...groups.values()].flatMap((group) => {
       const [first] = group
       if (first === undefined) return []
-      const values = this.#averages(group, ring, { firstStep, points })
-      return [{ serviceId: first.serviceId, name: isSummed(first) ? '' : first.name, values }]
+      const name = isSummed(first) ? '' : first.name
+      return [
+        { serviceId: first.serviceId, name, ...this.#combine(group, ring, { firstStep, points }) },
+      ]
     })
     return { series, isComplete: by === 'node' || this.#isComplete }
   }
 
-  #averages(
-    group: readonly Series[],
+  /** Adds up a group of series. It has no points before the first began or after the last ended. */
+  #combine(
+    group: readonly StoredSeries[],
     ring: Ring,
     { firstStep, points }: { readonly firstStep: number; readonly points: number },
-  ): Float32Array {
-    return Float32Array.from({ length: points * FIGURES.length }, (_, index) => {
-      const step = firstStep + Math.floor(index / FIGURES.length)
+  ): Pick<Series, 'values' | 'totals'> {
+    const values = new Float32Array(points * FIGURES.length).fill(Number.NaN)
+    const sums = FIGURES.map(() => 0)
+    const stepOf = (minute: number): number => Math.floor(minute / ring.stepMinutes)
+    const from = Math.min(...group.map(({ firstMinute }) => stepOf(firstMinute)))
+    const to = Math.max(...group.map(({ lastMinute }) => stepOf(lastMinute)))
+    for (let step = Math.max(from, firstStep); step <= to; step++) {
       const position = ring.offset + (step % ring.points)
-      if (step < 0 || this.#steps[position] !== step) return Number.NaN
-      const cell = position * FIGURES.length + (index % FIGURES.length)
-      const total = group.reduce((sum, { values }) => sum + (values[cell] ?? 0), 0)
-      return total / (this.#samples[position] ?? 1)
-    })
+      if (this.#steps[position] !== step) continue
+      for (const column of FIGURES.keys()) {
+        const cell = position * FIGURES.length + column
+        const sum = group.reduce((total, series) => total + (series.values[cell] ?? 0), 0)
+        values[(step - firstStep) * FIGURES.length + column] = sum / (this.#samples[position] ?? 1)
+        sums[column] = (sums[column] ?? 0) + sum
+      }
+    }
+    const seconds = SAMPLE_INTERVAL_MS / 1000
+    return {
+      values,
+      totals: mapTotals((name) => (sums[FIGURES.indexOf(TOTALS[name])] ?? 0) * seconds),
+    }
   }
 
   /** Returns the ring's position for the current minute, after clearing what it held before. */
@@ -136,7 +154,7 @@ export class UsageHistory {
     }
     this.#isComplete = all.size + added.length <= SERIES_MAX
     for (const [key, { serviceId, slot }] of added.slice(0, SERIES_MAX - all.size)) {
-      all.set(key, newSeries(serviceId, slot))
+      all.set(key, newSeries(serviceId, slot, this.#minute))
     }
     for (const [key, series] of all) if (running.has(key)) series.lastMinute = this.#minute
   }
@@ -146,11 +164,12 @@ function keyOf({ serviceId, slot }: NodeReading['containers'][number]): string {
   return `${serviceId}/${slot}`
 }
 
-function newSeries(serviceId: string, name: string): StoredSeries {
-  return { serviceId, name, values: new Float32Array(POINTS * FIGURES.length), lastMinute: 0 }
+function newSeries(serviceId: string, name: string, firstMinute: number): StoredSeries {
+  const values = new Float32Array(POINTS * FIGURES.length)
+  return { serviceId, name, values, firstMinute, lastMinute: firstMinute }
 }
 
-function add({ values }: Series, positions: readonly number[], figures: Figures): void {
+function add({ values }: StoredSeries, positions: readonly number[], figures: Figures): void {
   for (const position of positions) {
     for (const [index, name] of FIGURES.entries()) {
       const cell = position * FIGURES.length + index

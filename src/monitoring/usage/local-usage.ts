@@ -49,12 +49,15 @@ export class LocalUsage {
     const { id, name, task, local } = container
     try {
       const usage = await this.#components.operations.usage(container)
+      const ageMs = this.#components.clock.wallMs() - (usage.startedMs ?? Infinity)
       const networks = Object.values(usage.networks)
       return {
         id,
         name,
         slot: local === undefined ? name.slice(0, name.lastIndexOf('.')) : name,
         serviceId: local === undefined ? task.serviceId : '',
+        // The age is negative if the start is unknown, or if the clock has been set back.
+        ageMs: ageMs >= 0 ? Math.round(ageMs) : undefined,
         cpuNs: usage.cpuNs,
         memoryBytes: Math.max(0, usage.memoryBytes - usage.memoryCacheBytes),
         memoryLimitBytes: usage.memoryLimitBytes ?? 0,

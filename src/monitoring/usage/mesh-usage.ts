@@ -20,6 +20,13 @@ const READ_TIMEOUT_MS = 5_000
 /** A history can take more than a megabyte. */
 const HISTORY_TIMEOUT_MS = 30_000
 
+/** Replaces the mesh's messages, which name node IDs and internal methods. */
+const FAILURES: Partial<Record<SwarmError['code'], string>> = {
+  UNAVAILABLE: 'it is unreachable',
+  TIMED_OUT: 'it did not respond in time',
+  UNIMPLEMENTED: 'it is still starting, or runs a release that cannot report its usage',
+}
+
 interface Member {
   readonly nodeId: string
   readonly store: Pick<StoreView, 'get'>
@@ -61,7 +68,7 @@ export class MeshUsage implements SwarmUsage {
     if (member === undefined) return await this.#components.local.read(serviceIds)
     const options = { signal, timeoutMs: READ_TIMEOUT_MS }
     const request = member.mesh.request(nodeId, READ_METHOD, { serviceIds }, options)
-    const reading = decodeReading(await request.catch(explainOldRelease))
+    const reading = decodeReading(await request.catch(explainFailure))
     // A node may only report on its own tasks.
     const containers = reading.containers.filter(({ id, serviceId }) => {
       const task = member.store.get('tasks', id)
@@ -75,7 +82,7 @@ export class MeshUsage implements SwarmUsage {
     if (member === undefined) return await this.#localHistory(query)
     const options = { signal, timeoutMs: HISTORY_TIMEOUT_MS }
     const request = member.mesh.request(nodeId, HISTORY_METHOD, query, options)
-    return decodeHistory(await request.catch(explainOldRelease), query)
+    return decodeHistory(await request.catch(explainFailure), query)
   }
 
   #localHistory(query: HistoryQuery): Promise<NodeHistory> {
@@ -94,8 +101,8 @@ export class MeshUsage implements SwarmUsage {
   }
 }
 
-function explainOldRelease(cause: unknown): never {
-  if (!isSwarmError(cause, 'UNIMPLEMENTED')) throw cause
-  const message = 'it is still starting, or runs a release that cannot report its usage'
-  throw new SwarmError('UNIMPLEMENTED', message, { cause })
+function explainFailure(cause: unknown): never {
+  if (!isSwarmError(cause)) throw cause
+  const message = FAILURES[cause.code]
+  throw message === undefined ? cause : new SwarmError(cause.code, message)
 }

@@ -1,5 +1,5 @@
 /** Validates the mesh messages that carry measurements. A worker's response is not trusted. */
-import { FIGURES, GROUPINGS, RESOLUTIONS } from '../../api/stats/ports.ts'
+import { FIGURES, GROUPINGS, RESOLUTIONS, TOTALS } from '../../api/stats/ports.ts'
 import type { HistoryQuery, NodeHistory, NodeReading, Series } from '../../api/stats/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier, listOf } from '../../store/transactions/shape.ts'
@@ -29,7 +29,16 @@ const READING = fields({
   host: maybe(
     fields({ ...USAGE, processors: natural, diskUsedBytes: amount, diskSizeBytes: amount }),
   ),
-  containers: listOf(fields({ ...USAGE, id: identifier, name: text, slot: text, serviceId: text })),
+  containers: listOf(
+    fields({
+      ...USAGE,
+      id: identifier,
+      ageMs: maybe(amount),
+      name: text,
+      slot: text,
+      serviceId: text,
+    }),
+  ),
 })
 const HISTORY_QUERY = fields({
   by: oneOf(GROUPINGS),
@@ -37,8 +46,9 @@ const HISTORY_QUERY = fields({
   points: (value) => natural(value) ?? (Number(value) > POINTS_MAX ? 'is too large' : undefined),
   serviceIds,
 })
+const totals = fields(Object.fromEntries(Object.keys(TOTALS).map((name) => [name, amount])))
 const HISTORY = fields({
-  series: listOf(fields({ serviceId: text, name: text, values: byteArray })),
+  series: listOf(fields({ serviceId: text, name: text, values: byteArray, totals })),
 })
 
 /** A history in which each series' values are bytes. Every supported platform is little-endian. */

@@ -71,6 +71,22 @@ test('a slot keeps one series across restarts, and a reset counter causes no spi
   t.deepEqual(column(series[0], 'MemoryBytes'), [0, 7])
 })
 
+test('a container that started since the last sample counts from zero, and has no earlier points', (t) => {
+  const history = new UsageHistory()
+  const run = (id: string) => [
+    container('web.1', { id, ageMs: 30_000, cpuNs: 30e9, writtenBytes: 600 }),
+  ]
+  for (const [minute, containers] of [[], [], run('a'), run('b'), []].entries()) {
+    history.record(reading(minute, containers))
+  }
+  const [task] = history.query({ by: 'task', stepMinutes: 1, points: 4 }).series
+  t.deepEqual(column(task, 'CPUPercent'), [Number.NaN, 50, 50, Number.NaN])
+  const totals = [HOUR, DAY].map(
+    (period) => history.query({ by: 'task', ...period }).series[0]?.totals.WrittenBytes,
+  )
+  t.deepEqual(totals, [1200, 1200])
+})
+
 test("every point is the average of the service's total, through gaps and wrap-arounds", (t) => {
   const sample = fc.record({
     gap: fc.oneof(

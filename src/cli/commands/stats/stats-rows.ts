@@ -6,7 +6,7 @@ import type { RowSubject } from '../../../api/stats/stats-scope.ts'
 import { memoryText, sizeText } from '../../output/human.ts'
 import type { Row } from '../../output/table.ts'
 
-type Columns = readonly (readonly [heading: string, field: string])[]
+export type Columns = readonly (readonly [heading: string, field: string])[]
 
 const BARS = '▁▂▃▄▅▆▇█'
 const GRAPH_WIDTH = 20
@@ -31,9 +31,9 @@ export function currentColumns(by: Grouping): Columns {
     ...when('service', ['TASKS', 'Containers']),
     ['CPU %', 'CPUPerc'],
     ['MEM USAGE / LIMIT', 'MemUsage'],
+    ...when('node', ['DISK USAGE', 'DiskUsage']),
     ['NET IN / OUT', 'NetIO'],
     ['DISK READ / WRITE', 'BlockIO'],
-    ...when('node', ['DISK USAGE', 'DiskUsage']),
   ]
 }
 
@@ -64,17 +64,16 @@ export function historyColumns(by: Grouping): Columns {
   ]
 }
 
-export function historyRow(row: HistoryRow, by: Grouping, stepSeconds: number): Row {
+export function historyRow(row: HistoryRow, by: Grouping): Row {
   const { CPUPercent: cpu, MemoryBytes: memory } = row
-  const totalText = (rates: Points): string => sizeText(sum(known(rates)) * stepSeconds)
   return {
     ...subjectCells(row, by),
     CPUGraph: graph(cpu, Math.max(CPU_SCALE_MIN_PERCENT, peak(cpu))),
     CPUPerc: `${percentText(average(cpu))} / ${percentText(peak(cpu))}`,
     MemGraph: graph(memory, peak(memory)),
     MemUsage: `${memoryText(average(memory))} / ${memoryText(peak(memory))}`,
-    NetIO: `${totalText(row.ReceivedBytesPerSecond)} / ${totalText(row.SentBytesPerSecond)}`,
-    BlockIO: `${totalText(row.ReadBytesPerSecond)} / ${totalText(row.WrittenBytesPerSecond)}`,
+    NetIO: `${sizeText(row.ReceivedBytes)} / ${sizeText(row.SentBytes)}`,
+    BlockIO: `${sizeText(row.ReadBytes)} / ${sizeText(row.WrittenBytes)}`,
   }
 }
 

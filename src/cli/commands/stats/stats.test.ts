@@ -1,3 +1,4 @@
+import { stripVTControlCharacters } from 'node:util'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { NodeReading, SwarmUsage } from '../../../api/stats/ports.ts'
@@ -6,6 +7,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import { UsageHistory } from '../../../monitoring/usage/history.ts'
 import { nodeDraft } from '../../../store/testing/fixtures.ts'
 import { manager, runInProcess } from '../../testing/skein.ts'
+import { LiveTable } from './live-table.ts'
 
 const MIB = 1024 ** 2
 
@@ -103,7 +105,7 @@ test('stats groups by task or node, filters, sorts and prints numbers as JSON', 
     type('stats --no-stream --by task --node goose --json'),
   ])
   t.is(tasks.out, 'tool@host-b\nweb.1@goose\nweb.2@host-b\n')
-  t.regex(node.out, /\nhost-b +25\.0% \/ 400% +100MiB \/ 512MiB .* 75% of 4GB\n$/)
+  t.regex(node.out, /\nhost-b +25\.0% \/ 400% +100MiB \/ 512MiB +75% of 4GB .*\n$/)
   t.like(JSON.parse(json.out), {
     Type: 'task',
     Name: 'web.1',
@@ -148,4 +150,45 @@ test('stats refuses bad arguments with the reason', async (t) => {
     t.is(result.exitCode, exitCode, line)
     t.regex(result.err, reason)
   }
+})
+
+test('the live table drops whole columns and rows, wraps warnings, and starts afresh after a resize', (t) => {
+  let size = { columns: 30, rows: 7 }
+  let out = ''
+  const write = (text: string) => void (out += text)
+  const live = new LiveTable({
+    isTerminal: true,
+    columns: 80,
+    size: () => size,
+    write,
+    writeError: write,
+  })
+  const rows = ['a', 'b', 'c', 'd'].map((Name) => ({ Name, Long: 'x'.repeat(20) }))
+  const draw = () => {
+    out = ''
+    live.draw(
+      rows,
+      [
+        ['NAME', 'Name'],
+        ['AGAIN', 'Name'],
+        ['LONG', 'Long'],
+      ],
+      ['node n2 is not included: it is down'],
+    )
+    return stripVTControlCharacters(out).replaceAll('\r', '').trimEnd().split('\n')
+  }
+  t.deepEqual(draw(), [
+    'NAME      AGAIN',
+    'a         a',
+    'b         b',
+    'and 2 more rows; use --sort …',
+    'WARNING: node n2 is not',
+    'included: it is down',
+  ])
+  size = { columns: 80, rows: 24 }
+  t.deepEqual(draw().slice(4), [
+    `d         d         ${'x'.repeat(20)}`,
+    'WARNING: node n2 is not included: it is down',
+  ])
+  t.true(out.startsWith('\u001B[H\u001B[2J'))
 })

@@ -8,19 +8,16 @@ import { hasErrno } from '../../../base/json-file.ts'
 import { ApiError, readJsonLines } from '../../client/connection.ts'
 import type { Query } from '../../client/connection.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
-import { Canvas } from '../../output/canvas.ts'
 import { byName } from '../../output/human.ts'
-import { printRows, tableText } from '../../output/table.ts'
+import { printRows } from '../../output/table.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, FORMAT_FLAG, invalidFlag } from '../../parser/command.ts'
 import type { Command, CommandContext, Console } from '../../parser/command.ts'
+import { LiveTable } from './live-table.ts'
 import { average, currentColumns, currentRow, historyColumns, historyRow } from './stats-rows.ts'
 
 const ORDERS = ['name', 'cpu', 'memory'] as const
 const HISTORY_MINUTES_MAX = 24 * 60
-
-/** A live view leaves room for the table by showing only this many warnings. */
-const WARNINGS_MAX = 3
 
 interface View {
   readonly args: Arguments
@@ -69,14 +66,14 @@ async function showCurrent(context: CommandContext, view: View): Promise<void> {
   const { args, by } = view
   const isStream = !args.flag('no-stream')
   const isLive = isStream && console.isTerminal && (args.text('format') ?? 'table') === 'table'
-  const canvas = new Canvas(console)
+  const live = new LiveTable(console)
   const columns = currentColumns(by)
   let warned: readonly string[] = []
   for await (const { Time, Rows, Warnings } of readFrames(context, view.query, isStream)) {
     const rows = sortRows(Rows, view)
     const cells = rows.map((row) => currentRow(row, by))
     if (isLive) {
-      canvas.draw(fitScreen(console, tableText(cells, columns), Warnings))
+      live.draw(cells, columns, Warnings)
       continue
     }
     warn(
@@ -118,7 +115,7 @@ async function showHistory(context: CommandContext, view: View, since: string): 
   warn(console, rows.length === 0 && Warnings.length === 0 ? [emptyHint] : Warnings)
   if (args.text('format') === 'json') printJson(console, rows, { Time, StepSeconds })
   else {
-    const cells = rows.map((row) => historyRow(row, by, StepSeconds))
+    const cells = rows.map((row) => historyRow(row, by))
     await printRows(context, cells, { args, columns: historyColumns(by), identifier: 'Name' })
   }
 }
@@ -127,18 +124,6 @@ function minutesSince(text: string, nowMs: number): number {
   const minutes = (nowMs - Number(toUnixSeconds('since', text, nowMs)) * 1000) / 60_000
   if (minutes > 0 && Math.round(minutes) <= HISTORY_MINUTES_MAX) return Math.round(minutes) || 1
   throw invalidFlag('since', text, 'must be within the last 24 hours, such as "1h" or "24h"')
-}
-
-/** Shortens a frame to the terminal's height, because lines that scroll away cannot be redrawn. */
-function fitScreen(console: Console, table: string, warnings: readonly string[]): string[] {
-  const notes = warnings.slice(0, WARNINGS_MAX).map((warning) => `WARNING: ${warning}`)
-  if (warnings.length > WARNINGS_MAX) notes.push(`and ${warnings.length - WARNINGS_MAX} more`)
-  const lines = table.trimEnd().split('\n')
-  // The cursor takes the last line.
-  const room = Math.max(3, (console.rows ?? Infinity) - notes.length - 1)
-  if (lines.length <= room) return [...lines, ...notes]
-  const hidden = `and ${lines.length - room + 1} more rows; use --sort cpu or --no-stream`
-  return [...lines.slice(0, room - 1), hidden, ...notes]
 }
 
 type Sortable = RowSubject & Readonly<Record<'CPUPercent' | 'MemoryBytes', number | Points>>
