@@ -5,6 +5,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
 import type { Builder } from './build/ports.ts'
+import type { AutoscalingStatus } from '../control/autoscaling/ports.ts'
 import type { FailureCounts } from '../control/observations.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
@@ -258,6 +259,10 @@ export interface SwarmContext {
    * if the leader cannot be asked.
    */
   readonly leaderFailures?: { fetch(signal: AbortSignal): Promise<FailureCounts | undefined> }
+  /** Fetches the leader's latest assessment of a service, if it has one and can be asked. */
+  readonly leaderAutoscaling?: {
+    fetch(signal: AbortSignal, serviceId: string): Promise<AutoscalingStatus | undefined>
+  }
 }
 
 /** Selects the logs to read: those of all tasks of a service, or those of one task. */

@@ -14,7 +14,7 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import type { AutoscalingContext, TaskUsage } from '../control/autoscaling/ports.ts'
+import type { TaskUsage } from '../control/autoscaling/ports.ts'
 import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
@@ -126,7 +126,7 @@ export class SwarmMember {
   readonly sealedSpecs: SealedSpecs
   readonly duplicates: DuplicateNotices
   readonly leases: MeshLeases
-  readonly #context: SwarmContext & AutoscalingContext
+  readonly #context: SwarmContext
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
   #usage: TaskUsage | undefined

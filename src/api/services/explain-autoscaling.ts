@@ -1,6 +1,5 @@
 /** The part of an explanation that describes a service's autoscaling. */
 import { measurementIntervalMs } from '../../control/autoscaling/interval.ts'
-import type { AutoscalingContext } from '../../control/autoscaling/ports.ts'
 import { autoscaleProblem, baselineOf } from '../../control/commands/autoscale-rules.ts'
 import type { Baseline } from '../../control/commands/autoscale-rules.ts'
 import { autoscalePolicyOf } from '../../control/orchestrator/autoscaled-count.ts'
@@ -51,7 +50,7 @@ export interface PolicyJson {
 
 /** Resolves to undefined if the service does not have the label. */
 export async function explainAutoscaling(
-  { store, leaderAutoscaling }: Pick<SwarmContext, 'store'> & AutoscalingContext,
+  { store, leaderAutoscaling }: Pick<SwarmContext, 'store' | 'leaderAutoscaling'>,
   service: Service,
   signal: AbortSignal,
 ): Promise<AutoscalingJson | undefined> {

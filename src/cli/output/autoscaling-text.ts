@@ -16,7 +16,9 @@ export function autoscalingLines(autoscaling: AutoscalingJson, nowMs: number): s
     return `  ${agoText(Time, nowMs)}: from ${From} to ${To}, because ${reason}`
   })
   return [
-    `Autoscaled between ${policy.Min} and ${pluralise(policy.Max, 'replica')}:`,
+    policy.Min === policy.Max
+      ? `Autoscaled, but held at ${pluralise(policy.Max, 'replica')}:`
+      : `Autoscaled between ${policy.Min} and ${policy.Max} replicas:`,
     `  Target:    ${policy.Targets.map(targetText).join(', ')}`,
     `  Timing:    ${timing}`,
     ...(measurement === undefined ? [] : [`  Measured:  ${measurementText(measurement)}`]),

@@ -35,11 +35,3 @@ export interface AutoscalingStatus {
   /** Time since the assessment. */
   readonly ageMs: number
 }
-
-/** Part of a member's context for the API. */
-export interface AutoscalingContext {
-  /** Fetches the leader's latest assessment of a service, if it has one and can be asked. */
-  readonly leaderAutoscaling?: {
-    fetch(signal: AbortSignal, serviceId: string): Promise<AutoscalingStatus | undefined>
-  }
-}

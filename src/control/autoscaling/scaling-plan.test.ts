@@ -84,6 +84,13 @@ test('replicas that cannot be placed prevent scaling up but not scaling down', (
   t.is(plan(70).decision?.to, 2)
 })
 
+test('a slot that has finished for good prevents scaling down but not scaling up', (t) => {
+  const policy = policyOf('cpu:70%,max:10,down-delay:0s')
+  const next = (replicas: Replica[]) =>
+    planScaling({ ...input(policy, measured(2, 0)), replicas }).decision?.to
+  t.deepEqual([next(measured(1, 280)), next(measured(1, 10)), next([])], [4, undefined, undefined])
+})
+
 test('a count outside the range is corrected without measurements', (t) => {
   t.deepEqual([simulate(POLICY, 1, [undefined]), simulate(POLICY, 30, [undefined])], [[2], [10]])
 })

@@ -100,7 +100,7 @@ function judge(input: ScalingInput, demand: Demand): Verdict {
     const reason = `the count was outside min:${policy.min} and max:${policy.max}`
     return decide({ from, to: withinRange(policy, from), loads: [], reason })
   }
-  const gap = measurementGap(input)
+  const gap = measurementGap(input, demand)
   if (gap !== undefined) return { reason: `not scaling, because ${gap}` }
   if (demand.needed > from) return scaleUp(input, demand)
   if (demand.needed === from) return { reason: 'the number of replicas suits the load' }
@@ -109,14 +109,18 @@ function judge(input: ScalingInput, demand: Demand): Verdict {
 }
 
 /** Returns why the measurements do not describe the whole service, if they do not. */
-function measurementGap({ service, replicas, isNewSpec }: ScalingInput): string | undefined {
+function measurementGap(
+  { service, replicas, isNewSpec }: ScalingInput,
+  { needed }: Demand,
+): string | undefined {
   const [first, ...others] = replicas.filter((replica) => replica.type === 'unmeasured')
   if (first !== undefined) {
     const more = others.length === 0 ? '' : ` (and ${others.length} more without a measurement)`
     return `${first.reason}${more}`
   }
   const count = replicasOf(service.spec)
-  if (replicas.length !== count) {
+  // A slot that is not restarted carries no load, so it does not prevent scaling up.
+  if (replicas.length > count || (replicas.length < count && needed <= count)) {
     return `the service has ${pluralise(replicas.length, 'task')} for ${pluralise(count, 'replica')}`
   }
   if (replicas.every(({ type }) => type === 'unplaced')) return 'no replica has a node'

@@ -75,9 +75,10 @@ function targetConflict(
   const limitPercent = (100 * limitOf(spec, resource)) / amount
   if (limitPercent === 0 || percent * (1 + TOLERANCE) < limitPercent) return undefined
   const highest = Math.ceil(limitPercent / (1 + TOLERANCE)) - 1
+  const advice = highest < 1 ? 'raise the limit' : `use ${resource}:${highest}% or less`
   return (
     `would never add a replica, because the ${resource} limit keeps the usage from rising far ` +
-    `enough above ${percent}%; use ${resource}:${highest}% or less`
+    `enough above ${percent}%; ${advice}`
   )
 }
 

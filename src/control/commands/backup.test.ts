@@ -2,11 +2,12 @@
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { restoreDefinition, saveDefinitions, parseDefinitions } from './backup.ts'
 import type { SavedObject } from './backup.ts'
-import { serviceCounts } from './commands.ts'
+import { serviceCounts, updateService } from './commands.ts'
 import { resumeService } from '../volumes/restored-volumes.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { withMounts, volume, withTemplate } from '../testing/specs.ts'
@@ -176,4 +177,30 @@ test('restoring a 0.2.0 backup starts no job, and the user must name each volume
   await t.throwsAsync(resume(swarm, 'db'), { message: /backup does not record a node/ })
   await resume(swarm, 'db', { 1: 'n1', 2: 'n1' })
   t.deepEqual(runningHostnames(swarm, 'db'), ['b', 'b'])
+})
+
+test('an invalid label that an older release stored blocks neither a restore nor an update', async (t) => {
+  const swarm = await createSwarm(['a'])
+  const Labels = { 'skein.autoscale': 'true', team: 'x' }
+  const notes = await restore(swarm, {
+    table: 'services',
+    id: 'web',
+    spec: serviceSpec('web', 1, { Labels }),
+  })
+  t.regex(notes, /label skein\.autoscale "true" .*; the label was removed/)
+  t.deepEqual(swarm.service('web').spec.Labels, { team: 'x' })
+
+  const spec = serviceSpec('old', 1, { Labels })
+  swarm.write([{ type: 'create', table: 'services', object: { id: 'old', spec, specVersion: 0 } }])
+  const update = (next: ServiceSpec) =>
+    updateService(swarm.store, {
+      id: 'old',
+      version: versionOfSpec(swarm.service('old')),
+      spec: next,
+      at: 'now',
+    })
+  t.is(update(serviceSpec('old', 3, { Labels })).length, 1)
+  t.throws(() => update({ ...spec, Labels: { 'skein.autoscale': 'yes' } }), {
+    code: 'INVALID_ARGUMENT',
+  })
 })

@@ -20,6 +20,7 @@ import { CONTENT } from '../../store/tables/secrets.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { invalidLabels } from '../../store/specs/service-labels.ts'
 import { createService } from './commands.ts'
 import { createFile } from './secret-commands.ts'
 import type { FileSpec } from './secret-commands.ts'
@@ -151,7 +152,10 @@ export function restoreDefinition(
   if (saved.table !== 'services') {
     return { actions: createFile(store, saved.table, saved), notes: [] }
   }
-  const spec = withMappedIds(withSupportedLookup(store, saved.spec), saved.account, ids)
+  // An older release may have stored any value in a label that it did not know.
+  const invalid = invalidLabels(saved.spec.Labels)
+  const supported = withSupportedLookup(store, withoutLabels(saved.spec, invalid))
+  const spec = withMappedIds(supported, saved.account, ids)
   const { completed = 0, lastExecution = at } = saved.job ?? {}
   const state = withoutUndefined({
     awaitedVolumes: awaitedVolumes(spec, saved.volumes),
@@ -159,10 +163,17 @@ export function restoreDefinition(
   })
   const waitReason = holdReason({ spec, ...state })
   const notes = [
+    ...[...invalid.values()].map((problem) => `${problem}; the label was removed`),
     ...(waitReason === undefined ? [] : [`${waitReason}; ${holdAdvice(spec.Name)}`]),
     ...(isJob(spec) ? [jobNote(spec, saved.job?.completed)] : []),
   ]
   return { actions: createService(store, { id, spec, ...state }), notes }
+}
+
+function withoutLabels(spec: ServiceSpec, labels: ReadonlyMap<string, string>): ServiceSpec {
+  if (labels.size === 0) return spec
+  const kept = Object.entries(spec.Labels ?? {}).filter(([label]) => !labels.has(label))
+  return { ...spec, Labels: Object.fromEntries(kept) }
 }
 
 /** A swarm that cannot record its local repositories must not use Docker Hub. */

@@ -12,11 +12,12 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeLabelProblem } from '../../store/specs/node-labels.ts'
 import { REPLICAS_MAX } from '../../store/specs/replicas.ts'
-import { labelProblem } from '../../store/specs/service-labels.ts'
+import { invalidLabels, labelProblem } from '../../store/specs/service-labels.ts'
 import type { ClusterSpec, NodeSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { parseConstraints } from '../scheduler/constraints.ts'
+import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { autoscaleProblem } from './autoscale-rules.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
@@ -99,7 +100,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   }
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
-  assertValidLabels(spec)
+  assertValidLabels(spec, service.spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertSwapSupported(store, spec)
   assertVolumeOptionsUnchanged(store, service, spec)
@@ -323,8 +324,12 @@ function assertValidJob(store: StoreView, spec: ServiceSpec): void {
 }
 
 /** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
-function assertValidLabels(spec: ServiceSpec): void {
-  const problem = labelProblem(spec.Labels ?? {}) ?? contractProblem(spec) ?? autoscaleProblem(spec)
+function assertValidLabels(spec: ServiceSpec, current?: ServiceSpec): void {
+  const isParsed = !invalidLabels(spec.Labels).has(AUTOSCALE_LABEL)
+  const problem =
+    labelProblem(spec.Labels ?? {}, current?.Labels) ??
+    contractProblem(spec) ??
+    (isParsed ? autoscaleProblem(spec) : undefined)
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }

@@ -100,14 +100,23 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])
 
-/** Returns the problem with a service's labels, or undefined if they are valid. */
-export function labelProblem(labels: Labels): string | undefined {
+/** Returns the problem with each invalid label, by the label's name. */
+export function invalidLabels(labels: Labels = {}): ReadonlyMap<string, string> {
+  const problems = new Map<string, string>()
   for (const [label, rule] of SERVICE_LABELS) {
     const value = labels[label]
     const problem = value === undefined ? undefined : rule.problem(value)
-    if (problem !== undefined) return `label ${label} "${value}" ${problem}`
+    if (problem !== undefined) problems.set(label, `label ${label} "${value}" ${problem}`)
   }
-  return undefined
+  return problems
+}
+
+/**
+ * Returns the first problem with a service's labels, if any. Values that are already in `before`
+ * are accepted, because an older release may have stored them without knowing the label.
+ */
+export function labelProblem(labels: Labels, before: Labels = {}): string | undefined {
+  return [...invalidLabels(labels)].find(([label]) => labels[label] !== before[label])?.[1]
 }
 
 /** Returns the format that a swarm needs for the labels that `labels` adds to `before`. */

@@ -80,7 +80,7 @@ test('a service that cannot move is refused, and its label gives a warning', asy
 })
 
 test('the command reports the result of each service', async (t) => {
-  const { fixture, create, inspect, answer } = await start(t)
+  const { fixture, create, answer } = await start(t)
   for (const name of ['even', 'web', 'bad']) await create(serviceSpec(name, 2, { Labels: ON }))
   const fromNodeId = fixture.swarm.status().nodeId
   const toNodeId = await fixture.swarm.addNode({
