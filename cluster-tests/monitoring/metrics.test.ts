@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { documentedMetrics } from '../../src/monitoring/metrics/testing/exposition.ts'
@@ -155,6 +155,18 @@ withCgroups('the series follow an update, a pause, a restart and a rename', asyn
   t.true(after.value(started, { name: 'renamed' }) > before.value(started, busy))
   t.is(after.all('container_network_receive_bytes_total', { name: 'renamed' }).length, 1)
   t.deepEqual(after.all(started, busy), [])
+})
+
+withCgroups('a removed container leaves no series and no open files', async (t) => {
+  const { Id } = (await api(manager.socket, 'GET', '/containers/renamed/json')) as { Id: string }
+  const hasOpenCgroup = async (): Promise<boolean> => {
+    const { stdout } = await run('ls', ['-l', `/proc/${manager.pid}/fd`])
+    return new RegExp(`/sys/fs/cgroup/.*${Id}`).test(stdout)
+  }
+  t.true(await hasOpenCgroup())
+  await api(manager.socket, 'DELETE', '/containers/renamed?force=1')
+  t.false(await hasOpenCgroup())
+  t.false((await scrape(manager)).text.includes(Id))
 })
 
 test.serial('every label is in the reference, and no series occurs twice', async (t) => {

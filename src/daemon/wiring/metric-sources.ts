@@ -10,7 +10,7 @@ export function createScraper(
   { base }: Startup,
   { swarm, engine }: NodeComponents,
   api: ApiComponents,
-): () => Promise<string> {
+): () => Promise<Uint8Array> {
   const sources: MetricSources = {
     api,
     eventCounts: countEvents(base.events),

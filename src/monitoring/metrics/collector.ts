@@ -60,8 +60,11 @@ export interface MetricFamily extends MetricDescription {
 export interface Collector {
   readonly name: string
   readonly metrics: readonly MetricDescription[]
-  /** Returns a function that collects the metrics that have samples. */
-  open(sources: MetricSources): () => Promise<readonly MetricFamily[]>
+  /**
+   * Returns a function that takes a reading and yields the metrics that have samples. Each is
+   * derived only when it is needed, so that its samples are garbage by the next collection.
+   */
+  open(sources: MetricSources): () => Promise<Iterable<MetricFamily>>
 }
 
 /** Undefined if the area does not apply to this node at the moment. */
@@ -89,7 +92,7 @@ export function cachingCollector<T>(
       return async () => {
         const reading = await read()
         if (reading === undefined) return []
-        const families = metrics.map((metric) => toFamily(metric, reading))
+        const families = metrics.values().map((metric) => toFamily(metric, reading))
         return families.filter(({ values }) => values.length > 0)
       }
     },

@@ -8,7 +8,6 @@ export const STACK_LABEL = 'com.docker.stack.namespace'
 /** Any other label could hold a secret. */
 const EXPORTED_LABELS = [
   'com.docker.swarm.service.name',
-  'com.docker.swarm.service.id',
   'com.docker.swarm.task.name',
   'com.docker.swarm.task.id',
   'com.docker.swarm.node.id',

@@ -1,11 +1,7 @@
 /** The containers' resource usage under cAdvisor's names, and their states under Docker's. */
 import { stateOf } from '../../api/containers/container-filters.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type {
-  ContainerUsage,
-  NetworkUsage,
-  TrafficCount,
-} from '../../runtime/operations/process-session.ts'
+import type { ContainerUsage, NetworkUsage } from '../../runtime/operations/process-session.ts'
 import { cachingCollector, counter, gauge, sample, seconds } from './collector.ts'
 import type { Labels, Metric, MetricSources, Sample } from './collector.ts'
 import { ContainerLabels } from './container-labels.ts'
@@ -62,16 +58,14 @@ function each(select: (usage: ContainerUsage) => number | undefined) {
 }
 
 function trafficMetrics(verb: string, side: keyof NetworkUsage): readonly Metric<Reading>[] {
-  const metric = (unit: string, help: string, field: keyof TrafficCount): Metric<Reading> =>
-    counter(`container_network_${verb}_${unit}_total`, help, ({ interfaces }) =>
-      interfaces.map(({ labels, traffic }) => sample(labels, traffic[side][field])),
-    )
-  return [
-    metric('bytes', `Bytes ${side}.`, 'bytes'),
-    metric('packets', `Packets ${side}.`, 'packets'),
-    metric('errors', `Errors while packets were ${side}.`, 'errors'),
-    metric('packets_dropped', `Packets dropped instead of being ${side}.`, 'dropped'),
-  ]
+  return (['bytes', 'packets'] as const).map((unit) =>
+    counter(
+      `container_network_${verb}_${unit}_total`,
+      `Number of ${unit} ${side}.`,
+      ({ interfaces }) =>
+        interfaces.map(({ labels, traffic }) => sample(labels, traffic[side][unit])),
+    ),
+  )
 }
 
 function countStates({ running, stoppedCount }: Reading): readonly Sample[] {

@@ -1,5 +1,5 @@
 /** The daemon's own process, and Docker's `engine_daemon_*` metrics. */
-import { readdirSync } from 'node:fs'
+import { readdirSync, statSync } from 'node:fs'
 import { release } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { openFileLimit } from '../../network/userspace/limits.ts'
@@ -17,6 +17,11 @@ function cpuSeconds(): number {
   return (user + system) / 1e6
 }
 
+/** Since Linux 6.2, the directory's size is the number of its entries. */
+function countOpenFiles(): number {
+  return statSync('/proc/self/fd').size || readdirSync('/proc/self/fd').length
+}
+
 export const daemonMetrics = cachingCollector('daemon', openReader, [
   info('skein_build_info', 'The versions of Skein and Node.js.', ({ version }) => ({
     version,
@@ -24,7 +29,7 @@ export const daemonMetrics = cachingCollector('daemon', openReader, [
   })),
   counter('process_cpu_seconds_total', 'CPU time that the daemon has used.', cpuSeconds),
   gauge('process_resident_memory_bytes', 'Resident memory.', () => process.memoryUsage.rss()),
-  gauge('process_open_fds', 'Open file descriptors.', () => readdirSync('/proc/self/fd').length),
+  gauge('process_open_fds', 'Open file descriptors.', countOpenFiles),
   gauge('process_max_fds', 'The limit on open file descriptors.', ({ filesMax }) => filesMax),
   gauge('process_start_time_seconds', 'When the daemon started, in Unix time.', () =>
     Math.round(performance.timeOrigin / 1000),

@@ -12,9 +12,13 @@ export function readKernelFile(path: string | undefined): string {
     // Node has a fast path for UTF-8, which opens, reads and closes in one call.
     return readFileSync(path, 'utf8')
   } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'ESRCH', 'ENODEV', 'EACCES', 'EPERM')) return ''
+    if (isUnreadable(error)) return ''
     throw error
   }
+}
+
+export function isUnreadable(error: unknown): boolean {
+  return hasErrno(error, 'ENOENT', 'ESRCH', 'ENODEV', 'EACCES', 'EPERM')
 }
 
 /** Returns the number that follows `key` at the start of a line, as in `memory.stat`. */

@@ -8,6 +8,7 @@ import type { ExecutionContext } from 'ava'
 import { identifyStartedProcess } from '../../host/process-identity.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { cgroupReader } from './cgroup-usage.ts'
+import { OpenFilePool, OpenFiles } from './open-files.ts'
 import { ProcessFinder } from './processes.ts'
 import { UsageMeter } from './usage.ts'
 
@@ -63,7 +64,10 @@ const VERSIONS = [
 
 for (const { version, controllers, files, unlimited } of VERSIONS) {
   const open = (directory: string) =>
-    cgroupReader(new Map(controllers.map((name) => [name, directory])))
+    cgroupReader(
+      new Map(controllers.map((name) => [name, directory])),
+      new OpenFiles(new OpenFilePool(0)),
+    )
 
   test(`usage is read from cgroup ${version}`, (t) => {
     const throttling = { periods: 70, throttledPeriods: 20, throttledNs: 9e8 }
@@ -95,6 +99,22 @@ for (const { version, controllers, files, unlimited } of VERSIONS) {
     t.like(read(), { cpuNs: undefined, memoryBytes: undefined, processes: undefined })
   })
 }
+
+test('open files are read afresh, within the limit of their pool, until they are closed', (t) => {
+  const long = 'x'.repeat(100_000)
+  const directory = directoryWith(t, { first: '1', long, third: '3' })
+  const pool = new OpenFilePool(2)
+  const files = new OpenFiles(pool)
+  const readAll = () =>
+    ['missing', 'first', 'long', 'third'].map((name) => files.read(join(directory, name)))
+  t.deepEqual(readAll(), ['', '1', long, '3'])
+  t.is(pool.available, 0)
+  writeFileSync(join(directory, 'first'), '11')
+  t.deepEqual(readAll(), ['', '11', long, '3'])
+  files.close()
+  t.deepEqual(readAll(), ['', '11', long, '3'])
+  t.is(pool.available, 2)
+})
 
 test('a task without cgroups is measured by its processes, in each of its runs', async (t) => {
   const files = new TaskFiles(directoryWith(t, {}))

@@ -3,7 +3,7 @@
  * container's cgroups or, for controllers that it lacks, from its processes.
  *
  * A scrape measures every container, so whatever only the daemon can change is cached: the init
- * process, the cgroup paths, the limits and whether the container is frozen. No file stays open.
+ * process, the open cgroup files, the limits and whether the container is frozen.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isAlive } from '../../host/process-identity.ts'
@@ -14,10 +14,15 @@ import { cgroupReader } from './cgroup-usage.ts'
 import type { CgroupUsage, ResourceUsage } from './cgroup-usage.ts'
 import { isFrozen } from './freezer.ts'
 import { readKernelFile } from './kernel-file.ts'
+import { OpenFilePool, OpenFiles } from './open-files.ts'
 import type { ContainerUsage, NetworkUsage, TrafficCount } from './process-session.ts'
 import { sumProcessUsage } from './process-usage.ts'
 import { readNamespace } from './processes.ts'
 import { notRunningError, runningProcess } from './running-process.ts'
+
+/** A row of `net/dev` other than `lo`: the name, and the first 4 of each direction's 8 columns. */
+const TRAFFIC_ROW =
+  /^ *(?!lo:)([^:\s]+): *(\d+) +(\d+) +(\d+) +(\d+)(?: +\d+){4} +(\d+) +(\d+) +(\d+) +(\d+)/gm
 
 type ProcessLister = (initPid: number, id: string) => Promise<readonly number[]>
 
@@ -32,10 +37,16 @@ interface Run {
   readonly trafficPath: string | undefined
 }
 
+interface CachedRun {
+  readonly described: Promise<Run>
+  readonly openFiles: OpenFiles
+}
+
 export class UsageMeter {
   readonly #listProcesses: ProcessLister
   /** By task directory. */
-  readonly #runs = new Map<string, Promise<Run>>()
+  readonly #runs = new Map<string, CachedRun>()
+  #pool: OpenFilePool | undefined
 
   constructor(listProcesses: ProcessLister) {
     this.#listProcesses = listProcesses
@@ -43,8 +54,7 @@ export class UsageMeter {
 
   /** @throws FAILED_PRECONDITION if the container is not running */
   async read(directory: string): Promise<ContainerUsage> {
-    const described = this.#runs.get(directory) ?? describeRun(new TaskFiles(directory))
-    this.#runs.set(directory, described)
+    const { described } = this.#runs.get(directory) ?? this.#remember(directory)
     try {
       const run = await described
       const counted = run.readCgroups()
@@ -59,7 +69,15 @@ export class UsageMeter {
 
   /** Must be called when a container starts, is released, or has any cached property changed. */
   forget(directory: string): void {
+    this.#runs.get(directory)?.openFiles.close()
     this.#runs.delete(directory)
+  }
+
+  #remember(directory: string): CachedRun {
+    const openFiles = new OpenFiles((this.#pool ??= new OpenFilePool()))
+    const cached = { openFiles, described: describeRun(new TaskFiles(directory), openFiles) }
+    this.#runs.set(directory, cached)
+    return cached
   }
 
   async #complete({ id, init }: Run, counted: CgroupUsage): Promise<ResourceUsage> {
@@ -69,7 +87,7 @@ export class UsageMeter {
   }
 }
 
-async function describeRun(files: TaskFiles): Promise<Run> {
+async function describeRun(files: TaskFiles, openFiles: OpenFiles): Promise<Run> {
   const { id } = files
   const init = await runningProcess(files)
   const namespace = readNamespace(init.pid, 'net')
@@ -79,7 +97,7 @@ async function describeRun(files: TaskFiles): Promise<Run> {
     init,
     startedMs: await files.startedMs(),
     isFrozen: await isFrozen(init.pid, id),
-    readCgroups: cgroupReader(await findCgroups(init.pid, id)),
+    readCgroups: cgroupReader(await findCgroups(init.pid, id), openFiles),
     trafficPath: hasOwnNetwork ? `/proc/${init.pid}/net/dev` : undefined,
   }
 }
@@ -99,14 +117,17 @@ function readTraffic({ id, init, trafficPath }: Run): Readonly<Record<string, Ne
   const text = readKernelFile(trafficPath)
   if (text === '' && !isAlive(init)) throw notRunningError(id)
   const networks: Record<string, NetworkUsage> = {}
-  for (const [, name = '', columns = ''] of text.matchAll(/^ *(?!lo:)([^:\s]+): *(.*)$/gm)) {
-    const numbers = columns.split(/ +/)
-    networks[name] = { received: trafficAt(numbers, 0), sent: trafficAt(numbers, 8) }
+  for (const row of text.matchAll(TRAFFIC_ROW)) {
+    networks[row[1] ?? ''] = { received: trafficAt(row, 2), sent: trafficAt(row, 6) }
   }
   return networks
 }
 
-function trafficAt(numbers: readonly string[], start: number): TrafficCount {
-  const column = (offset: number): number => Number(numbers[start + offset] ?? 0)
-  return { bytes: column(0), packets: column(1), errors: column(2), dropped: column(3) }
+function trafficAt(row: readonly string[], start: number): TrafficCount {
+  return {
+    bytes: Number(row[start]),
+    packets: Number(row[start + 1]),
+    errors: Number(row[start + 2]),
+    dropped: Number(row[start + 3]),
+  }
 }
