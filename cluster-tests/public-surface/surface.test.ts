@@ -8,6 +8,9 @@ import { describeRaft } from './raft-exports.ts'
 import { RECORDS_DIRECTORY, observeProgram } from './surface.ts'
 import type { Surface } from './surface.ts'
 
+/** The descriptions of raft-ts's metrics have literal types, but their wording may change. */
+const METRIC_DESCRIPTIONS = /^typeof (?:COUNTERS|GAUGES|TIMINGS)\.\w+: "/
+
 /** Known incompatibilities, by release. Each is explained in docs/guides/upgrading.md. */
 const EXCEPTIONS: Readonly<Record<string, readonly RegExp[]>> = {
   '0.1.0': [
@@ -19,7 +22,9 @@ const EXCEPTIONS: Readonly<Record<string, readonly RegExp[]>> = {
     /\.code: "(?:OUT_OF_SEQUENCE|PERMISSION_DENIED|RUNTIME_FAILED|UNAUTHENTICATED|UNIMPLEMENTED)"$/,
     // These parameters have wider types, which still accept every argument that 0.1.0 did.
     /^typeof (?:Raft\.open|TcpTransport\.listen)\(0\)/,
+    METRIC_DESCRIPTIONS,
   ],
+  '0.2.0': [METRIC_DESCRIPTIONS],
 }
 
 const records = readdirSync(RECORDS_DIRECTORY).map((file) => ({
