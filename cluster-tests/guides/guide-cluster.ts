@@ -9,6 +9,7 @@
 import { copyFileSync, globSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { Daemon, ROOT, SKEIN, api, run } from '../../scripts/daemon-process.ts'
+import { at } from '../../src/base/assert.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { installFakeSsh } from '../harness/ssh.ts'
 import { TestSwarm } from '../harness/swarm.ts'
@@ -42,6 +43,13 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
     /^apt install (\.\/\S+\.deb)$/,
     (cluster, machine, [, file = '']) => cluster.install(machine, file),
   ],
+  // Each daemon gets its settings as variables, and finds the files of /etc/skein in its home.
+  [/^install -D -m 600 (\S+) \/etc\/skein\/\1$/, 'skip'],
+  [
+    /^echo (SKEIN_\w+)=(\S+) >> \/etc\/default\/skein$/,
+    (cluster, machine, [, name = '', value = '']) => cluster.configure(machine, name, value),
+  ],
+  [/^systemctl restart skein$/, (cluster, machine) => cluster.daemon(machine).restart()],
   [
     /^systemctl is-active skein$/,
     (cluster, machine) => api(cluster.daemon(machine).socket, 'GET', '/info'),
@@ -52,17 +60,20 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
 export class GuideCluster extends TestSwarm {
   override readonly daemons: readonly Daemon[]
   readonly #hosts: TestHosts
+  /** The contents of each node's /etc/default/skein. */
+  readonly #settings = NODES.map((): Record<string, string> => ({}))
   readonly #transcript: { readonly line: string; readonly output: string }[] = []
 
   constructor(hosts: TestHosts) {
     super(0, 0)
     this.#hosts = hosts
-    this.daemons = NODES.map((name) => {
+    this.daemons = NODES.map((name, index) => {
       return new Daemon({
         name,
         directory: this.directory,
         listenAddress: '0.0.0.0:2377',
         wrapper: this.#nsenterPrefix(name),
+        env: at(this.#settings, index),
         program: { command: [SKEIN], flags: [] },
       })
     })
@@ -92,6 +103,11 @@ export class GuideCluster extends TestSwarm {
 
   daemon(machine: string): Daemon {
     return this.node(NODES.indexOf(machine))
+  }
+
+  configure(machine: string, name: string, value: string): void {
+    const settings = at(this.#settings, NODES.indexOf(machine))
+    settings[name] = value.replace('/etc/skein', this.home(machine))
   }
 
   buildPackage(machine: string): void {

@@ -1,0 +1,5 @@
+apiVersion: 1
+providers:
+  - name: Skein
+    type: file
+    options: { path: /etc/grafana/dashboards }
