@@ -34,13 +34,20 @@ function readCpuMs(pid: number): number {
 await using swarm = new TestSwarm(1, 51)
 const daemon = swarm.node(0)
 
-/** The pause is included, so that deferred garbage collection is counted. */
-async function measure(label: string, encoding: string, count: number): Promise<string[]> {
+/**
+ * The pause is included, so that deferred garbage collection is counted. Without an encoding,
+ * nothing is scraped, which shows what the daemon does in a pause anyway.
+ */
+async function measure(
+  label: string,
+  encoding: string | undefined,
+  count: number,
+): Promise<string[]> {
   const costs: number[] = []
   let sizeBytes = 0
   for (let round = 0; round < count; round += 1) {
     const beforeMs = readCpuMs(daemon.pid)
-    sizeBytes = (await fetchMetrics(daemon, encoding)).length
+    if (encoding !== undefined) sizeBytes = (await fetchMetrics(daemon, encoding)).length
     await sleep(Number(values.pause))
     costs.push(readCpuMs(daemon.pid) - beforeMs)
   }
@@ -63,6 +70,7 @@ await swarm.untilRunning(daemon, Number(values.containers), 300_000)
 await sleep(REST_MS)
 
 const rows = [
+  await measure('No scrape', undefined, Number(values.scrapes)),
   await measure('First scrape, which loads the code', 'identity', 1),
   await measure('Uncompressed', 'identity', Number(values.scrapes)),
   await measure('With gzip', 'gzip', Number(values.scrapes)),

@@ -8,6 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { NOBODY, testRequiring } from '../../src/base/testing/needs.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { distinctResponses, fetchText } from '../harness/http.ts'
+import { scrape } from '../harness/metrics.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 
@@ -55,6 +56,9 @@ test.serial(
     }
     const inspected = await skeinOk(first, 'node', 'inspect', 'self')
     t.regex(inspected, /"skein.executor": "process"/)
+    const metrics = await scrape(first)
+    t.true(metrics.value('container_memory_working_set_bytes') > 0)
+    t.true(metrics.value('container_cpu_usage_seconds_total') >= 0)
   },
 )
 

@@ -3,7 +3,7 @@ import { stateOf } from '../../api/containers/container-filters.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { ContainerUsage, NetworkUsage } from '../../runtime/operations/process-session.ts'
 import { cachingCollector, counter, gauge, sample, seconds } from './collector.ts'
-import type { Labels, Metric, MetricSources, Sample } from './collector.ts'
+import type { Labels, MetricSources, Sample } from './collector.ts'
 import { ContainerLabels } from './container-labels.ts'
 
 /** The interfaces that Skein creates. A privileged container could add any number of others. */
@@ -57,15 +57,9 @@ function each(select: (usage: ContainerUsage) => number | undefined) {
     running.map(({ labels, usage }) => sample(labels.common, select(usage)))
 }
 
-function trafficMetrics(verb: string, side: keyof NetworkUsage): readonly Metric<Reading>[] {
-  return (['bytes', 'packets'] as const).map((unit) =>
-    counter(
-      `container_network_${verb}_${unit}_total`,
-      `Number of ${unit} ${side}.`,
-      ({ interfaces }) =>
-        interfaces.map(({ labels, traffic }) => sample(labels, traffic[side][unit])),
-    ),
-  )
+function eachInterface(side: keyof NetworkUsage) {
+  return ({ interfaces }: Reading): readonly Sample[] =>
+    interfaces.map(({ labels, traffic }) => sample(labels, traffic[side].bytes))
 }
 
 function countStates({ running, stoppedCount }: Reading): readonly Sample[] {
@@ -156,8 +150,8 @@ export const containerMetrics = cachingCollector('containers', openReader, [
     'Bytes written to block devices.',
     each((usage) => usage.writtenBytes),
   ),
-  ...trafficMetrics('receive', 'received'),
-  ...trafficMetrics('transmit', 'sent'),
+  counter('container_network_receive_bytes_total', 'Bytes received.', eachInterface('received')),
+  counter('container_network_transmit_bytes_total', 'Bytes sent.', eachInterface('sent')),
   gauge(
     'container_start_time_seconds',
     'When the container started, in Unix time.',

@@ -135,7 +135,8 @@ test('registry traffic has its own limit, and requests and responses arrive inta
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2/`
   const clock = new SimulatedClock()
   const rates = new ImageRates(clock, [rate('', Infinity), rate('registry', 50_000)])
-  const fetch = rates.throttle(lazyTransport(systemClock))
+  const traffic = { receivedBytes: 0 }
+  const fetch = rates.throttle(lazyTransport(systemClock, traffic))
   const base = {
     registry: { host: '127.0.0.1', isInsecure: true },
     signal: new AbortController().signal,
@@ -147,6 +148,7 @@ test('registry traffic has its own limit, and requests and responses arrive inta
   }
   const [bytes, elapsedMs] = await timed(clock, get())
   t.is(bytes, 100_000)
+  t.is(traffic.receivedBytes, 100_000)
   t.true(elapsedMs > 1_600, `${elapsedMs} ms for 100 kB`)
   const body = Readable.from([new Uint8Array(100_000)])
   const put = fetch(url, { ...base, method: 'PUT', body, headers: { 'Content-Length': '100000' } })
