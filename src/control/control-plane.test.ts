@@ -197,6 +197,21 @@ test('a node that leaves is down immediately and stays down while its links are 
   )
 })
 
+test('a new leader readmits a returning node at once, but not one that is leaving', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(3)
+  swarm.unreachable.add('n1')
+  await swarm.settle(2 * NODE_DOWN_GRACE_MS)
+  swarm.updateNode('n2', () => ({ status: { state: 'down', message: 'left the swarm' } }))
+  const states = () => ['n1', 'n2'].map((id) => swarm.store.get('nodes', id)?.status.state)
+  await swarm.depose()
+  t.deepEqual(states(), ['down', 'down'])
+  swarm.unreachable.delete('n1')
+  swarm.control.start()
+  await swarm.settle(1_000)
+  t.deepEqual(states(), ['ready', 'down'])
+})
+
 test('draining moves only that node’s tasks, and pausing only stops new assignments', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(3)

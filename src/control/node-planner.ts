@@ -4,6 +4,7 @@
  * written. Heartbeats never enter the Raft log.
  */
 import { formatCidr } from '../base/ipv4.ts'
+import { LEFT_MESSAGE } from '../store/tables/nodes.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
@@ -32,9 +33,8 @@ export const NODE_RESTART_GRACE_MS = 30_000
 const RECENT_CONTACT_MS = 2_000
 
 /**
- * How long a node that marked itself down, or that an earlier leader marked down, must stay
- * reachable before it is ready again. This is needed because a leaving node marks itself down while
- * its links are still up and its tasks are stopping.
+ * How long a node that announced that it is leaving must stay reachable before it is ready again.
+ * This is needed because it is marked down while its links are still up and its tasks are stopping.
  */
 const NODE_RETURN_HOLD_MS = 30_000
 
@@ -188,7 +188,8 @@ export class NodePlanner {
       if (existing !== undefined && hasRecentContact) this.#downNodes.delete(node.id)
       return true
     }
-    const down = existing ?? { sinceMs: nowMs, silent: false }
+    // Any other message comes from an earlier leader, which found the node unreachable.
+    const down = existing ?? { sinceMs: nowMs, silent: node.status.message !== LEFT_MESSAGE }
     if (!hasRecentContact) down.silent = true
     this.#downNodes.set(node.id, down)
     return down.silent || nowMs - down.sinceMs >= NODE_RETURN_HOLD_MS

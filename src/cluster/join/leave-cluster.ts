@@ -2,6 +2,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { parseMultiaddr, formatHostPort } from '../../mesh/addresses.ts'
+import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { parseRequester } from '../../store/audit/audit-event.ts'
@@ -74,7 +75,7 @@ export async function announceLeave(
         object: {
           ...draft,
           spec: { ...node.spec, Role: 'worker', Availability: 'drain' },
-          status: { state: 'down', message: 'left the swarm' },
+          status: { state: 'down', message: LEFT_MESSAGE },
         },
         version: meta.version,
       },
@@ -115,7 +116,7 @@ export async function handleLeaveRequest(
   const node = member.store.get('nodes', nodeId)
   if (node === undefined) return
   const { meta, ...draft } = node
-  const status = { state: 'down', message: 'left the swarm' } as const
+  const status = { state: 'down', message: LEFT_MESSAGE } as const
   await onBehalfOf(member.proposer, parseRequester(requester), nodeId).propose([
     { type: 'update', table: 'nodes', object: { ...draft, status }, version: meta.version },
   ])

@@ -16,6 +16,9 @@ import type { NodeSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
 
+/** The status message of a node that is down because it announced that it is leaving. */
+export const LEFT_MESSAGE = 'left the swarm'
+
 /** A node's description of itself. The node proposes an update whenever these details change. */
 export interface NodeDescription {
   readonly hostname: string
