@@ -124,7 +124,7 @@ test("read-only users do not see a health check's output in an explanation", asy
   )
 })
 
-test('explain says so if the daemon is too old for it', async (t) => {
+test('a command says so if the daemon is too old for it', async (t) => {
   const { fixture } = await setUp(t)
   // Release 0.2.0 answers 404 for every path that it does not know.
   const server = createServer((_request, response) =>
@@ -133,9 +133,15 @@ test('explain says so if the daemon is too old for it', async (t) => {
   const socket = `${fixture.socketPath}.old`
   await once(server.listen(socket), 'listening')
   t.teardown(() => void server.close())
-  const { exitCode, err } = await runInProcess(['explain', 'web'], {
-    SKEIN_HOST: `unix://${socket}`,
-  })
-  t.is(exitCode, 1)
-  t.regex(err, /needs a daemon that runs Skein 0\.3\.0 or later/)
+  for (const [command, ...args] of [
+    ['explain', 'web'],
+    ['stats', '--no-stream'],
+    ['alert ls'],
+    ['alert rm', 'ops'],
+  ] as const) {
+    const environment = { SKEIN_HOST: `unix://${socket}` }
+    const { exitCode, err } = await runInProcess([...command.split(' '), ...args], environment)
+    t.is(exitCode, 1)
+    t.true(err.includes(`too old for "skein ${command}"; upgrade`), err)
+  }
 })

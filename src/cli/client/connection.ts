@@ -17,6 +17,9 @@ const { request: httpRequest } = process.getBuiltinModule('node:http')
 /** API version that this client speaks. */
 export const API_VERSION = '1.50'
 
+/** Skein's own routes. A path with an empty name in it is unknown to every release. */
+const SKEIN_ROUTE = /^\/skein(\/[^/]+)+$/
+
 /** An error response from the daemon. */
 export class ApiError extends Error {
   override readonly name = 'ApiError'
@@ -189,7 +192,11 @@ export class ApiClient {
     })
     if (!isErrorResponse(message)) return message
     const status = message.statusCode ?? 0
-    throw apiError(status, await readAll(message))
+    const error = apiError(status, await readAll(message))
+    // A missing route and a missing object have the same status.
+    if (error.message !== 'page not found' || !SKEIN_ROUTE.test(path)) throw error
+    const advice = 'upgrade Skein on its node and restart it'
+    throw new ApiError(status, `this daemon is too old for "skein ${this.command}"; ${advice}`)
   }
 
   #requestOptions(

@@ -1,10 +1,8 @@
 /** `skein explain` */
 import type { ExplanationJson } from '../../../api/services/explain-json.ts'
 import { printableData } from '../../../base/printable.ts'
-import { ApiError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
 import { explanationText } from '../../output/explanation-text.ts'
-import { CommandError, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
+import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { printObject } from '../inspect.ts'
 
@@ -23,7 +21,8 @@ export const explain: Command = {
     OBJECT_FORMAT_FLAG,
   ],
   async run(context, args) {
-    const explanation = await fetchExplanation(context.client, args.positionals[0] ?? '')
+    const query = { name: args.positionals[0] ?? '' }
+    const explanation = (await context.client.get('/skein/explain', query)) as ExplanationJson
     for (const warning of explanation.Warnings) context.console.writeError(`WARNING: ${warning}\n`)
     if (await printObject(context, args, explanation)) return 0
     context.console.write(
@@ -34,17 +33,4 @@ export const explain: Command = {
     )
     return 0
   },
-}
-
-async function fetchExplanation(client: ApiClient, name: string): Promise<ExplanationJson> {
-  try {
-    return (await client.call('GET', '/skein/explain', { query: { name } })) as ExplanationJson
-  } catch (error) {
-    // A missing route and a missing service have the same status.
-    if (!(error instanceof ApiError) || error.message !== 'page not found') throw error
-    throw new CommandError(
-      'skein explain needs a daemon that runs Skein 0.3.0 or later. Upgrade this node, or use ' +
-        "'skein service ps --no-trunc SERVICE' to see why a task is pending.",
-    )
-  }
 }

@@ -5,7 +5,7 @@ import { GROUPINGS } from '../../../api/stats/ports.ts'
 import type { Grouping } from '../../../api/stats/ports.ts'
 import type { RowSubject } from '../../../api/stats/stats-scope.ts'
 import { hasErrno } from '../../../base/json-file.ts'
-import { ApiError, readJsonLines } from '../../client/connection.ts'
+import { readJsonLines } from '../../client/connection.ts'
 import type { Query } from '../../client/connection.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { byName } from '../../output/human.ts'
@@ -51,13 +51,8 @@ export const stats: Command = {
     const query = { by, service: args.positionals, node: args.list('node') }
     const view = { args, by, order: choice(args, 'sort', ORDERS), query }
     const since = args.text('since')
-    try {
-      await (since === undefined ? showCurrent(context, view) : showHistory(context, view, since))
-      return 0
-    } catch (error) {
-      if (!(error instanceof ApiError) || error.message !== 'page not found') throw error
-      throw new CommandError('the daemon is too old for "skein stats"; upgrade and restart it')
-    }
+    await (since === undefined ? showCurrent(context, view) : showHistory(context, view, since))
+    return 0
   },
 }
 
