@@ -89,6 +89,41 @@ test('starting, scaling and updating a service only ever lacks replicas', async 
   t.is(kinds(), '')
 })
 
+for (const Parallelism of [1, 2, 0]) {
+  test(`a healthy update and rollback with parallelism ${Parallelism} name the awaited task`, async (t) => {
+    const { swarm, problems } = await start()
+    const config = { Parallelism }
+    const id = swarm.createService(
+      serviceSpec('web', 4, { UpdateConfig: config, RollbackConfig: config }),
+    )
+    t.like(problems(), [{ Kind: 'replicas-missing', AwaitedTask: undefined }])
+    await swarm.settle(200)
+    const awaited = new Set<string | undefined>()
+    swarm.afterEachStep.push(() => {
+      for (const { AwaitedTask } of problems()) awaited.add(AwaitedTask)
+    })
+    for (const isRollback of [false, true]) {
+      awaited.clear()
+      swarm.updateService(id, (spec) => withImage(spec, 'web:2'), isRollback)
+      await swarm.settle(10_000)
+      t.false(awaited.has(undefined))
+      t.true(awaited.size >= (Parallelism === 0 ? 1 : 4 / Parallelism))
+    }
+  })
+}
+
+test('an update whose tasks fail awaits none, and does not hide the missing replicas', async (t) => {
+  const { swarm, problems, create } = await start()
+  swarm.behaviours.set('absent:1', 'reject')
+  for (const FailureAction of ['continue', 'pause'] as const) {
+    const id = await create(serviceSpec(FailureAction, 1, { UpdateConfig: { FailureAction } }))
+    swarm.updateService(id, (spec) => withImage(spec, 'absent:1'))
+  }
+  await swarm.settle(2_000)
+  const missing = { Kind: 'replicas-missing', State: '0/1', AwaitedTask: undefined }
+  t.like(problems(), [missing, { Kind: 'rollout-failed', Subject: 'pause' }, missing])
+})
+
 for (const skewMs of [0, -HOUR_MS, HOUR_MS]) {
   test(`a crash loop lasts until a task stays up, with a clock that is off by ${skewMs} ms`, async (t) => {
     const { swarm, problems, kinds, watch, report, crash, crashTimes, create } = await start()
@@ -144,12 +179,13 @@ test('a crash loop is found even if the swarm keeps only one ended task', async 
 })
 
 test('tasks that are rejected, or no longer restarted, are missing replicas', async (t) => {
-  const { swarm, kinds, watch, crashTimes, create } = await start()
+  const { swarm, problems, watch, crashTimes, create } = await start()
   swarm.behaviours.set('absent:1', 'reject')
   const TaskTemplate = taskSpec({ RestartPolicy: { MaxAttempts: 2 } })
   const id = await create(serviceSpec('web', 1, { TaskTemplate }))
   await crashTimes(id, 3)
-  t.is(kinds(), 'replicas-missing')
+  const Reason = `restarts have stopped; last error: ${EXIT}`
+  t.like(problems(), [{ Kind: 'replicas-missing', Reason }])
   swarm.createService(withImage(serviceSpec('api'), 'absent:1'))
   t.deepEqual(await watch(20_000), ['replicas-missing,replicas-missing'])
 })
@@ -181,13 +217,22 @@ for (const FailureAction of ['pause', 'rollback'] as const) {
     swarm.updateService(id, (spec) => withImage(spec, 'bad:1'))
     await swarm.settle(500)
     for (const seen of await watch(40_000)) t.regex(seen, /rollout-failed/)
-    t.is(kinds(), 'rollout-failed')
+    t.is(kinds(), FailureAction === 'pause' ? 'rollout-failed,crash-loop' : 'rollout-failed')
     t.is(statusReport(sources).Services, `${FailureAction === 'pause' ? 0 : 1}/1 converged`)
     swarm.updateService(id, (spec) => withImage(spec, 'web:1'))
     await swarm.settle(40_000)
     t.is(kinds(), '')
   })
 }
+
+test('a paused update shows the error of the task that failed', async (t) => {
+  const { swarm, problems, crashTimes, create } = await start()
+  const id = await create(serviceSpec('web'))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+  await swarm.settle(500)
+  await crashTimes(id, 1)
+  t.regex(problems()[0]?.Reason ?? '', /^update paused due to [\w ]+: task: non-zero exit \(1\)$/)
+})
 
 test('a rollback that a user requested is not a problem', async (t) => {
   const { swarm, watch, create } = await start()

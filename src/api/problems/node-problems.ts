@@ -84,15 +84,19 @@ export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number)
  * Forcing a new cluster while they still have a quorum would split the swarm.
  */
 function quorumLost({ unreachable }: Quorum): Problem {
-  const names = unreachable.map(({ Description }) => Description.Hostname).toSorted(byName)
   const Reason =
-    `this node cannot reach a majority of the managers (unreachable: ${names.join(', ')}); ` +
+    `this node cannot reach a majority of the managers${unreachableText(unreachable)}; ` +
     'services keep running, but the swarm cannot be changed from here'
   const Advice =
     "check this node's network, and run skein status on another manager; " +
     'if the managers are down, start them; ' +
     'only if they are gone for good: skein swarm init --force-new-cluster'
   return { Kind: 'quorum-lost', ...MANAGERS, State: 'down', Reason, Advice }
+}
+
+function unreachableText(managers: readonly NodeFacts[]): string {
+  const names = managers.map(({ Description }) => Description.Hostname).toSorted(byName)
+  return names.length === 0 ? '' : ` (unreachable: ${names.join(', ')})`
 }
 
 function quorumAtRisk(
@@ -102,8 +106,8 @@ function quorumAtRisk(
   const Reason =
     count === 1
       ? 'the swarm has only one manager'
-      : `${count - unreachable.length} of ${count} managers are reachable; ` +
-        'one more failure loses the quorum'
+      : `${count - unreachable.length} of ${count} managers are reachable` +
+        `${unreachableText(unreachable)}; one more failure loses the quorum`
   const Advice =
     count < 3
       ? 'run at least three managers: skein node promote NODE'

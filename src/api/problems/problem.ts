@@ -42,6 +42,11 @@ export interface Problem {
    * forwards while the problem lasts, so it is not part of the problem's identity.
    */
   readonly Since?: string
+  /**
+   * Set if replicas are missing only because an update, a rollback or a rebalance is replacing
+   * them: the ID of the task that it has waited for longest. A new ID shows that it has progressed.
+   */
+  readonly AwaitedTask?: string
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true
 }

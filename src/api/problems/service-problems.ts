@@ -3,10 +3,12 @@ import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since } from './problem.ts'
 import type { Problem } from './problem.ts'
+import { awaitedTask, pauseReason } from './rollouts.ts'
 import {
   crashLoop,
   crashLoopReason,
   currentTasks,
+  finalReason,
   finalTasks,
   hasEnded,
   hasExitedEarly,
@@ -34,16 +36,16 @@ export interface ServiceHealth {
 
 type Finding = Omit<Problem, 'SubjectID' | 'Subject' | 'State'>
 
-/** Reports the main reason why the service has not converged, and any events that need a review. */
+/** Reports why the service has not converged, and any events that need a review. */
 export function serviceHealth(service: ServiceFacts, state: ServiceState): ServiceHealth {
   const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
   const subject = { SubjectID: service.ID, Subject: service.Spec.Name }
-  const main = mainFinding(service, state)
-  const rollback = main?.Kind === 'rollout-failed' ? undefined : rolledBack(service, state)
+  const obstacles = findObstacles(service, state)
+  const rollback = isPaused(service) ? undefined : rolledBack(service, state)
   const move = volumeMove(service, state)
-  const counted = [main, rollback].filter((finding) => finding !== undefined)
+  const counted = [...obstacles, rollback].filter((finding) => finding !== undefined)
   return {
-    isConverged: main === undefined,
+    isConverged: obstacles.length === 0,
     problems: [
       ...(move === undefined ? [] : [{ ...subject, State: 'moved', ...move }]),
       ...counted.map((finding) => ({ ...subject, State: `${running}/${desired}`, ...finding })),
@@ -51,17 +53,28 @@ export function serviceHealth(service: ServiceFacts, state: ServiceState): Servi
   }
 }
 
-function mainFinding(service: ServiceFacts, state: ServiceState): Finding | undefined {
-  const { UpdateStatus, Spec, SkeinHold } = service
-  if (SkeinHold !== undefined) return { Kind: 'service-held', ...SkeinHold }
-  if (UpdateStatus?.State.endsWith('paused') === true) {
-    return {
-      Kind: 'rollout-failed',
-      Reason: `update paused: ${UpdateStatus.Message}`,
-      Advice: `skein service rollback ${Spec.Name}`,
-      ...since(state.nowMs, [service.UpdatedAt]),
-    }
+/** A paused rollout and missing tasks are separate problems, so neither hides the other. */
+function findObstacles(service: ServiceFacts, state: ServiceState): Finding[] {
+  if (service.SkeinHold !== undefined) return [{ Kind: 'service-held', ...service.SkeinHold }]
+  const findings = [pausedUpdate, taskFinding, pausedRebalance].map((find) => find(service, state))
+  return findings.filter((finding) => finding !== undefined)
+}
+
+function isPaused({ UpdateStatus }: ServiceFacts): boolean {
+  return UpdateStatus?.State.endsWith('paused') === true
+}
+
+function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: ServiceState): Finding | undefined {
+  if (!isPaused(service)) return undefined
+  return {
+    Kind: 'rollout-failed',
+    Reason: pauseReason(service.UpdateStatus?.Message ?? '', tasks),
+    Advice: `skein service rollback ${service.Spec.Name}`,
+    ...since(nowMs, [service.UpdatedAt]),
   }
+}
+
+function taskFinding(service: ServiceFacts, state: ServiceState): Finding | undefined {
   const bySlot = Map.groupBy(state.tasks, slotKey)
   const slots = {
     ...state,
@@ -69,12 +82,7 @@ function mainFinding(service: ServiceFacts, state: ServiceState): Finding | unde
     final: new Set(finalTasks(state.tasks)),
     historyOf: (task: TaskFacts) => bySlot.get(slotKey(task)) ?? [],
   }
-  return (
-    failedJob(service, slots) ??
-    crashingSlot(service, slots) ??
-    troubledTask(service, slots) ??
-    pausedRebalance(service)
-  )
+  return failedJob(service, slots) ?? crashingSlot(service, slots) ?? troubledTask(service, slots)
 }
 
 interface Slots extends ServiceState {
@@ -118,26 +126,40 @@ function crashingSlot(service: ServiceFacts, slots: Slots): Finding | undefined 
 function troubledTask(service: ServiceFacts, slots: Slots): Finding | undefined {
   const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
   const finished = [...slots.final].filter((task) => !hasFailed(task))
-  // The desired count of a job is its concurrency, which it need not reach.
-  const lacksTasks = !isJob(service) && running + finished.length < desired
+  const missingCount = desired - running - finished.length
   const stopped = slots.current.filter(({ Status }) => Status.State !== 'running')
-  const suspects = [
-    ...(lacksTasks || isJob(service) ? stopped : []),
-    // The notice about a moved volume is reported as a problem of its own.
-    ...slots.current.filter((task) => taskNotice(task) !== ''),
-  ]
-  const Kind = lacksTasks ? 'replicas-missing' : 'task-problem'
+  // The notice about a moved volume is reported as a problem of its own.
+  const suspects = slots.current.filter((task) => taskNotice(task) !== '')
+  // The desired count of a job is its concurrency, which it need not reach.
+  if (isJob(service)) return explainTask(service, slots, [...stopped, ...suspects])
+  if (missingCount <= 0) return explainTask(service, slots, suspects)
+  const { Reason = stopped[0]?.Status.Message ?? '', Advice = listTasks(service) } =
+    explainTask(service, slots, [...stopped, ...suspects]) ?? {}
   const missingSince = stopped.map((task) => (hasEnded(task) ? changedAt(task) : task.CreatedAt))
-  const start = lacksTasks ? since(slots.nowMs, missingSince) : undefined
+  return {
+    Kind: 'replicas-missing',
+    Reason,
+    Advice,
+    ...since(slots.nowMs, missingSince),
+    ...awaitedTask(service, { ...slots, missingCount, stopped }),
+  }
+}
+
+function explainTask(
+  service: ServiceFacts,
+  slots: Slots,
+  suspects: readonly TaskFacts[],
+): Finding | undefined {
   for (const task of suspects) {
     const history = slots.historyOf(task)
-    const Reason = taskReason(task, history, slots.nowMs)
+    const Reason = slots.final.has(task)
+      ? finalReason(task)
+      : taskReason(task, history, slots.nowMs)
     if (Reason === '') continue
     const Advice = adviceFor(service, task, history)
-    return { Kind, Reason, Advice, ...(start ?? since(slots.nowMs, [changedAt(task)])) }
+    return { Kind: 'task-problem', Reason, Advice, ...since(slots.nowMs, [changedAt(task)]) }
   }
-  if (!lacksTasks) return undefined
-  return { Kind, Reason: stopped[0]?.Status.Message ?? '', Advice: listTasks(service), ...start }
+  return undefined
 }
 
 function changedAt({ Status }: TaskFacts): string {
@@ -145,11 +167,12 @@ function changedAt({ Status }: TaskFacts): string {
 }
 
 /** A paused request has already been reported to its client, but no client watches the label. */
-function pausedRebalance(service: ServiceFacts): Finding | undefined {
+function pausedRebalance(service: ServiceFacts, { tasks }: ServiceState): Finding | undefined {
   const { SkeinRebalance: rebalance, Spec } = service
   if (rebalance?.State !== 'paused' || !rebalancesAutomatically(Spec.Labels)) return undefined
   const Advice = `${listTasks(service)}, fix the cause, then: skein service rebalance ${Spec.Name}`
-  return { Kind: 'rebalance-paused', Reason: `rebalancing ${rebalance.Message}`, Advice }
+  const Reason = `rebalancing ${pauseReason(rebalance.Message, tasks)}`
+  return { Kind: 'rebalance-paused', Reason, Advice }
 }
 
 /** The service looks healthy after an automatic rollback, but does not run what was deployed. */

@@ -42,7 +42,10 @@ test('a manager that is down must be demoted before it is removed', (t) => {
   t.like(reportFromObjects(info('active'), { nodes, services: [], tasks: [] }, 0), {
     Nodes: '2/3 ready',
     Problems: [
-      { Reason: '2 of 3 managers are reachable; one more failure loses the quorum' },
+      {
+        Reason:
+          '2 of 3 managers are reachable (unreachable: n3); one more failure loses the quorum',
+      },
       {
         Subject: 'n3',
         Advice:

@@ -138,6 +138,10 @@ export function crashLoopReason(lastCrash: TaskFacts): string {
   return `keeps restarting; ${restartCause(lastCrash)}`
 }
 
+export function finalReason(lastAttempt: TaskFacts): string {
+  return `restarts have stopped; ${restartCause(lastAttempt)}`
+}
+
 /**
  * Returns the crashes that led up to `current`, newest first, if its slot is in a crash loop: at
  * least two tasks in a row crashed soon after they started, and `current` has not stayed up yet.
@@ -189,6 +193,10 @@ function lifetimeMs(task: TaskFacts, previous: TaskFacts | undefined): number {
 /** Returns the most recently created task. */
 export function latestTask<T extends TaskFacts>(tasks: readonly T[]): T | undefined {
   return tasks.toSorted(byAge).at(-1)
+}
+
+export function oldestTask(tasks: readonly TaskFacts[]): TaskFacts | undefined {
+  return tasks.toSorted(byAge)[0]
 }
 
 /** Orders tasks oldest first. Restarts that a node reports together have the same creation time. */

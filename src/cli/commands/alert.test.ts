@@ -95,6 +95,14 @@ test('names and URLs are unique, and the number of webhooks is limited', async (
   t.is(urls().length, WEBHOOKS_MAX)
 })
 
+test('a URL file may be in UTF-16', async (t) => {
+  const { fixture, skein, urls } = await setUp(t)
+  const path = join(fixture.components.dataDirectory, 'url.txt')
+  await writeFile(path, '\uFEFFhttps://hooks.invalid/horse\r\n', 'utf16le')
+  await skein('alert', 'add', '--webhook-file', path)
+  t.deepEqual(urls(), ['https://hooks.invalid/horse'])
+})
+
 test('a URL from a file is backed up and restored', async (t) => {
   const [original, fresh] = [await setUp(t), await setUp(t)]
   const path = join(original.fixture.components.dataDirectory, 'url.txt')

@@ -1,4 +1,5 @@
 /** The `add`, `ls`, `test` and `rm` commands of `skein alert`. */
+import { decodeSource } from '../../compose/source-text.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { readKey } from '../client/prompt.ts'
 import { agoText, byName } from '../output/human.ts'
@@ -138,9 +139,10 @@ async function readUrl(context: CommandContext, args: Arguments): Promise<string
   if (url !== undefined || path === undefined) {
     throw new CommandError('specify either --webhook or --webhook-file', { showUsage: true })
   }
-  if (path === '-') return await readKey(context, 'Please enter the webhook URL: ')
-  // `trim` also removes a byte order mark.
-  return (await readContent(path)).toString().trim()
+  if (path === '-' && process.stdin.isTTY) {
+    return await readKey(context, 'Please enter the webhook URL: ')
+  }
+  return decodeSource(await readContent(path), path === '-' ? 'standard input' : path).trim()
 }
 
 async function fetchWebhooks({ client }: CommandContext): Promise<readonly WebhookJson[]> {

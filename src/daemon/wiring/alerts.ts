@@ -5,8 +5,9 @@ import type { ApiComponents } from '../../api/ports.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import type { Mesh } from '../../mesh/ports.ts'
 import type { MemberAlerts } from '../../monitoring/alerts/member-alerts.ts'
-import type { Change } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
@@ -29,7 +30,7 @@ class AlertSwitch {
   #alerts: MemberAlerts | undefined
 
   constructor(api: ApiComponents, member: SwarmMember, ledgerPath: string) {
-    const { store, mesh, nodeId } = member
+    const { store, nodeId } = member
     this.#member = member
     const apply = async (isNeeded: boolean): Promise<void> => {
       if (isNeeded) {
@@ -48,8 +49,7 @@ class AlertSwitch {
     this.#unsubscribe = store.onCommit((commit) => {
       if (commit.type === 'restored' || commit.changes.some(isRelevant)) this.#update()
     })
-    mesh.handle('alerts.post', async (body, from) => await (await this.#serve(from)).relay(body))
-    mesh.handle('alerts.errors', async (_body, from) => (await this.#serve(from)).leaderErrors())
+    serveManagers(member, () => this.running())
     this.#update()
   }
 
@@ -70,11 +70,21 @@ class AlertSwitch {
     const isUsed = store.list('webhooks').length > 0 || store.list('alerts').length > 0
     this.#task.request(role === 'manager' && isUsed)
   }
+}
 
-  async #serve(from: string): Promise<MemberAlerts> {
-    if (this.#member.store.get('nodes', from)?.spec.Role === 'manager') return await this.running()
+type Served = Pick<MemberAlerts, 'relay' | 'leaderErrors'>
+
+/** Handles the requests of other managers. */
+export function serveManagers(
+  { store, mesh }: { readonly store: StoreView; readonly mesh: Pick<Mesh, 'handle'> },
+  running: () => Promise<Served>,
+): void {
+  const alertsFor = async (from: string): Promise<Served> => {
+    if (store.get('nodes', from)?.spec.Role === 'manager') return await running()
     throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
   }
+  mesh.handle('alerts.post', async (body, from) => await (await alertsFor(from)).relay(body))
+  mesh.handle('alerts.errors', async (_body, from) => (await alertsFor(from)).leaderErrors())
 }
 
 function notRunning(): never {

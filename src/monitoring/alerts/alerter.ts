@@ -12,6 +12,7 @@ import { LatestTask } from '../../base/latest-task.ts'
 import type { Random } from '../../base/random.ts'
 import type { StoreView } from '../../store/view.ts'
 import { Damper } from './damper.ts'
+import type { ObservedProblem } from './damper.ts'
 import { Delivery } from './delivery.ts'
 import type { DeliveryComponents } from './delivery.ts'
 import { FIRING_MAX, TOO_MANY_PROBLEMS, firingAlerts, withDecisions } from './outbox.ts'
@@ -25,7 +26,7 @@ const RETRY_MS = 5_000
 interface Components extends DeliveryComponents {
   readonly store: Pick<StoreView, 'list'>
   /** Resolves to undefined if the problems cannot be determined at the moment. */
-  readonly findProblems: () => Promise<readonly Description[] | undefined>
+  readonly findProblems: () => Promise<readonly ObservedProblem[] | undefined>
   readonly random: Random
 }
 
@@ -124,7 +125,7 @@ export class Alerter {
   async #decide(
     webhookId: string,
     { damper, delivery }: Channel,
-    problems: readonly Description[],
+    problems: readonly ObservedProblem[],
   ): Promise<void> {
     const { ledger, clock, random } = this.#components
     const { signal } = this.#stop

@@ -6,6 +6,7 @@ import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { LocalLedger } from './local-ledger.ts'
 import { ALERTS_MAX, EMPTY_OUTBOX, FIRING_MAX, withDecisions } from './outbox.ts'
+import { RefusalError } from './refusal.ts'
 import { MANAGERS, MINUTE_MS, SimulatedManagers, problem } from './testing/simulated-managers.ts'
 
 const N1 = problem('n1')
@@ -60,6 +61,55 @@ test('a problem that keeps returning has to stay away for longer', async (t) => 
   await swarm.run([N1], 2 * MINUTE_MS)
   await swarm.run([], 2 * MINUTE_MS)
   t.deepEqual(swarm.history().slice(5), ['resolved n1', 'firing n1', 'resolved n1'])
+})
+
+test('a rollout is reported only once it has waited too long for one task', async (t) => {
+  const swarm = new SimulatedManagers()
+  const missing = problem('web', 'replicas-missing')
+  await swarm.run([missing], 40_000)
+  for (const AwaitedTask of 'abcdefghij') await swarm.run([{ ...missing, AwaitedTask }], 50_000)
+  t.deepEqual(swarm.history(), [])
+  await swarm.run([{ ...missing, AwaitedTask: 'j' }], 30_000)
+  t.deepEqual(swarm.history(), ['firing web'])
+})
+
+test('a rollout with failing tasks does not postpone the alert', async (t) => {
+  const swarm = new SimulatedManagers()
+  const missing = problem('web', 'replicas-missing')
+  await swarm.run([{ ...missing, AwaitedTask: 'a' }], 40_000)
+  await swarm.run([missing], 40_000)
+  t.deepEqual(swarm.history(), ['firing web'])
+})
+
+for (const [before, after] of [
+  ['crash-loop', 'replicas-missing'],
+  ['replicas-missing', 'crash-loop'],
+  ['crash-loop', 'job-failed'],
+  ['task-problem', 'replicas-missing'],
+  ['node-refuses-tasks', 'node-down'],
+  ['quorum-at-risk', 'quorum-lost'],
+] as const) {
+  test(`${before} is not resolved when it turns into ${after}`, async (t) => {
+    const swarm = new SimulatedManagers()
+    const resolved = () => swarm.notices().filter(({ status }) => status === 'resolved')
+    await swarm.run([problem('x', before)], 2 * MINUTE_MS)
+    await swarm.run([problem('x', after)], 10 * MINUTE_MS)
+    t.deepEqual(resolved(), [])
+    await swarm.run([problem('x', 'disk-nearly-full'), N1], 2 * MINUTE_MS)
+    t.is(resolved()[0]?.kind, before)
+  })
+}
+
+test('a receiver is left alone for as long as it asks', async (t) => {
+  const swarm = new SimulatedManagers()
+  swarm.unreachable.add('json')
+  swarm.failure = new RefusalError({ status: 429, retryAfterMs: 10 * MINUTE_MS })
+  await swarm.run([N1], 2 * MINUTE_MS)
+  swarm.unreachable.clear()
+  await swarm.run([N1, N2], 9 * MINUTE_MS)
+  t.is(swarm.attempts, 1)
+  await swarm.run([N1, N2], MINUTE_MS)
+  t.deepEqual(swarm.history(), ['firing n1', 'firing n2'])
 })
 
 test('messages wait in order for one webhook, without writes and without delaying another', async (t) => {

@@ -2,6 +2,7 @@
  * Gets a message to its webhook. Often only some managers have an uplink, so a manager that cannot
  * reach the receiver asks the others to post the message. They read the URL from their own replica.
  */
+import { defined } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { currentCluster } from '../../cluster/keys/cluster-keys.ts'
 import { webhookUrl } from '../../control/commands/webhook-commands.ts'
@@ -10,6 +11,8 @@ import { fields, identifier } from '../../store/transactions/shape.ts'
 import type { StoreView } from '../../store/view.ts'
 import { messageShape } from './message.ts'
 import type { Message } from './message.ts'
+import { RefusalError, refusalShape, requestedDelayMs } from './refusal.ts'
+import type { Refusal } from './refusal.ts'
 import { POST_TIMEOUT_MS } from './webhook-client.ts'
 import type { WebhookClient } from './webhook-client.ts'
 
@@ -32,7 +35,7 @@ interface Components {
 
 export class Courier {
   readonly #components: Components
-  /** The manager that last reached each webhook, which is tried first. */
+  /** The manager that delivered each webhook's last message. It is tried first until it fails. */
   readonly #senders = new Map<string, string>()
 
   constructor(components: Components) {
@@ -41,35 +44,55 @@ export class Courier {
 
   /**
    * Resolves to the ID of the manager that delivered the message.
-   * @throws FAILED_PRECONDITION if the receiver rejected it, otherwise this node's own error
+   * @throws RefusalError if any manager got a response, otherwise this node's own error
    */
   async send(request: PostRequest, signal: AbortSignal): Promise<string> {
-    const { nodeId, store, mesh } = this.#components
-    let failure: SwarmError | undefined
+    const { nodeId, store } = this.#components
+    const candidates = this.#candidates(request.webhookId)
     for (const id of this.#senders.keys()) {
-      if (store.get('webhooks', id) === undefined) this.#senders.delete(id)
+      if (id === request.webhookId || !store.get('webhooks', id)) this.#senders.delete(id)
     }
-    for (const sender of this.#candidates(request.webhookId)) {
+    const failures: SwarmError[] = []
+    for (const sender of candidates) {
       try {
-        const options = { signal, timeoutMs: RELAY_TIMEOUT_MS }
         if (sender === nodeId) await this.#post(request, signal)
-        else await mesh.request(sender, 'alerts.post', request, options)
+        else await this.#postThrough(sender, request, signal)
         this.#senders.set(request.webhookId, sender)
         return sender
       } catch (error) {
-        const isFinal = signal.aborted || isSwarmError(error, 'FAILED_PRECONDITION')
+        const isFinal = signal.aborted || (error instanceof RefusalError && error.isFinal)
         if (isFinal || !isSwarmError(error)) throw error
-        if (sender === nodeId || failure === undefined) failure = error
+        if (sender === nodeId) failures.unshift(error)
+        else failures.push(error)
       }
     }
-    throw failure ?? new SwarmError('UNAVAILABLE', 'no manager can send the message')
+    throw (
+      failures.find((error) => requestedDelayMs(error) > 0) ??
+      failures.find((error) => error instanceof RefusalError) ??
+      defined(failures[0], "this node's attempt")
+    )
   }
 
-  /** Posts a message for another manager. */
-  async relay(body: unknown, signal: AbortSignal): Promise<void> {
+  /** Posts a message for another manager. A refusal is returned, since errors lose their fields. */
+  async relay(body: unknown, signal: AbortSignal): Promise<Refusal | undefined> {
     const problem = postRequestShape(body)
     if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `alert: request ${problem}`)
-    await this.#post(body as PostRequest, signal)
+    try {
+      await this.#post(body as PostRequest, signal)
+      return undefined
+    } catch (error) {
+      if (error instanceof RefusalError) return error.refusal
+      throw error
+    }
+  }
+
+  async #postThrough(managerId: string, request: PostRequest, signal: AbortSignal): Promise<void> {
+    const options = { signal, timeoutMs: RELAY_TIMEOUT_MS }
+    const response = await this.#components.mesh.request(managerId, 'alerts.post', request, options)
+    if (response === undefined || response === null) return
+    const problem = refusalShape(response)
+    if (problem === undefined) throw new RefusalError(response as Refusal)
+    throw new SwarmError('INVALID_ARGUMENT', `alert: response ${problem}`)
   }
 
   #candidates(webhookId: string): ReadonlySet<string> {

@@ -3,13 +3,16 @@
  *
  * - It begins once the problem has lasted for `forMs`. Time without the problem is subtracted, so
  *   a problem that is present most of the time is reported even if it is often interrupted.
+ *   The count restarts whenever a rollout that causes the problem makes progress.
  * - It ends once the problem has been gone for `forMs` without interruption. That time doubles
- *   whenever the problem returns soon after its alert ended.
+ *   whenever the problem returns soon after its alert ended. A problem does not count as gone
+ *   while its subject is out of service, because it may only have turned into a worse one.
  *
  * The damper has no timers and does no I/O. Its state is not replicated: a new leader starts
  * counting from zero, which can delay a decision but never causes one.
  */
 import { backoffMs } from '../../base/backoff.ts'
+import { isOutage } from './message.ts'
 import { problemKey } from './outbox.ts'
 import type { Alert, Decision, Description } from './outbox.ts'
 
@@ -19,12 +22,20 @@ export const HOLD_MAX_MS = 30 * 60_000
 /** A problem counts as a recurrence if its alert begins this soon after the previous one ended. */
 export const RECURRENCE_WINDOW_MS = 60 * 60_000
 
+export interface ObservedProblem extends Description {
+  /** See `Problem.AwaitedTask`. */
+  readonly awaitedTask?: string | undefined
+  /** Set if another alerter reports the problem. It only keeps its subject's alerts firing. */
+  readonly isReportedElsewhere?: boolean
+}
+
 /** A problem without an alert. */
 interface Candidate {
   readonly firstSeenMs: number
   /** Time with the problem, minus time without it, up to the last observation. */
   readonly balanceMs: number
   readonly isPresent: boolean
+  readonly awaitedTask: string | undefined
 }
 
 interface Verdict {
@@ -47,12 +58,16 @@ export class Damper {
   }
 
   /** `nowMs` is monotonic. The previous observation is assumed to have held until now. */
-  observe(problems: readonly Description[], firing: readonly Alert[], nowMs: number): Verdict {
+  observe(problems: readonly ObservedProblem[], firing: readonly Alert[], nowMs: number): Verdict {
     for (const [key, { atMs }] of this.#ended) {
       if (nowMs - atMs > RECURRENCE_WINDOW_MS) this.#ended.delete(key)
     }
-    const present = new Map(problems.map((problem) => [problemKey(problem), problem]))
-    const gone = firing.filter((alert) => !present.has(problemKey(alert)))
+    const own = problems.filter(({ isReportedElsewhere }) => isReportedElsewhere !== true)
+    const present = new Map(own.map((problem) => [problemKey(problem), problem]))
+    const down = new Set(problems.filter(isOutage).map(({ subjectId }) => subjectId))
+    const gone = firing.filter(
+      (alert) => !present.has(problemKey(alert)) && !down.has(alert.subjectId),
+    )
     for (const alert of firing) present.delete(problemKey(alert))
     const ends = this.#findEnds(gone, nowMs)
     const beginnings = this.#findBeginnings(present, nowMs)
@@ -82,18 +97,25 @@ export class Damper {
     return { decisions, nextInMs }
   }
 
-  #findBeginnings(unreported: ReadonlyMap<string, Description>, nowMs: number): Verdict {
+  #findBeginnings(unreported: ReadonlyMap<string, ObservedProblem>, nowMs: number): Verdict {
     const elapsedMs = nowMs - this.#observedMs
     const candidates = new Map<string, Candidate>()
-    for (const [key, { firstSeenMs, balanceMs: before, isPresent }] of this.#candidates) {
+    for (const [key, candidate] of this.#candidates) {
+      const { balanceMs: before, isPresent } = candidate
       const balanceMs = Math.min(this.#forMs, before + (isPresent ? elapsedMs : -elapsedMs))
-      if (balanceMs <= 0) continue
-      candidates.set(key, { firstSeenMs, balanceMs, isPresent: unreported.has(key) })
+      const { awaitedTask = candidate.awaitedTask } = unreported.get(key) ?? {}
+      if (balanceMs <= 0 || awaitedTask !== candidate.awaitedTask) continue
+      candidates.set(key, { ...candidate, balanceMs, isPresent: unreported.has(key) })
     }
     const decisions: Decision[] = []
     let nextInMs = Number.POSITIVE_INFINITY
     for (const [key, problem] of unreported) {
-      const candidate = candidates.get(key) ?? { firstSeenMs: nowMs, balanceMs: 0, isPresent: true }
+      const candidate = candidates.get(key) ?? {
+        firstSeenMs: nowMs,
+        balanceMs: 0,
+        isPresent: true,
+        awaitedTask: problem.awaitedTask,
+      }
       candidates.set(key, candidate)
       const remainingMs = this.#forMs - candidate.balanceMs
       if (remainingMs > 0) {

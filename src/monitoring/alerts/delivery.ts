@@ -15,6 +15,7 @@ import type { Ledger } from './ledger.ts'
 import { noticeOf } from './message.ts'
 import type { Notice } from './message.ts'
 import { firingAlerts, queuedEvents, withDelivery } from './outbox.ts'
+import { requestedDelayMs } from './refusal.ts'
 
 /** The longest wait for further alerts, so that one incident causes few messages. */
 const GATHER_MAX_MS = 10_000
@@ -93,7 +94,8 @@ export class Delivery {
         if (signal.aborted) break
         this.#setError(errorText(error))
         const isRejected = isSwarmError(error, 'FAILED_PRECONDITION')
-        waitMs = backoffMs(failures, isRejected ? REJECTED_BACKOFF : BACKOFF)
+        const range = isRejected ? REJECTED_BACKOFF : BACKOFF
+        waitMs = Math.max(backoffMs(failures, range), requestedDelayMs(error))
         failures += 1
       }
     } while (this.#hasWork())

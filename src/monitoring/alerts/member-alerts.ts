@@ -23,12 +23,13 @@ import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { Alerter } from './alerter.ts'
 import type { Courier } from './courier.ts'
+import type { ObservedProblem } from './damper.ts'
 import { StoreLedger } from './ledger.ts'
 import type { Ledger } from './ledger.ts'
 import { TEST_KIND } from './message.ts'
 import type { Notice } from './message.ts'
 import { firingAlerts, queuedEvents } from './outbox.ts'
-import type { Description } from './outbox.ts'
+import type { Refusal } from './refusal.ts'
 
 /** Some problems begin or end without any change to the store, as failures age. */
 const POLL_MS = 60_000
@@ -112,7 +113,7 @@ export class MemberAlerts {
   }
 
   /** Posts a message for another manager. */
-  relay(body: unknown): Promise<void> {
+  relay(body: unknown): Promise<Refusal | undefined> {
     return this.#components.courier.relay(body, this.#stop.signal)
   }
 
@@ -177,13 +178,15 @@ export class MemberAlerts {
     return !this.#stop.signal.aborted && raft.role === 'leader' && raft.term === term
   }
 
-  async #swarmProblems(term: number): Promise<readonly Description[] | undefined> {
+  async #swarmProblems(term: number): Promise<readonly ObservedProblem[] | undefined> {
     const problems = await this.#components.listProblems()
     if (problems === undefined || !this.#isLeaderIn(term)) return undefined
     // What a leader proposes after losing its quorum could be committed much later. Raft has the
     // last word, because the problem also counts promoted nodes that have no vote yet.
     if (problems.some(isLeaderless) && !(await this.#hasQuorum())) return undefined
-    return problems.filter((each) => each.Intended !== true && !isLeaderless(each)).map(describe)
+    return problems
+      .filter(({ Intended }) => Intended !== true)
+      .map((each) => ({ ...describe(each), isReportedElsewhere: isLeaderless(each) }))
   }
 
   async #hasQuorum(): Promise<boolean> {
@@ -196,7 +199,7 @@ export class MemberAlerts {
     }
   }
 
-  async #ownProblems(): Promise<readonly Description[] | undefined> {
+  async #ownProblems(): Promise<readonly ObservedProblem[] | undefined> {
     const { raft, listProblems } = this.#components
     if (raft.leader !== undefined) return []
     const problem = (await listProblems())?.find(isLeaderless)
@@ -229,7 +232,8 @@ function isLeaderless({ Kind: kind }: Problem): boolean {
 }
 
 /** Alerts leave the swarm, so they reveal only what a read-only user may see. */
-function describe({ Kind, SubjectID, Subject, State, Reason, Advice }: Problem): Description {
+function describe(problem: Problem): ObservedProblem {
+  const { Kind, SubjectID, Subject, State, Reason, Advice, AwaitedTask } = problem
   return {
     kind: Kind,
     subjectId: SubjectID,
@@ -237,5 +241,6 @@ function describe({ Kind, SubjectID, Subject, State, Reason, Advice }: Problem):
     state: State,
     reason: redactError(Reason),
     advice: Advice,
+    awaitedTask: AwaitedTask,
   }
 }

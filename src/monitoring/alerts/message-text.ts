@@ -46,11 +46,11 @@ function noticesText(notices: readonly Notice[]): string {
 }
 
 function detailedText(notice: Notice): string {
-  const { kind, reason, state, advice, startedAt, endedAt } = notice
+  const { kind, reason, advice, startedAt, endedAt } = notice
   if (kind === TEST_KIND) return reason
   const heading = `${headingOf(notice)}: ${subjectText(notice)}`
   if (endedAt !== undefined) return `${heading}, ${timeText(startedAt)} to ${timeText(endedAt)}`
-  const lines = [`${heading}, since ${timeText(startedAt)}`, reason || state, advice]
+  const lines = [`${heading}, since ${timeText(startedAt)}`, reason, advice]
   return lines.filter((line) => line !== '').join('\n  ')
 }
 
@@ -70,8 +70,10 @@ function headingOf({ status, kind }: Notice): string {
   return `${status.toUpperCase()} ${kind}`
 }
 
-function subjectText({ subject, id }: Notice): string {
-  return `${subject} [${id.slice(-SHORT_ID_LENGTH)}]`
+/** The state is from the beginning of the alert, so it would be misleading at the end. */
+function subjectText({ subject, status, state, id }: Notice): string {
+  const current = status === 'firing' ? ` (${state})` : ''
+  return `${subject}${current} [${id.slice(-SHORT_ID_LENGTH)}]`
 }
 
 function timeText(time: string): string {

@@ -51,6 +51,11 @@ const CRITICAL_KINDS: ReadonlySet<string> = new Set([
   'replicas-missing',
 ])
 
+/** Whether the problem's subject is not doing its work. */
+export function isOutage({ kind }: Description): boolean {
+  return CRITICAL_KINDS.has(kind) || kind === 'job-failed' || kind === 'service-held'
+}
+
 export function severityOf({ kind }: Notice): 'critical' | 'warning' | 'info' {
   if (kind === TEST_KIND) return 'info'
   return CRITICAL_KINDS.has(kind) ? 'critical' : 'warning'

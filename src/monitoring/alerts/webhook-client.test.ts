@@ -19,6 +19,7 @@ import { httpTransport } from '../../image/registry/transport/http-transport.ts'
 import type { WebhookType } from '../../store/tables/webhooks.ts'
 import { batchSize, buildBody } from './bodies.ts'
 import type { Message, Notice } from './message.ts'
+import { RETRY_AFTER_MAX_MS, requestedDelayMs } from './refusal.ts'
 import { POST_TIMEOUT_MS, WebhookClient } from './webhook-client.ts'
 
 const FIRING: Notice = {
@@ -122,6 +123,37 @@ test('a redirect is not followed, and no error repeats the URL or the response',
     code: 'UNAVAILABLE',
     message: 'the connection was refused; check the port',
   })
+})
+
+test('Retry-After counts for 429 and 503, up to a limit', async (t) => {
+  for (const [status, value, expectedMs] of [
+    [429, '120', 120_000],
+    [503, '9'.repeat(400), RETRY_AFTER_MAX_MS],
+    [429, 'soon', 0],
+    [500, '120', 0],
+  ] as const) {
+    const { host } = await receiver(t, (response) => {
+      response.writeHead(status, { 'Retry-After': value }).end()
+    })
+    t.is(requestedDelayMs(await t.throwsAsync(post(`http://${host}/`))), expectedMs)
+  }
+})
+
+test("the advice for an untrusted certificate includes the URL's port", async (t) => {
+  const error = Object.assign(new Error('TLS'), { code: 'UNABLE_TO_VERIFY_LEAF_SIGNATURE' })
+  const client = new WebhookClient({ clock: systemClock, fetch: () => Promise.reject(error) })
+  const postTo = (url: string) =>
+    client.post({ url, spec: { Name: 'ops', Type: 'json', ForMs: 1 }, swarmId: 's' }, messageOf())
+  await t.throwsAsync(postTo('https://hooks.invalid:8443'), { message: /\/HOST:PORT\/ca\.crt$/ })
+  await t.throwsAsync(postTo('https://hooks.invalid:443'), { message: /\/HOST\/ca\.crt$/ })
+})
+
+test('a text shows the state of a firing alert, but not of a resolved one', (t) => {
+  const context = { spec: { Name: 'ops', Type: 'ntfy', ForMs: 1 }, swarmId: 's', nowMs: 0 } as const
+  const web = { kind: 'replicas-missing', subject: 'web', state: '9/10' }
+  const { text } = buildBody(messageOf({ ...FIRING, ...web }, { ...RESOLVED, ...web }), context)
+  t.regex(text, /^FIRING replicas-missing: web \(9\/10\) \[/)
+  t.regex(text, /\nRESOLVED replicas-missing: web \[/)
 })
 
 test('an endless response is not read, and a missing one times out', async (t) => {

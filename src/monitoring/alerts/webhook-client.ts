@@ -3,7 +3,6 @@
  * through the daemon's proxy. Errors are built from status and error codes alone, because system
  * errors name the host and responses often repeat the path. Response bodies are never read.
  */
-import { STATUS_CODES } from 'node:http'
 import { unescape } from 'node:querystring'
 import { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
@@ -17,15 +16,13 @@ import type { WebhookSpec } from '../../store/tables/webhooks.ts'
 import { buildBody } from './bodies.ts'
 import type { Body } from './bodies.ts'
 import type { Message } from './message.ts'
+import { RefusalError } from './refusal.ts'
 
 /** Time for delivering one message. It allows for a TLS handshake on a satellite link. */
 export const POST_TIMEOUT_MS = 15_000
 
 /** A larger difference from Alertmanager's clock is corrected. */
 const CLOCK_TOLERANCE_MS = 30_000
-
-/** A local proxy returns these when the uplink is down, so another manager may get through. */
-const GATEWAY_ERRORS: ReadonlySet<number> = new Set([502, 503, 504])
 
 const CONNECTION_ERRORS: readonly (readonly [RegExp, string])[] = [
   [/^ECONNREFUSED$/, 'the connection was refused; check the port'],
@@ -35,7 +32,6 @@ const CONNECTION_ERRORS: readonly (readonly [RegExp, string])[] = [
   [/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|EPROTO/, 'the receiver does not speak TLS'],
   [/EXPIRED|NOT_YET_VALID/, "the certificate is not valid now; check it and this node's clock"],
   [/ALTNAME_INVALID/, 'the certificate is for another host name'],
-  [/CERT|VERIFY/, `the certificate is not trusted; put its CA in ${CERTS_DIRECTORY}/HOST/ca.crt`],
 ]
 
 export interface Destination {
@@ -56,7 +52,7 @@ export class WebhookClient {
     this.#components = components
   }
 
-  /** @throws UNAVAILABLE if the receiver was not reached, FAILED_PRECONDITION if it refused */
+  /** @throws UNAVAILABLE if the receiver was not reached, RefusalError if it refused */
   async post(destination: Destination, message: Message, signal?: AbortSignal): Promise<void> {
     const { clock } = this.#components
     using limit = deadline(clock, POST_TIMEOUT_MS, 'webhook', signal)
@@ -81,13 +77,19 @@ export class WebhookClient {
       signal,
     })
     const response = await rejectOnAbort(signal, request).catch((error: unknown) => {
-      throw new SwarmError('UNAVAILABLE', connectionErrorText(error))
+      throw new SwarmError('UNAVAILABLE', connectionErrorText(error, url))
     })
     // Only the status matters, so a body that broke off is of no consequence.
     await Promise.allSettled([response.body?.cancel()])
     if (response.ok) return response
-    const code = GATEWAY_ERRORS.has(response.status) ? 'UNAVAILABLE' : 'FAILED_PRECONDITION'
-    throw new SwarmError(code, statusText(response.status))
+    const { status } = response
+    throw new RefusalError({ status, retryAfterMs: await this.#retryAfterMs(response) })
+  }
+
+  async #retryAfterMs({ status, headers }: Response): Promise<number> {
+    if (status !== 429 && status !== 503) return 0
+    const { parseRetryAfter } = await import('../../image/registry/registry-errors.ts')
+    return Math.ceil(parseRetryAfter(headers, this.#components.clock.wallMs()))
   }
 }
 
@@ -97,14 +99,7 @@ function authorization({ username, password }: URL): Readonly<Record<string, str
   return { Authorization: `Basic ${credentials}` }
 }
 
-function statusText(status: number): string {
-  const text = `the receiver returned ${status} ${STATUS_CODES[status] ?? ''}`.trimEnd()
-  if (status < 400) return `${text}; redirects are not followed, so use the final URL`
-  if (status === 401 || status === 403) return `${text}; check the credentials in the URL`
-  return status === 429 || status >= 500 ? text : `${text}; check the URL and the webhook's type`
-}
-
-function connectionErrorText(error: unknown): string {
+function connectionErrorText(error: unknown, url: URL): string {
   if (isSwarmError(error, 'TIMED_OUT')) {
     return `no response within ${POST_TIMEOUT_MS / 1_000} seconds; check the uplink`
   }
@@ -112,10 +107,13 @@ function connectionErrorText(error: unknown): string {
   if (error instanceof ProxyError) {
     const { proxy, status, cause } = error
     if (status !== undefined) return `the proxy ${proxy} returned status ${status}`
-    return `the proxy ${proxy} failed: ${connectionErrorText(cause)}`
+    return `the proxy ${proxy} failed: ${connectionErrorText(cause, url)}`
   }
-  if (error instanceof AggregateError) return connectionErrorText(error.errors[0])
+  if (error instanceof AggregateError) return connectionErrorText(error.errors[0], url)
   const code = systemErrorCode(error) ?? 'invalid response'
   const known = CONNECTION_ERRORS.find(([pattern]) => pattern.test(code))
-  return known?.[1] ?? `the request failed (${code})`
+  if (known !== undefined) return known[1]
+  if (!/CERT|VERIFY/.test(code)) return `the request failed (${code})`
+  const directory = `${CERTS_DIRECTORY}/${url.port === '' ? 'HOST' : 'HOST:PORT'}`
+  return `the certificate is not trusted; put its CA in ${directory}/ca.crt`
 }

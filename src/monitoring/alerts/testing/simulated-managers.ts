@@ -34,6 +34,8 @@ export class SimulatedManagers {
   readonly received: PostRequest[] = []
   /** The IDs of the webhooks that cannot be reached. */
   readonly unreachable = new Set<string>()
+  /** What an attempt to reach them fails with. */
+  failure = new SwarmError('UNAVAILABLE', 'no uplink')
   attempts = 0
   hasQuorum = true
   readonly #random = seededRandom(1)
@@ -104,7 +106,7 @@ export class SimulatedManagers {
     }
     const send = async (request: PostRequest, signal: AbortSignal): Promise<string> => {
       this.attempts += 1
-      if (this.unreachable.has(request.webhookId)) throw new SwarmError('UNAVAILABLE', 'no uplink')
+      if (this.unreachable.has(request.webhookId)) throw this.failure
       this.received.push(request)
       return await respond(nodeId, signal)
     }

@@ -1,0 +1,48 @@
+/** A response to a webhook request with a status other than 2xx, and what follows from it. */
+import { STATUS_CODES } from 'node:http'
+import { SwarmError } from '../../base/errors.ts'
+import { fields, natural } from '../../store/transactions/shape.ts'
+
+/** A longer `Retry-After` is shortened to this, so that one response cannot silence a webhook. */
+export const RETRY_AFTER_MAX_MS = 15 * 60_000
+
+/** A local proxy returns these when the uplink is down. */
+const GATEWAY_ERRORS: ReadonlySet<number> = new Set([502, 503, 504])
+
+/** Captive portals and filtering proxies return these, or a redirect. */
+const INTERCEPTIONS: ReadonlySet<number> = new Set([403, 407, 511])
+
+export interface Refusal {
+  readonly status: number
+  /** The delay that `Retry-After` asks for, or 0. */
+  readonly retryAfterMs: number
+}
+
+export const refusalShape = fields({ status: natural, retryAfterMs: natural })
+
+export class RefusalError extends SwarmError {
+  readonly refusal: Refusal
+
+  constructor({ status, retryAfterMs }: Refusal) {
+    super(GATEWAY_ERRORS.has(status) ? 'UNAVAILABLE' : 'FAILED_PRECONDITION', statusText(status))
+    this.refusal = { status, retryAfterMs: Math.min(retryAfterMs, RETRY_AFTER_MAX_MS) }
+  }
+
+  /** Whether the response must be the receiver's own, so that no other manager would do better. */
+  get isFinal(): boolean {
+    const { status } = this.refusal
+    return status >= 400 && !GATEWAY_ERRORS.has(status) && !INTERCEPTIONS.has(status)
+  }
+}
+
+/** Returns how long the receiver has asked to be left alone, or 0. */
+export function requestedDelayMs(error: unknown): number {
+  return error instanceof RefusalError ? error.refusal.retryAfterMs : 0
+}
+
+function statusText(status: number): string {
+  const text = `the receiver returned ${status} ${STATUS_CODES[status] ?? ''}`.trimEnd()
+  if (status < 400) return `${text}; redirects are not followed, so use the final URL`
+  if (status === 401 || status === 403) return `${text}; check the credentials in the URL`
+  return status === 429 || status >= 500 ? text : `${text}; check the URL and the webhook's type`
+}
