@@ -232,6 +232,8 @@ test('a paused update shows the error of the task that failed', async (t) => {
   await swarm.settle(500)
   await crashTimes(id, 1)
   t.regex(problems()[0]?.Reason ?? '', /^update paused due to [\w ]+: task: non-zero exit \(1\)$/)
+  await crashTimes(id, 8)
+  t.regex(problems()[0]?.Reason ?? '', /^update paused due to [\w ]+; last error: task: non-zero/)
 })
 
 test('a rollback that a user requested is not a problem', async (t) => {

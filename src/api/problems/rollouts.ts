@@ -1,7 +1,7 @@
 /** Interprets the state of a service's update, rollback or rebalance. */
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import type { Problem } from './problem.ts'
-import { hasFailed, oldestTask, previousTask, taskError } from './task-history.ts'
+import { hasFailed, latestTask, oldestTask, previousTask, taskError } from './task-history.ts'
 
 interface Shortfall {
   readonly missingCount: number
@@ -34,9 +34,14 @@ function batchSize({ Spec, UpdateStatus, SkeinRebalance }: ServiceFacts): number
   return parallelism === 0 ? Infinity : parallelism
 }
 
-/** Appends the error of the task that a paused rollout's message names, if it is still stored. */
+/**
+ * Appends the error of the task that a paused rollout's message names. Restarts soon push that task
+ * out of the history, and the latest failure is then used instead.
+ */
 export function pauseReason(message: string, tasks: readonly TaskFacts[]): string {
-  const culprit = tasks.find(({ ID }) => message.endsWith(` task ${ID}`))
-  const error = culprit === undefined ? '' : taskError(culprit)
-  return error === '' ? message : `${message}: ${error}`
+  const failed = tasks.filter((task) => hasFailed(task) && taskError(task) !== '')
+  const culprit = failed.find(({ ID }) => message.endsWith(` task ${ID}`))
+  if (culprit !== undefined) return `${message}: ${taskError(culprit)}`
+  const last = latestTask(failed)
+  return last === undefined ? message : `${message}; last error: ${taskError(last)}`
 }
