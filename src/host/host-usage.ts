@@ -23,6 +23,10 @@ const TICKS_PER_SECOND = 100
 /** /proc/diskstats counts in this unit, whatever the disk's real sector size. */
 const SECTOR_BYTES = 512
 
+/** A row of `net/dev`: the name, and the first 4 of each direction's 8 columns. */
+const TRAFFIC_ROW =
+  /^ *([^:\s]+): *(\d+) +(\d+) +(\d+) +(\d+)(?: +\d+){4} +(\d+) +(\d+) +(\d+) +(\d+)/gm
+
 export type CpuSeconds = Readonly<Record<(typeof CPU_MODES)[number], number>>
 
 export interface InterfaceTraffic {
@@ -32,10 +36,13 @@ export interface InterfaceTraffic {
   readonly dropped: number
 }
 
-export interface InterfaceUsage {
-  readonly name: string
+export interface Traffic {
   readonly received: InterfaceTraffic
   readonly sent: InterfaceTraffic
+}
+
+export interface InterfaceUsage extends Traffic {
+  readonly name: string
 }
 
 export interface DiskUsage {
@@ -80,17 +87,17 @@ export class HostUsage {
    */
   interfaces(): readonly InterfaceUsage[] {
     const virtual = new Set(['lo', ...this.#list('/sys/devices/virtual/net')])
-    const lines = [...this.#read('/proc/net/dev').matchAll(/^ *([^:\s]+): *(.*)$/gm)]
-    let chosen = lines.filter(([, name = '']) => !virtual.has(name))
-    if (chosen.length === 0) {
-      const routes = this.#read('/proc/net/route').matchAll(/^(\S+)\t0{8}\t/gm)
-      const uplinks = new Set(routes.map(([, name]) => name))
-      chosen = lines.filter(([, name]) => uplinks.has(name))
-    }
-    return chosen.map(([, name = '', columns = '']) => {
-      const numbers = parseNumbers(columns)
-      return { name, received: toTraffic(numbers), sent: toTraffic(numbers.slice(8)) }
-    })
+    const all = [...this.traffic()].map(([name, traffic]) => ({ name, ...traffic }))
+    const physical = all.filter(({ name }) => !virtual.has(name))
+    if (physical.length > 0) return physical
+    const routes = this.#read('/proc/net/route').matchAll(/^(\S+)\t0{8}\t/gm)
+    const uplinks = new Set(routes.map(([, name]) => name))
+    return all.filter(({ name }) => uplinks.has(name))
+  }
+
+  /** Returns the traffic of every interface, by name. */
+  traffic(): ReadonlyMap<string, Traffic> {
+    return parseTraffic(this.#read('/proc/net/dev'))
   }
 
   /** Returns the I/O of whole physical disks, without partitions, loop devices and the like. */
@@ -114,7 +121,7 @@ export class HostUsage {
   }
 
   #read(path: string): string {
-    return unlessHidden(() => readFileSync(this.#root + path, 'latin1')) ?? ''
+    return unlessHidden(() => readFileSync(this.#root + path, 'utf8')) ?? ''
   }
 
   #list(path: string): readonly string[] {
@@ -136,7 +143,20 @@ function parseNumbers(columns: string): readonly number[] {
   return columns.trim().split(/ +/).map(Number)
 }
 
-function toTraffic(numbers: readonly number[]): InterfaceTraffic {
-  const [bytes = 0, packets = 0, errors = 0, dropped = 0] = numbers
-  return { bytes, packets, errors, dropped }
+/** Parses a network namespace's `net/dev` file. */
+export function parseTraffic(text: string): ReadonlyMap<string, Traffic> {
+  const traffic = new Map<string, Traffic>()
+  for (const row of text.matchAll(TRAFFIC_ROW)) {
+    traffic.set(row[1] ?? '', { received: trafficAt(row, 2), sent: trafficAt(row, 6) })
+  }
+  return traffic
+}
+
+function trafficAt(row: readonly string[], start: number): InterfaceTraffic {
+  return {
+    bytes: Number(row[start]),
+    packets: Number(row[start + 1]),
+    errors: Number(row[start + 2]),
+    dropped: Number(row[start + 3]),
+  }
 }

@@ -1,6 +1,9 @@
 /** The containers' resource usage under cAdvisor's names, and their states under Docker's. */
 import { stateOf } from '../../api/containers/container-filters.ts'
+import type { NodeContainer } from '../../api/containers/container-ports.ts'
 import { isSwarmError } from '../../base/errors.ts'
+import { HostUsage } from '../../host/host-usage.ts'
+import { vethName } from '../../host/kernel-names.ts'
 import type { ContainerUsage, NetworkUsage } from '../../runtime/operations/process-session.ts'
 import { cachingCollector, counter, gauge, sample, seconds } from './collector.ts'
 import type { Labels, MetricSources, Sample } from './collector.ts'
@@ -23,6 +26,8 @@ interface Reading {
 
 function openReader({ api }: MetricSources): () => Promise<Reading> {
   let known = new Map<string, ContainerLabels>()
+  const host = new HostUsage()
+  const readTraffic = createTrafficReader()
   return async () => {
     const previous = known
     known = new Map()
@@ -34,7 +39,7 @@ function openReader({ api }: MetricSources): () => Promise<Reading> {
       known.set(container.id, labels)
       try {
         const usage = await api.operations?.usage(container)
-        return usage && { labels, usage }
+        return usage && { container, labels, usage }
       } catch (error) {
         // The container has exited since it was listed.
         if (isSwarmError(error, 'FAILED_PRECONDITION')) return undefined
@@ -42,13 +47,36 @@ function openReader({ api }: MetricSources): () => Promise<Reading> {
       }
     })
     const running = (await Promise.all(measuring)).filter((measured) => measured !== undefined)
-    const interfaces = running.flatMap(({ labels, usage }) =>
-      Object.entries(usage.networks)
-        .filter(([name]) => INTERFACE_NAME.test(name))
-        .map(([name, traffic]) => ({ labels: labels.forInterface(name), traffic })),
+    const hostTraffic = host.traffic()
+    const interfaces = running.flatMap(({ container, labels, usage }) =>
+      readTraffic(container, { labels, usage }, hostTraffic).map(([name, traffic]) => ({
+        labels: labels.forInterface(name),
+        traffic,
+      })),
     )
     const atSeconds = Math.floor(api.clock.wallMs() / 1000)
     return { running, interfaces, stoppedCount: all.length - running.length, atSeconds }
+  }
+}
+
+/**
+ * Reading one container's interfaces takes as long as five rows of the host's table. A task's networks
+ * never change, so once its only interface is known to be a veth, the host's end is read instead.
+ */
+function createTrafficReader() {
+  const hasOnlyVeth = new WeakSet<ContainerLabels>()
+  return (
+    { id, local }: NodeContainer,
+    { labels, usage }: Measured,
+    hostTraffic: ReadonlyMap<string, NetworkUsage>,
+  ): (readonly [name: string, traffic: NetworkUsage])[] => {
+    const peer = local === undefined ? hostTraffic.get(vethName(id)) : undefined
+    if (peer !== undefined && hasOnlyVeth.has(labels)) {
+      return [['eth0', { received: peer.sent, sent: peer.received }]]
+    }
+    const interfaces = Object.entries(usage.networks).filter(([name]) => INTERFACE_NAME.test(name))
+    if (peer !== undefined && interfaces.length === 1) hasOnlyVeth.add(labels)
+    return interfaces
   }
 }
 

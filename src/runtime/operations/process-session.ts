@@ -71,7 +71,10 @@ export interface ContainerUsage {
   readonly processes: number
   readonly readBytes: number
   readonly writtenBytes: number
-  /** Traffic per interface. Empty if the container uses the host's network. */
+  /**
+   * Traffic per interface. Empty if the container uses the host's network. It is read on first
+   * access, and is not copied by spreading the object.
+   */
   readonly networks: Readonly<Record<string, NetworkUsage>>
   /** The wall time at which this run began, from which the counters count. */
   readonly startedMs?: number | undefined

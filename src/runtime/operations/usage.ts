@@ -6,6 +6,7 @@
  * process, the open cgroup files, the limits and whether the container is frozen.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { parseTraffic } from '../../host/host-usage.ts'
 import { isAlive } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { TaskFiles } from '../shared/task-files.ts'
@@ -15,14 +16,10 @@ import type { CgroupUsage, ResourceUsage } from './cgroup-usage.ts'
 import { isFrozen } from './freezer.ts'
 import { readKernelFile } from './kernel-file.ts'
 import { OpenFilePool, OpenFiles } from './open-files.ts'
-import type { ContainerUsage, NetworkUsage, TrafficCount } from './process-session.ts'
+import type { ContainerUsage } from './process-session.ts'
 import { sumProcessUsage } from './process-usage.ts'
 import { readNamespace } from './processes.ts'
 import { notRunningError, runningProcess } from './running-process.ts'
-
-/** A row of `net/dev` other than `lo`: the name, and the first 4 of each direction's 8 columns. */
-const TRAFFIC_ROW =
-  /^ *(?!lo:)([^:\s]+): *(\d+) +(\d+) +(\d+) +(\d+)(?: +\d+){4} +(\d+) +(\d+) +(\d+) +(\d+)/gm
 
 type ProcessLister = (initPid: number, id: string) => Promise<readonly number[]>
 
@@ -59,8 +56,10 @@ export class UsageMeter {
       const run = await described
       const counted = run.readCgroups()
       const usage = isComplete(counted) ? counted : await this.#complete(run, counted)
-      const networks = readTraffic(run)
-      return Object.assign(usage, { networks, startedMs: run.startedMs, isFrozen: run.isFrozen })
+      return Object.assign(new Traffic(run), usage, {
+        startedMs: run.startedMs,
+        isFrozen: run.isFrozen,
+      })
     } catch (error) {
       this.forget(directory)
       throw error
@@ -87,6 +86,22 @@ export class UsageMeter {
   }
 }
 
+/** Reads the traffic on first use, because that costs as much as all the cgroups together. */
+class Traffic implements Pick<ContainerUsage, 'networks'> {
+  readonly #path: string | undefined
+  #networks: ContainerUsage['networks'] | undefined
+
+  constructor({ trafficPath }: Run) {
+    this.#path = trafficPath
+  }
+
+  get networks(): ContainerUsage['networks'] {
+    if (this.#networks !== undefined) return this.#networks
+    const interfaces = [...parseTraffic(readKernelFile(this.#path))]
+    return (this.#networks = Object.fromEntries(interfaces.filter(([name]) => name !== 'lo')))
+  }
+}
+
 async function describeRun(files: TaskFiles, openFiles: OpenFiles): Promise<Run> {
   const { id } = files
   const init = await runningProcess(files)
@@ -110,24 +125,4 @@ function isComplete(usage: CgroupUsage): usage is CgroupUsage & ResourceUsage {
   const { cpuNs, cpuUserNs, memoryBytes, memoryCacheBytes, readBytes, processes = 0 } = usage
   const figures = [cpuNs, cpuUserNs, memoryBytes, memoryCacheBytes, readBytes]
   return processes > 0 && !figures.includes(undefined)
-}
-
-function readTraffic({ id, init, trafficPath }: Run): Readonly<Record<string, NetworkUsage>> {
-  if (trafficPath === undefined) return {}
-  const text = readKernelFile(trafficPath)
-  if (text === '' && !isAlive(init)) throw notRunningError(id)
-  const networks: Record<string, NetworkUsage> = {}
-  for (const row of text.matchAll(TRAFFIC_ROW)) {
-    networks[row[1] ?? ''] = { received: trafficAt(row, 2), sent: trafficAt(row, 6) }
-  }
-  return networks
-}
-
-function trafficAt(row: readonly string[], start: number): TrafficCount {
-  return {
-    bytes: Number(row[start]),
-    packets: Number(row[start + 1]),
-    errors: Number(row[start + 2]),
-    dropped: Number(row[start + 3]),
-  }
 }
