@@ -38,7 +38,7 @@ export function readGuide(name: string, heading?: string): Step[] {
 function parseMachines(comment: string): readonly string[] {
   if (comment === '# On your workstation') return [WORKSTATION]
   if (comment === '# On every node') return NODES
-  const machines = comment.replace(/^# On /, '').split(' and ')
+  const machines = comment.replace(/^# On /, '').split(/, | and /)
   if (machines.every((machine) => NODES.includes(machine))) return machines
   throw new Error(`a command block must start with the machines that run it, not "${comment}"`)
 }

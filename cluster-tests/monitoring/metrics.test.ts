@@ -5,6 +5,7 @@ import test from 'ava'
 import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
+import { parseTraffic } from '../../src/host/host-usage.ts'
 import { documentedMetrics } from '../../src/monitoring/metrics/testing/exposition.ts'
 import type { Exposition } from '../../src/monitoring/metrics/testing/exposition.ts'
 import { scrape } from '../harness/metrics.ts'
@@ -92,6 +93,24 @@ test.serial('members report on their tasks, the swarm, Raft, links and images', 
   )
   t.notRegex(working.text, /swarm_manager/)
   t.false(`${managed.text}${working.text}`.includes(SECRET))
+})
+
+test.serial("a task's traffic matches the figures inside its network namespace", async (t) => {
+  const [pid] = swarm.containerPids([worker])
+  const inside = () => parseTraffic(readFileSync(`/proc/${pid}/net/dev`, 'utf8')).get('eth0')
+  // The first scrape reads the container's own table, and later ones the host's.
+  await scrape(worker)
+  const [before, metrics, after] = [inside(), await scrape(worker), inside()]
+  for (const [verb, side] of [
+    ['receive', 'received'],
+    ['transmit', 'sent'],
+  ] as const) {
+    const bytes = metrics.value(`container_network_${verb}_bytes_total`, WEB)
+    t.true(
+      bytes > 0 && bytes >= Number(before?.[side].bytes) && bytes <= Number(after?.[side].bytes),
+      verb,
+    )
+  }
 })
 
 /** Reads a process's cgroup directly, in either version. */

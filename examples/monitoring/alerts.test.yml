@@ -84,6 +84,10 @@ tests:
         values: 2x20
       - series: 'skein_service_replicas_running{job="skein", service="web"}'
         values: 1x10 0x10
+      - series: 'skein_service_replicas_running{job="skein", service="web", instance="stale"}'
+        values: 1x20
+      - series: 'skein_raft_has_leader{job="skein", instance="stale"}'
+        values: 0x20
       - series: 'skein_service_replicas_desired{job="skein", service="idle"}'
         values: 0x20
       - series: 'skein_service_replicas_running{job="skein", service="idle"}'
@@ -106,6 +110,7 @@ tests:
         values: 0x42 1x4 2x9
     alert_rule_test:
       - { alertname: SkeinLeaderUnstable, eval_time: 35m, exp_alerts: [] }
+      - { alertname: SkeinLeaderUnstable, eval_time: 44m, exp_alerts: [] }
       - alertname: SkeinLeaderUnstable
         eval_time: 50m
         exp_alerts:

@@ -41,17 +41,19 @@ groups:
         annotations:
           summary: The swarm has a problem of the kind {{ $labels.kind }}. Run "skein status".
 
+      # A manager without a leader is ignored, because its figures are stale.
       - alert: SkeinServiceDown
         expr: |
-          max by (job, service) (skein_service_replicas_running) == 0
+          max by (job, service) (skein_service_replicas_running unless on (instance) skein_raft_has_leader == 0) == 0
           and max by (job, service) (skein_service_replicas_desired) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: Service {{ $labels.service }} has no running replica. Run "skein explain {{ $labels.service }}".
 
+      # The limit is 3.5 because increase() extrapolates.
       - alert: SkeinLeaderUnstable
-        expr: sum by (job) (increase(skein_raft_leadership_won_total[30m])) > 3
+        expr: sum by (job) (increase(skein_raft_leadership_won_total[30m])) > 3.5
         labels: { severity: warning }
         annotations:
           summary: The leader changed more than three times in 30 minutes. Check the disks and links of the managers.

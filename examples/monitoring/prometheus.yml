@@ -9,8 +9,7 @@ rule_files: [alerts.yml]
 
 scrape_configs:
   - job_name: skein
-    authorization: &token
-      # Prometheus 2.42 does not apply this default to discovery requests.
+    authorization: &token # Prometheus 2.42 does not apply this default to discovery requests.
       type: Bearer
       credentials_file: /run/secrets/metrics_token
     http_sd_configs:

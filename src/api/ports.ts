@@ -339,6 +339,8 @@ export interface ApiComponents {
   readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems?(): readonly string[]
+  /** Returns those problems without the notes about paths that work but are slow. */
+  networkFaults?(): readonly string[]
   /** Returns the path from containers on this node to those on another, with the reason for it. */
   overlayPathTo?(nodeId: string): OverlayPathReport | undefined
   /**

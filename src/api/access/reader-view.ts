@@ -36,6 +36,10 @@ export function redactEvent(caller: Caller | undefined, event: LoggedEvent): Log
   return { ...event, action: event.action.replace(EXEC_ARGUMENTS, `$1${HIDDEN}`) }
 }
 
+function hidePasswords(value: unknown): unknown {
+  return typeof value === 'string' ? withoutPasswords(value) : value
+}
+
 function hideSecrets(name: string, value: unknown): unknown {
   switch (name.toLowerCase()) {
     case 'env':
@@ -48,7 +52,7 @@ function hideSecrets(name: string, value: unknown): unknown {
     // Options of a volume, such as a CIFS share.
     case 'o':
     case 'device':
-      return typeof value === 'string' ? withoutPasswords(value) : value
+      return hidePasswords(value)
     // The reason for a problem quotes the error of a task.
     case 'err':
     case 'error':

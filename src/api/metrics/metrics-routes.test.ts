@@ -9,7 +9,7 @@ import type { Metrics } from './ports.ts'
 
 /** Reports the arguments of a remote scrape in its result. */
 const metrics: Metrics = {
-  scrape: () => Promise.resolve('local 1\n'),
+  scrape: (encode) => Promise.resolve(encode(Buffer.from('local 1\n'))),
   scrapeNode: (id, { timeoutMs }) => Promise.resolve(Buffer.from(`${id} ${timeoutMs}\n`)),
 }
 
@@ -51,13 +51,14 @@ test('a node outside a swarm is healthy but not ready', async (t) => {
   t.like(await get('/healthz'), { status: 200, text: 'ok\n' })
   t.like(await get('/readyz'), { status: 503, text: 'failing\n' })
   t.regex((await get('/readyz?verbose')).text, /^swarm: failing: this node is not in a swarm; run/m)
+  t.notRegex((await get('/readyz?verbose')).text, /keeps its tasks/)
   await init()
   const text = 'ok\nswarm: ok\nleader: ok\nruntime: ok\nnetwork: ok\n'
   t.like(await get('/readyz?verbose'), { status: 200, text })
 })
 
 test('a node without a leader or with a network problem is degraded but ready', async (t) => {
-  const { get, init, swarm } = await start(t, { networkProblems: () => ['port 80\nis in use'] })
+  const { get, init, swarm } = await start(t, { networkFaults: () => ['port 80\nis in use'] })
   await init()
   swarm.leaderId = () => undefined
   const { status, text } = await get('/readyz?verbose')

@@ -2,8 +2,7 @@
  * Metrics, health checks and service discovery for Prometheus. Both the API socket and the metrics
  * port (`monitoring/serving/`) serve these routes, so a route added here is reachable over TCP.
  */
-import { promisify } from 'node:util'
-import { constants, gzip } from 'node:zlib'
+import { constants, gzipSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
 import { requireManager } from '../access/manager.ts'
 import { json } from '../http/reply.ts'
@@ -22,8 +21,7 @@ export type MetricsHandler = (request: MetricsRequest) => Reply | Promise<Reply>
 
 const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Large chunks save round trips to the thread pool. */
-const GZIP_OPTIONS = { level: constants.Z_BEST_SPEED, chunkSize: 256 * 1024 }
+const GZIP_OPTIONS = { level: constants.Z_BEST_SPEED }
 
 const TIMEOUT_HEADER = 'x-prometheus-scrape-timeout-seconds'
 /** Prometheus's default scrape timeout. */
@@ -38,14 +36,14 @@ export function metricsRoutes(components: ApiComponents): readonly Route<Metrics
   return [
     get('/healthz', () => ({ type: 'text', status: 200, text: 'ok\n' })),
     get('/readyz', ({ query }) => readinessReply(components, { isVerbose: query.has('verbose') })),
-    get('/metrics', async (request) =>
-      metricsReply(request, await requireMetrics(components).scrape()),
+    get('/metrics', (request) =>
+      metricsReply(request, (encode) => requireMetrics(components).scrape(encode)),
     ),
     get('/skein/metrics/targets', ({ headers }) =>
       json(scrapeTargets(requireManager(components).store, headers.host)),
     ),
-    get(`${NODE_METRICS_PATH}/{id}`, async (request) =>
-      metricsReply(request, await scrapeNode(components, request)),
+    get(`${NODE_METRICS_PATH}/{id}`, (request) =>
+      metricsReply(request, (encode) => scrapeNode(components, request, encode)),
     ),
   ]
 }
@@ -55,16 +53,17 @@ function requireMetrics({ metrics }: ApiComponents): Metrics {
   throw new SwarmError('UNIMPLEMENTED', 'metrics: not available on this node')
 }
 
-function scrapeNode(
+async function scrapeNode(
   components: ApiComponents,
   request: MetricsRequest,
-): Promise<string | Uint8Array> {
+  encode: (text: Uint8Array) => Uint8Array,
+): Promise<Uint8Array> {
   const metrics = requireMetrics(components)
   const { store, nodeId } = requireManager(components)
   const { id } = findNode(store, request.parameters['id'] ?? '')
-  if (id === nodeId) return metrics.scrape()
+  if (id === nodeId) return await metrics.scrape(encode)
   const timeoutMs = Math.ceil(clientTimeoutMs(request) * NODE_TIMEOUT_SHARE)
-  return metrics.scrapeNode(id, { signal: request.signal, timeoutMs })
+  return encode(await metrics.scrapeNode(id, { signal: request.signal, timeoutMs }))
 }
 
 function clientTimeoutMs({ headers }: MetricsRequest): number {
@@ -75,10 +74,11 @@ function clientTimeoutMs({ headers }: MetricsRequest): number {
   throw new SwarmError('INVALID_ARGUMENT', `header ${TIMEOUT_HEADER}: must be a positive number`)
 }
 
-async function metricsReply(request: MetricsRequest, text: string | Uint8Array): Promise<Reply> {
+async function metricsReply(request: MetricsRequest, scrape: Metrics['scrape']): Promise<Reply> {
   const isCompressed = acceptsGzip(request.headers['accept-encoding'])
-  const plain = typeof text === 'string' ? Buffer.from(text) : text
-  const body = isCompressed ? await promisify(gzip)(plain, GZIP_OPTIONS) : plain
+  const body = await scrape((text) =>
+    isCompressed ? gzipSync(text, GZIP_OPTIONS) : Buffer.from(text),
+  )
   const headers = {
     'Content-Type': CONTENT_TYPE,
     'Content-Length': body.byteLength,

@@ -1,7 +1,10 @@
 /** The API's interface to the metrics. Implemented by `monitoring/`. */
 export interface Metrics {
-  /** Returns this node's metrics in Prometheus's text format. */
-  scrape(): Promise<string | Uint8Array>
+  /**
+   * Passes this node's metrics, in Prometheus's text format, to `encode` and returns its result.
+   * The next scrape overwrites the text, so `encode` must compress or copy it before it returns.
+   */
+  scrape(encode: (text: Uint8Array) => Uint8Array): Promise<Uint8Array>
   /**
    * Fetches another node's metrics through the mesh. Only a manager may call this.
    * @throws UNAVAILABLE, TIMED_OUT, RESOURCE_EXHAUSTED, UNIMPLEMENTED if the node is too old

@@ -53,7 +53,11 @@ function checkMembership({ swarm }: ApiComponents): Result {
 function checkLeader({ swarm }: ApiComponents): Result {
   const leaderId = swarm.leaderId()
   if (leaderId !== undefined && swarm.reachability(leaderId) === 'reachable') return OK
-  const reason = 'no leader is reachable, so this node keeps its tasks but receives no changes'
+  const effect =
+    swarm.status().state === 'active'
+      ? ', so this node keeps its tasks but receives no changes'
+      : ''
+  const reason = `no leader is reachable${effect}`
   return { state: 'degraded', reason }
 }
 
@@ -65,6 +69,6 @@ function checkRuntime(components: ApiComponents): Result {
 }
 
 function checkNetwork(components: ApiComponents): Result {
-  const problems = components.networkProblems?.() ?? []
+  const problems = components.networkFaults?.() ?? []
   return problems.length === 0 ? OK : { state: 'degraded', reason: problems.join('; ') }
 }

@@ -12,6 +12,7 @@ import { NodeContainerOperations } from '../../containers/container-operations.t
 import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
 import { describeProxies } from '../../image/registry/transport/proxy.ts'
+import { isSlowPathNote } from '../../network/plane/desired-peers.ts'
 import { createCallerIdentifier, grantSocketAccess } from '../adapters/access/callers.ts'
 import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
@@ -83,6 +84,13 @@ async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Pro
 function buildApiComponents({ options, base }: Startup, node: NodeComponents): ApiComponents {
   const { host, engine, swarm } = node
   const { images, volumes, localNetworks } = engine
+  const networkProblems = (): readonly string[] => [
+    ...new Set([
+      ...(swarm.attachment?.networkProblems() ?? []),
+      ...localNetworks.problems(),
+      ...host.kernel.problems,
+    ]),
+  ]
   return {
     ...base,
     ...buildContainerComponents({ options, base }, node),
@@ -103,13 +111,8 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     isOffline: options.offline === true,
     pullPolicy: images.pullPolicy,
     localNetworks,
-    networkProblems: () => [
-      ...new Set([
-        ...(swarm.attachment?.networkProblems() ?? []),
-        ...localNetworks.problems(),
-        ...host.kernel.problems,
-      ]),
-    ],
+    networkProblems,
+    networkFaults: () => networkProblems().filter((problem) => !isSlowPathNote(problem)),
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),
     stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
   }

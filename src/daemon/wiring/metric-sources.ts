@@ -1,3 +1,4 @@
+import type { Metrics } from '../../api/metrics/ports.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { countEvents } from '../../monitoring/event-counts.ts'
@@ -10,7 +11,7 @@ export function createScraper(
   { base }: Startup,
   { swarm, engine }: NodeComponents,
   api: ApiComponents,
-): () => Promise<Uint8Array> {
+): Metrics['scrape'] {
   const sources: MetricSources = {
     api,
     eventCounts: countEvents(base.events),
@@ -27,5 +28,5 @@ export function createScraper(
     const { openScraper } = await import('../../monitoring/metrics/scraper.ts')
     return openScraper(sources)
   })
-  return async () => await (await scraper.get())()
+  return async (encode) => await (await scraper.get())(encode)
 }

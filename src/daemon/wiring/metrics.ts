@@ -7,7 +7,6 @@ import { createScraper } from './metric-sources.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
-/** @throws INVALID_ARGUMENT if the port's token or a TLS file is unusable */
 export async function openMetrics(
   startup: Startup,
   node: NodeComponents,
@@ -33,7 +32,7 @@ export async function openMetrics(
     },
   }
   if (options.metricsPort === undefined) return metrics
-  const { startMetricsServer } = await import('../../monitoring/serving/metrics-server.ts')
-  const endpoint = started.use(await startMetricsServer({ ...api, metrics }, options.metricsPort))
+  const { MetricsPort } = await import('../../monitoring/serving/metrics-port.ts')
+  const endpoint = started.use(await MetricsPort.open({ ...api, metrics }, options.metricsPort))
   return { ...metrics, endpoint }
 }

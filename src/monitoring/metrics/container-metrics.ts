@@ -60,8 +60,8 @@ function openReader({ api }: MetricSources): () => Promise<Reading> {
 }
 
 /**
- * Reading one container's interfaces takes as long as five rows of the host's table. A task's networks
- * never change, so once its only interface is known to be a veth, the host's end is read instead.
+ * Reading a container's own table of interfaces is slow. A task's networks never change, so once
+ * its only interface is known to be a veth, the host's end is looked up in the host's table.
  */
 function createTrafficReader() {
   const hasOnlyVeth = new WeakSet<ContainerLabels>()

@@ -5,9 +5,8 @@
  * handed over as a finished list of samples. Copying them into the library's `Counter` and `Gauge`
  * would validate, hash and escape every label for each of thousands of container series.
  *
- * The text of 150 containers takes over 1 MB. Anything of that size that is allocated early in a
- * scrape reaches V8's old generation, and causes a full garbage collection every few scrapes. Each
- * metric is therefore encoded into a reused buffer at once, and the result is copied at the end.
+ * The text of 150 containers takes over 1 MB. Allocating that much for each scrape causes a full
+ * garbage collection every few scrapes, so each metric is encoded into a reused buffer at once.
  */
 import { Registry } from '@prometheus-io/client'
 import type { Metric as LibraryMetric } from '@prometheus-io/client'
@@ -34,9 +33,9 @@ export class Renderer {
     this.#length += this.#buffer.write('\n', this.#length)
   }
 
-  /** Returns the text of the metrics that were added since the last call. */
+  /** Returns the text of the metrics added since the last call. `add` overwrites it. */
   finish(): Buffer {
-    const output = Buffer.from(this.#buffer.subarray(0, this.#length))
+    const output = this.#buffer.subarray(0, this.#length)
     this.#length = 0
     return output
   }

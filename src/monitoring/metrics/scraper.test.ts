@@ -19,7 +19,12 @@ function scraperOf(collectors: readonly Collector[], sources: object = {}, api: 
   const log = { ...silentLogger, warn: (fields: unknown) => warnings.push(fields) }
   const all: object = { ...sources, api: { clock, log, ...api } }
   const scrape = openScraper(all as MetricSources, collectors)
-  return { clock, warnings, scrape: async () => new Exposition((await scrape()).toString()) }
+  return {
+    clock,
+    warnings,
+    scrape: async () =>
+      new Exposition(Buffer.from(await scrape((text) => Buffer.from(text))).toString()),
+  }
 }
 
 function single(name: string, read: () => number | Promise<number>): Collector {

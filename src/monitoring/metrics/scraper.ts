@@ -1,4 +1,5 @@
 /** Runs the collectors and renders their metrics. */
+import type { Metrics } from '../../api/metrics/ports.ts'
 import { at } from '../../base/assert.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { errorText } from '../../base/errors.ts'
@@ -47,15 +48,12 @@ export function describeMetrics(): readonly MetricDescription[] {
  * Returns a function that renders the metrics. Concurrent calls share one scrape. A collector that
  * fails does not affect the others, and is logged once until it has recovered.
  */
-export function openScraper(
-  sources: MetricSources,
-  collectors = COLLECTORS,
-): () => Promise<Buffer> {
+export function openScraper(sources: MetricSources, collectors = COLLECTORS): Metrics['scrape'] {
   const { clock, log } = sources.api
   const opened = collectors.map((each) => ({ name: each.name, collect: each.open(sources) }))
   const renderer = new Renderer()
   const failing = new Set<string>()
-  return sharedCall(async () => {
+  const render = sharedCall(async () => {
     using timeout = deadline(clock, COLLECT_TIMEOUT_MS, 'collector')
     const expiry = rejectOnAbort(timeout.signal, Promise.withResolvers<never>().promise)
     const readings = opened.map(({ collect }) => Promise.race([collect(), expiry]))
@@ -76,4 +74,5 @@ export function openScraper(
     await renderer.add({ ...SUCCESS, values })
     return renderer.finish()
   })
+  return async (encode) => encode(await render())
 }

@@ -12,6 +12,8 @@ import { STACK_LABEL } from './container-labels.ts'
 /** Docker's states. A Skein node is never `disconnected`. */
 const NODE_STATES = ['ready', 'down', 'disconnected', 'unknown']
 
+const ROLLOUT_STEP_MS = 60_000
+
 function readMembership({ api }: MetricSources) {
   const context = api.context()
   const clusterId = context?.store.cluster()?.id
@@ -25,6 +27,12 @@ export const membershipMetrics = collector('membership', readMembership, [
     own.map(({ node, clusterId }) => sample({ swarm_id: clusterId, node_id: node.id }, 1)),
   ),
   gauge('swarm_node_manager', '1 on a manager, otherwise 0.', ({ isManager }) => Number(isManager)),
+  gauge('node_meta', "This node's ID and name, which Swarm dashboards join on.", ({ own }) =>
+    own.map(({ node: { id, description } }) => {
+      const labels = { node_id: id, node_name: description.hostname }
+      return sample({ ...labels, container_label_com_docker_swarm_node_id: id }, 1)
+    }),
+  ),
   gauge('skein_node_info', 'The ID, name and role of this node.', ({ own, isManager }) =>
     own.map(({ node }) => {
       const role = isManager ? 'manager' : 'worker'
@@ -33,8 +41,12 @@ export const membershipMetrics = collector('membership', readMembership, [
   ),
 ])
 
-function readProblems({ api }: MetricSources) {
-  return listProblems(api)
+/** Leaves out a replica that a rollout is replacing, unless that is taking too long. */
+async function readProblems({ api }: MetricSources) {
+  const problems = await listProblems(api)
+  return problems.filter(({ AwaitedTask, Since = '' }) => {
+    return AwaitedTask === undefined || !(api.clock.wallMs() - Date.parse(Since) < ROLLOUT_STEP_MS)
+  })
 }
 
 export const problemMetrics = collector('problems', readProblems, [

@@ -37,7 +37,9 @@ test('a manager receives metrics that exceed the link limit before compression',
   const { store, respond, fetch } = await startPair(t)
   const text = 'container_threads{name="grüße"} 1\n'.repeat(100_000)
   t.true(text.length > COMPRESSED_BYTES_MAX)
-  respond((stream) => sendMetrics({ store, scrape: () => Promise.resolve(text) }, stream))
+  respond((stream) =>
+    sendMetrics({ store, scrape: (encode) => Promise.resolve(encode(Buffer.from(text))) }, stream),
+  )
   t.true(Buffer.from(text).equals(await fetch()))
 })
 

@@ -4,7 +4,7 @@
  * the transfer stops when the scrape times out.
  */
 import { promisify } from 'node:util'
-import { constants, zstdCompress, zstdDecompress } from 'node:zlib'
+import { constants, zstdCompressSync, zstdDecompress } from 'node:zlib'
 import type { Metrics, NodeScrapeOptions } from '../../api/metrics/ports.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
@@ -39,7 +39,7 @@ export async function sendMetrics(
   if (store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
     throw new SwarmError('PERMISSION_DENIED', `node ${stream.nodeId} is not a manager`)
   }
-  await stream.write(await promisify(zstdCompress)(await scrape()))
+  await stream.write(await scrape((text) => zstdCompressSync(text)))
 }
 
 interface FetchComponents {

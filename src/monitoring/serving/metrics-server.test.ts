@@ -16,7 +16,7 @@ import { allRoutes } from '../../api/routes.ts'
 import { startFixture } from '../../api/testing/fixture.ts'
 import { firstMissing, testRequiring } from '../../base/testing/needs.ts'
 import { until } from '../../base/testing/until.ts'
-import { startMetricsServer } from './metrics-server.ts'
+import { MetricsPort } from './metrics-port.ts'
 import type { MetricsPortOptions } from './port-options.ts'
 
 const HOST = '127.54.0.1'
@@ -65,14 +65,14 @@ async function freePort(): Promise<number> {
 async function start(t: ExecutionContext, options: Partial<MetricsPortOptions> = {}) {
   const fixture = await startFixture({
     metrics: {
-      scrape: () => Promise.resolve('local 1\n'),
+      scrape: (encode) => Promise.resolve(encode(Buffer.from('local 1\n'))),
       scrapeNode: () => t.fail('no such node'),
     },
   })
   t.teardown(() => fixture.close())
   const port = options.port ?? (await freePort())
   const { components } = fixture
-  const server = await startMetricsServer(components, {
+  const server = await MetricsPort.open(components, {
     host: HOST,
     port,
     isLoopback: true,
@@ -145,7 +145,7 @@ test('with a token, only the one-word health checks are open', async (t) => {
   t.like(await get('/readyz'), { status: 503, text: 'failing\n' })
 })
 
-test('an unusable token file is refused with the reason', async (t) => {
+test('an unusable token file keeps the port closed, and the reason is reported', async (t) => {
   const cases = [
     [pathOf('missing'), /^--metrics-token-file .*missing: ENOENT/],
     [directory, /not a regular file/],
@@ -153,8 +153,19 @@ test('an unusable token file is refused with the reason', async (t) => {
     [writeFile('short', 'secret'), /openssl rand -hex 32/],
     [writeFile('two', `${TOKEN}\n${TOKEN}\n`), /without spaces/],
   ] as const
-  for (const [path, message] of cases)
-    await t.throwsAsync(start(t, { tokenFile: path }), { message })
+  for (const [path, message] of cases) {
+    const { server, get } = await start(t, { tokenFile: path })
+    t.regex(server.problem ?? '', message)
+    await t.throwsAsync(get('/metrics'), { code: 'ECONNREFUSED' })
+  }
+})
+
+test('the port opens once its token file exists', async (t) => {
+  const { server, get } = await start(t, { tokenFile: pathOf('late') })
+  writeFile('late', TOKEN)
+  await until(() => server.problem === undefined)
+  t.like(await get('/metrics'), { status: 401 })
+  t.like(await get('/metrics', BEARER), { status: 200 })
 })
 
 testRequiring('openssl')('TLS can be combined with a token', async (t) => {
@@ -172,7 +183,7 @@ testRequiring('openssl')('mutual TLS admits only clients of the given authority'
 })
 
 testRequiring('openssl')(
-  'an unusable TLS file is refused with its flag and the reason',
+  'an unusable TLS file is reported with its flag and the reason',
   async (t) => {
     const cases = [
       [{ certificateFile: tokenFile }, /^--metrics-tls-cert .*must contain a certificate/],
@@ -184,7 +195,8 @@ testRequiring('openssl')(
       [{ clientCaFile: tokenFile }, /^--metrics-tls-client-ca .*must contain a certificate/],
     ] as const
     for (const [files, message] of cases) {
-      await t.throwsAsync(start(t, { tls: { ...TLS, ...files } }), { message })
+      const { server } = await start(t, { tls: { ...TLS, ...files } })
+      t.regex(server.problem ?? '', message)
     }
   },
 )

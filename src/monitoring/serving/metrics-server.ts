@@ -1,8 +1,4 @@
-/**
- * The TCP port of `--metrics-addr`, which serves `api/metrics/` and nothing else of the API. If the
- * address is in use or not assigned yet, the node runs without the port, reports why, and keeps
- * retrying: monitoring must not keep an unattended node from starting.
- */
+/** The server of `--metrics-addr`, which serves `api/metrics/` and nothing else of the API. */
 import type { IncomingMessage, ServerOptions } from 'node:http'
 import type { Socket } from 'node:net'
 import type { TlsOptions } from 'node:tls'
@@ -12,20 +8,12 @@ import { Router } from '../../api/http/router.ts'
 import { toHttpError } from '../../api/http/status.ts'
 import { metricsRoutes } from '../../api/metrics/metrics-routes.ts'
 import type { MetricsHandler } from '../../api/metrics/metrics-routes.ts'
-import type { MetricsEndpoint } from '../../api/metrics/ports.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { AssertionError } from '../../base/assert.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { printableLine } from '../../base/printable.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
-import { formatHostPort } from '../../mesh/addresses.ts'
-import { readTlsOptions, readToken } from './credential-files.ts'
 import { PortAccess } from './port-access.ts'
 import type { MetricsPortOptions } from './port-options.ts'
-
-/** Backoff between attempts to listen. */
-const RETRY_BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
 /** Further connections are closed. Prometheus may open one for each node of the swarm. */
 const CONNECTIONS_MAX = 512
@@ -41,46 +29,21 @@ const HTTP_OPTIONS: ServerOptions = {
   shouldUpgradeCallback: () => false,
 }
 
-const LISTEN_ERRORS: Readonly<Record<string, string>> = {
-  EADDRINUSE: 'the address is in use by another program',
-  EADDRNOTAVAIL: 'this machine does not have that address',
-  EACCES: 'only root can use that port',
-}
-
 interface Credentials {
   readonly token: string | undefined
   readonly tls: TlsOptions | undefined
 }
 
-/** @throws INVALID_ARGUMENT if the token or a TLS file is unusable */
-export async function startMetricsServer(
-  components: ApiComponents,
-  options: MetricsPortOptions,
-): Promise<MetricsServer> {
-  const token = options.tokenFile === undefined ? undefined : await readToken(options.tokenFile)
-  const tls = options.tls === undefined ? undefined : await readTlsOptions(options.tls)
-  const server = new MetricsServer(components, options, { token, tls })
-  await server.start()
-  return server
-}
-
-export class MetricsServer implements MetricsEndpoint, AsyncDisposable {
-  readonly url: string
+export class MetricsServer {
   readonly #components: ApiComponents
-  readonly #options: MetricsPortOptions
   readonly #access: PortAccess
   readonly #router: Router<MetricsHandler>
   readonly #server: HttpServer
-  readonly #loop: RetryLoop
   /** Includes connections in the TLS handshake, which the HTTP server cannot close. */
   readonly #sockets = new Set<Socket>()
-  #problem: string | undefined
 
   constructor(components: ApiComponents, options: MetricsPortOptions, { token, tls }: Credentials) {
-    const { host = '::', port } = options
-    this.url = `${tls === undefined ? 'http' : 'https'}://${formatHostPort({ host, port })}`
     this.#components = components
-    this.#options = options
     this.#access = new PortAccess(options, token)
     this.#router = new Router(metricsRoutes(components))
     const listener =
@@ -95,7 +58,7 @@ export class MetricsServer implements MetricsEndpoint, AsyncDisposable {
       socket.once('close', () => this.#sockets.delete(socket))
     })
     listener.on('error', (error) => {
-      // `#listen` reports the errors that occur before the port is open.
+      // `listen` reports the errors that occur before the port is open.
       if (listener.listening) components.log.warn({ err: error }, 'could not accept a connection')
     })
     this.#server = new HttpServer(
@@ -106,42 +69,16 @@ export class MetricsServer implements MetricsEndpoint, AsyncDisposable {
       },
       listener,
     )
-    this.#loop = new RetryLoop(components, RETRY_BACKOFF, {
-      isNeeded: () => !listener.listening,
-      attempt: () => this.#listen(),
-    })
   }
 
-  get problem(): string | undefined {
-    return this.#problem
+  async listen(options: MetricsPortOptions): Promise<void> {
+    await this.#server.listen(options)
   }
 
-  /** Makes the first attempt to listen. The retry loop makes any further ones. */
-  async start(): Promise<void> {
-    await this.#listen()
-    this.#loop.failed()
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#loop.stop()
-    await this.#loop.settled()
+  async close(): Promise<void> {
     const closed = this.#server.close()
     for (const socket of this.#sockets) socket.destroy()
     await closed
-  }
-
-  async #listen(): Promise<void> {
-    const { log } = this.#components
-    try {
-      await this.#server.listen(this.#options)
-      this.#problem = undefined
-      log.info({ url: this.url }, 'metrics port is listening')
-    } catch (error) {
-      const reason = LISTEN_ERRORS[systemErrorCode(error) ?? ''] ?? errorText(error)
-      const problem = `${this.url}: ${reason}; choose another address with --metrics-addr`
-      if (problem !== this.#problem) log.warn({ reason: problem }, 'metrics port is not listening')
-      this.#problem = problem
-    }
   }
 
   async #respond(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {

@@ -112,3 +112,8 @@ function derivePeer(node: Node, subnet: string, path: PathInputs): DerivedPeer {
   }
   return { peer, note }
 }
+
+/** Whether a network problem only says that a peer's containers are reached by a slower path. */
+export function isSlowPathNote(problem: string): boolean {
+  return problem.includes(SLOW_PATH_NOTE)
+}
