@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream'
 import type { ContainerSpec, Labels } from '../../store/specs/spec.ts'
 import { ConnectionError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
-import type { ContainerJson } from './swarm-api.ts'
+import type { ContainerJson } from './swarm-json.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
 export interface BuildOptions {

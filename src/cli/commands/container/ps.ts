@@ -16,7 +16,7 @@ import { agoText, byName, capitalize, durationText } from '../../output/human.ts
 import { imageText, labelsText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, ignoreNotManager } from '../../client/swarm-api.ts'
-import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
+import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../../api/problems/task-history.ts'

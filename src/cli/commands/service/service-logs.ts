@@ -13,7 +13,7 @@ import { readRecords } from '../../client/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { SwarmApi, filterQuery, ignoreNotManager } from '../../client/swarm-api.ts'
 import { latestTask } from '../../../api/problems/task-history.ts'
-import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
+import type { ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',

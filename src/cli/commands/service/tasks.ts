@@ -17,7 +17,7 @@ import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, imageText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 
