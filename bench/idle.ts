@@ -3,8 +3,8 @@
  * sent and received, including headers, and bytes written to disk. The daemons run in network
  * namespaces, so this requires root.
  *
- * `node bench/idle.ts [--rest 300] [--seconds 180] [--tasks 12] [--profile DIRECTORY]`. `--three`
- * measures only three managers on a fast network. `--first` also measures release 0.1.0.
+ * `node bench/idle.ts [--rest 300] [--seconds 180] [--tasks 12] [--workers 0] [--profile DIRECTORY]`.
+ * `--three` measures only three managers on a fast network. `--first` also measures release 0.1.0.
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -23,11 +23,14 @@ const { values } = parseArgs({
     rest: { type: 'string', default: '300' },
     seconds: { type: 'string', default: '180' },
     three: { type: 'boolean', default: false },
+    workers: { type: 'string', default: '0' },
     tasks: { type: 'string', default: '12' },
     profile: { type: 'string' },
     first: { type: 'boolean', default: false },
   },
 })
+const MANAGERS = 3
+const size = MANAGERS + Number(values.workers)
 const seconds = Number(values.seconds)
 const rows: string[][] = []
 
@@ -51,7 +54,8 @@ async function measure(label: string, hosts: TestHosts, swarm: HostSwarm): Promi
       // Disk writes are a total, because a small rate would be rounded to zero.
       return (value - (before[index]?.[at] ?? 0)) / (at === after.length - 1 ? 1 : seconds)
     })
-    const role = swarm.daemons[index] === leader ? 'leader' : 'follower'
+    const managerRole = swarm.daemons[index] === leader ? 'leader' : 'follower'
+    const role = index < MANAGERS ? managerRole : 'worker'
     const row = [label, role, (100 * cpu).toFixed(2), ...rest.map((value) => value.toFixed(0))]
     process.stderr.write(`${row.join(', ')}\n`)
     rows.push(row)
@@ -61,12 +65,12 @@ async function measure(label: string, hosts: TestHosts, swarm: HostSwarm): Promi
 const profiled =
   values.profile === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${values.profile}`]
 const env = { NODE_OPTIONS: [process.env['NODE_OPTIONS'] ?? '', ...profiled].join(' ').trim() }
-const settings = [0, 1, 2].map(() => ({ env }))
+const settings = Array.from({ length: size }, () => ({ env }))
 
 /** Starts three managers with running tasks, and returns the first. */
 async function startThreeManagers(swarm: HostSwarm): Promise<Daemon> {
   await swarm.start()
-  await swarm.form(3)
+  await swarm.form(MANAGERS)
   await swarm.loadImage()
   const first = swarm.node(0)
   const create = ['service', 'create', '--detach', '--name', 'web', '--replicas', values.tasks]
@@ -84,8 +88,8 @@ if (!values.three) {
   await swarm.node(0).kill('SIGTERM')
 }
 {
-  using hosts = new TestHosts('skb-q', '172.31.87', 3)
-  await using swarm = new HostSwarm(hosts, 3, settings)
+  using hosts = new TestHosts('skb-q', '172.31.87', size)
+  await using swarm = new HostSwarm(hosts, size, settings)
   const first = await startThreeManagers(swarm)
   await measure('three managers', hosts, swarm)
   if (!values.three) {

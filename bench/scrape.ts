@@ -16,7 +16,7 @@ import { markdownTable } from './statistics.ts'
 const { values } = parseArgs({
   options: {
     containers: { type: 'string', default: '150' },
-    scrapes: { type: 'string', default: '40' },
+    scrapes: { type: 'string', default: '100' },
     // Real scrapes are seconds apart, so they do not find the processor's caches warm.
     pause: { type: 'string', default: '250' },
   },

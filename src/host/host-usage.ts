@@ -85,9 +85,9 @@ export class HostUsage {
    * again, and each container adds one. If there is no physical interface, as inside a container,
    * the interfaces that have a default route are used instead.
    */
-  interfaces(): readonly InterfaceUsage[] {
+  interfaces(table = this.traffic()): readonly InterfaceUsage[] {
     const virtual = new Set(['lo', ...this.#list('/sys/devices/virtual/net')])
-    const all = [...this.traffic()].map(([name, traffic]) => ({ name, ...traffic }))
+    const all = [...table].map(([name, traffic]) => ({ name, ...traffic }))
     const physical = all.filter(({ name }) => !virtual.has(name))
     if (physical.length > 0) return physical
     const routes = this.#read('/proc/net/route').matchAll(/^(\S+)\t0{8}\t/gm)

@@ -109,7 +109,8 @@ function kill(pid: number, signalNumber: number): boolean {
 function readStartTime(pid: number): string | undefined {
   let stat: string
   try {
-    stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
+    // Node has a fast path for UTF-8. Only the command name can be invalid, and it is not used.
+    stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
   } catch (error) {
     if (hasErrno(error, 'ENOENT', 'ESRCH')) return undefined
     // With `hidepid`, the processes of other users are not readable.
@@ -122,7 +123,9 @@ function readStartTime(pid: number): string | undefined {
   return hasExited ? undefined : fields[START_TIME_INDEX]
 }
 
-/** Returns the kernel's boot ID, which changes with every boot. */
+let cachedBootId: string | undefined
+
+/** Returns the kernel's boot ID, which changes with every boot and so never within a process. */
 export function bootId(): string {
-  return readFileSync(BOOT_ID_FILE, 'latin1').trim()
+  return (cachedBootId ??= readFileSync(BOOT_ID_FILE, 'latin1').trim())
 }

@@ -12,7 +12,7 @@ export function createScraper(
   { swarm, engine }: NodeComponents,
   api: ApiComponents,
 ): Metrics['scrape'] {
-  const sources: MetricSources = {
+  const sources: Omit<MetricSources, 'hostTraffic'> = {
     api,
     eventCounts: countEvents(base.events),
     member: () => swarm.member,

@@ -8,6 +8,7 @@
  */
 import type { ApiComponents } from '../../api/ports.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import type { Traffic } from '../../host/host-usage.ts'
 import type { BalancerReport } from '../../network/balancer-report.ts'
 import type { EventCounts } from '../event-counts.ts'
 
@@ -19,6 +20,8 @@ export interface MetricSources {
   /** Returns undefined outside a swarm. */
   balancer(): Promise<BalancerReport | undefined>
   imageTransfers(): ImageTransfers
+  /** Returns the traffic of the host's interfaces, which is read once per scrape. */
+  hostTraffic(): ReadonlyMap<string, Traffic>
 }
 
 export interface ImageTransfers {

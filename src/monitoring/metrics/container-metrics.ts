@@ -2,7 +2,6 @@
 import { stateOf } from '../../api/containers/container-filters.ts'
 import type { NodeContainer } from '../../api/containers/container-ports.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { HostUsage } from '../../host/host-usage.ts'
 import { vethName } from '../../host/kernel-names.ts'
 import type { ContainerUsage, NetworkUsage } from '../../runtime/operations/process-session.ts'
 import { cachingCollector, counter, gauge, sample, seconds } from './collector.ts'
@@ -24,9 +23,9 @@ interface Reading {
   readonly atSeconds: number
 }
 
-function openReader({ api }: MetricSources): () => Promise<Reading> {
+function openReader(sources: MetricSources): () => Promise<Reading> {
+  const { api } = sources
   let known = new Map<string, ContainerLabels>()
-  const host = new HostUsage()
   const readTraffic = createTrafficReader()
   return async () => {
     const previous = known
@@ -47,7 +46,7 @@ function openReader({ api }: MetricSources): () => Promise<Reading> {
       }
     })
     const running = (await Promise.all(measuring)).filter((measured) => measured !== undefined)
-    const hostTraffic = host.traffic()
+    const hostTraffic = sources.hostTraffic()
     const interfaces = running.flatMap(({ container, labels, usage }) =>
       readTraffic(container, { labels, usage }, hostTraffic).map(([name, traffic]) => ({
         labels: labels.forInterface(name),

@@ -18,12 +18,12 @@ const MEMORY_FIELDS = {
   SwapFree: 'Unused swap space.',
 }
 
-function readMachine(host: HostUsage, nowMs: number) {
+function readMachine(host: HostUsage, sources: MetricSources) {
   return {
-    nowSeconds: nowMs / 1000,
+    nowSeconds: sources.api.clock.wallMs() / 1000,
     processors: host.processors(),
     memory: host.memory(),
-    interfaces: host.interfaces(),
+    interfaces: host.interfaces(sources.hostTraffic()),
     disks: host.disks(),
     load: loadavg(),
   }
@@ -31,11 +31,11 @@ function readMachine(host: HostUsage, nowMs: number) {
 
 type MachineMetric = Metric<ReturnType<typeof readMachine>>
 
-function openMachineReader({ api }: MetricSources) {
+function openMachineReader(sources: MetricSources) {
   const host = new HostUsage()
   let bootSeconds = 0
   return () => {
-    const reading = readMachine(host, api.clock.wallMs())
+    const reading = readMachine(host, sources)
     // Rounding must not change the value, because alerts take any change for a reboot.
     const estimate = reading.nowSeconds - uptime()
     if (Math.abs(estimate - bootSeconds) > 2) bootSeconds = Math.floor(estimate)

@@ -4,6 +4,7 @@ import { at } from '../../base/assert.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { errorText } from '../../base/errors.ts'
 import { sharedCall } from '../../base/shared-call.ts'
+import { HostUsage } from '../../host/host-usage.ts'
 import { balancerMetrics } from './balancer-metrics.ts'
 import { sample } from './collector.ts'
 import type { Collector, MetricDescription, MetricSources } from './collector.ts'
@@ -48,8 +49,14 @@ export function describeMetrics(): readonly MetricDescription[] {
  * Returns a function that renders the metrics. Concurrent calls share one scrape. A collector that
  * fails does not affect the others, and is logged once until it has recovered.
  */
-export function openScraper(sources: MetricSources, collectors = COLLECTORS): Metrics['scrape'] {
-  const { clock, log } = sources.api
+export function openScraper(
+  node: Omit<MetricSources, 'hostTraffic'>,
+  collectors = COLLECTORS,
+): Metrics['scrape'] {
+  const { clock, log } = node.api
+  const host = new HostUsage()
+  let traffic: ReturnType<HostUsage['traffic']> | undefined
+  const sources = { ...node, hostTraffic: () => (traffic ??= host.traffic()) }
   const opened = collectors.map((each) => ({ name: each.name, collect: each.open(sources) }))
   const renderer = new Renderer()
   const failing = new Set<string>()
@@ -58,6 +65,7 @@ export function openScraper(sources: MetricSources, collectors = COLLECTORS): Me
     const expiry = rejectOnAbort(timeout.signal, Promise.withResolvers<never>().promise)
     const readings = opened.map(({ collect }) => Promise.race([collect(), expiry]))
     const results = await Promise.allSettled(readings)
+    traffic = undefined
     for (const [index, { name }] of opened.entries()) {
       const result = at(results, index)
       try {
