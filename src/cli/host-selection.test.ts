@@ -51,6 +51,7 @@ test.before(() => type(`context create ship --host ${socket}`))
 /** Arguments for the commands that do not get far enough with `x` for each required one. */
 const ARGUMENTS: Readonly<Record<string, string>> = {
   __complete: '-- service logs x',
+  'alert add': '--webhook http://127.0.0.1/x',
   build: join(directory, 'files'),
   'image build': join(directory, 'files'),
   cp: `x:/x ${directory}`,

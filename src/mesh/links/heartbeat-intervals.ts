@@ -89,7 +89,7 @@ export function heartbeatIntervals(
   const lateMs = measuredMs ?? INITIAL_ALLOWANCE_MS
   if (beatMs === 0) {
     const backoffMs = isInLargeSwarm ? BACKOFF_FRACTION * lateMs : 0
-    // A large swarm needs no minimum, because it also waits for peers whose kernel responds.
+    // The minimum is unnecessary in a large swarm, which waits for peers whose kernel responds.
     const minimumMs = isConfirmed || isInLargeSwarm ? 0 : INITIAL_ALLOWANCE_MS
     return {
       pingIntervalMs: timers.pingIntervalMs + backoffMs,
