@@ -13,8 +13,8 @@ import { at } from '../../src/base/assert.ts'
 import { NOBODY, testRequiring } from '../../src/base/testing/needs.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { GuideCluster, MACHINES } from './guide-cluster.ts'
-import { WORKSTATION } from './guide.ts'
+import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
+import { WORKSTATION } from '../guides/guide.ts'
 
 const PREREQUISITES = ['root', 'namespaces', 'nftables', 'overlays', 'busybox'] as const
 
@@ -49,7 +49,7 @@ async function startReceiver(namespace: string): Promise<Disposable> {
 }
 
 testRequiring(...PREREQUISITES, 'openssl', 'prometheus').serial(
-  'the commands of the monitoring guide work as typed (long)',
+  'the commands of the monitoring guide work as typed',
   async (t) => {
     using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
     await using cluster = new GuideCluster(hosts)
