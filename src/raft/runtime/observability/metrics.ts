@@ -157,13 +157,14 @@ export class MetricsReporter {
   }
 }
 
-/** Wraps `store` so that every write is counted and timed. */
-export function withMetrics(store: LogStore, sink: MetricsSink, clock: Clock): LogStore {
+/** Wraps `store` so that every write is counted and timed. The type keeps optional methods. */
+export function withMetrics(store: LogStore, sink: MetricsSink, clock: Clock): Required<LogStore> {
   return {
     open: () => store.open(),
     read: (low, high) => store.read(low, high),
     compact: (base) => store.compact(base),
     reset: (base, hardState) => store.reset(base, hardState),
+    purge: async () => await store.purge?.(),
     close: () => store.close(),
     append: async (batch) => {
       const startMs = clock.monotonicMs()
