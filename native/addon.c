@@ -505,6 +505,8 @@ NAPI_MODULE_INIT() {
       {"tcpSocket", NULL, js_tcp_socket, NULL, NULL, NULL, napi_enumerable, NULL},
       {"setTcpOption", NULL, js_set_tcp_option, NULL, NULL, NULL, napi_enumerable, NULL},
       {"tcpInfo", NULL, js_tcp_info, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"watchExit", NULL, js_watch_exit, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"unwatchExit", NULL, js_unwatch_exit, NULL, NULL, NULL, napi_enumerable, NULL},
       {"quietOpen", NULL, js_quiet_open, NULL, NULL, NULL, napi_enumerable, NULL},
       {"quietClose", NULL, js_quiet_close, NULL, NULL, NULL, napi_enumerable, NULL},
       {"quietBegin", NULL, js_quiet_begin, NULL, NULL, NULL, napi_enumerable, NULL},

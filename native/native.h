@@ -1,6 +1,6 @@
 /*
  * Netlink sockets, network namespaces and process spawning for Node. The addon uses only the
- * ABI-stable C Node-API (no C++ and no libuv header, though quiet.c calls a few libuv functions),
+ * ABI-stable C Node-API (no C++, and only the libuv functions that libuv.h declares),
  * so one build loads in Node 20 and later, on the main thread and in Workers.
  *
  * Rules for all files in this folder:
@@ -183,6 +183,10 @@ napi_value js_peer(napi_env env, napi_callback_info info);
 napi_value js_tcp_socket(napi_env env, napi_callback_info info);
 napi_value js_set_tcp_option(napi_env env, napi_callback_info info);
 napi_value js_tcp_info(napi_env env, napi_callback_info info);
+
+/* exit.c */
+napi_value js_watch_exit(napi_env env, napi_callback_info info);
+napi_value js_unwatch_exit(napi_env env, napi_callback_info info);
 
 /* quiet.c */
 napi_value js_quiet_open(napi_env env, napi_callback_info info);

@@ -5,10 +5,9 @@
  * other data is left unread, and JavaScript is notified.
  *
  * This runs on the environment's event loop rather than a thread, so a process with a stalled loop
- * stops sending keepalives. Every program that has Node-API also exports libuv's functions. The
- * code does not depend on the layout or even the size of libuv's structures.
+ * stops sending keepalives.
  */
-#include "native.h"
+#include "libuv.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -24,19 +23,6 @@
 /* Messages per read, and connections handled per event loop iteration. */
 #define READ_MESSAGES 8u
 #define EVENTS 16
-
-/* libuv 1: `uv_handle_type`, `uv_poll_event`. */
-#define UV_POLL 8
-#define UV_READABLE 1
-#define LIBUV extern __attribute__((weak, visibility("default")))
-LIBUV unsigned uv_version(void);
-LIBUV size_t uv_handle_size(int type);
-LIBUV int uv_poll_init(struct uv_loop_s *loop, void *poll, int fd);
-LIBUV int uv_poll_start(void *poll, int events, void (*ready)(void *poll, int status, int events));
-LIBUV void uv_unref(void *handle);
-LIBUV void uv_close(void *handle, void (*closed)(void *handle));
-LIBUV void uv_handle_set_data(void *handle, void *data);
-LIBUV void *uv_handle_get_data(const void *handle);
 
 struct connection {
   struct connection *next;
@@ -214,19 +200,12 @@ static void on_cleanup(napi_async_cleanup_hook_handle hook, void *data) {
 }
 
 static int start(napi_env env, struct quiet *quiet) {
-  struct uv_loop_s *loop;
   struct epoll_event timer = {.events = EPOLLIN};
-  if (uv_version == NULL || uv_version() >> 16 != 1 || napi_get_uv_event_loop(env, &loop) != napi_ok) return ENOSYS;
   quiet->events = epoll_create1(EPOLL_CLOEXEC);
   quiet->timer = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC | TFD_NONBLOCK);
   if (quiet->events < 0 || quiet->timer < 0) return errno;
   if (epoll_ctl(quiet->events, EPOLL_CTL_ADD, quiet->timer, &timer) < 0) return errno;
-  quiet->poll = calloc(1, uv_handle_size(UV_POLL));
-  if (quiet->poll == NULL) return ENOMEM;
-  int error = uv_poll_init(loop, quiet->poll, quiet->events);
-  if (error == 0) return 0;
-  free(quiet->poll);
-  return -error;
+  return poll_create(env, quiet->events, &quiet->poll);
 }
 
 napi_value js_quiet_open(napi_env env, napi_callback_info info) {

@@ -34,6 +34,8 @@ export function fakeKernel(): Native {
     removeNetns: () => Promise.resolve(),
     borrow: () => Promise.reject(new Error('not supported by the fake kernel')),
     peer: () => [],
+    watchExit: () => ({}),
+    unwatchExit: () => {},
     bootTimeMs: () => 0,
     externalString: (asset) => Buffer.from(asset).toString('latin1'),
     limitArenas: () => {},

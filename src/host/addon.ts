@@ -85,6 +85,9 @@ export interface Native {
    * another PID namespace.
    */
   peer(fd: number): readonly number[]
+  /** Calls `onExit` once the process has exited. Pass the handle to `unwatchExit` exactly once. */
+  watchExit(pid: number, onExit: () => void): object
+  unwatchExit(handle: object): void
   /** Reads CLOCK_BOOTTIME, which keeps counting while the machine is suspended. */
   bootTimeMs(): number
   /** Returns a Latin-1 string that shares the memory of one of the executable's assets. */

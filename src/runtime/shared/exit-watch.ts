@@ -1,20 +1,23 @@
 /**
- * Waits for a task to exit. The exit file is the source of truth. inotify only reduces the delay,
- * and a rescan every `RESCAN_MS` catches missed events. If a process is gone without an exit file
- * (because its monitor was killed or the machine went down), its exit code is unknown.
+ * Waits for a task to exit. The exit file is the source of truth. If a process is gone without an
+ * exit file (because its monitor was killed or the machine went down), its exit code is unknown.
+ *
+ * A running task costs no CPU time while inotify watches the file and the addon watches the process.
+ * If either is unavailable, or once the process has exited, both are checked every `RESCAN_MS`.
  */
 import { existsSync, watch } from 'node:fs'
 import type { FSWatcher } from 'node:fs'
 import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import type { TaskExit } from '../executor.ts'
+import { maybeWatchExit } from '../../host/process-exit.ts'
 import { isAlive, predatesNodeRestart } from '../../host/process-identity.ts'
+import type { ProcessIdentity } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
-/** How often the exit file is checked in the absence of inotify events. */
 const RESCAN_MS = 5_000
 
 /** How long a monitor may take to write the exit file after its process has exited. */
@@ -33,7 +36,7 @@ export async function waitForExit(
   signal: AbortSignal,
   onOutOfMemory?: () => void,
 ): Promise<TaskExit> {
-  using watcher = new ExitFileWatcher(files.exitDirectory)
+  using watcher = new ExitWatcher(files.exitDirectory, clock)
   let report = files.hasRunOutOfMemory() ? undefined : onOutOfMemory
   for (;;) {
     signal.throwIfAborted()
@@ -42,8 +45,9 @@ export async function waitForExit(
     const identity = await files.readProcess()
     // This check is cheap: it neither uses the thread pool nor creates error objects.
     const isRunning = () => identity !== undefined && isAlive(identity) && !existsSync(files.exit)
+    if (identity !== undefined) watcher.watchProcess(identity)
     do {
-      await watcher.next(clock, signal)
+      await watcher.next(signal)
       if (report !== undefined && files.hasRunOutOfMemory()) {
         report()
         report = undefined
@@ -88,16 +92,23 @@ export async function classifyUnwatchedExit(
   return { ...exit, isNodeShutdown }
 }
 
-/** Wakes a single waiter when a directory changes. Changes between waits are not lost. */
-class ExitFileWatcher implements Disposable {
-  readonly #watcher: FSWatcher | undefined
+/** Wakes a single waiter when a task may have exited. Changes between waits are not lost. */
+class ExitWatcher implements Disposable {
+  readonly #clock: Clock
+  #directoryWatch: FSWatcher | undefined
+  #processWatch: Disposable | undefined
   #changed = false
   #wake: (() => void) | undefined
+  #rescan: Timer | undefined
 
-  constructor(directory: string) {
+  constructor(directory: string, clock: Clock) {
+    this.#clock = clock
     try {
-      this.#watcher = watch(directory, { persistent: false }, () => this.#onChange())
-      this.#watcher.on('error', () => this.#onChange())
+      this.#directoryWatch = watch(directory, { persistent: false }, () => this.#onChange())
+      this.#directoryWatch.on('error', () => {
+        this.#directoryWatch = undefined
+        this.#onChange()
+      })
     } catch (error) {
       // The inotify limits have been reached, or the directory does not exist yet. The rescan still
       // finds the exit.
@@ -105,37 +116,57 @@ class ExitFileWatcher implements Disposable {
     }
   }
 
-  async next(clock: Clock, signal: AbortSignal): Promise<void> {
-    signal.throwIfAborted()
-    if (this.#changed) {
-      this.#changed = false
-      return
-    }
-    await new Promise<void>((resolve, reject) => {
-      const finish = (): void => {
-        timer.cancel()
-        signal.removeEventListener('abort', onAbort)
-        this.#wake = undefined
-        this.#changed = false
-        resolve()
-      }
-      const onAbort = (): void => {
-        timer.cancel()
-        this.#wake = undefined
-        reject(
-          new SwarmError('ABORTED', 'waiting for the task was cancelled', { cause: signal.reason }),
-        )
-      }
-      // Align the timers of all tasks, so that an idle node wakes up once for all of them. The
-      // extra 2 ms keep a timer that fires slightly early from being due again immediately.
-      const timer = clock.after(RESCAN_MS - (clock.monotonicMs() % RESCAN_MS) + 2, finish)
-      this.#wake = finish
-      signal.addEventListener('abort', onAbort, { once: true })
+  /** Suspends the rescans for as long as the process runs. */
+  watchProcess(identity: ProcessIdentity): void {
+    this.#unwatchProcess()
+    this.#processWatch = maybeWatchExit(identity, () => {
+      this.#unwatchProcess()
+      // The monitor is about to write the exit file, unless it has been killed.
+      this.#rescan ??= this.#clock.after(EXIT_FILE_GRACE_MS, () => this.#onChange())
     })
   }
 
+  async next(signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted()
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const onAbort = (): void => {
+      const { reason: cause } = signal as { readonly reason: unknown }
+      reject(new SwarmError('ABORTED', 'waiting for the task was cancelled', { cause }))
+    }
+    this.#wake = resolve
+    signal.addEventListener('abort', onAbort, { once: true })
+    if (this.#processWatch === undefined || this.#directoryWatch === undefined)
+      this.#scheduleRescan()
+    try {
+      if (!this.#changed) await promise
+    } finally {
+      signal.removeEventListener('abort', onAbort)
+      this.#cancelRescan()
+      this.#changed = false
+    }
+  }
+
   [Symbol.dispose](): void {
-    this.#watcher?.close()
+    this.#directoryWatch?.close()
+    this.#unwatchProcess()
+    this.#cancelRescan()
+  }
+
+  #unwatchProcess(): void {
+    this.#processWatch?.[Symbol.dispose]()
+    this.#processWatch = undefined
+  }
+
+  #scheduleRescan(): void {
+    // Align the timers of all tasks, so that an idle node wakes up once for all of them. The extra
+    // 2 ms keep a timer that fires slightly early from being due again immediately.
+    const delayMs = RESCAN_MS - (this.#clock.monotonicMs() % RESCAN_MS) + 2
+    this.#rescan ??= this.#clock.after(delayMs, () => this.#onChange())
+  }
+
+  #cancelRescan(): void {
+    this.#rescan?.cancel()
+    this.#rescan = undefined
   }
 
   #onChange(): void {
