@@ -1,13 +1,36 @@
 import test from 'ava'
+import { at, defined } from '../../src/base/assert.ts'
 import { TEST_SEED } from '../../src/base/testing/seed.ts'
 import { SERVER_CPU } from '../../src/mesh/testing/simulation/simulated-process.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
 import { SimulatedSwarm } from './simulation-swarm.ts'
 
-test('a simulated swarm survives dead nodes, a partition and a mass reboot', async (t) => {
+test.serial('a simulated swarm survives dead nodes, a partition and a mass reboot', async (t) => {
   const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }
   using swarm = new SimulatedSwarm({ seed: TEST_SEED, nodes: 12, latencyMs: 0.5, ...cpus })
   for (const phase of PHASES) {
     await t.notThrowsAsync(runPhase(swarm, phase), `seed ${TEST_SEED}: ${phase.name}`)
   }
 })
+
+test.serial(
+  'an idle leader that is cut off steps down and is replaced within a few seconds',
+  async (t) => {
+    const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }
+    using swarm = new SimulatedSwarm({ seed: TEST_SEED, nodes: 4, latencyMs: 0.5, ...cpus })
+    const { simulation, network, managers } = swarm
+    await runPhase(swarm, at(PHASES, 0))
+    // The cuts fall at different points between two of Raft's heartbeats, which are 20 s apart.
+    for (const idleMs of [31_000, 36_300, 43_700, 48_100]) {
+      await simulation.runFor(idleMs)
+      const old = defined(swarm.leader, 'the leader')
+      network.partition((from, to) => from === old.ip || to === old.ip)
+      const isReplaced = () => swarm.leader !== undefined && swarm.leader !== old
+      await t.notThrowsAsync(simulation.runUntil('another manager leads', isReplaced, 5_000))
+      network.partition()
+      const leaderId = swarm.leader?.member?.nodeId
+      const isFollowed = () => managers.every(({ member }) => member?.raft.leader === leaderId)
+      await simulation.runUntil('all managers follow it', isFollowed, 30_000)
+    }
+  },
+)

@@ -82,6 +82,8 @@ export class Link {
   #idleMeteredMs = 0
   /** When the connection went idle. Reset by the first liveness check afterwards. */
   #idleSinceMs = Number.POSITIVE_INFINITY
+  /** Raft does not poll an idle link, so it must be told when idle mode ends. */
+  #idleListener: (() => void) | undefined
   /** When the most recently closed session last received anything. */
   #lastReceivedMs: number
   /** Kept across sessions, because the next one usually takes the same network path. */
@@ -166,7 +168,9 @@ export class Link {
     const expectedSilenceMs = this.#intervals.deadAfterMs - lateMs - this.#timers.deadAfterMs
     const silentMs = Math.max(0, this.#silentMs - (meteredMs === 0 ? 0 : expectedSilenceMs))
     const canIdle = this.#current?.supportsIdleMode === true
-    return { lateMs, beatMs: canIdle ? beatMs : meteredMs, watched: { silentMs, beatMs } }
+    const onIdleEnd = (listener: () => void): void => void (this.#idleListener = listener)
+    const watched = { silentMs, beatMs, ...(this.#current?.inIdleMode === true && { onIdleEnd }) }
+    return { lateMs, beatMs: canIdle ? beatMs : meteredMs, watched }
   }
 
   /** Whether the member supports reduced heartbeat rates. */
@@ -341,10 +345,19 @@ export class Link {
     // A peer whose silence ended idle mode must respond before idle mode resumes.
     if (silentMs >= intervals.pingIntervalMs) return false
     this.#idleMeteredMs = this.meteredMs
-    if (!session.beginIdle(keepaliveIntervals(intervals), afterMs, () => this.#events.onBusy()))
-      return false
+    const onEnd = (): void => {
+      this.#reportIdleEnd()
+      this.#events.onBusy()
+    }
+    if (!session.beginIdle(keepaliveIntervals(intervals), afterMs, onEnd)) return false
     this.#idleSinceMs = this.#components.clock.monotonicMs()
     return true
+  }
+
+  #reportIdleEnd(): void {
+    const listener = this.#idleListener
+    this.#idleListener = undefined
+    listener?.()
   }
 
   #ping(session: Session): void {
@@ -446,6 +459,7 @@ export class Link {
     if (now === before) return
     this.#isSuspected = false
     this.#isStalled = false
+    this.#reportIdleEnd()
     if (now === undefined) this.#events.onLost(reason)
     else this.#events.onChange(before !== undefined && now.incarnation !== before.incarnation)
   }

@@ -157,6 +157,81 @@ test('on monitored links, an idle leader and its followers skip most ticks', (t)
   t.is(group.member(3).applied.length, 2)
 })
 
+/**
+ * Runs a group whose links are all idle for 2,000 ticks, and returns what happened at which tick.
+ * From tick 700, the followers no longer answer, although their links stay alive.
+ */
+function runOnIdleLinks(skipsTicks: boolean) {
+  const group = TestGroup.of(3, { ...SAFE, heartbeatTicks: 2 })
+  const watched = { idleHeartbeatTicks: 200, silentTicks: 0, isIdle: true }
+  const timing = { extraDelayTicks: 0, idleHeartbeatTicks: 200, watched }
+  const leader = group.elect(1)
+  leader.core.setPeerTimings(new Map(peerIds(3).map((id) => [id, timing])))
+  const events: string[] = []
+  let wakeups = 0
+  let now = 0
+  group.shouldDrop = ({ type, from, to }) => {
+    if (from === 1) events.push(`${now} ${type} to ${to}`)
+    return now >= 700
+  }
+  while (leader.role === 'leader' && now < 2_000) {
+    const ticks = skipsTicks ? leader.core.idleTicks : 0
+    leader.core.skipTicks(ticks)
+    leader.core.tick()
+    now += ticks + 1
+    if (now < 700) wakeups += 1
+    group.settle()
+  }
+  return { events, wakeups, steppedDownAt: now }
+}
+
+test('on idle links, a leader wakes only for heartbeats and behaves as if it saw every tick', (t) => {
+  const { wakeups, ...skipping } = runOnIdleLinks(true)
+  t.like(runOnIdleLinks(false), skipping)
+  t.is(wakeups, 3)
+  t.deepEqual(skipping.events.slice(0, 3), [
+    '200 heartbeat to 2',
+    '200 heartbeat to 3',
+    '400 heartbeat to 2',
+  ])
+  t.is(
+    skipping.steppedDownAt,
+    1_020,
+    'two missed heartbeats and an election timeout after tick 600',
+  )
+})
+
+test('members that caught up at different times get their idle heartbeats in one round', (t) => {
+  const group = TestGroup.of(3, SAFE)
+  monitorLinks(group)
+  const leader = group.elect(1)
+  group.isolate(3)
+  leader.core.propose([normalEntry('late for member 3')])
+  group.tick(70)
+  group.heal()
+  group.tick(10)
+  const rounds = Array.from({ length: 400 }, () => {
+    for (const member of group.members.values()) member.tick()
+    return group.settle().filter(({ type }) => type === 'heartbeat').length
+  })
+  t.deepEqual(rounds.filter(Boolean), [2, 2])
+})
+
+test('a follower with an idle link to the leader waits only for the next heartbeat', (t) => {
+  const group = TestGroup.of(3, SAFE)
+  group.elect(1)
+  const { core } = group.member(2)
+  const setLink = (link: { isIdle: boolean; silentTicks: number }): void => {
+    const watched = { idleHeartbeatTicks: 200, ...link }
+    core.setPeerTimings(new Map([[1, { extraDelayTicks: 0, idleHeartbeatTicks: 200, watched }]]))
+  }
+  setLink({ isIdle: true, silentTicks: 0 })
+  t.true(core.idleTicks > 400)
+  core.skipTicks(100)
+  setLink({ isIdle: false, silentTicks: 9 })
+  t.true(core.idleTicks <= 10, 'it times out within two election timeouts of silence')
+})
+
 test('a leader whose monitored links go silent steps down and is replaced on time', (t) => {
   const group = TestGroup.of(3, SAFE)
   monitorLinks(group)

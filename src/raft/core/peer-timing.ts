@@ -21,6 +21,8 @@ interface PeerLiveness {
   readonly idleHeartbeatTicks: number
   /** Ticks since any traffic arrived from the peer. */
   readonly silentTicks: number
+  /** Whether this timing will be replaced as soon as the peer falls silent. */
+  readonly isIdle?: boolean
 }
 
 /** Timing of the link to one peer. Both tick counts default to 0. */
@@ -67,6 +69,11 @@ export function allowedSilenceTicks(raft: MemberTimingState, peer: PeerId): numb
 /** Reports whether no traffic has arrived from `peer` for longer than its response timeout. */
 export function isSilent(raft: MemberTimingState, peer: PeerId): boolean {
   return silentTicks(raft, peer) >= responseTimeoutTicks(raft, peer)
+}
+
+/** Reports whether `peer` can be assumed to be alive until its timing is replaced. */
+export function isLinkIdle({ peerTimings }: MemberTimingState, peer: PeerId): boolean {
+  return peerTimings.get(peer)?.watched?.isIdle === true
 }
 
 /** Returns the ticks since any traffic arrived from `peer`, or 0 if it is not monitored. */

@@ -2,8 +2,8 @@
 import { maybeLeaveJoint } from './log/applied.ts'
 import { hup, informVoters, defaultCampaignKind } from './roles/elections.ts'
 import { NO_PEER } from './log/entry.ts'
-import { responseTimeoutTicks, leaderTimeoutTicks, silentTicks } from './peer-timing.ts'
-import { needsNoHeartbeat } from './roles/leader.ts'
+import { isLinkIdle, responseTimeoutTicks, leaderTimeoutTicks, silentTicks } from './peer-timing.ts'
+import { countSilence, ticksUntilAnyHeartbeat, ticksWithAllActive } from './roles/leader.ts'
 import type { LeaderState, Raft } from './raft.ts'
 import { step } from './step.ts'
 
@@ -40,13 +40,14 @@ function isTurnToInform({ tracker, options }: Raft): boolean {
 /**
  * Returns the ticks left until the election timeout. The randomised timeout is scaled up for slow
  * links. It limits the wait for the leader's next Raft message and, if the link to the leader is
- * monitored, also the wait for any traffic from the leader.
+ * monitored and not idle, also the wait for any traffic from the leader.
  */
 function ticksLeft(raft: Raft): number {
   const { electionTimeout, electionElapsed, lead, options } = raft
   const scaled = (ticks: number): number => (electionTimeout * ticks) / options.electionTicks
   const untilMessageDue = scaled(leaderTimeoutTicks(raft)) - electionElapsed
-  if (raft.peerTimings.get(lead)?.watched === undefined) return untilMessageDue
+  const isMonitored = raft.peerTimings.get(lead)?.watched !== undefined
+  if (!isMonitored || isLinkIdle(raft, lead)) return untilMessageDue
   return Math.min(
     untilMessageDue,
     scaled(responseTimeoutTicks(raft, lead)) - silentTicks(raft, lead),
@@ -93,11 +94,14 @@ export function idleTicks(raft: Raft): number {
   if (leader === undefined) return Math.max(0, Math.ceil(ticksLeft(raft)) - 1)
   if (tracker.entries().length === 1 && tracker.progress(raft.id) !== undefined)
     return SOLE_MEMBER_IDLE_TICKS
-  const untilCheck = options.electionTicks - raft.electionElapsed
-  const canSkipHeartbeat = needsNoHeartbeat(raft, leader, raft.heartbeatElapsed + untilCheck)
-  const untilHeartbeat = canSkipHeartbeat
-    ? untilCheck
-    : options.heartbeatTicks - raft.heartbeatElapsed
+  const untilCheck = Math.max(
+    options.electionTicks - raft.electionElapsed,
+    ticksWithAllActive(raft, leader),
+  )
+  const untilHeartbeat = Math.max(
+    options.heartbeatTicks - raft.heartbeatElapsed,
+    ticksUntilAnyHeartbeat(raft, leader),
+  )
   return Math.max(0, Math.min(untilHeartbeat, untilCheck) - 1)
 }
 
@@ -105,5 +109,11 @@ export function idleTicks(raft: Raft): number {
 export function skipTicks(raft: Raft, ticks: number): void {
   raft.now += ticks
   raft.electionElapsed += ticks
-  if (raft.leader !== undefined) raft.heartbeatElapsed += ticks
+  if (raft.leader === undefined) return
+  raft.heartbeatElapsed += ticks
+  // The skipped quorum checks would have passed, but they also count the members' silence.
+  const sinceCheck = raft.electionElapsed % raft.options.electionTicks
+  const checkedTicks = raft.electionElapsed - sinceCheck
+  raft.electionElapsed = sinceCheck
+  if (checkedTicks > 0 && raft.options.checkQuorum) countSilence(raft, checkedTicks)
 }

@@ -118,7 +118,8 @@ export class Driver<R> implements TransportHandler {
     const onEvent = (event: CoreEvent): void => events.report(event)
     const settings = { ...coreOptions(options), ...identity, random, onEvent }
     this.core = RaftCore.restore(settings, this.#cache)
-    this.links = new LinkTimings({ ...components, members: this.#members, core: this.core })
+    const timed = { members: this.#members, core: this.core, onChange: () => this.schedule() }
+    this.links = new LinkTimings({ ...components, ...timed })
     this.#failover = new Failover(components, {
       lateMs: () => this.links.lateMs,
       isLeaderless: () => this.#soft.lead === NO_PEER,

@@ -116,7 +116,16 @@ export interface Line {
    * that an idle leader can skip heartbeats. `silentMs` is the time since any traffic arrived from
    * the peer, and `beatMs` is the longest expected heartbeat interval. Both ends must support this.
    */
-  readonly watched?: { readonly silentMs: number; readonly beatMs: number }
+  readonly watched?: {
+    readonly silentMs: number
+    readonly beatMs: number
+    /**
+     * Set while the link is idle, so that Raft need not poll it. The transport must call the latest
+     * listener once when that ends: at the latest when the peer has been silent for an election
+     * timeout, or when this timing changes in any other way.
+     */
+    readonly onIdleEnd?: (listener: () => void) => void
+  }
 }
 
 /**

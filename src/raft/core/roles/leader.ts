@@ -13,7 +13,7 @@ import type {
   MessageOf,
   ProposedEntry,
 } from '../message.ts'
-import { isSilent, allowedSilenceTicks } from '../peer-timing.ts'
+import { isSilent, isLinkIdle, allowedSilenceTicks } from '../peer-timing.ts'
 import type { Progress } from '../membership/progress.ts'
 import type { LeaderState, Raft } from '../raft.ts'
 import {
@@ -110,41 +110,37 @@ function sendHeartbeats(raft: Raft, leader: LeaderState): void {
   broadcastHeartbeat(raft, heartbeatRound(raft, leader), (peer, progress) => {
     progress.ticksSinceHeartbeat += elapsed
     if (progress.isLearner && !toLearners) return false
-    if (canSkipHeartbeat(raft, leader, { peer, progress })) return false
+    if (ticksUntilHeartbeat(raft, leader, { peer, progress, elapsed: 0 }) > 0) return false
     progress.ticksSinceHeartbeat = 0
     return true
   })
 }
 
 /**
- * Reports whether the regular heartbeat to `peer` can be skipped. That requires a link with a
- * longer heartbeat interval, no pending reads, and a member that is up to date.
+ * Returns how long the heartbeat to `peer` can wait, `elapsed` ticks after the last round. It can
+ * wait only if the link has a longer heartbeat interval, no reads are pending, and the member is up
+ * to date. Such heartbeats are due at multiples of their interval, so that one round serves all
+ * the members that have the same interval.
  */
-function canSkipHeartbeat(
+function ticksUntilHeartbeat(
   raft: Raft,
   leader: LeaderState,
-  { peer, progress }: { readonly peer: PeerId; readonly progress: Progress },
-): boolean {
-  const idleHeartbeatTicks = raft.peerTimings.get(peer)?.idleHeartbeatTicks ?? 0
+  member: { readonly peer: PeerId; readonly progress: Progress; readonly elapsed: number },
+): number {
+  const { peer, progress, elapsed } = member
+  const intervalTicks = raft.peerTimings.get(peer)?.idleHeartbeatTicks ?? 0
   const isBehind = progress.match < raft.log.lastIndex || progress.mode !== 'replicate'
-  return (
-    progress.ticksSinceHeartbeat < idleHeartbeatTicks &&
-    leader.reads.pendingRound === 0 &&
-    !isBehind
-  )
+  if (intervalTicks === 0 || isBehind || leader.reads.pendingRound !== 0) return 0
+  const sinceDue = raft.now % intervalTicks
+  return progress.ticksSinceHeartbeat + elapsed > sinceDue ? 0 : intervalTicks - sinceDue
 }
 
-/** Reports whether no member will need a heartbeat in the next `ticks`, if the group stays idle. */
-export function needsNoHeartbeat(raft: Raft, leader: LeaderState, ticks: number): boolean {
-  if (raft.peerTimings.size === 0 || raft.options.readOnly === 'lease') return false
-  return raft.tracker.entries().every(([peer, progress]) => {
-    if (peer === raft.id) return true
-    const idleHeartbeatTicks = raft.peerTimings.get(peer)?.idleHeartbeatTicks ?? 0
-    return (
-      progress.ticksSinceHeartbeat + ticks < idleHeartbeatTicks &&
-      canSkipHeartbeat(raft, leader, { peer, progress })
-    )
-  })
+/** Returns the number of ticks until any member needs a heartbeat, if the group stays idle. */
+export function ticksUntilAnyHeartbeat(raft: Raft, leader: LeaderState): number {
+  if (raft.peerTimings.size === 0 || raft.options.readOnly === 'lease') return 0
+  return minimumOverPeers(raft, (peer, progress) =>
+    ticksUntilHeartbeat(raft, leader, { peer, progress, elapsed: raft.heartbeatElapsed }),
+  )
 }
 
 /** Reports whether this round of heartbeats includes the learners. */
@@ -186,11 +182,37 @@ function checkQuorum(raft: Raft): void {
     raft.emit({ type: 'quorumLost', term: raft.term })
     raft.becomeFollower(raft.term, NO_PEER)
   }
+  countSilence(raft, raft.options.electionTicks)
+}
+
+/** Adds `ticks` to the time for which the other members have sent no Raft message. */
+export function countSilence(raft: Raft, ticks: number): void {
   for (const [id, progress] of raft.tracker.entries()) {
     if (id === raft.id) continue
-    progress.silentTicks += raft.options.electionTicks
+    progress.silentTicks += ticks
     progress.recentActive = progress.silentTicks < allowedSilenceTicks(raft, id)
   }
+}
+
+/** Returns the number of ticks in which every quorum check is certain to find all members active. */
+export function ticksWithAllActive(raft: Raft, leader: LeaderState): number {
+  if (leader.transferee !== NO_PEER) return 0
+  return minimumOverPeers(raft, (peer, { recentActive, silentTicks }) => {
+    if (!recentActive || !isLinkIdle(raft, peer)) return 0
+    return allowedSilenceTicks(raft, peer) - silentTicks - raft.options.electionTicks
+  })
+}
+
+function minimumOverPeers(
+  raft: Raft,
+  ticksOf: (peer: PeerId, progress: Progress) => number,
+): number {
+  let minimum = Number.POSITIVE_INFINITY
+  for (const [peer, progress] of raft.tracker.entries()) {
+    if (peer !== raft.id) minimum = Math.min(minimum, ticksOf(peer, progress))
+    if (minimum <= 0) return 0
+  }
+  return minimum
 }
 
 /**

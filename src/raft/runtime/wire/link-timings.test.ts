@@ -22,6 +22,7 @@ function timedPeers(self: string, leader: string) {
     clock: new SimulatedClock(),
     transport: { line: () => ({ lateMs: 500, beatMs: 0 }) } as unknown as Transport,
     members,
+    onChange: () => {},
     core: {
       lead: memberNumber(leader),
       setPeerTimings: (timings) => (timed = [...timings.keys()].map((id) => members.nameOf(id))),

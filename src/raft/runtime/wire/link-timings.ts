@@ -18,14 +18,16 @@ interface LinkTimingsComponents {
   readonly transport: Transport
   readonly members: Pick<Members, 'self' | 'membership' | 'others' | 'nameOf' | 'recordSender'>
   readonly core: Pick<RaftCore, 'lead' | 'setPeerTimings'>
+  /** Called when a timing has changed between polls, so that the next tick may be due sooner. */
+  readonly onChange: () => void
 }
 
 /** Keeps the core's peer timings in sync with the transport's link measurements. */
 export class LinkTimings {
   readonly #components: LinkTimingsComponents
   #lastPollMs = Number.NEGATIVE_INFINITY
-  /** Whether the core currently has timings for any peer. */
-  #hasPeerTimings = false
+  /** The timings that the core uses. */
+  readonly #timings = new Map<PeerId, PeerTiming>()
 
   constructor(components: LinkTimingsComponents) {
     this.#components = components
@@ -33,18 +35,26 @@ export class LinkTimings {
 
   /** Polls the transport. Call before each tick and before handling a vote request. */
   poll({ tickMs }: Pick<ResolvedRaftOptions, 'tickMs'>): void {
-    const { clock, transport, members, core } = this.#components
+    const { clock, transport, core } = this.#components
     const nowMs = clock.monotonicMs()
     if (transport.line === undefined || nowMs - this.#lastPollMs < POLL_INTERVAL_MS) return
     this.#lastPollMs = nowMs
-    const peerTimings = new Map<PeerId, PeerTiming>()
-    for (const peer of this.#timedPeers()) {
-      const link = this.#link(peer)
-      if (link.lateMs === 0 && link.beatMs === 0 && link.watched === undefined) continue
-      peerTimings.set(members.recordSender(peer), toPeerTiming(link, tickMs))
-    }
-    if (peerTimings.size > 0 || this.#hasPeerTimings) core.setPeerTimings(peerTimings)
-    this.#hasPeerTimings = peerTimings.size > 0
+    this.#timings.clear()
+    for (const peer of this.#timedPeers()) this.#update(peer, tickMs)
+    core.setPeerTimings(this.#timings)
+  }
+
+  #update(peer: ServerId, tickMs: number): void {
+    const { members, onChange } = this.#components
+    const link = this.#link(peer)
+    if (link.lateMs === 0 && link.beatMs === 0 && link.watched === undefined) return
+    const number = members.recordSender(peer)
+    this.#timings.set(number, toPeerTiming(link, tickMs))
+    link.watched?.onIdleEnd?.(() => {
+      if (!this.#timings.delete(number)) return
+      this.#update(peer, tickMs)
+      onChange()
+    })
   }
 
   /** Returns the extra time for which `peer` may be silent. */
@@ -90,8 +100,7 @@ function toPeerTiming({ lateMs, beatMs, watched }: Line, tickMs: number): PeerTi
   }
   if (watched === undefined) return timing
   const silentTicks = Math.floor(watched.silentMs / tickMs)
-  return {
-    ...timing,
-    watched: { idleHeartbeatTicks: Math.ceil(watched.beatMs / tickMs), silentTicks },
-  }
+  const idleHeartbeatTicks = Math.ceil(watched.beatMs / tickMs)
+  const isIdle = watched.onIdleEnd !== undefined
+  return { ...timing, watched: { idleHeartbeatTicks, silentTicks, isIdle } }
 }
