@@ -8,6 +8,7 @@
 import { readFileSync, readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
+import { constants, gunzipSync, gzipSync } from 'node:zlib'
 import { fetchMetrics, scrape } from '../cluster-tests/harness/metrics.ts'
 import { IMAGE, TestSwarm } from '../cluster-tests/harness/swarm.ts'
 import { skeinOk } from '../scripts/daemon-process.ts'
@@ -34,6 +35,14 @@ function readCpuMs(pid: number): number {
 await using swarm = new TestSwarm(1, 51)
 const daemon = swarm.node(0)
 
+const referenceCostsMs: number[] = []
+
+function timeReference(text: Uint8Array): void {
+  const startMs = performance.now()
+  gzipSync(text, { level: constants.Z_BEST_SPEED })
+  referenceCostsMs.push(performance.now() - startMs)
+}
+
 /**
  * The pause is included, so that deferred garbage collection is counted. Without an encoding,
  * nothing is scraped, which shows what the daemon does in a pause anyway.
@@ -47,9 +56,11 @@ async function measure(
   let sizeBytes = 0
   for (let round = 0; round < count; round += 1) {
     const beforeMs = readCpuMs(daemon.pid)
-    if (encoding !== undefined) sizeBytes = (await fetchMetrics(daemon, encoding)).length
+    const body = encoding === undefined ? undefined : await fetchMetrics(daemon, encoding)
     await sleep(Number(values.pause))
     costs.push(readCpuMs(daemon.pid) - beforeMs)
+    sizeBytes = body?.length ?? 0
+    if (body !== undefined) timeReference(encoding === 'gzip' ? gunzipSync(body) : body)
   }
   const sorted = costs.toSorted((a, b) => a - b)
   const mean = costs.reduce((sum, cost) => sum + cost) / count
@@ -79,4 +90,9 @@ const metrics = await scrape(daemon)
 const measured = metrics.all('container_cpu_usage_seconds_total').length
 const header = ['Scrape', 'Mean CPU (ms)', 'Median (ms)', 'Maximum (ms)', 'Size (KiB)']
 process.stdout.write(`${measured} containers, ${metrics.series.length} series\n\n`)
-process.stdout.write(`${markdownTable([header, ...rows])}\n`)
+process.stdout.write(`${markdownTable([header, ...rows])}\n\n`)
+// This fixed amount of work shows how fast the machine was during the run.
+const referenceMs = referenceCostsMs.toSorted((a, b) => a - b)[referenceCostsMs.length >> 1] ?? 0
+process.stdout.write(
+  `Reference, median of gzip alone on the same text: ${referenceMs.toFixed(1)} ms\n`,
+)

@@ -57,6 +57,8 @@ export interface DiskUsage {
 /** Reads the statistics under `root`, which only tests change. */
 export class HostUsage {
   readonly #root: string
+  /** The interfaces at the last listing, and the physical ones among them. */
+  #listed = { names: new Set<string>(), physical: new Set<string>() }
 
   constructor(root = '') {
     this.#root = root
@@ -86,13 +88,15 @@ export class HostUsage {
    * the interfaces that have a default route are used instead.
    */
   interfaces(table = this.traffic()): readonly InterfaceUsage[] {
-    const virtual = new Set(['lo', ...this.#list('/sys/devices/virtual/net')])
-    const all = [...table].map(([name, traffic]) => ({ name, ...traffic }))
-    const physical = all.filter(({ name }) => !virtual.has(name))
-    if (physical.length > 0) return physical
-    const routes = this.#read('/proc/net/route').matchAll(/^(\S+)\t0{8}\t/gm)
-    const uplinks = new Set(routes.map(([, name]) => name))
-    return all.filter(({ name }) => uplinks.has(name))
+    const names = new Set(table.keys())
+    // Listing the directory is slow with many containers, so do it only if the interfaces changed.
+    if (names.symmetricDifference(this.#listed.names).size > 0) {
+      const virtual = new Set(['lo', ...this.#list('/sys/devices/virtual/net')])
+      this.#listed = { names, physical: names.difference(virtual) }
+    }
+    const { physical } = this.#listed
+    const chosen = physical.size > 0 ? physical : this.#uplinks()
+    return [...table].flatMap(([name, traffic]) => (chosen.has(name) ? { name, ...traffic } : []))
   }
 
   /** Returns the traffic of every interface, by name. */
@@ -118,6 +122,11 @@ export class HostUsage {
           busySeconds: field(10) / 1000,
         }
       })
+  }
+
+  #uplinks(): ReadonlySet<string | undefined> {
+    const routes = this.#read('/proc/net/route').matchAll(/^(\S+)\t0{8}\t/gm)
+    return new Set(routes.map(([, name]) => name))
   }
 
   #read(path: string): string {

@@ -34,6 +34,13 @@ export type Reply =
       readonly chunks?: AsyncIterable<Uint8Array> | readonly Uint8Array[] | undefined
     }
   | {
+      /** A body that is already in memory. This is cheaper than streaming it as one chunk. */
+      readonly type: 'buffer'
+      readonly status: number
+      readonly headers: Readonly<Record<string, string>>
+      readonly body: Uint8Array
+    }
+  | {
       /**
        * Turns the connection into a bidirectional stream. A client that requested an upgrade first
        * gets `101 UPGRADED`. Any other client gets the output as the response body, and sends its

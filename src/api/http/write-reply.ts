@@ -64,6 +64,10 @@ export async function writeReply(reply: Reply, target: ReplyTarget): Promise<voi
       if (reply.chunks === undefined) endReply(target)
       else await writeStream(reply.chunks, target)
       return
+    case 'buffer':
+      response.writeHead(reply.status, { ...reply.headers, 'Content-Length': reply.body.length })
+      endReply(target, reply.body)
+      return
     default:
       reply satisfies never
   }
@@ -98,7 +102,7 @@ function discard(message: IncomingMessage): void {
 }
 
 /** Ends the reply, and discards any unread request body so that the connection stays usable. */
-function endReply({ message, response }: ReplyTarget, text?: string | Buffer): void {
+function endReply({ message, response }: ReplyTarget, text?: string | Uint8Array): void {
   if (!message.complete) discard(message)
   if (text === undefined) response.end()
   else if (message.complete || response.shouldKeepAlive) response.end(text)

@@ -81,11 +81,10 @@ async function metricsReply(request: MetricsRequest, scrape: Metrics['scrape']):
   )
   const headers = {
     'Content-Type': CONTENT_TYPE,
-    'Content-Length': body.byteLength,
     Vary: 'Accept-Encoding',
     ...(isCompressed && { 'Content-Encoding': 'gzip' }),
   }
-  return { type: 'bytes', status: 200, headers, chunks: [body] }
+  return { type: 'buffer', status: 200, headers, body }
 }
 
 /** A weight of zero, as in `gzip;q=0`, refuses an encoding (RFC 9110, 12.5.3). */

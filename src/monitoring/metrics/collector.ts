@@ -35,7 +35,7 @@ export type Labels = Readonly<Record<string, string>>
 
 /** One line of output, in the form that the client library serialises. */
 export interface Sample {
-  /** The library caches the text of each such object, so reusing one saves formatting it again. */
+  /** The text of each such object is cached, so reusing one saves formatting it again. */
   readonly sharedLabels: Labels
   /** A sample without a value is left out. */
   readonly value: number | undefined
@@ -105,7 +105,11 @@ export function cachingCollector<T>(
 function toFamily<T>({ select, ...description }: Metric<T>, reading: T): MetricFamily {
   const selected = select(reading)
   const samples = typeof selected === 'object' ? selected : [sample({}, selected)]
-  return { ...description, values: samples.filter(({ value }) => value !== undefined) }
+  return { ...description, values: samples.every(hasValue) ? samples : samples.filter(hasValue) }
+}
+
+function hasValue({ value }: Sample): boolean {
+  return value !== undefined
 }
 
 export function counter<T>(name: string, help: string, select: Select<T>): Metric<T> {

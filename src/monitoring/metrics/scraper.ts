@@ -62,8 +62,7 @@ export function openScraper(
   const failing = new Set<string>()
   const render = sharedCall(async () => {
     using timeout = deadline(clock, COLLECT_TIMEOUT_MS, 'collector')
-    const expiry = rejectOnAbort(timeout.signal, Promise.withResolvers<never>().promise)
-    const readings = opened.map(({ collect }) => Promise.race([collect(), expiry]))
+    const readings = opened.map(({ collect }) => rejectOnAbort(timeout.signal, collect()))
     const results = await Promise.allSettled(readings)
     traffic = undefined
     for (const [index, { name }] of opened.entries()) {

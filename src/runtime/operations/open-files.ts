@@ -6,8 +6,8 @@
 import { closeSync, openSync, readSync } from 'node:fs'
 import { isUnreadable, numberAfter, readKernelFile } from './kernel-file.ts'
 
-/** Enough for about 170 containers. Further files are opened for each read. */
-const FILES_MAX = 1024
+/** Enough for 250 containers with seven files each. Further files are opened for each read. */
+const FILES_MAX = 1750
 /** The share of the daemon's limit on open files that may be used, if that is lower. */
 const FILE_LIMIT_SHARE = 1 / 8
 /** A longer file is read without the buffer. */

@@ -2,7 +2,7 @@
  * Waits for a task to exit. The exit file is the source of truth. If a process is gone without an
  * exit file (because its monitor was killed or the machine went down), its exit code is unknown.
  *
- * A running task costs no CPU time while inotify watches the file and the addon watches the process.
+ * A running task needs no timer while inotify watches the file and the addon watches the process.
  * If either is unavailable, or once the process has exited, both are checked every `RESCAN_MS`.
  */
 import { existsSync, watch } from 'node:fs'

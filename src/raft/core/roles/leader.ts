@@ -194,7 +194,7 @@ export function countSilence(raft: Raft, ticks: number): void {
   }
 }
 
-/** Returns the number of ticks in which every quorum check is certain to find all members active. */
+/** Returns the number of ticks in which every quorum check will find all members active. */
 export function ticksWithAllActive(raft: Raft, leader: LeaderState): number {
   if (leader.transferee !== NO_PEER) return 0
   return minimumOverPeers(raft, (peer, { recentActive, silentTicks }) => {
