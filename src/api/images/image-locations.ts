@@ -74,7 +74,8 @@ export function countLiveCopies(locations: readonly ImageLocation[]): number {
 
 /**
  * Returns warnings for images that a service needs and only one node has. There are none in a
- * single-node swarm, or in one that does not record image copies yet.
+ * single-node swarm, or in one that does not record image copies yet. Unlike the `last-image-copy`
+ * problem, a warning appears even if a registry has the image or a copy is in transit.
  */
 export function lastCopyWarnings(store: StoreView): readonly string[] {
   if (!features(store).imageCopies || store.list('nodes').length <= 1) return []

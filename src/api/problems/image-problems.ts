@@ -1,4 +1,4 @@
-/** Finds the images that a service needs and that the loss of one node would destroy. */
+/** Finds the images that a service needs, that no registry has, and that at most one node has. */
 import { nameList, shellWord } from '../../base/wording.ts'
 import { meetsPlatforms } from '../../control/scheduler/filters.ts'
 import { registryHost } from '../../formats/image-registry.ts'
@@ -35,7 +35,7 @@ interface Components {
 export function imageProblems(components: Components, uses: readonly ImageUse[]): Problem[] {
   const { store } = components
   const nodes = store.list('nodes')
-  if (!features(store).imageCopies || nodes.length <= 1) return []
+  if (!features(store).imageCopies) return []
   const named = Map.groupBy(store.list('imageNames'), ({ digest }) => digest)
   const byImage = Map.groupBy(uses, (use) => imageKey(templateOf(use).ContainerSpec.Image))
   return [...byImage].flatMap(([key, users]) => {
@@ -45,9 +45,11 @@ export function imageProblems(components: Components, uses: readonly ImageUse[])
       ...copies.filter(({ state }) => state === 'present'),
     ]
     const holders = findHolders(store, users, recorded)
-    if (holders.length === 0 || holders.filter(isLive).length > 1) return []
+    if (holders.filter(isLive).length > 1) return []
     const templates = users.map(templateOf)
     if (templates.some((template) => isInRegistry(components, template))) return []
+    if (holders.length === 0) return isMissing(components, copies) ? [missingProblem(users)] : []
+    if (nodes.length <= 1) return []
     const others = nodes.filter((node) => !holders.includes(node))
     if (holders.some(isLive) && expectsCopy(components, { others, copies, templates })) return []
     const locations = [
@@ -88,6 +90,19 @@ function isInRegistry({ pullPolicy }: Components, template: TaskSpec): boolean {
   return pullPolicy?.isLocal(image) !== true
 }
 
+/**
+ * Whether an image without a known holder is missing. The store does not list the images that were
+ * loaded on a worker until a task uses them, so a requested copy must also have failed to arrive.
+ */
+function isMissing({ nowMs }: Components, copies: readonly ImageCopy[]): boolean {
+  return copies.length > 0 && !copies.some((copy) => isInTransit(copy, nowMs))
+}
+
+function isInTransit({ state, message, meta }: ImageCopy, nowMs: number): boolean {
+  const isRecent = nowMs - Date.parse(meta.createdAt) < TRANSFER_MS_MAX
+  return state === 'wanted' && message === '' && isRecent
+}
+
 interface Candidates {
   /** The nodes that lack the image. */
   readonly others: readonly Node[]
@@ -105,31 +120,46 @@ function expectsCopy(
 ): boolean {
   const live = others.filter(isLive)
   const requests = copies.filter(({ nodeId }) => live.some(({ id }) => id === nodeId))
-  if (requests.length > 0) {
-    return requests.some(({ state, message, meta }) => {
-      const isRecent = nowMs - Date.parse(meta.createdAt) < TRANSFER_MS_MAX
-      return state === 'wanted' && message === '' && isRecent
-    })
-  }
+  if (requests.length > 0) return requests.some((copy) => isInTransit(copy, nowMs))
   return live.some((node) =>
     templates.some((spec) => meetsPlatforms({ spec }, node, features(store))),
   )
 }
 
 function lastCopyProblem(users: readonly ImageUse[], locations: readonly ImageLocation[]): Problem {
-  const [image = ''] = users.map((use) => templateOf(use).ContainerSpec.Image)
-  const name = image.replace(/(?<=.)@.*$/, '')
-  const services = nameList(users.map(({ service }) => service.spec.Name))
+  const identity = problemIdentity(users)
   return {
-    Kind: 'last-image-copy',
-    SubjectID: imageKey(image),
-    Subject: name,
+    ...identity,
     State: 'at risk',
-    Reason: `the image of ${services} is in no registry and ${describeRisk(locations)}`,
+    Reason: `the image of ${serviceNames(users)} is in no registry and ${describeRisk(locations)}`,
     Advice:
       'start, add or free space on a node that can hold a copy; ' +
-      `to keep one outside the swarm: skein image save --output FILE ${shellWord(name)}`,
+      `to keep one outside the swarm: skein image save --output FILE ${shellWord(identity.Subject)}`,
   }
+}
+
+/** Has the same identity as {@link lastCopyProblem}, so losing the last copy does not end an alert. */
+function missingProblem(users: readonly ImageUse[]): Problem {
+  return {
+    ...problemIdentity(users),
+    State: 'missing',
+    Reason: `the image of ${serviceNames(users)} is in no registry, and no node is known to have it`,
+    Advice:
+      'load an archive that contains it on a manager: skein image load --input FILE; ' +
+      'or switch to another image: skein service update --image IMAGE SERVICE',
+  }
+}
+
+function problemIdentity(
+  users: readonly ImageUse[],
+): Pick<Problem, 'Kind' | 'SubjectID' | 'Subject'> {
+  const [image = ''] = users.map((use) => templateOf(use).ContainerSpec.Image)
+  const name = image.replace(/(?<=.)@.*$/, '')
+  return { Kind: 'last-image-copy', SubjectID: imageKey(image), Subject: name }
+}
+
+function serviceNames(users: readonly ImageUse[]): string {
+  return nameList(users.map(({ service }) => service.spec.Name))
 }
 
 function templateOf({ service }: ImageUse): TaskSpec {

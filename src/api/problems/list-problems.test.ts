@@ -7,6 +7,7 @@ import { CopyLoop } from '../../control/image-copies/copy-loop.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import { imageCopyId } from '../../store/tables/image-copies.ts'
 import type { CopyState } from '../../store/tables/image-copies.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -76,7 +77,7 @@ function withImage(spec: ServiceSpec, Image: string): ServiceSpec {
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: { Image } } }
 }
 
-test('starting, scaling and updating a service only ever lacks replicas', async (t) => {
+test('starting, scaling and updating a service reports nothing but missing replicas', async (t) => {
   const { swarm, watch, kinds } = await start()
   const id = swarm.createService(serviceSpec('web', 2))
   t.deepEqual(await watch(200), ['replicas-missing', ''])
@@ -273,9 +274,9 @@ test('a nearly full disk remains the same problem when it stops its node', async
 
 const DIGEST = `sha256:${'a'.repeat(64)}`
 
-/** Starts two nodes and a service on `n0`, and lets the test play the part of the copy on `n1`. */
-async function startWithImage(template: Partial<TaskSpec> = {}) {
-  const started = await start(2)
+/** Starts a service, by default on `n0`. `reportCopy` sets the state of all requested copies. */
+async function startWithImage(template: Partial<TaskSpec> = {}, nodeCount = 2) {
+  const started = await start(nodeCount)
   const { swarm, create } = started
   const { store, clock, random } = swarm
   new CopyLoop({ store, proposer: swarm, clock, random, log: silentLogger }).start()
@@ -286,13 +287,14 @@ async function startWithImage(template: Partial<TaskSpec> = {}) {
   }
   const serviceId = await create(serviceSpec('web', 1, { TaskTemplate }))
   const reportCopy = (state: CopyState, message = ''): void => {
-    const { id } = defined(swarm.store.find('imageCopies', 'nodeId', 'n1')[0], 'copy')
-    swarm.write([{ type: 'observeCopy', id, nodeId: 'n1', state, message }])
+    for (const { id, nodeId } of store.list('imageCopies')) {
+      swarm.write([{ type: 'observeCopy', id, nodeId, state, message }])
+    }
   }
   return { ...started, serviceId, reportCopy }
 }
 
-test('the last copy of an image is reported only if no second copy is on its way', async (t) => {
+test('the last copy of an image is reported only if no second copy is in transit', async (t) => {
   const { swarm, serviceId, problems, kinds, watch, crash, reportCopy } = await startWithImage()
   t.deepEqual(await watch(5_000), [''])
   reportCopy('full', 'no space')
@@ -313,6 +315,48 @@ test('a copy that has not arrived after ten minutes no longer counts', async (t)
   await swarm.settle(5_000)
   t.is(kinds(), '')
   await swarm.clock.advance(10 * 60_000)
+  t.is(kinds(), 'last-image-copy')
+})
+
+const ON_WORKER = { Placement: { Constraints: ['node.id==n1'] } }
+
+for (const nodeCount of [2, 3]) {
+  test(`the problem continues if the only one of ${nodeCount} nodes with the image is removed`, async (t) => {
+    const { swarm, serviceId, problems, kinds, watch, reportCopy } = await startWithImage(
+      ON_WORKER,
+      nodeCount,
+    )
+    await swarm.settle(5_000)
+    reportCopy('full', 'no space')
+    const problem = { Kind: 'last-image-copy', SubjectID: DIGEST }
+    t.like(problems(), [{ ...problem, State: 'at risk' }])
+    swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
+    for (const seen of await watch(5_000)) t.regex(seen, /^last-image-copy/)
+    swarm.updateService(serviceId, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 0 } } }))
+    await swarm.settle(5_000)
+    const Reason = 'the image of web is in no registry, and no node is known to have it'
+    t.like(problems(), [{ ...problem, State: 'missing', Reason }])
+    t.regex(problems()[0]?.Advice ?? '', /skein image load/)
+    reportCopy('present')
+    t.notRegex(kinds(), /last-image-copy/)
+  })
+}
+
+test('an image that no node has used or failed to fetch is not reported as missing', async (t) => {
+  const { swarm, watch } = await startWithImage({ Placement: { Constraints: ['node.id==n9'] } })
+  t.deepEqual(await watch(5_000), ['replicas-missing'])
+  const image = `web:1@${DIGEST}`
+  const id = imageCopyId('n1', image)
+  const object = { id, nodeId: 'n1', image, state: 'wanted', message: '' } as const
+  swarm.write([{ type: 'create', table: 'imageCopies', object }])
+  t.deepEqual(await watch(5_000), ['replicas-missing'])
+})
+
+test('the last copy is reported if no other node supports the platform of the image', async (t) => {
+  const { swarm, kinds } = await startWithImage({ ImagePlatforms: [{ OS: 'linux' }] })
+  swarm.updateNode('n1', ({ description }) => ({
+    description: { ...description, platform: { ...description.platform, os: 'windows' } },
+  }))
   t.is(kinds(), 'last-image-copy')
 })
 
