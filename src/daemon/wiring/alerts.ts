@@ -12,9 +12,9 @@ import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
 export function openAlerts(startup: Startup, node: NodeComponents, api: ApiComponents): Alerts {
-  const ledgerPath = join(startup.options.dataDirectory, 'swarm', 'alerts.json')
+  const outboxPath = join(startup.options.dataDirectory, 'swarm', 'alerts.json')
   let current: AlertSwitch | undefined
-  node.hooks.add((member) => (current = new AlertSwitch(api, member, ledgerPath)))
+  node.hooks.add((member) => (current = new AlertSwitch(api, member, outboxPath)))
   const running = async (): Promise<MemberAlerts> => await (current?.running() ?? notRunning())
   return {
     test: async (webhookId, signal) => await (await running()).test(webhookId, signal),
@@ -29,13 +29,13 @@ class AlertSwitch {
   readonly #unsubscribe: () => void
   #alerts: MemberAlerts | undefined
 
-  constructor(api: ApiComponents, member: SwarmMember, ledgerPath: string) {
+  constructor(api: ApiComponents, member: SwarmMember, outboxPath: string) {
     const { store, nodeId } = member
     this.#member = member
     const apply = async (isNeeded: boolean): Promise<void> => {
       if (isNeeded) {
         const { openMemberAlerts } = await import('../../monitoring/alerts/open-alerts.ts')
-        this.#alerts ??= await openMemberAlerts(api, member, ledgerPath)
+        this.#alerts ??= await openMemberAlerts(api, member, outboxPath)
       } else {
         await this.#alerts?.stop()
         this.#alerts = undefined

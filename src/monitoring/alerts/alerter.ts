@@ -1,7 +1,7 @@
 /**
  * Turns problems into alerts for every webhook:
  *
- *   problems ──► damper ──decisions──► outbox in the ledger ──► delivery ──► webhook
+ *   problems ──► damper ──decisions──► outbox ──► delivery ──► webhook
  *
  * Each webhook has its own damper, outbox and delivery, so one that is down affects no other.
  */
@@ -44,7 +44,7 @@ export class Alerter {
   readonly #stop = new AbortController()
   #next: { readonly atMs: number; readonly timer: Timer } | undefined
 
-  /** With `pollMs`, problems are also looked for at that interval when nothing has changed. */
+  /** With `pollMs`, the alerter also checks for problems at that interval if nothing changes. */
   constructor(components: Components, { pollMs = Number.POSITIVE_INFINITY } = {}) {
     this.#components = components
     this.#pollMs = pollMs
@@ -89,10 +89,10 @@ export class Alerter {
   }
 
   async #evaluate(): Promise<void> {
-    const { ledger, findProblems } = this.#components
+    const { outboxes, findProblems } = this.#components
     if (this.#stop.signal.aborted) return
     await this.#syncChannels()
-    await ledger.prune(this.#stop.signal)
+    await outboxes.prune(this.#stop.signal)
     if (this.#channels.size === 0) return
     const found = await findProblems()
     if (found === undefined) {
@@ -127,19 +127,19 @@ export class Alerter {
     { damper, delivery }: Channel,
     problems: readonly ObservedProblem[],
   ): Promise<void> {
-    const { ledger, clock, random } = this.#components
+    const { outboxes, clock, random } = this.#components
     const { signal } = this.#stop
-    const firing = firingAlerts(ledger.read(webhookId))
+    const firing = firingAlerts(outboxes.read(webhookId))
     const { decisions, nextInMs } = damper.observe(problems, firing, clock.monotonicMs())
     this.#scheduleWithin(nextInMs)
     if (decisions.length === 0) return
     const context = { webhookId, wallMs: clock.wallMs(), newId: () => newIdentifier(random) }
     const change = (outbox: Outbox): Outbox => withDecisions(outbox, decisions, context)
     // One transaction holds only a limited number of decisions.
-    for (let before = -1; before !== ledger.read(webhookId).queue.sequence;) {
+    for (let before = -1; before !== outboxes.read(webhookId).queue.sequence;) {
       signal.throwIfAborted()
-      before = ledger.read(webhookId).queue.sequence
-      await ledger.update(webhookId, change, signal)
+      before = outboxes.read(webhookId).queue.sequence
+      await outboxes.update(webhookId, change, signal)
     }
     delivery.wake()
   }

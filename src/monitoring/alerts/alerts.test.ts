@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
-import { LocalLedger } from './local-ledger.ts'
+import { LocalOutboxStorage } from './local-outbox-storage.ts'
 import { ALERTS_MAX, EMPTY_OUTBOX, FIRING_MAX, withDecisions } from './outbox.ts'
-import { RefusalError } from './refusal.ts'
+import { HttpStatusError } from './http-status-error.ts'
 import { MANAGERS, MINUTE_MS, SimulatedManagers, problem } from './testing/simulated-managers.ts'
 
 const N1 = problem('n1')
@@ -103,7 +103,7 @@ for (const [before, after] of [
 test('a receiver is left alone for as long as it asks', async (t) => {
   const swarm = new SimulatedManagers()
   swarm.unreachable.add('json')
-  swarm.failure = new RefusalError({ status: 429, retryAfterMs: 10 * MINUTE_MS })
+  swarm.failure = new HttpStatusError({ status: 429, retryAfterMs: 10 * MINUTE_MS })
   await swarm.run([N1], 2 * MINUTE_MS)
   swarm.unreachable.clear()
   await swarm.run([N1, N2], 9 * MINUTE_MS)
@@ -195,10 +195,10 @@ test('a leader that Raft confirms keeps reporting, however many managers are unr
   t.deepEqual(swarm.history(), ['firing n1'])
 })
 
-test('the output of a health check is masked, and a text is one line of limited length', async (t) => {
+test('the output of a health check is masked, and each field is one line of limited length', async (t) => {
   const swarm = new SimulatedManagers()
-  const texts = { Subject: 'a\nb', Reason: 'unhealthy container: horse', Advice: 'x'.repeat(999) }
-  await swarm.run([{ ...N1, ...texts }], 2 * MINUTE_MS)
+  const fields = { Subject: 'a\nb', Reason: 'unhealthy container: horse', Advice: 'x'.repeat(999) }
+  await swarm.run([{ ...N1, ...fields }], 2 * MINUTE_MS)
   const [notice] = swarm.notices()
   t.like(notice, { subject: String.raw`a\nb`, reason: 'unhealthy container: ******' })
   t.is(notice?.advice.length, 300)
@@ -281,11 +281,11 @@ test("a manager's own alerts survive a restart, and a failing disk does not stop
   const context = { webhookId: 'json', wallMs: 0, newId: () => 'one' }
   const outbox = withDecisions(EMPTY_OUTBOX, [decision], context)
   const path = join(directory, 'alerts.json')
-  await (await LocalLedger.open(components, path)).update('json', () => outbox)
-  t.deepEqual((await LocalLedger.open(components, path)).read('json'), outbox)
+  await (await LocalOutboxStorage.open(components, path)).update('json', () => outbox)
+  t.deepEqual((await LocalOutboxStorage.open(components, path)).read('json'), outbox)
   await writeFile(path, '[{"id":"json"}]')
-  t.is((await LocalLedger.open(components, path)).read('json'), EMPTY_OUTBOX)
-  const unwritable = await LocalLedger.open(components, join(path, 'below-a-file'))
+  t.is((await LocalOutboxStorage.open(components, path)).read('json'), EMPTY_OUTBOX)
+  const unwritable = await LocalOutboxStorage.open(components, join(path, 'below-a-file'))
   await unwritable.update('json', () => outbox)
   t.is(unwritable.read('json'), outbox)
 })

@@ -89,7 +89,7 @@ function ntfyBody(message: Message, { spec, swarmId }: BodyContext): Body {
   return { headers, text: textOf(message, swarmId) }
 }
 
-/** Applies RFC 2047 to anything but printable ASCII, and to text that only looks encoded. */
+/** Applies RFC 2047 unless the text is printable ASCII and cannot be mistaken for encoded text. */
 function headerText(text: string): string {
   if (/^[ -~]*$/.test(text) && !text.includes('=?')) return text
   return `=?UTF-8?B?${Buffer.from(text).toString('base64')}?=`

@@ -16,7 +16,7 @@ import { isOutage } from './message.ts'
 import { problemKey } from './outbox.ts'
 import type { Alert, Decision, Description } from './outbox.ts'
 
-/** Doubling stops at this time. */
+/** Upper limit for the doubled delay before an alert ends. */
 export const HOLD_MAX_MS = 30 * 60_000
 
 /** A problem counts as a recurrence if its alert begins this soon after the previous one ended. */
@@ -38,8 +38,8 @@ interface Candidate {
   readonly awaitedTask: string | undefined
 }
 
-interface Verdict {
-  /** They are repeated by each observation until the firing alerts reflect them. */
+interface Evaluation {
+  /** Each observation repeats a decision until the firing alerts reflect it. */
   readonly decisions: readonly Decision[]
   /** The time until another decision is due if nothing changes, or infinity. */
   readonly nextInMs: number
@@ -58,7 +58,11 @@ export class Damper {
   }
 
   /** `nowMs` is monotonic. The previous observation is assumed to have held until now. */
-  observe(problems: readonly ObservedProblem[], firing: readonly Alert[], nowMs: number): Verdict {
+  observe(
+    problems: readonly ObservedProblem[],
+    firing: readonly Alert[],
+    nowMs: number,
+  ): Evaluation {
     for (const [key, { atMs }] of this.#ended) {
       if (nowMs - atMs > RECURRENCE_WINDOW_MS) this.#ended.delete(key)
     }
@@ -78,7 +82,7 @@ export class Damper {
     }
   }
 
-  #findEnds(gone: readonly Alert[], nowMs: number): Verdict {
+  #findEnds(gone: readonly Alert[], nowMs: number): Evaluation {
     this.#goneSinceMs = new Map(gone.map(({ id }) => [id, this.#goneSinceMs.get(id) ?? nowMs]))
     const range = { minMs: this.#forMs, maxMs: Math.max(this.#forMs, HOLD_MAX_MS) }
     const decisions: Decision[] = []
@@ -97,7 +101,7 @@ export class Damper {
     return { decisions, nextInMs }
   }
 
-  #findBeginnings(unreported: ReadonlyMap<string, ObservedProblem>, nowMs: number): Verdict {
+  #findBeginnings(unreported: ReadonlyMap<string, ObservedProblem>, nowMs: number): Evaluation {
     const elapsedMs = nowMs - this.#observedMs
     const candidates = new Map<string, Candidate>()
     for (const [key, candidate] of this.#candidates) {

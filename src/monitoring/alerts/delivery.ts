@@ -10,18 +10,18 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Webhook } from '../../store/tables/webhooks.ts'
 import { batchSize } from './bodies.ts'
-import type { Courier } from './courier.ts'
-import type { Ledger } from './ledger.ts'
+import type { MessageSender } from './message-sender.ts'
+import type { OutboxStorage } from './outbox-storage.ts'
 import { noticeOf } from './message.ts'
 import type { Notice } from './message.ts'
 import { firingAlerts, queuedEvents, withDelivery } from './outbox.ts'
-import { requestedDelayMs } from './refusal.ts'
+import { requestedDelayMs } from './http-status-error.ts'
 
 /** The longest wait for further alerts, so that one incident causes few messages. */
-const GATHER_MAX_MS = 10_000
+const BATCH_DELAY_MAX_MS = 10_000
 
 /** The pause between the messages of a backlog. Slack accepts one message per second. */
-const PACE_MS = 1_000
+const BACKLOG_INTERVAL_MS = 1_000
 
 const BACKOFF = { minMs: 1_000, maxMs: 60_000 }
 
@@ -32,8 +32,8 @@ const REJECTED_BACKOFF = { minMs: 1_000, maxMs: 5 * 60_000 }
 export const REPEAT_INTERVAL_MS = 5 * 60_000
 
 export interface DeliveryComponents {
-  readonly ledger: Ledger
-  readonly courier: Pick<Courier, 'send'>
+  readonly outboxes: OutboxStorage
+  readonly sender: Pick<MessageSender, 'send'>
   /** Returns the `reporter` of each message. */
   readonly reporter: () => string
   readonly clock: Clock
@@ -74,14 +74,14 @@ export class Delivery {
 
   #hasWork(): boolean {
     if (this.#stop.signal.aborted) return false
-    const outbox = this.#components.ledger.read(this.#webhook.id)
+    const outbox = this.#components.outboxes.read(this.#webhook.id)
     return queuedEvents(outbox).length > 0 || (this.#isRepeatDue && outbox.alerts.length > 0)
   }
 
   async #run(): Promise<void> {
     const { signal } = this.#stop
-    const gatherMs = Math.min(GATHER_MAX_MS, this.#webhook.spec.ForMs / 4)
-    let waitMs = gatherMs
+    const batchDelayMs = Math.min(BATCH_DELAY_MAX_MS, this.#webhook.spec.ForMs / 4)
+    let waitMs = batchDelayMs
     let failures = 0
     do {
       try {
@@ -89,7 +89,7 @@ export class Delivery {
         const hasBacklog = await this.#sendNext()
         this.#setError('')
         failures = 0
-        waitMs = hasBacklog ? PACE_MS : gatherMs
+        waitMs = hasBacklog ? BACKLOG_INTERVAL_MS : batchDelayMs
       } catch (error) {
         if (signal.aborted) break
         this.#setError(errorText(error))
@@ -104,9 +104,9 @@ export class Delivery {
 
   /** Resolves to whether the message was full. */
   async #sendNext(): Promise<boolean> {
-    const { ledger } = this.#components
+    const { outboxes } = this.#components
     const { id, spec } = this.#webhook
-    const outbox = ledger.read(id)
+    const outbox = outboxes.read(id)
     const queued = queuedEvents(outbox)
     const batch = queued.slice(0, batchSize(spec.Type, queued.map(noticeOf)))
     const last = batch.at(-1)
@@ -119,7 +119,7 @@ export class Delivery {
     const { dropped } = outbox.queue
     await this.#send(batch.map(noticeOf), dropped)
     const receipt = { sequence: last.sequence, dropped }
-    await ledger.update(id, (current) => withDelivery(current, receipt), this.#stop.signal)
+    await outboxes.update(id, (current) => withDelivery(current, receipt), this.#stop.signal)
     const isComplete = firingAlerts(outbox).every(({ began }) => {
       return began.sequence > outbox.queue.delivered && began.sequence <= last.sequence
     })
@@ -129,9 +129,9 @@ export class Delivery {
   }
 
   async #send(notices: readonly Notice[], dropped: number): Promise<void> {
-    const { courier, reporter } = this.#components
+    const { sender, reporter } = this.#components
     const message = { notices, dropped, reporter: reporter() }
-    await courier.send({ webhookId: this.#webhook.id, message }, this.#stop.signal)
+    await sender.send({ webhookId: this.#webhook.id, message }, this.#stop.signal)
   }
 
   #scheduleRepeat(): void {

@@ -1,9 +1,9 @@
 /**
  * Alerts on one manager, for as long as the swarm has a webhook. There are two alerters:
  *
- * - The leader's reports the swarm's problems, and keeps its outboxes in the store.
- * - Every manager's own reports that it has no leader. It reports nothing else, because its replica
- *   may be stale by then.
+ * - One runs on the leader. It reports the swarm's problems, and keeps its outboxes in the store.
+ * - The other runs on every manager, and reports that the manager has no leader. It reports nothing
+ *   else, because the replica may be stale by then.
  */
 import type { DeliveryState } from '../../api/alerts/ports.ts'
 import { redactError } from '../../api/access/reader-view.ts'
@@ -22,14 +22,14 @@ import { isRecord } from '../../store/plain-value.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { Alerter } from './alerter.ts'
-import type { Courier } from './courier.ts'
+import type { MessageSender } from './message-sender.ts'
 import type { ObservedProblem } from './damper.ts'
-import { StoreLedger } from './ledger.ts'
-import type { Ledger } from './ledger.ts'
+import { ReplicatedOutboxStorage } from './outbox-storage.ts'
+import type { OutboxStorage } from './outbox-storage.ts'
 import { TEST_KIND } from './message.ts'
 import type { Notice } from './message.ts'
 import { firingAlerts, queuedEvents } from './outbox.ts'
-import type { Refusal } from './refusal.ts'
+import type { ErrorResponse } from './http-status-error.ts'
 
 /** Some problems begin or end without any change to the store, as failures age. */
 const POLL_MS = 60_000
@@ -46,8 +46,8 @@ export interface MemberAlertsComponents {
     'role' | 'term' | 'leader' | 'onLeadership' | 'barrier' | 'verifyLeader'
   >
   readonly mesh: Pick<Mesh, 'onPeer' | 'request'>
-  readonly courier: Pick<Courier, 'send' | 'relay'>
-  readonly localLedger: Ledger
+  readonly sender: Pick<MessageSender, 'send' | 'relay'>
+  readonly localOutboxes: OutboxStorage
   /** Resolves to undefined while this member has failed and knows nothing about the swarm. */
   readonly listProblems: () => Promise<readonly Problem[] | undefined>
   readonly clock: Clock
@@ -57,7 +57,7 @@ export interface MemberAlertsComponents {
 
 export class MemberAlerts {
   readonly #components: MemberAlertsComponents
-  readonly #storeLedger: StoreLedger
+  readonly #replicatedOutboxes: ReplicatedOutboxStorage
   readonly #own: Alerter
   #leading: { readonly term: number; readonly alerter: Alerter } | undefined
   readonly #roleChange: LatestTask<void>
@@ -67,15 +67,15 @@ export class MemberAlerts {
   constructor(components: MemberAlertsComponents) {
     const { raft, store, mesh, log } = components
     this.#components = components
-    this.#storeLedger = new StoreLedger(components)
+    this.#replicatedOutboxes = new ReplicatedOutboxStorage(components)
     this.#own = new Alerter({
       ...components,
-      ledger: components.localLedger,
+      outboxes: components.localOutboxes,
       reporter: () => this.#hostname(),
       findProblems: () => this.#ownProblems(),
     })
     this.#roleChange = new LatestTask(
-      () => this.#followRole(),
+      () => this.#applyRole(),
       (error) =>
         log.error({ err: errorText(error) }, "could not start or stop the leader's alerts"),
     )
@@ -96,7 +96,7 @@ export class MemberAlerts {
 
   /** Resolves to the ID of the manager that delivered the message. */
   test(webhookId: string, signal: AbortSignal): Promise<string> {
-    const { courier, nodeId, random, clock } = this.#components
+    const { sender, nodeId, random, clock } = this.#components
     const notice: Notice = {
       id: newIdentifier(random),
       status: 'firing',
@@ -109,12 +109,12 @@ export class MemberAlerts {
       startedAt: wallTimeText(clock.wallMs()),
     }
     const message = { notices: [notice], dropped: 0, reporter: '' }
-    return courier.send({ webhookId, message }, AbortSignal.any([signal, this.#stop.signal]))
+    return sender.send({ webhookId, message }, AbortSignal.any([signal, this.#stop.signal]))
   }
 
   /** Posts a message for another manager. */
-  relay(body: unknown): Promise<Refusal | undefined> {
-    return this.#components.courier.relay(body, this.#stop.signal)
+  relay(body: unknown): Promise<ErrorResponse | undefined> {
+    return this.#components.sender.relay(body, this.#stop.signal)
   }
 
   /** Returns the last error of each webhook for the leader's alerts, if this node is the leader. */
@@ -125,10 +125,10 @@ export class MemberAlerts {
 
   /** Returns the state of each webhook, for the leader's alerts and this manager's together. */
   async states(signal: AbortSignal): Promise<ReadonlyMap<string, DeliveryState>> {
-    const { store, localLedger } = this.#components
+    const { store, localOutboxes } = this.#components
     const errors = await this.#fetchLeaderErrors(signal)
     const stateOf = (id: string): DeliveryState => {
-      const outboxes = [this.#storeLedger.read(id), localLedger.read(id)]
+      const outboxes = [this.#replicatedOutboxes.read(id), localOutboxes.read(id)]
       const error = errors[id]
       return {
         firing: outboxes.flatMap(firingAlerts).length,
@@ -147,7 +147,7 @@ export class MemberAlerts {
     await Promise.all([this.#own.stop(), this.#roleChange.settled()])
   }
 
-  async #followRole(): Promise<void> {
+  async #applyRole(): Promise<void> {
     const { raft, log } = this.#components
     const leading = this.#leading
     if (leading !== undefined) {
@@ -169,7 +169,7 @@ export class MemberAlerts {
     }
     if (!this.#isLeaderIn(term)) return
     const source = { reporter: () => '', findProblems: () => this.#swarmProblems(term) }
-    const components = { ...this.#components, ...source, ledger: this.#storeLedger }
+    const components = { ...this.#components, ...source, outboxes: this.#replicatedOutboxes }
     this.#leading = { term, alerter: new Alerter(components, { pollMs: POLL_MS }) }
   }
 
@@ -181,8 +181,8 @@ export class MemberAlerts {
   async #swarmProblems(term: number): Promise<readonly ObservedProblem[] | undefined> {
     const problems = await this.#components.listProblems()
     if (problems === undefined || !this.#isLeaderIn(term)) return undefined
-    // What a leader proposes after losing its quorum could be committed much later. Raft has the
-    // last word, because the problem also counts promoted nodes that have no vote yet.
+    // A proposal made after losing the quorum could be committed much later. The loss is confirmed
+    // with Raft, because the problem also counts promoted nodes that have no vote yet.
     if (problems.some(isLeaderless) && !(await this.#hasQuorum())) return undefined
     return problems
       .filter(({ Intended }) => Intended !== true)

@@ -1,10 +1,10 @@
-/** Messages as text for people, for Slack and ntfy. */
+/** Formats messages as human-readable text for Slack and ntfy. */
 import { printableLine } from '../../base/printable.ts'
 import { pluralise } from '../../base/wording.ts'
 import { TEST_KIND } from './message.ts'
 import type { Message, Notice } from './message.ts'
 
-/** ntfy turns a message of over 4,096 bytes into an attachment. This leaves room for the footer. */
+/** ntfy turns a message of over 4,096 bytes into an attachment. This leaves space for the footer. */
 const TEXT_BYTES_MAX = 3_800
 
 /** A message with more notices lists only their subjects. */
@@ -62,8 +62,8 @@ function summaryText(notices: readonly Notice[]): string {
     if (lines.at(-1)?.heading !== heading) lines.push({ heading, subjects: [] })
     lines.at(-1)?.subjects.push(subjectText(notice))
   }
-  const texts = lines.map(({ heading, subjects }) => `${heading}: ${subjects.join(', ')}`)
-  return [...texts, 'For details: skein status'].join('\n')
+  const summaries = lines.map(({ heading, subjects }) => `${heading}: ${subjects.join(', ')}`)
+  return [...summaries, 'For details: skein status'].join('\n')
 }
 
 function headingOf({ status, kind }: Notice): string {

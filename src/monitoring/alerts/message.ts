@@ -1,4 +1,4 @@
-/** The content of one request to a webhook, before it is given the form of the webhook's type. */
+/** The content of one request to a webhook, before it is formatted for the webhook's type. */
 import { fields, listOf, maybe, natural, oneOf, text } from '../../store/transactions/shape.ts'
 import type { Description, QueuedEvent } from './outbox.ts'
 
@@ -7,7 +7,7 @@ export const TEST_KIND = 'test'
 
 /** The beginning or end of an alert. */
 export interface Notice extends Description {
-  /** The same for the beginning and the end, and in every attempt to deliver them. */
+  /** The alert's ID. It is the same for the beginning and the end, and in every retry. */
   readonly id: string
   readonly status: 'firing' | 'resolved'
   readonly startedAt: string
@@ -51,7 +51,7 @@ const CRITICAL_KINDS: ReadonlySet<string> = new Set([
   'replicas-missing',
 ])
 
-/** Whether the problem's subject is not doing its work. */
+/** Whether the problem's subject is out of service. */
 export function isOutage({ kind }: Description): boolean {
   return CRITICAL_KINDS.has(kind) || kind === 'job-failed' || kind === 'service-held'
 }

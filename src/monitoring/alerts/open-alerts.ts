@@ -3,16 +3,16 @@ import type { ApiComponents } from '../../api/ports.ts'
 import { listProblems } from '../../api/problems/list-problems.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { lazyTransport } from '../../image/registry/transport/fetcher.ts'
-import { Courier } from './courier.ts'
-import { LocalLedger } from './local-ledger.ts'
+import { MessageSender } from './message-sender.ts'
+import { LocalOutboxStorage } from './local-outbox-storage.ts'
 import { MemberAlerts } from './member-alerts.ts'
 import { WebhookClient } from './webhook-client.ts'
 
-/** `ledgerPath` is the file for the alerts that this manager reports on its own. */
+/** `outboxPath` is the file for the alerts that this manager reports on its own. */
 export async function openMemberAlerts(
   api: ApiComponents,
   member: SwarmMember,
-  ledgerPath: string,
+  outboxPath: string,
 ): Promise<MemberAlerts> {
   const { clock, random, log } = api
   const { nodeId, store, proposer, raft, mesh } = member
@@ -26,8 +26,8 @@ export async function openMemberAlerts(
     clock,
     random,
     log,
-    courier: new Courier({ nodeId, store: member.context.store, mesh, client }),
-    localLedger: await LocalLedger.open({ store, log }, ledgerPath),
+    sender: new MessageSender({ nodeId, store: member.context.store, mesh, client }),
+    localOutboxes: await LocalOutboxStorage.open({ store, log }, outboxPath),
     listProblems: async () => (api.swarm.status().controlAvailable ? listProblems(api) : undefined),
   })
 }

@@ -1,7 +1,7 @@
 /**
  * The alerts of one webhook, and the queue that they form. The beginning and the end of an alert
  * each get the next sequence number, and everything after `queue.delivered` is waiting to be sent.
- * An alert is forgotten once its end has been delivered. All functions are pure.
+ * An alert is removed once its end has been delivered. All functions are pure.
  */
 import { wallTimeText } from '../../base/clock.ts'
 import { printableLine } from '../../base/printable.ts'
@@ -27,18 +27,19 @@ export const TOO_MANY_PROBLEMS = 'too-many-problems'
 
 /**
  * Beyond this number of alerts, each new one displaces the oldest that has both begun and ended
- * without being delivered. No other alert is ever discarded, so a receiver always learns of current
- * problems and of the end of those that it knows. The hard bound is thus twice `FIRING_MAX + 1`.
+ * without being delivered. No other alert is ever discarded, so a receiver is always notified of
+ * current problems, and of the end of every alert that it has received. The hard limit is therefore
+ * twice `FIRING_MAX + 1`.
  */
 export const ALERTS_MAX = 500
 
 /** Each change may displace another alert, and all must fit in one transaction. */
 const CHANGES_MAX = 90
 
-/** Maximum length of each text, in characters. Every node stores the texts. */
+/** Maximum length of an alert's text fields, in characters, because every node stores them. */
 const TEXT_LENGTH_MAX = 300
 
-/** What an alert says about its problem. */
+/** The fields of an alert that describe its problem. */
 export type Description = Pick<
   Alert,
   'kind' | 'subjectId' | 'subject' | 'state' | 'reason' | 'advice'

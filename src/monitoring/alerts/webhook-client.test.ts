@@ -19,7 +19,7 @@ import { httpTransport } from '../../image/registry/transport/http-transport.ts'
 import type { WebhookType } from '../../store/tables/webhooks.ts'
 import { batchSize, buildBody } from './bodies.ts'
 import type { Message, Notice } from './message.ts'
-import { RETRY_AFTER_MAX_MS, requestedDelayMs } from './refusal.ts'
+import { RETRY_AFTER_MAX_MS, requestedDelayMs } from './http-status-error.ts'
 import { POST_TIMEOUT_MS, WebhookClient } from './webhook-client.ts'
 
 const FIRING: Notice = {
@@ -148,7 +148,7 @@ test("the advice for an untrusted certificate includes the URL's port", async (t
   await t.throwsAsync(postTo('https://hooks.invalid:443'), { message: /\/HOST\/ca\.crt$/ })
 })
 
-test('a text shows the state of a firing alert, but not of a resolved one', (t) => {
+test('a text message shows the state of a firing alert, but not of a resolved one', (t) => {
   const context = { spec: { Name: 'ops', Type: 'ntfy', ForMs: 1 }, swarmId: 's', nowMs: 0 } as const
   const web = { kind: 'replicas-missing', subject: 'web', state: '9/10' }
   const { text } = buildBody(messageOf({ ...FIRING, ...web }, { ...RESOLVED, ...web }), context)

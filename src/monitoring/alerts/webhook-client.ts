@@ -16,7 +16,7 @@ import type { WebhookSpec } from '../../store/tables/webhooks.ts'
 import { buildBody } from './bodies.ts'
 import type { Body } from './bodies.ts'
 import type { Message } from './message.ts'
-import { RefusalError } from './refusal.ts'
+import { HttpStatusError } from './http-status-error.ts'
 
 /** Time for delivering one message. It allows for a TLS handshake on a satellite link. */
 export const POST_TIMEOUT_MS = 15_000
@@ -52,7 +52,7 @@ export class WebhookClient {
     this.#components = components
   }
 
-  /** @throws UNAVAILABLE if the receiver was not reached, RefusalError if it refused */
+  /** @throws UNAVAILABLE if the receiver was not reached, HttpStatusError unless it returned 2xx */
   async post(destination: Destination, message: Message, signal?: AbortSignal): Promise<void> {
     const { clock } = this.#components
     using limit = deadline(clock, POST_TIMEOUT_MS, 'webhook', signal)
@@ -60,8 +60,8 @@ export class WebhookClient {
       this.#exchange(destination.url, buildBody(message, { ...destination, nowMs }), limit.signal)
     const { headers } = await postAt(clock.wallMs())
     if (destination.spec.Type !== 'alertmanager') return
-    // Alertmanager compares the times in the body with its own clock, so it would take every alert
-    // from a board that believes it is 1970 for resolved.
+    // Alertmanager compares the times in the body with its own clock, so it would treat every alert
+    // as resolved if this node's clock were set to 1970.
     const receiverMs = Date.parse(headers.get('date') ?? '')
     if (Math.abs(receiverMs - clock.wallMs()) > CLOCK_TOLERANCE_MS) await postAt(receiverMs)
   }
@@ -79,11 +79,11 @@ export class WebhookClient {
     const response = await rejectOnAbort(signal, request).catch((error: unknown) => {
       throw new SwarmError('UNAVAILABLE', connectionErrorText(error, url))
     })
-    // Only the status matters, so a body that broke off is of no consequence.
+    // Only the status matters, so a truncated body is ignored.
     await Promise.allSettled([response.body?.cancel()])
     if (response.ok) return response
     const { status } = response
-    throw new RefusalError({ status, retryAfterMs: await this.#retryAfterMs(response) })
+    throw new HttpStatusError({ status, retryAfterMs: await this.#retryAfterMs(response) })
   }
 
   async #retryAfterMs({ status, headers }: Response): Promise<number> {

@@ -10,8 +10,8 @@ import { EMPTY_QUEUE } from '../../../store/tables/webhooks.ts'
 import type { WebhookType } from '../../../store/tables/webhooks.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
-import type { PostRequest } from '../courier.ts'
-import type { Ledger } from '../ledger.ts'
+import type { PostRequest } from '../message-sender.ts'
+import type { OutboxStorage } from '../outbox-storage.ts'
 import { MemberAlerts } from '../member-alerts.ts'
 import type { MemberAlertsComponents } from '../member-alerts.ts'
 import type { Notice } from '../message.ts'
@@ -34,7 +34,7 @@ export class SimulatedManagers {
   readonly received: PostRequest[] = []
   /** The IDs of the webhooks that cannot be reached. */
   readonly unreachable = new Set<string>()
-  /** What an attempt to reach them fails with. */
+  /** The error for a request to an unreachable webhook. */
   failure = new SwarmError('UNAVAILABLE', 'no uplink')
   attempts = 0
   hasQuorum = true
@@ -121,8 +121,8 @@ export class SimulatedManagers {
       proposer: {
         propose: async (actions, options) => respond(this.apply(actions), options?.signal),
       },
-      courier: { send, relay: unused },
-      localLedger: memoryLedger(),
+      sender: { send, relay: unused },
+      localOutboxes: memoryStorage(),
       listProblems: () => Promise.resolve(this.#problems),
     }
   }
@@ -161,7 +161,7 @@ function subscriber(listeners: Set<() => void>): (listener: (value: never) => vo
   }
 }
 
-function memoryLedger(): Ledger {
+function memoryStorage(): OutboxStorage {
   const outboxes = new Map<string, Outbox>()
   const read = (id: string): Outbox => outboxes.get(id) ?? EMPTY_OUTBOX
   return {

@@ -1,5 +1,5 @@
 /**
- * Gets a message to its webhook. Often only some managers have an uplink, so a manager that cannot
+ * Sends a message to its webhook. Often only some managers have an uplink, so a manager that cannot
  * reach the receiver asks the others to post the message. They read the URL from their own replica.
  */
 import { defined } from '../../base/assert.ts'
@@ -11,8 +11,8 @@ import { fields, identifier } from '../../store/transactions/shape.ts'
 import type { StoreView } from '../../store/view.ts'
 import { messageShape } from './message.ts'
 import type { Message } from './message.ts'
-import { RefusalError, refusalShape, requestedDelayMs } from './refusal.ts'
-import type { Refusal } from './refusal.ts'
+import { HttpStatusError, errorResponseShape, requestedDelayMs } from './http-status-error.ts'
+import type { ErrorResponse } from './http-status-error.ts'
 import { POST_TIMEOUT_MS } from './webhook-client.ts'
 import type { WebhookClient } from './webhook-client.ts'
 
@@ -33,10 +33,10 @@ interface Components {
   readonly client: Pick<WebhookClient, 'post'>
 }
 
-export class Courier {
+export class MessageSender {
   readonly #components: Components
   /** The manager that delivered each webhook's last message. It is tried first until it fails. */
-  readonly #senders = new Map<string, string>()
+  readonly #lastManagerIds = new Map<string, string>()
 
   constructor(components: Components) {
     this.#components = components
@@ -44,44 +44,47 @@ export class Courier {
 
   /**
    * Resolves to the ID of the manager that delivered the message.
-   * @throws RefusalError if any manager got a response, otherwise this node's own error
+   * @throws HttpStatusError if any manager got a response, otherwise this node's own error
    */
   async send(request: PostRequest, signal: AbortSignal): Promise<string> {
     const { nodeId, store } = this.#components
     const candidates = this.#candidates(request.webhookId)
-    for (const id of this.#senders.keys()) {
-      if (id === request.webhookId || !store.get('webhooks', id)) this.#senders.delete(id)
+    for (const id of this.#lastManagerIds.keys()) {
+      if (id === request.webhookId || !store.get('webhooks', id)) this.#lastManagerIds.delete(id)
     }
     const failures: SwarmError[] = []
-    for (const sender of candidates) {
+    for (const managerId of candidates) {
       try {
-        if (sender === nodeId) await this.#post(request, signal)
-        else await this.#postThrough(sender, request, signal)
-        this.#senders.set(request.webhookId, sender)
-        return sender
+        if (managerId === nodeId) await this.#post(request, signal)
+        else await this.#postThrough(managerId, request, signal)
+        this.#lastManagerIds.set(request.webhookId, managerId)
+        return managerId
       } catch (error) {
-        const isFinal = signal.aborted || (error instanceof RefusalError && error.isFinal)
+        const isFinal = signal.aborted || (error instanceof HttpStatusError && error.isFinal)
         if (isFinal || !isSwarmError(error)) throw error
-        if (sender === nodeId) failures.unshift(error)
+        if (managerId === nodeId) failures.unshift(error)
         else failures.push(error)
       }
     }
     throw (
       failures.find((error) => requestedDelayMs(error) > 0) ??
-      failures.find((error) => error instanceof RefusalError) ??
+      failures.find((error) => error instanceof HttpStatusError) ??
       defined(failures[0], "this node's attempt")
     )
   }
 
-  /** Posts a message for another manager. A refusal is returned, since errors lose their fields. */
-  async relay(body: unknown, signal: AbortSignal): Promise<Refusal | undefined> {
+  /**
+   * Posts a message for another manager. An error response is returned instead of thrown, because
+   * the mesh does not preserve an error's fields.
+   */
+  async relay(body: unknown, signal: AbortSignal): Promise<ErrorResponse | undefined> {
     const problem = postRequestShape(body)
     if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `alert: request ${problem}`)
     try {
       await this.#post(body as PostRequest, signal)
       return undefined
     } catch (error) {
-      if (error instanceof RefusalError) return error.refusal
+      if (error instanceof HttpStatusError) return error.response
       throw error
     }
   }
@@ -90,8 +93,8 @@ export class Courier {
     const options = { signal, timeoutMs: RELAY_TIMEOUT_MS }
     const response = await this.#components.mesh.request(managerId, 'alerts.post', request, options)
     if (response === undefined || response === null) return
-    const problem = refusalShape(response)
-    if (problem === undefined) throw new RefusalError(response as Refusal)
+    const problem = errorResponseShape(response)
+    if (problem === undefined) throw new HttpStatusError(response as ErrorResponse)
     throw new SwarmError('INVALID_ARGUMENT', `alert: response ${problem}`)
   }
 
@@ -101,7 +104,7 @@ export class Courier {
       .list('managerKeys')
       .map(({ id }) => id)
       .filter((id) => mesh.peer(id)?.reachable === true)
-    const previous = others.filter((id) => id === this.#senders.get(webhookId))
+    const previous = others.filter((id) => id === this.#lastManagerIds.get(webhookId))
     return new Set([...previous, nodeId, ...others])
   }
 

@@ -1,7 +1,7 @@
 /**
  * The outboxes of a manager that reports on its own because it has no leader. They are kept in
- * memory. A copy in a file lets the manager report the end of an outage even if ending it takes a
- * restart or `--force-new-cluster`. The file is written only when an outbox changes.
+ * memory. A copy in a file lets the manager report the end of an outage even if recovery requires
+ * a restart or `--force-new-cluster`. The file is written only when an outbox changes.
  */
 import { errorText } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
@@ -11,7 +11,7 @@ import { alerts } from '../../store/tables/alerts.ts'
 import { queueShape } from '../../store/tables/webhooks.ts'
 import { fields, identifier, listOf } from '../../store/transactions/shape.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Ledger } from './ledger.ts'
+import type { OutboxStorage } from './outbox-storage.ts'
 import { EMPTY_OUTBOX } from './outbox.ts'
 import type { Outbox } from './outbox.ts'
 
@@ -26,7 +26,7 @@ interface Components {
   readonly log: Logger
 }
 
-export class LocalLedger implements Ledger {
+export class LocalOutboxStorage implements OutboxStorage {
   readonly #components: Components
   readonly #path: string
   readonly #outboxes: Map<string, Outbox>
@@ -39,12 +39,16 @@ export class LocalLedger implements Ledger {
   }
 
   /** A failing disk must not prevent alerts, so an unusable file counts as empty. */
-  static async open(components: Components, path: string): Promise<LocalLedger> {
+  static async open(components: Components, path: string): Promise<LocalOutboxStorage> {
     const saved = await readJsonFile(path).catch((error: unknown) => {
       components.log.warn({ err: errorText(error) }, "could not read this manager's own alerts")
     })
     const isValid = fileShape(saved) === undefined
-    return new LocalLedger(components, path, isValid ? (saved as readonly SavedOutbox[]) : [])
+    return new LocalOutboxStorage(
+      components,
+      path,
+      isValid ? (saved as readonly SavedOutbox[]) : [],
+    )
   }
 
   read(webhookId: string): Outbox {

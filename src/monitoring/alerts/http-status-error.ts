@@ -1,4 +1,4 @@
-/** A response to a webhook request with a status other than 2xx, and what follows from it. */
+/** The error for a webhook response whose status is not 2xx, and the rules for retrying it. */
 import { STATUS_CODES } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
 import { fields, natural } from '../../store/transactions/shape.ts'
@@ -12,32 +12,32 @@ const GATEWAY_ERRORS: ReadonlySet<number> = new Set([502, 503, 504])
 /** Captive portals and filtering proxies return these, or a redirect. */
 const INTERCEPTIONS: ReadonlySet<number> = new Set([403, 407, 511])
 
-export interface Refusal {
+export interface ErrorResponse {
   readonly status: number
   /** The delay that `Retry-After` asks for, or 0. */
   readonly retryAfterMs: number
 }
 
-export const refusalShape = fields({ status: natural, retryAfterMs: natural })
+export const errorResponseShape = fields({ status: natural, retryAfterMs: natural })
 
-export class RefusalError extends SwarmError {
-  readonly refusal: Refusal
+export class HttpStatusError extends SwarmError {
+  readonly response: ErrorResponse
 
-  constructor({ status, retryAfterMs }: Refusal) {
+  constructor({ status, retryAfterMs }: ErrorResponse) {
     super(GATEWAY_ERRORS.has(status) ? 'UNAVAILABLE' : 'FAILED_PRECONDITION', statusText(status))
-    this.refusal = { status, retryAfterMs: Math.min(retryAfterMs, RETRY_AFTER_MAX_MS) }
+    this.response = { status, retryAfterMs: Math.min(retryAfterMs, RETRY_AFTER_MAX_MS) }
   }
 
-  /** Whether the response must be the receiver's own, so that no other manager would do better. */
+  /** Whether the response is certainly from the receiver, so that other managers need not try. */
   get isFinal(): boolean {
-    const { status } = this.refusal
+    const { status } = this.response
     return status >= 400 && !GATEWAY_ERRORS.has(status) && !INTERCEPTIONS.has(status)
   }
 }
 
-/** Returns how long the receiver has asked to be left alone, or 0. */
+/** Returns the delay that the receiver requested with `Retry-After`, or 0. */
 export function requestedDelayMs(error: unknown): number {
-  return error instanceof RefusalError ? error.refusal.retryAfterMs : 0
+  return error instanceof HttpStatusError ? error.response.retryAfterMs : 0
 }
 
 function statusText(status: number): string {

@@ -1,4 +1,4 @@
-/** Where outboxes are kept. The leader's are in the store, where the next leader finds them. */
+/** Storage for outboxes. The leader's outboxes are replicated, so the next leader can read them. */
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
@@ -6,7 +6,7 @@ import type { StoreView } from '../../store/view.ts'
 import { EMPTY_OUTBOX } from './outbox.ts'
 import type { Outbox } from './outbox.ts'
 
-export interface Ledger {
+export interface OutboxStorage {
   read(webhookId: string): Outbox
   /** Applies `change` atomically. It may be called more than once. */
   update(webhookId: string, change: (outbox: Outbox) => Outbox, signal: AbortSignal): Promise<void>
@@ -18,7 +18,7 @@ export interface Ledger {
  * Every change also updates the webhook's row, on condition of its version. A change by a former
  * leader therefore fails unless it is based on the current outbox.
  */
-export class StoreLedger implements Ledger {
+export class ReplicatedOutboxStorage implements OutboxStorage {
   readonly #store: StoreView
   readonly #proposer: Proposer
 
