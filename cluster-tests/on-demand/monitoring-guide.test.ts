@@ -1,6 +1,6 @@
 /**
  * Follows the monitoring guide. The machines cannot reach Docker Hub, so Prometheus's image is built
- * from this machine's Prometheus, and the demo image takes the place of Grafana's.
+ * from this machine's Prometheus, and the demo image replaces Grafana's.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -24,7 +24,7 @@ async function setUp(t: ExecutionContext) {
   return { type, web, count, decide }
 }
 
-const REFUSALS: readonly (readonly [label: string, flags: string, message: RegExp])[] = [
+const INVALID_CASES: readonly (readonly [label: string, flags: string, message: RegExp])[] = [
   ['', '', /a cpu or memory target is required/],
   ['cpu=70%,max=3', '', /"cpu=70%" is not KEY:VALUE/],
   ['cpu:70% max:3', '', /separate settings with commas/],
@@ -46,7 +46,7 @@ const REFUSALS: readonly (readonly [label: string, flags: string, message: RegEx
 
 test('a policy that cannot work is refused at create and update', async (t) => {
   const { type } = await setUp(t)
-  for (const [label, flags, message] of REFUSALS) {
+  for (const [label, flags, message] of INVALID_CASES) {
     const line = `service create -d --name web${flags} --label`
     const { exitCode, err } = await type(line, `skein.autoscale=${label}`, 'web:1')
     t.is(exitCode, 1, label)

@@ -1,4 +1,4 @@
-/** How the messages for one webhook are getting through. */
+/** The delivery status of one webhook. */
 export interface DeliveryState {
   /** Number of alerts that have begun and not ended. */
   readonly firing: number

@@ -2,7 +2,7 @@
 export interface Metrics {
   /**
    * Passes this node's metrics, in Prometheus's text format, to `encode` and returns its result.
-   * The next scrape overwrites the text, so `encode` must compress or copy it before it returns.
+   * The next scrape reuses the buffer, so `encode` must compress or copy it before it returns.
    */
   scrape(encode: (text: Uint8Array) => Uint8Array): Promise<Uint8Array>
   /**

@@ -39,7 +39,7 @@ export function scrapeTargets(store: StoreView, host = ''): readonly TargetGroup
   }))
 }
 
-/** These can change while a node runs, and a change to a regular label would start new series. */
+/** Meta labels hold the values that can change. In a regular label, a change starts new series. */
 function metaLabels(node: Node): Record<string, string> {
   const { Role, Availability, Labels = {} } = node.spec
   const facts = {

@@ -1,15 +1,15 @@
-/** Derives the problems from this node's replica and from its own state. It needs no data key. */
+/** Derives the problems from this node's replica and its own state, without the data key. */
 import type { StoreView } from '../../store/view.ts'
 import { imageProblems } from './image-problems.ts'
 import type { Problem } from './problem.ts'
-import { ServiceSurvey } from './service-survey.ts'
+import { ServiceHealthCache } from './service-health-cache.ts'
 import { localReport, swarmReport } from './status-report.ts'
 import type { StatusReport } from './status-report.ts'
 import { localFacts, nodeFacts } from './store-facts.ts'
 import type { ProblemSources } from './store-facts.ts'
 
-/** The API, metrics and alerts share one survey, so that they agree on when a crash loop ends. */
-const surveys = new WeakMap<StoreView, ServiceSurvey>()
+/** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
+const caches = new WeakMap<StoreView, ServiceHealthCache>()
 
 /** Returns the swarm's problems on a manager, and only the node's own on any other node. */
 export function listProblems(components: ProblemSources): Promise<readonly Problem[]> {
@@ -21,9 +21,9 @@ export function statusReport(components: ProblemSources): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
   if (store === undefined || !swarm.status().controlAvailable) return localReport(local)
-  const survey = surveys.get(store) ?? new ServiceSurvey({ store, clock })
-  surveys.set(store, survey)
-  const services = survey.services()
+  const cache = caches.get(store) ?? new ServiceHealthCache({ store, clock })
+  caches.set(store, cache)
+  const services = cache.services()
   const nowMs = clock.wallMs()
   const nodes = store.list('nodes').map((node) => nodeFacts(node, swarm))
   const images = imageProblems({ store, pullPolicy, nowMs }, services)

@@ -10,7 +10,7 @@ const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   pending: 'wait for the node to finish joining; for details: skein info',
 }
 
-/** A node that cannot write to its disk cannot update its record. It only sends this text. */
+/** A node that cannot write to its disk cannot update its record. It only sends this message. */
 const FULL_DISK = /the disk is full/
 
 /** The managers, as this node sees them. */

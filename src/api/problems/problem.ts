@@ -1,4 +1,4 @@
-/** What can be wrong with a swarm. `skein status`, alerts and metrics all present this one list. */
+/** The problems that a swarm can have. `skein status`, alerts and metrics all use this list. */
 
 /** The kinds are part of the API, of alerts and of metric labels, so they never change. */
 export const PROBLEM_KINDS = [
@@ -52,8 +52,8 @@ export interface Problem {
 }
 
 /**
- * Returns the `Since` field for the earliest of `times`. Nodes supply these texts, so one that is
- * not a time is ignored, and one in the future is replaced by the present.
+ * Returns the `Since` field for the earliest of `times`. Nodes supply the timestamps, so invalid
+ * ones are ignored, and future ones are replaced by the current time.
  */
 export function since(
   nowMs: number,

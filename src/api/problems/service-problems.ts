@@ -1,4 +1,4 @@
-/** Finds what is wrong with a service, and suggests a fix. */
+/** Finds a service's problems, and suggests fixes. */
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since } from './problem.ts'
@@ -22,7 +22,7 @@ import {
 } from './task-history.ts'
 
 export interface ServiceState {
-  /** The service's tasks. Slots in which nothing has gone wrong may be left out. */
+  /** The service's tasks. Slots without any failure may be omitted. */
   readonly tasks: readonly TaskFacts[]
   readonly isNodeDown: (nodeId: string) => boolean
   readonly nowMs: number
@@ -82,7 +82,7 @@ function taskFinding(service: ServiceFacts, state: ServiceState): Finding | unde
     final: new Set(finalTasks(state.tasks)),
     historyOf: (task: TaskFacts) => bySlot.get(slotKey(task)) ?? [],
   }
-  return failedJob(service, slots) ?? crashingSlot(service, slots) ?? troubledTask(service, slots)
+  return failedJob(service, slots) ?? crashingSlot(service, slots) ?? taskProblem(service, slots)
 }
 
 interface Slots extends ServiceState {
@@ -122,8 +122,8 @@ function crashingSlot(service: ServiceFacts, slots: Slots): Finding | undefined 
   return undefined
 }
 
-/** Explains the first task that is in trouble, looking at those that are not running first. */
-function troubledTask(service: ServiceFacts, slots: Slots): Finding | undefined {
+/** Explains the first task that has a problem. Tasks that are not running are checked first. */
+function taskProblem(service: ServiceFacts, slots: Slots): Finding | undefined {
   const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
   const finished = [...slots.final].filter((task) => !hasFailed(task))
   const missingCount = desired - running - finished.length
@@ -211,7 +211,7 @@ function listTasks({ Spec }: ServiceFacts): string {
   return `skein service ps --no-trunc ${Spec.Name}`
 }
 
-/** Chooses the advice by how far the task, or the one that it replaces, got. */
+/** Chooses the advice by the state that the task or its predecessor reached. */
 function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly TaskFacts[]): string {
   const { Name: name, TaskTemplate: template } = service.Spec
   const task = taskError(current) === '' ? (previousTask(current, tasks) ?? current) : current
@@ -227,7 +227,7 @@ function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly Ta
     return `check which port and address the program listens on: skein logs ${name}`
   }
   if (container !== undefined) return `skein logs ${name}`
-  // Nodes report only the text of the error that kept them from preparing a task.
+  // Nodes report only the message of the error that prevented them from preparing a task.
   if (/image .*not found|No such image/.test(error)) {
     const [image] = template.ContainerSpec.Image.split('@', 1)
     return `load an archive that contains ${image}: skein image load --input FILE`

@@ -75,8 +75,8 @@ export function serviceFacts(store: StoreView, service: Service): ServiceFacts {
 }
 
 /**
- * A completed rollback has the same status whoever started it. However, a user's request sets
- * `updatedFrom` to the version that it replaces or keeps, and the swarm's own rollback does not.
+ * Manual and automatic rollbacks end with the same status. However, a manual rollback sets
+ * `updatedFrom` to the version that it replaces or keeps, and an automatic one does not.
  */
 function wasRolledBack(service: Service): boolean {
   const { updateStatus, updatedFrom, specVersion, previousSpecVersion } = service
@@ -85,7 +85,7 @@ function wasRolledBack(service: Service): boolean {
   return updatedFrom !== previousSpecVersion && updatedFrom !== specVersion
 }
 
-/** Describes the tasks of those slots in which something is wrong, or was. */
+/** Describes the tasks of the slots that have or had a problem. */
 export function suspectTaskFacts(
   store: StoreView,
   tasks: readonly Task[],

@@ -1,7 +1,7 @@
 /** The current usage of services, tasks or nodes, from two consecutive readings of each node. */
 import { figuresBetween, mapFigures } from './figures.ts'
 import type { Figures, NodeReading } from './ports.ts'
-import type { Answer, RowSubject, StatsScope } from './stats-scope.ts'
+import type { NodeResponse, RowSubject, StatsScope } from './stats-scope.ts'
 
 export interface StatsRow extends RowSubject, Figures {
   /** The number of running containers that the row covers. */
@@ -24,7 +24,7 @@ export interface StatsFrame {
 interface Readings {
   /** By node ID. */
   readonly before: ReadonlyMap<string, NodeReading>
-  readonly after: readonly Answer<NodeReading>[]
+  readonly after: readonly NodeResponse<NodeReading>[]
 }
 
 export function statsRows(
@@ -44,7 +44,7 @@ export function statsRows(
 
 function nodeRow(
   before: NodeReading | undefined,
-  { node, value: { atMs, host, containers } }: Answer<NodeReading>,
+  { node, value: { atMs, host, containers } }: NodeResponse<NodeReading>,
 ): StatsRow[] {
   if (host === undefined) return []
   const row: StatsRow = {
@@ -64,7 +64,7 @@ function nodeRow(
 
 function containerRows(
   before: NodeReading | undefined,
-  { node, value: { atMs, containers } }: Answer<NodeReading>,
+  { node, value: { atMs, containers } }: NodeResponse<NodeReading>,
 ): { readonly serviceId: string; readonly row: StatsRow }[] {
   const earlier = new Map(before?.containers.map((container) => [container.id, container]))
   return containers.map((container) => {

@@ -6,7 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { mapFigures, mapTotals, roundFigure } from './figures.ts'
 import { FIGURES, RESOLUTIONS } from './ports.ts'
 import type { Figures, HistoryQuery, NodeHistory, Series, Totals } from './ports.ts'
-import type { Answer, RowSubject, ScopedNode, StatsScope } from './stats-scope.ts'
+import type { NodeResponse, RowSubject, ScopedNode, StatsScope } from './stats-scope.ts'
 
 /** A figure's points, oldest first. A point is null if no node has a sample for it. */
 export type Points = readonly (number | null)[]
@@ -35,9 +35,9 @@ export function resolutionFor(text: string): Pick<HistoryQuery, 'stepMinutes' | 
 
 export function historyRows(
   scope: Pick<StatsScope, 'by' | 'serviceName'>,
-  answers: readonly Answer<NodeHistory>[],
+  responses: readonly NodeResponse<NodeHistory>[],
 ): readonly HistoryRow[] {
-  const all = answers.flatMap(({ node, value }) => {
+  const all = responses.flatMap(({ node, value }) => {
     return value.series.flatMap((series) => {
       const subject = subjectOf(scope, node, series)
       return subject === undefined ? [] : [{ ...series, subject }]

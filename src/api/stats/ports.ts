@@ -10,7 +10,7 @@ export interface UsageCounters {
 }
 
 export interface ContainerReading extends UsageCounters {
-  /** For a task's container, this is the task's ID. */
+  /** The container's ID, or the task's ID if the container belongs to a task. */
   readonly id: string
   readonly name: string
   /** Empty for a standalone container. */
@@ -19,7 +19,7 @@ export interface ContainerReading extends UsageCounters {
   readonly slot: string
   /** The time since this run of the container began, if it is known. */
   readonly ageMs?: number | undefined
-  /** The working set: memory in use, without the cache that the kernel can reclaim at once. */
+  /** The working set: memory in use, without the cache that the kernel can reclaim immediately. */
   readonly memoryBytes: number
   /** 0 if there is no limit. */
   readonly memoryLimitBytes: number
@@ -29,7 +29,7 @@ export interface HostReading extends UsageCounters {
   readonly processors: number
   readonly memoryBytes: number
   readonly memoryLimitBytes: number
-  /** Of the file system that holds the data directory. */
+  /** Used space on the file system that holds the data directory. */
   readonly diskUsedBytes: number
   readonly diskSizeBytes: number
 }
@@ -49,7 +49,7 @@ export interface ReadingOptions {
   readonly signal: AbortSignal
 }
 
-/** What a row of `skein stats` stands for. */
+/** The ways in which `skein stats` can group its rows. */
 export const GROUPINGS = ['service', 'task', 'node'] as const
 
 export type Grouping = (typeof GROUPINGS)[number]
@@ -102,14 +102,14 @@ export interface Series {
 
 export interface NodeHistory {
   readonly series: readonly Series[]
-  /** False if the node runs more containers than its history has room for. */
+  /** False if the node runs more containers than its history can hold. */
   readonly isComplete: boolean
 }
 
 /** Measures this node or, on a manager, any node. */
 export interface SwarmUsage {
   /**
-   * An empty `nodeId` stands for this node. The response of another node is validated.
+   * An empty `nodeId` means this node. The response of another node is validated.
    * @throws SwarmError if the node is unreachable or runs an older release
    */
   read(nodeId: string, options: ReadingOptions): Promise<NodeReading>

@@ -34,15 +34,15 @@ function current(components: ApiComponents, request: ApiRequest): Reply {
   const usage = requireUsage(components)
   const scope = new StatsScope(components, request)
   const read = () =>
-    scope.ask('running', ({ id }) => usage.read(id, { serviceIds: scope.serviceIds, signal }))
+    scope.query('running', ({ id }) => usage.read(id, { serviceIds: scope.serviceIds, signal }))
   const lines = async function* (): AsyncGenerator<string> {
     // A node's last reading is kept while it does not respond.
-    const before = new Map((await read()).answers.map(({ node, value }) => [node.id, value]))
+    const before = new Map((await read()).responses.map(({ node, value }) => [node.id, value]))
     for (let intervalMs = FIRST_INTERVAL_MS; ; intervalMs = INTERVAL_MS) {
       await delay(clock, intervalMs, signal)
-      const { answers, warnings } = await read()
-      const after = answers.filter(({ node }) => before.has(node.id))
-      const pending = answers
+      const { responses, warnings } = await read()
+      const after = responses.filter(({ node }) => before.has(node.id))
+      const pending = responses
         .filter(({ node }) => !before.has(node.id))
         .map(({ node }) => `node ${node.name} is not included: it has only just responded`)
       const Rows = statsRows(scope, { before, after }).map((row) => ({
@@ -56,7 +56,7 @@ function current(components: ApiComponents, request: ApiRequest): Reply {
       }
       yield `${JSON.stringify(frame)}\n`
       if (!flag(request, 'stream')) return
-      for (const { node, value } of answers) before.set(node.id, value)
+      for (const { node, value } of responses) before.set(node.id, value)
     }
   }
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
@@ -67,16 +67,16 @@ async function history(components: ApiComponents, request: ApiRequest): Promise<
   const scope = new StatsScope(components, request)
   const { by, serviceIds } = scope
   const query = { by, serviceIds, ...resolutionFor(request.query.get('minutes') ?? '60') }
-  const { answers, warnings } = await scope.ask('all', ({ id }) => {
+  const { responses, warnings } = await scope.query('all', ({ id }) => {
     return usage.history(id, query, request.signal)
   })
-  const incomplete = answers
+  const incomplete = responses
     .filter(({ value }) => !value.isComplete)
     .map(({ node }) => `node ${node.name} runs more containers than its history has room for`)
   const body: StatsHistory = {
     Time: wallTimeText(components.clock.wallMs()),
     StepSeconds: query.stepMinutes * 60,
-    Rows: historyRows(scope, answers),
+    Rows: historyRows(scope, responses),
     Warnings: [...warnings, ...incomplete],
   }
   return json(body)

@@ -1,4 +1,4 @@
-/** Decides which nodes a request for statistics covers, and asks them. */
+/** Decides which nodes a request for statistics covers, and queries them. */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -10,7 +10,7 @@ import type { ApiComponents } from '../ports.ts'
 import { GROUPINGS } from './ports.ts'
 import type { Grouping } from './ports.ts'
 
-/** The number of nodes that are asked at once. The others wait. */
+/** Maximum number of concurrent requests to nodes. Further requests are queued. */
 const REQUESTS_MAX = 64
 
 export interface ScopedNode {
@@ -20,7 +20,7 @@ export interface ScopedNode {
   readonly isDown: boolean
 }
 
-/** What a row stands for. */
+/** The service, task, container or node that a row describes. */
 export interface RowSubject {
   readonly Type: 'service' | 'task' | 'container' | 'node'
   readonly ID: string
@@ -29,7 +29,7 @@ export interface RowSubject {
   readonly Node?: string
 }
 
-export interface Answer<T> {
+export interface NodeResponse<T> {
   readonly node: ScopedNode
   readonly value: T
 }
@@ -68,19 +68,22 @@ export class StatsScope {
   }
 
   /**
-   * Calls `ask` for each node, and turns a failure into a warning.
+   * Calls `request` for each node, and turns a failure into a warning.
    * @param which `running` skips the nodes that run no task of the requested services
    */
-  async ask<T>(
+  async query<T>(
     which: 'running' | 'all',
-    ask: (node: ScopedNode) => Promise<T>,
-  ): Promise<{ readonly answers: readonly Answer<T>[]; readonly warnings: readonly string[] }> {
+    request: (node: ScopedNode) => Promise<T>,
+  ): Promise<{
+    readonly responses: readonly NodeResponse<T>[]
+    readonly warnings: readonly string[]
+  }> {
     const semaphore = new Semaphore(REQUESTS_MAX)
     const results = await Promise.all(
-      this.#nodes(which).map(async (node): Promise<Answer<T> | string> => {
+      this.#nodes(which).map(async (node): Promise<NodeResponse<T> | string> => {
         if (node.isDown) return `node ${node.name} is not included: it is down`
         try {
-          return { node, value: await semaphore.run(this.#signal, () => ask(node)) }
+          return { node, value: await semaphore.run(this.#signal, () => request(node)) }
         } catch (error) {
           if (!isSwarmError(error) || this.#signal.aborted) throw error
           return `node ${node.name} is not included: ${errorText(error)}`
@@ -89,7 +92,7 @@ export class StatsScope {
     )
     const isPartial = !this.#isManager && this.#components.context() !== undefined
     return {
-      answers: results.filter((result) => typeof result !== 'string'),
+      responses: results.filter((result) => typeof result !== 'string'),
       warnings: [
         ...(isPartial ? ['only this node is included; ask a manager for the whole swarm'] : []),
         ...results.filter((result) => typeof result === 'string').toSorted(),

@@ -157,7 +157,7 @@ export interface PrefetchJson {
   readonly Nodes: readonly string[]
 }
 
-/** How much of an image a node would have to download. */
+/** An estimate of the image data that a node would have to download. */
 export interface TransferEstimateJson {
   readonly NodeID: string
   readonly Hostname: string

@@ -20,7 +20,7 @@ test('the metrics port is off unless it has an address', (t) => {
   })
 })
 
-test('a loopback port needs no credentials', (t) => {
+test('a loopback port does not require credentials', (t) => {
   const hosts = { '127.0.0.1': '127.0.0.1', localhost: '127.0.0.1', '[::1]': '::1' }
   for (const [text, host] of Object.entries(hosts)) {
     t.like(parse(`--metrics-addr ${text}:9323`), { host, port: 9323, isLoopback: true })
@@ -32,7 +32,7 @@ test('any other port needs a token, client certificates or --metrics-insecure', 
   for (const address of ['0.0.0.0:9323', ':9323', '[::]:9323', '198.51.100.1:9323']) {
     const flag = `--metrics-addr ${address}`
     t.throws(() => parse(flag), { message })
-    t.throws(() => parse(`${flag} ${TLS}`), { message }, 'TLS alone authenticates nobody')
+    t.throws(() => parse(`${flag} ${TLS}`), { message }, 'TLS alone does not authenticate clients')
     t.throws(() => parse(flag, { SKEIN_METRICS_INSECURE: 'false' }), { message })
     const choices = [
       '--metrics-token-file t',

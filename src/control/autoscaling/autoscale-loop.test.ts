@@ -230,7 +230,7 @@ test('only nodes with tasks are asked, once for all services, and metered ones r
   t.is(swarm.reads.filter(({ nodeId }) => nodeId === 'n1').length, 5)
 })
 
-test('a limited number of nodes is asked at once, and stopping cancels the requests', async (t) => {
+test('concurrent requests to nodes are limited, and stopping cancels them', async (t) => {
   const swarm = await ScaledSwarm.create(20)
   for (const { id } of swarm.store.list('nodes')) swarm.silent.add(id)
   swarm.add('web', 'cpu:50%,min:20,max:20,interval:1s')

@@ -27,7 +27,7 @@ import type { ScalingPlan } from './scaling-plan.ts'
 import { TaskMeter } from './task-meter.ts'
 import type { NodeResult, Round } from './task-meter.ts'
 
-/** Maximum number of nodes that are asked at once. The others wait for their turn. */
+/** Maximum number of concurrent requests to nodes. Further requests are queued. */
 export const CONCURRENT_READS_MAX = 16
 
 /** A node that takes longer counts as unmeasured in this round. */

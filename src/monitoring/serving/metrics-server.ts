@@ -85,8 +85,8 @@ export class MetricsServer {
     const { method = 'GET', url = '/', headers } = message
     const [path = '/', search = ''] = url.split('?', 2)
     const query = new URLSearchParams(search)
-    const refusal = this.#access.refusal(path, query, headers)
-    if (refusal !== undefined) return refusal
+    const rejection = this.#access.check(path, query, headers)
+    if (rejection !== undefined) return rejection
     try {
       const match = this.#router.match(method, path)
       if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found; try GET /metrics')

@@ -22,8 +22,8 @@ export class PortAccess {
     this.#refusesHostNames = isLoopback && token === undefined && tls === undefined
   }
 
-  /** Returns the reply that refuses a request, or undefined if the request is allowed. */
-  refusal(path: string, query: URLSearchParams, headers: IncomingHttpHeaders): Reply | undefined {
+  /** Returns an error reply if the request is denied, or undefined if it is allowed. */
+  check(path: string, query: URLSearchParams, headers: IncomingHttpHeaders): Reply | undefined {
     if (this.#refusesHostNames && !isAddressOrLocalhost(headers.host)) {
       const text =
         'metrics: connect to "localhost" or an IP address; to use a host name, start the daemon with ' +

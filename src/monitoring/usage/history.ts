@@ -39,9 +39,9 @@ interface StoredSeries extends Omit<Series, 'totals'> {
 export class UsageHistory {
   readonly #host = newSeries('', '', 0)
   readonly #containers = new Map<string, StoredSeries>()
-  /** For each position, the number of samples in it. */
+  /** The number of samples at each position. */
   readonly #samples = new Uint8Array(POINTS)
-  /** For each position, the number of the step that it holds. */
+  /** The number of the step that is stored at each position. */
   readonly #steps = new Int32Array(POINTS).fill(-1)
   #previous: NodeReading | undefined
   /** The monotonic time of the first reading, from which minutes are counted. */
@@ -140,7 +140,7 @@ export class UsageHistory {
     return position
   }
 
-  /** Gives each running container a series if there is room, and removes expired series. */
+  /** Gives each running container a series if the limit allows, and removes expired series. */
   #updateSeries({ containers }: NodeReading): void {
     const all = this.#containers
     const running = new Map(containers.map((container) => [keyOf(container), container]))

@@ -20,9 +20,9 @@ export interface AutoscalePolicy {
   readonly max: number
   /** Time between measurements. If undefined, it depends on the links of the service's nodes. */
   readonly intervalMs: number | undefined
-  /** How long the usage of a new task is ignored. */
+  /** Time for which the usage of a new task is ignored. */
   readonly warmupMs: number
-  /** How long the load must stay low before each step down. */
+  /** Time for which the load must stay low before each scale-down. */
   readonly downDelayMs: number
 }
 

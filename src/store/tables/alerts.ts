@@ -14,7 +14,7 @@ export interface AlertTransition {
   readonly at: string
 }
 
-/** One occurrence of a problem, for one webhook. The texts describe the problem as it began. */
+/** One occurrence of a problem, for one webhook. It describes the problem as it began. */
 export interface Alert extends StoredObject {
   readonly webhookId: string
   readonly kind: string

@@ -1,4 +1,4 @@
-/** The columns of `skein stats`, and the text of their cells. */
+/** The columns of `skein stats`, and the formatting of their cells. */
 import type { StatsRow } from '../../../api/stats/current-stats.ts'
 import type { HistoryRow, Points } from '../../../api/stats/past-stats.ts'
 import type { Grouping } from '../../../api/stats/ports.ts'

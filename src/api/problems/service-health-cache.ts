@@ -1,6 +1,6 @@
 /**
- * Remembers what was found out about each service until a commit affects it, so that repeated
- * scrapes and alert checks do not walk all tasks. It has no timer, and ends with its store.
+ * Caches the health of each service until a commit affects it, so that repeated scrapes and alert
+ * checks do not scan all tasks. The cache has no timer, and lives as long as its store.
  */
 import type { Clock } from '../../base/clock.ts'
 import { imageStatusOf } from '../../store/image-holders.ts'
@@ -12,18 +12,18 @@ import { serviceHealth } from './service-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
 import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
 
-/** These tables decide which tasks count as running, are desired, or have left data behind. */
+/** The tables that decide which tasks count as running, are desired, or have left data behind. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['nodes', 'cluster', 'slotVolumes'])
 
-type SurveyedService = ServiceHealth & ImageUse
+type CachedService = ServiceHealth & ImageUse
 
-export class ServiceSurvey {
+export class ServiceHealthCache {
   readonly #store: StoreView
   readonly #clock: Clock
-  readonly #results = new Map<string, SurveyedService>()
+  readonly #results = new Map<string, CachedService>()
   /** Task ID → monotonic time at which a task that replaces another was seen to start running. */
   readonly #runningSinceMs = new Map<string, number>()
-  /** Monotonic time since which this survey has seen every commit. */
+  /** Monotonic time since which this cache has seen every commit. */
   #watchingSinceMs: number
 
   constructor({ store, clock }: { readonly store: StoreView; readonly clock: Clock }) {
@@ -33,7 +33,7 @@ export class ServiceSurvey {
     store.onCommit((commit) => this.#onCommit(commit))
   }
 
-  services(): SurveyedService[] {
+  services(): CachedService[] {
     return this.#store.list('services').map((service) => {
       const result = this.#results.get(service.id) ?? this.#examine(service)
       // A crash loop is the only problem that ends without a commit.
@@ -43,7 +43,7 @@ export class ServiceSurvey {
     })
   }
 
-  #examine(service: Service): SurveyedService {
+  #examine(service: Service): CachedService {
     const store = this.#store
     const tasks = store.find('tasks', 'serviceId', service.id)
     const health = serviceHealth(serviceFacts(store, service), {
@@ -61,7 +61,7 @@ export class ServiceSurvey {
     return { ...health, service, holders, formerHolders }
   }
 
-  /** Relies on the clock of the task's node only if the task started before the survey did. */
+  /** Relies on the clock of the task's node only if the task started before the cache existed. */
   #uptimeMs({ id, status }: Task): number | undefined {
     if (status.state !== 'running') return undefined
     const nowMs = this.#clock.monotonicMs()
