@@ -72,7 +72,7 @@ async function history(components: ApiComponents, request: ApiRequest): Promise<
   })
   const incomplete = responses
     .filter(({ value }) => !value.isComplete)
-    .map(({ node }) => `node ${node.name} runs more containers than its history has room for`)
+    .map(({ node }) => `node ${node.name} runs more containers than its history can hold`)
   const body: StatsHistory = {
     Time: wallTimeText(components.clock.wallMs()),
     StepSeconds: query.stepMinutes * 60,

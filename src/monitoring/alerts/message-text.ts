@@ -4,7 +4,7 @@ import { pluralise } from '../../base/wording.ts'
 import { TEST_KIND } from './message.ts'
 import type { Message, Notice } from './message.ts'
 
-/** ntfy turns a message of over 4,096 bytes into an attachment. This leaves space for the footer. */
+/** ntfy turns a message of over 4,096 bytes into an attachment. This allows for the footer. */
 const TEXT_BYTES_MAX = 3_800
 
 /** A message with more notices lists only their subjects. */
