@@ -128,22 +128,23 @@ function expectsCopy(
 
 function lastCopyProblem(users: readonly ImageUse[], locations: readonly ImageLocation[]): Problem {
   const identity = problemIdentity(users)
+  const name = shellWord(identity.Subject)
   return {
     ...identity,
     State: 'at risk',
     Reason: `the image of ${serviceNames(users)} is in no registry and ${describeRisk(locations)}`,
     Advice:
       'start, add or free space on a node that can hold a copy; ' +
-      `to keep one outside the swarm: skein image save --output FILE ${shellWord(identity.Subject)}`,
+      `to keep one outside the swarm: skein image save --output FILE ${name}`,
   }
 }
 
-/** Has the same identity as {@link lastCopyProblem}, so losing the last copy does not end an alert. */
+/** Shares its identity with {@link lastCopyProblem}, so that the alert keeps firing. */
 function missingProblem(users: readonly ImageUse[]): Problem {
   return {
     ...problemIdentity(users),
     State: 'missing',
-    Reason: `the image of ${serviceNames(users)} is in no registry, and no node is known to have it`,
+    Reason: `the image of ${serviceNames(users)} is in no registry and no node is known to have it`,
     Advice:
       'load an archive that contains it on a manager: skein image load --input FILE; ' +
       'or switch to another image: skein service update --image IMAGE SERVICE',

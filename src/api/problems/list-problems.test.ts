@@ -334,7 +334,7 @@ for (const nodeCount of [2, 3]) {
     for (const seen of await watch(5_000)) t.regex(seen, /^last-image-copy/)
     swarm.updateService(serviceId, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 0 } } }))
     await swarm.settle(5_000)
-    const Reason = 'the image of web is in no registry, and no node is known to have it'
+    const Reason = 'the image of web is in no registry and no node is known to have it'
     t.like(problems(), [{ ...problem, State: 'missing', Reason }])
     t.regex(problems()[0]?.Advice ?? '', /skein image load/)
     reportCopy('present')
