@@ -240,7 +240,7 @@ function allocateSubnets(plan: Plan, nodes: readonly Node[]): void {
 
 /** Marks a task as orphaned because its node will never report on it again. */
 export function orphanTask(plan: Plan, task: Task): void {
-  plan.maybePut('tasks', { ...task, status: plan.status('orphaned', 'node is gone') })
+  plan.maybePut('tasks', { ...task, status: plan.finalStatus(task, 'orphaned', 'node is gone') })
 }
 
 function orphanTasks(plan: Plan, nodeId: string): void {

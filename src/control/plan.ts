@@ -222,6 +222,16 @@ export class Plan {
   }
 
   /**
+   * Builds the status with which the leader ends an assigned task. It keeps the container's ID,
+   * which is the only evidence that the task may have written to its volumes.
+   */
+  finalStatus(task: Task, state: 'rejected' | 'orphaned', message: string): TaskStatus {
+    const status = this.status(state, message, state === 'rejected' ? message : undefined)
+    const { container } = task.status
+    return container === undefined ? status : { ...status, container: { ...container, pid: 0 } }
+  }
+
+  /**
    * Creates a task if it fits along with `extraActions` more small actions. Returns whether the
    * task was created.
    */

@@ -153,6 +153,32 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     7,
     LATEST_FORMAT,
   ],
+  'an eviction in a pass that is too small to record the volume': [
+    [
+      { type: 'capacity', do: 'smallPasses', target: 0 },
+      { type: 'create', replicas: 2, port: 0, maxPerNode: 0, order: 'start-first' },
+      {
+        type: 'create',
+        replicas: 1,
+        port: 0,
+        maxPerNode: 0,
+        order: 'start-first',
+        data: 'movable',
+      },
+      { type: 'label', target: 0, disk: 'hdd' },
+      { type: 'leader' },
+      { type: 'silence', target: 0, silent: false },
+      { type: 'silence', target: 0, silent: false },
+      { type: 'label', target: 0, disk: 'hdd' },
+      { type: 'capacity', do: 'spread', target: 0 },
+      { type: 'disableRestarts', target: 0 },
+      { type: 'label', target: 1, disk: 'hdd' },
+      { type: 'capacity', do: 'relax', target: 0 },
+    ],
+    1,
+    35,
+    LATEST_FORMAT,
+  ],
   'an update while a task waits for its restart on a full node': [
     [
       { type: 'create', replicas: 5, port: 0, maxPerNode: 1, order: 'start-first' },

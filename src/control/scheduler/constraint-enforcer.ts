@@ -64,6 +64,6 @@ function reject(plan: Plan, task: Task, reason: string): void {
   const status =
     isTerminal(task.status.state) || isSingle(task)
       ? task.status
-      : plan.status('rejected', reason, reason)
+      : plan.finalStatus(task, 'rejected', reason)
   plan.maybePut('tasks', { ...task, status, desiredState: 'shutdown' })
 }

@@ -1,7 +1,7 @@
 /* Tests that a service stays with its data, and reports when it cannot. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
-import { LATEST_FORMAT, releaseOf } from '../../store/format.ts'
+import { FIRST_FORMAT, LATEST_FORMAT, releaseOf } from '../../store/format.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -14,6 +14,7 @@ import { RELEASED_RECORDS_MAX } from './volume-records.ts'
 
 const PINNED = { Labels: { 'skein.volumes': 'pin' } }
 const START_FIRST = { UpdateConfig: { Parallelism: 1, Order: 'start-first' } } as const
+const NOT_ON_HDD = { Placement: { Constraints: ['node.labels.disk!=hdd'] } }
 const DOWN_MS = 11_000
 
 function database(fields: Partial<ServiceSpec> = {}, mount = volume('db')): ServiceSpec {
@@ -22,6 +23,10 @@ function database(fields: Partial<ServiceSpec> = {}, mount = volume('db')): Serv
 
 function onNode(spec: ServiceSpec, nodeId: string): ServiceSpec {
   return withTemplate(spec, { Placement: { Constraints: [`node.id==${nodeId}`] } })
+}
+
+function labelAsHdd(swarm: FakeSwarm, nodeId: string): void {
+  swarm.updateNode(nodeId, ({ spec }) => ({ spec: { ...spec, Labels: { disk: 'hdd' } } }))
 }
 
 /** A service on `n1`, the busiest of three nodes, in a swarm that keeps no task history. */
@@ -340,16 +345,48 @@ test('every run of a job uses the same node', async (t) => {
 test('a task that is evicted before the leader has seen it run still leaves a record', async (t) => {
   const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
   await swarm.start(2)
-  const Placement = { Constraints: ['node.labels.disk!=hdd'] }
-  const id = swarm.createService(withTemplate(database(), { Placement }))
+  const id = swarm.createService(withTemplate(database(), NOT_ON_HDD))
   await swarm.settle(20)
   await swarm.depose()
   await swarm.settle()
-  swarm.updateNode('n0', ({ spec }) => ({ spec: { ...spec, Labels: { disk: 'hdd' } } }))
+  labelAsHdd(swarm, 'n0')
   swarm.control.start()
   await swarm.settle(200)
   const task = defined(swarm.running(id)[0], 'a running task')
   t.regex(moveNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
+})
+
+test('a task that is evicted in a pass with no room for its record still leaves one', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(2)
+  swarm.setAvailability('n1', 'pause')
+  const id = swarm.createService(withTemplate(database(), NOT_ON_HDD))
+  swarm.createService(withTemplate(serviceSpec('other', 3), NOT_ON_HDD))
+  await swarm.settle(20)
+  await swarm.depose()
+  await swarm.settle()
+  swarm.setAvailability('n1', 'active')
+  labelAsHdd(swarm, 'n0')
+  // The four evictions fill a pass.
+  swarm.options.limits = { actions: 4, nodes: 2, services: 2, slots: 4, rankedNodes: 2 }
+  swarm.control.start()
+  await swarm.settle(300)
+  const task = defined(swarm.running(id)[0], 'a running task')
+  t.regex(moveNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
+})
+
+test('without volume records, the move of an evicted task is reported', async (t) => {
+  const fixture = await Fixture.start(withTemplate(database(), NOT_ON_HDD), FIRST_FORMAT)
+  labelAsHdd(fixture.swarm, 'n1')
+  await fixture.swarm.settle(300)
+  t.regex(fixture.notice ?? '', /is on node host-n1/)
+})
+
+test('without volume records, the move of an orphaned task is reported', async (t) => {
+  const fixture = await Fixture.start(database(), FIRST_FORMAT)
+  fixture.swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
+  await fixture.swarm.settle(300)
+  t.regex(fixture.notice ?? '', /is on removed node n1/)
 })
 
 test('a new slot cannot displace a slot that is waiting for its previous task to stop', async (t) => {
