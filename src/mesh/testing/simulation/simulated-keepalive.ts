@@ -40,9 +40,11 @@ export class KeepaliveTimer {
 }
 
 interface IdlePeriod extends KeepaliveIntervals {
-  readonly onEnd: (silentMs: number) => void
+  readonly onEnd: (silentMs: number | undefined) => void
   sent: number
   sentMs: number
+  /** The number of keepalives consumed in earlier idle periods. */
+  readonly consumedBefore: number
   receivedMs: number
   checkedMs: number
 }
@@ -87,7 +89,7 @@ class SimulatedKeepalive extends IdleKeepalive {
   override begin(
     intervals: KeepaliveIntervals,
     _isSecond: boolean,
-    onEnd: (silentMs: number) => void,
+    onEnd: (silentMs: number | undefined) => void,
   ): boolean {
     if (this.inIdleMode || !this.#socket.isOpen) return false
     const nowMs = this.#socket.local.process.monotonicMs()
@@ -96,6 +98,7 @@ class SimulatedKeepalive extends IdleKeepalive {
       onEnd,
       sent: 0,
       sentMs: nowMs,
+      consumedBefore: this.#consumed,
       receivedMs: nowMs,
       checkedMs: nowMs,
     }
@@ -111,7 +114,8 @@ class SimulatedKeepalive extends IdleKeepalive {
     this.#period = undefined
     this.#batchSize = period.sent >= FIRST_BATCH_SIZE - 4 ? LARGE_BATCH_SIZE : FIRST_BATCH_SIZE
     this.#timer.connections.delete(this)
-    period.onEnd(this.#socket.local.process.monotonicMs() - period.receivedMs)
+    const silentMs = this.#socket.local.process.monotonicMs() - period.receivedMs
+    period.onEnd(this.#consumed > period.consumedBefore ? silentMs : undefined)
   }
 
   override sendKeepalive(): void {
