@@ -99,6 +99,15 @@ class Swarm {
     return this.simulation.runUntil('all are reachable', () => group.every(reachesAll), timeoutMs)
   }
 
+  /** Waits until every link from `observers` to `target` is up and has measured a round trip. */
+  untilLinksSettle(target: number, observers: number[]) {
+    const isSettled = (index: number) => {
+      const { link = 'none', rttMs } = this.peer(index, target) ?? {}
+      return link === 'none' || rttMs !== undefined
+    }
+    return this.simulation.runUntil('links settle', () => observers.every(isSettled), 1_000)
+  }
+
   /** Cuts a node's power. Observers without a link must notice right after those with one. */
   async kill(victim: number, observers: number[]) {
     const linked = observers.filter((index) => this.peer(index, victim)?.link === 'up')
@@ -208,6 +217,25 @@ test('neighbours report a dead worker to managers whose own links are too slow t
   t.true(swarm.peer(10, 5)?.reachable)
 })
 
+test('a link that opens just as a worker dies times out late, and delays nobody else', async (t) => {
+  const swarm = await Swarm.formed(12)
+  // The promotion makes node 3 a hub, which opens a link to worker 8.
+  swarm.describe = (index) => ({ role: index < 4 ? 'manager' : 'worker' })
+  swarm.publish()
+  const { process } = at(swarm.nodes, 8)
+  const killOnceLinked = () => {
+    if (swarm.peer(3, 8)?.link === 'up') process.kill()
+    else swarm.simulation.after(0.1, killOnceLinked)
+  }
+  killOnceLinked()
+  await swarm.simulation.runUntil('the worker dies', () => !process.isAlive, 2_000)
+  await swarm.simulation.runFor(2_500)
+  const unaware = () => swarm.all.filter((index) => swarm.peer(index, 8)?.reachable)
+  t.deepEqual(unaware(), [3])
+  t.like(swarm.peer(3, 8), { link: 'up', rttMs: undefined })
+  await swarm.simulation.runUntil('the link times out', () => unaware().length === 0, 5_000)
+})
+
 test('a metered manager does not delay the news of a rack that has lost power', async (t) => {
   const swarm = await Swarm.formed(12, 3, (forming) => {
     const { describe } = forming
@@ -290,6 +318,8 @@ test('a site that is cut off from the managers keeps track of its own workers', 
     swarm.all.every((b) => a === b || swarm.peer(a, b)?.reachable === site.includes(b))
   await swarm.simulation.runUntil('the site regroups', () => site.every(seesOnlySite), 3_000)
   t.is(await swarm.echo(13, 20), 'hello')
+  // The workers are still dialling each other, and a link that has had no response times out late.
+  await swarm.untilLinksSettle(16, site)
   await swarm.kill(16, site)
 
   swarm.block(() => false)
@@ -380,10 +410,22 @@ test('a link is relayed immediately if its direct path accepts connections and t
   swarm.stallNewConnections(0, 6)
   await swarm.simulation.runFor(15_000)
   swarm.block((a, b) => a + b === 6 && a * b === 0)
-  await swarm.simulation.runUntil('the link is lost', () => !swarm.linksOf(0).includes(6), 2_500)
+  // The end that times out first may open the tunnel before the other end has missed the link.
+  const isLost = () => swarm.peer(0, 6)?.link !== 'up' || swarm.peer(6, 0)?.link !== 'up'
+  await swarm.simulation.runUntil('one end loses the link', isLost, 2_500)
   swarm.block(() => false)
-  await swarm.simulation.runUntil('a tunnel', () => swarm.linksOf(0).includes(6), 2_000)
-  t.not(swarm.peer(0, 6)?.via, undefined)
+  const isRelayed = () => [swarm.peer(0, 6), swarm.peer(6, 0)].every((peer) => peer?.via)
+  await t.notThrowsAsync(swarm.simulation.runUntil('a tunnel', isRelayed, 2_000))
+})
+
+test('the end of a link that times out last switches to a tunnel without a gap', async (t) => {
+  const swarm = await Swarm.formed(10)
+  // Node 0 hears from node 6 until node 6 times out, but does not receive its reset.
+  const hasTimedOut = () => swarm.changes.includes('6 0 false')
+  swarm.block((a, b) => (a === 0 && b === 6) || (a === 6 && b === 0 && hasTimedOut()))
+  await swarm.simulation.runUntil('a tunnel', () => swarm.peer(0, 6)?.via !== undefined, 5_000)
+  t.true(hasTimedOut())
+  t.false(swarm.changes.includes('0 6 false'))
 })
 
 test('a manager dials the other managers while its dials to workers hang', async (t) => {
