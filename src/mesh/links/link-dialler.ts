@@ -67,6 +67,8 @@ export class LinkDialler {
   readonly #tunnelDelayMs: number
   /** When the first dial is due. */
   readonly #startMs: number
+  /** Until then, a first dial that has not finished keeps tunnels from being tried early. */
+  #headStartEndMs: number
   readonly #dialLoop: RetryLoop
   readonly #tunnelLoop: RetryLoop
   /** Addresses already tried in this round. */
@@ -87,6 +89,7 @@ export class LinkDialler {
     this.#dialDelayMs = goesFirst ? 0 : timers.dialYieldMs
     this.#tunnelDelayMs = goesFirst ? TUNNEL_DELAY_MS : 2 * TUNNEL_DELAY_MS
     this.#startMs = components.clock.monotonicMs() + waitMs
+    this.#headStartEndMs = this.#startMs + this.#tunnelDelayMs
     this.#dialLoop = new RetryLoop(components, timers, {
       isNeeded: () => link.needsDial(),
       attempt: async (failures) => {
@@ -121,6 +124,8 @@ export class LinkDialler {
 
   /** Dials without yielding to the member, which has no reason to dial at the same time. */
   dialNow(): void {
+    const endMs = this.#components.clock.monotonicMs() + this.#tunnelDelayMs
+    this.#headStartEndMs = Math.min(this.#headStartEndMs, endMs)
     this.#dialLoop.schedule(0)
   }
 
@@ -128,12 +133,15 @@ export class LinkDialler {
   retrySoon(): void {
     if (this.#isWaiting) return
     this.#dialLoop.nudge()
-    this.#tunnelLoop.nudge()
+    this.retryTunnelSoon()
   }
 
   /** Tries a tunnel soon, because other members have new links. */
   retryTunnelSoon(): void {
-    if (!this.#isWaiting) this.#tunnelLoop.nudge()
+    if (this.#isWaiting) return
+    const headStartMs = this.#headStartEndMs - this.#components.clock.monotonicMs()
+    if (this.isStarting && headStartMs > 0) this.#tunnelLoop.scheduleWithin(headStartMs)
+    else this.#tunnelLoop.nudge()
   }
 
   onAddressesChanged(): void {

@@ -282,6 +282,20 @@ for (const size of [5, 12]) {
   })
 }
 
+test('announcements do not cut short the head start that a dial has over a tunnel', async (t) => {
+  const swarm = await Swarm.formed(7)
+  const before = swarm.handshakes
+  await swarm.add()
+  // The new node reaches node 0 at once, and the others answer just within the head start.
+  swarm.block((a, b) => Math.max(a, b) === 7 && Math.min(a, b) > 0)
+  swarm.publish()
+  await swarm.simulation.runFor(280)
+  swarm.block(() => false)
+  await swarm.simulation.runFor(5_000)
+  t.is(swarm.linksOf(7).length, 7)
+  t.is(swarm.handshakes - before, 7)
+})
+
 test('a new node that cannot dial the others is dialled by them', async (t) => {
   const swarm = await Swarm.formed(4)
   await swarm.add()
