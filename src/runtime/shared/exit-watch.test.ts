@@ -67,6 +67,24 @@ testWithAddon('a cancelled wait closes its pidfd', async (t) => {
   await until(() => !isWatched())
 })
 
+for (const [kind, marker] of [
+  ['conmon', (files: TaskFiles) => `--exit-dir=${files.exitDirectory}`],
+  ['the sh monitor', (files: TaskFiles) => files.exit],
+] as const) {
+  test(`the exit code is kept if ${kind} is slow to write it`, async (t) => {
+    const { child, files, delays, exit } = await watchSleeper(t)
+    const script = 'read -r code; echo "$code" >"$1.tmp"; mv "$1.tmp" "$1"'
+    const monitor = spawn('sh', ['-c', script.replaceAll('$1', files.exit), marker(files)])
+    t.teardown(() => monitor.kill())
+    let hasEnded = false
+    void exit.then(() => (hasEnded = true))
+    child.kill()
+    await until(() => hasEnded || delays.filter((delayMs) => delayMs < 100).length > 100)
+    monitor.stdin.end('0\n')
+    t.like(await exit, { exitCode: 0 })
+  })
+}
+
 test('an exit file is found by a rescan if its directory cannot be watched', async (t) => {
   const { files, exit } = await watchSleeper(t, ({ exitDirectory }) => rmdir(exitDirectory))
   await mkdir(files.exitDirectory)

@@ -16,12 +16,16 @@ import type { TaskExit } from '../executor.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
 import { isAlive, predatesNodeRestart } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { findMonitor } from './find-monitor.ts'
 import type { TaskFiles } from './task-files.ts'
 
 const RESCAN_MS = 5_000
 
-/** How long a monitor may take to write the exit file after its process has exited. */
+/** How long to wait for the exit file before checking whether the monitor still exists. */
 const EXIT_FILE_GRACE_MS = 1_000
+
+/** How much longer to wait for a monitor that is alive, but held up by swapping or a slow disk. */
+const SLOW_MONITOR_MS = 60_000
 
 const GRACE_POLL_MS = 25
 
@@ -65,12 +69,17 @@ export async function readExitIfDead(
   if (exit !== undefined) return exit
   const identity = await files.readProcess()
   if (identity !== undefined && isAlive(identity)) return undefined
-  for (let waited = 0; waited < EXIT_FILE_GRACE_MS; waited += GRACE_POLL_MS) {
-    await delay(clock, GRACE_POLL_MS)
-    const finalExit = await files.readExit()
-    if (finalExit !== undefined) return finalExit
+  const poll = async (limitMs: number, isExpected: () => boolean): Promise<void> => {
+    for (let waited = 0; waited < limitMs && isExpected(); waited += GRACE_POLL_MS) {
+      await delay(clock, GRACE_POLL_MS)
+    }
   }
-  return { exitCode: undefined, outOfMemory: false }
+  const isMissing = (): boolean => !existsSync(files.exit)
+  await poll(EXIT_FILE_GRACE_MS, isMissing)
+  const mayHaveMonitor = identity !== undefined && !predatesNodeRestart(identity)
+  const monitor = mayHaveMonitor && isMissing() ? await findMonitor(files) : undefined
+  if (monitor !== undefined) await poll(SLOW_MONITOR_MS, () => isMissing() && isAlive(monitor))
+  return (await files.readExit()) ?? { exitCode: undefined, outOfMemory: false }
 }
 
 /**
