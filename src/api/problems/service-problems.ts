@@ -226,7 +226,8 @@ function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly Ta
   if (taskState === 'running' && (service.Endpoint.Ports ?? []).length > 0) {
     return `check which port and address the program listens on: skein logs ${name}`
   }
-  if (container !== undefined) return `skein logs ${name}`
+  const wasEvicted = taskState === 'rejected' || taskState === 'orphaned'
+  if (container !== undefined && !wasEvicted) return `skein logs ${name}`
   // Nodes report only the message of the error that prevented them from preparing a task.
   if (/image .*not found|No such image/.test(error)) {
     const [image] = template.ContainerSpec.Image.split('@', 1)
