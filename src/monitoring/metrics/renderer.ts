@@ -40,7 +40,7 @@ export class Renderer {
     else if (isCacheable) this.#cacheLabels(family, text)
   }
 
-  /** Returns the metrics added since the last call. `add` overwrites it. */
+  /** Returns the metrics added since the last call. The next `add` overwrites the buffer. */
   finish(): Buffer {
     const output = this.#buffer.subarray(0, this.#length)
     this.#length = 0

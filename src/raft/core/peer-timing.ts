@@ -21,7 +21,7 @@ interface PeerLiveness {
   readonly idleHeartbeatTicks: number
   /** Ticks since any traffic arrived from the peer. */
   readonly silentTicks: number
-  /** Whether this timing will be replaced as soon as the peer falls silent. */
+  /** Whether the link is idle. The transport reports when that ends, so it is not polled. */
   readonly isIdle?: boolean
 }
 

@@ -68,7 +68,7 @@ export class Raft {
   /** Replaced as a whole by `RaftCore.reconfigure`. */
   options: ResolvedOptions
   readonly id: PeerId
-  /** Link timing by peer, where known. Replaced as a whole by `RaftCore.setPeerTimings`. */
+  /** Link timing by peer, where known. Set by `RaftCore.setPeerTimings`. */
   peerTimings: ReadonlyMap<PeerId, PeerTiming> = new Map()
   readonly log: RaftLog
   tracker: Tracker

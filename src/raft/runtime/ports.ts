@@ -120,9 +120,9 @@ export interface Line {
     readonly silentMs: number
     readonly beatMs: number
     /**
-     * Set while the link is idle, so that Raft need not poll it. The transport must call the latest
-     * listener once when that ends: at the latest when the peer has been silent for an election
-     * timeout, or when this timing changes in any other way.
+     * Set while the link is idle. Raft then stops polling it and registers a listener, which
+     * replaces any earlier one. The transport must call the listener when the link closes, when its
+     * timing changes, and before `silentMs` reaches the election timeout plus `lateMs`.
      */
     readonly onIdleEnd?: (listener: () => void) => void
   }

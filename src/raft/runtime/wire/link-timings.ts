@@ -26,7 +26,7 @@ interface LinkTimingsComponents {
 export class LinkTimings {
   readonly #components: LinkTimingsComponents
   #lastPollMs = Number.NEGATIVE_INFINITY
-  /** The timings that the core uses. */
+  /** The timings that were last passed to the core. */
   readonly #timings = new Map<PeerId, PeerTiming>()
 
   constructor(components: LinkTimingsComponents) {
@@ -45,7 +45,7 @@ export class LinkTimings {
   }
 
   #update(peer: ServerId, tickMs: number): void {
-    const { members, onChange } = this.#components
+    const { members, core, onChange } = this.#components
     const link = this.#link(peer)
     if (link.lateMs === 0 && link.beatMs === 0 && link.watched === undefined) return
     const number = members.recordSender(peer)
@@ -53,6 +53,7 @@ export class LinkTimings {
     link.watched?.onIdleEnd?.(() => {
       if (!this.#timings.delete(number)) return
       this.#update(peer, tickMs)
+      core.setPeerTimings(this.#timings)
       onChange()
     })
   }
