@@ -7,8 +7,8 @@
  * Invariants:
  * - Changes run one at a time.
  * - If the contents of the kernel's table are not known, the table is read before anything is
- *   written. It is read at start-up, every minute, and after any error, because a request that
- *   appeared to fail may still have been executed.
+ *   written. It is read at start-up, within a minute of any change to the ruleset, and after any
+ *   error, because a request that appeared to fail may still have been executed.
  * - Closing the driver leaves the table in place, so a daemon restart drops no connections, and the
  *   previous state is recovered from the table itself.
  * - Other programs' tables are never touched.
@@ -22,6 +22,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Native } from '../../host/addon.ts'
+import { ChangeWatch } from '../netlink/change-watch.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { readSysctl } from '../netlink/sysctl.ts'
@@ -72,6 +73,7 @@ export class NftablesBalancer implements LoadBalancer {
   readonly reason: string
   readonly #components: NftablesComponents
   readonly #socket: NetlinkSocket
+  readonly #changes: ChangeWatch
   readonly #tables: Readonly<Record<AddressFamily, KernelTable>>
   /** Whether the IPv6 table exists. */
   #hasIpv6 = false
@@ -122,6 +124,7 @@ export class NftablesBalancer implements LoadBalancer {
   ) {
     this.#components = components
     this.#socket = socket
+    this.#changes = new ChangeWatch(socket)
     this.#slices = new TimeSlices(components.clock)
     const { table, netns } = options
     const target = { socket, netns, slices: this.#slices }
@@ -295,6 +298,7 @@ export class NftablesBalancer implements LoadBalancer {
   async #verifyByTimer(): Promise<void> {
     const { log } = this.#components
     try {
+      if (!(await this.#changes.mayHaveChanged()) && this.#kernelPlacements !== undefined) return
       const repaired = await this.verify()
       if (repaired > 0) log.warn({ repaired }, 'nft table repaired')
     } catch (error) {

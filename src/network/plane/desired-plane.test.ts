@@ -334,6 +334,7 @@ test('ranges that conflict with the host are skipped and reported', (t) => {
 class RecordingDataPlane {
   readonly applied: DesiredDataPlane[] = []
   forgotten = 0
+  hasKernelChanged = true
   report: DataPlaneReport = { changes: 0, problems: [] }
 
   apply(desired: DesiredDataPlane): Promise<DataPlaneReport> {
@@ -343,6 +344,10 @@ class RecordingDataPlane {
 
   forget(): void {
     this.forgotten += 1
+  }
+
+  async forgetIfChanged(): Promise<void> {
+    if (await Promise.resolve(this.hasKernelChanged)) this.forget()
   }
 }
 
@@ -381,10 +386,15 @@ test('the reconciler follows the store but ignores task status updates', async (
   await clock.advance(DATA_PLANE_VERIFY_MS)
   t.is(plane.forgotten, 1)
   t.is(plane.applied.length, settled + 1)
+  plane.hasKernelChanged = false
+  await clock.advance(DATA_PLANE_VERIFY_MS)
+  t.is(plane.forgotten, 1)
 
   plane.report = { changes: 0, problems: ['nft: not found'] }
   await reconciler.ensure()
   t.deepEqual(reconciler.problems, ['nft: not found'])
+  await clock.advance(DATA_PLANE_VERIFY_MS)
+  t.is(plane.forgotten, 2, 'a data plane with problems is always checked')
   plane.report = { changes: 1, problems: [] }
   await clock.advance(FAILURE_RETRY_MS + 1_000)
   t.deepEqual(reconciler.problems, [])

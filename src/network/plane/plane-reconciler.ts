@@ -1,6 +1,7 @@
 /**
- * Keeps the data plane in sync with the store (`plane-derivation.ts`). Once a minute the whole
- * state is compared with the kernel, which restores anything that another program has deleted.
+ * Keeps the data plane in sync with the store (`plane-derivation.ts`). Once a minute, if the
+ * kernel's state may have changed, all of it is compared with the desired state. This restores
+ * anything that another program has deleted.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
@@ -16,13 +17,15 @@ import type { ChangedAddresses } from './plane-derivation.ts'
 import type { DataPlaneReport } from './plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** Interval between full comparisons with the kernel. */
+/** Minimum interval between full comparisons with the kernel. */
 export const DATA_PLANE_VERIFY_MS = 60_000
 
 /** The part of the data plane that the reconciler uses. */
 export interface ReconciledDataPlane {
   apply(desired: DesiredDataPlane, touched?: ChangedAddresses): Promise<DataPlaneReport>
   forget(): void
+  /** Like `forget`, unless the kernel's state is known to be unchanged since the last call. */
+  forgetIfChanged?(): Promise<void>
 }
 
 interface DataPlaneComponents {
@@ -149,9 +152,16 @@ export class DataPlaneReconciler {
 
   #scheduleVerify(): void {
     this.#verifyTimer = this.#components.clock.after(DATA_PLANE_VERIFY_MS, () => {
-      this.#components.plane.forget()
-      this.#follower.markDirty()
       this.#scheduleVerify()
+      void this.#verify()
     })
+  }
+
+  async #verify(): Promise<void> {
+    const { plane } = this.#components
+    // The cause of a problem, such as a legacy iptables rule, may disappear without an event.
+    if (this.#problems.length > 0 || plane.forgetIfChanged === undefined) plane.forget()
+    else await plane.forgetIfChanged()
+    this.#follower.markDirty()
   }
 }

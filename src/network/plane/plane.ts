@@ -15,6 +15,7 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import type { PacketCarrier } from '../carrier/packet-carrier.ts'
 import { HostSettings } from '../host-settings.ts'
 import type { Native } from '../../host/addon.ts'
+import { ChangeWatch } from '../netlink/change-watch.ts'
 import { decodeAddress, dumpAddresses } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { nativeSettings } from '../setting-access.ts'
@@ -100,6 +101,7 @@ export class DataPlane implements AsyncDisposable {
   readonly #options: DataPlaneOptions
   readonly #route: NetlinkSocket
   readonly #netfilter: NetlinkSocket
+  readonly #changes: ChangeWatch
   readonly #firewalls: Readonly<Record<IpFamily, Firewall>>
   readonly #guard: PortGuard
   readonly #encryptedTasks: EncryptedTasks
@@ -128,6 +130,7 @@ export class DataPlane implements AsyncDisposable {
     this.#options = options
     this.#route = sockets.route
     this.#netfilter = sockets.netfilter
+    this.#changes = new ChangeWatch(sockets.netfilter, { native, netns: options.netns })
     const names = kernelNames(options.nodeId)
     const nftTarget = { socket: sockets.netfilter, netns: options.netns }
     const createFirewall = (family: IpFamily): Firewall =>
@@ -180,6 +183,14 @@ export class DataPlane implements AsyncDisposable {
     return this.#queue.run(() => this.#apply(desired, changed))
   }
 
+  /** Calls {@link forget} if the kernel's state may have changed since the last call. */
+  forgetIfChanged(): Promise<void> {
+    // A running `apply` would record its result afterwards, and so undo the call.
+    return this.#queue.run(async () => {
+      if (await this.#changes.mayHaveChanged()) this.forget()
+    })
+  }
+
   /** Makes the next `apply` check everything again. */
   forget(): void {
     this.#applied = undefined
@@ -198,6 +209,7 @@ export class DataPlane implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#queue.settled()
+    this.#changes.close()
     this.#options.carrier?.close()
     await Promise.all([this.#route, this.#netfilter].map((socket) => socket[Symbol.asyncDispose]()))
   }

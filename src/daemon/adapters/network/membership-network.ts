@@ -324,6 +324,7 @@ function withPathUpdates(
       return report
     },
     forget: () => plane.forget(),
+    forgetIfChanged: () => plane.forgetIfChanged(),
   }
 }
 

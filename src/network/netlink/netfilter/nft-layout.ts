@@ -11,8 +11,10 @@ export const NFT_MSG = {
   newElement: 12,
   getElement: 13,
   deleteElement: 14,
+  getGeneration: 16,
 } as const
 
+export const GENERATION_ATTR = { id: 1 } as const
 export const TABLE_ATTR = { name: 1 } as const
 export const RULE_ATTR = { table: 1, chain: 2, expressions: 4 } as const
 export const CHAIN_ATTR = { table: 1, name: 3, hook: 4, policy: 5, type: 7 } as const

@@ -32,6 +32,8 @@ export const RTNLGRP = {
   ipv6Address: 9,
   ipv6Route: 11,
   ipv6Rule: 19,
+  ipv4Settings: 24,
+  ipv6Settings: 25,
 } as const
 
 export const IFLA = {
