@@ -3,7 +3,7 @@
  * sent and received, including headers, and bytes written to disk. The daemons run in network
  * namespaces, so this requires root.
  *
- * `node bench/idle.ts [--rest 300] [--seconds 180] [--tasks 12] [--workers 0] [--profile DIRECTORY]`.
+ * `node bench/idle.ts [--rest 300] [--seconds 600] [--tasks 12] [--workers 0] [--profile DIRECTORY]`.
  * `--three` measures only three managers on a fast network. `--first` also measures release 0.1.0.
  */
 import { readFileSync } from 'node:fs'
@@ -19,9 +19,9 @@ import { markdownTable } from './statistics.ts'
 
 const { values } = parseArgs({
   options: {
-    // V8 releases memory in the first minutes of idleness, and some work runs once a minute.
+    // V8 releases memory in the first minutes of idleness, and some work runs every ten minutes.
     rest: { type: 'string', default: '300' },
-    seconds: { type: 'string', default: '180' },
+    seconds: { type: 'string', default: '600' },
     three: { type: 'boolean', default: false },
     workers: { type: 'string', default: '0' },
     tasks: { type: 'string', default: '12' },

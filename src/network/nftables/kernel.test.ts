@@ -4,6 +4,7 @@
  * built addon.
  */
 import { at } from '../../base/assert.ts'
+import { systemClock } from '../../base/clock.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { until } from '../../base/testing/until.ts'
 import {
@@ -243,3 +244,24 @@ kernelTest(
     run('nft delete table ip foreign')
   },
 )
+
+kernelTest('the periodic check repairs a change made after several quiet minutes', async (t) => {
+  const { run } = topology()
+  const checks: (() => void)[] = []
+  const after = (delayMs: number, callback: () => void) => {
+    if (delayMs < 60_000) return systemClock.after(delayMs, callback)
+    checks.push(callback)
+    return { cancel: () => {} }
+  }
+  const runCheck = async (): Promise<void> => {
+    checks.pop()?.()
+    await until(() => checks.length > 0, 'the next check to be scheduled')
+  }
+  const balancer = await openDriver(topology(), { ...systemClock, after })
+  await balancer.apply([vipServer([fakeBackend(0)])])
+  for (let minute = 0; minute < 3; minute += 1) await runCheck()
+  run(`nft flush map ip ${TABLE} vip_slots`)
+  await runCheck()
+  t.regex(run(`nft list map ip ${TABLE} vip_slots`), /10\.32\.0\.20/)
+  await balancer.remove()
+})

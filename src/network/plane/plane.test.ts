@@ -235,6 +235,14 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
     )
   }
 
+  const repair = async (): Promise<number> => {
+    await n1.plane.forgetIfChanged()
+    return (await n1.plane.apply(overlay.desired(n1))).changes
+  }
+  t.is(await repair(), 0)
+  overlay.run(n1.netns, 'nft flush set ip skein_node0001 members')
+  t.true((await repair()) >= 1, 'the periodic check notices a change')
+
   await overlay.removeTask(a1)
   overlay.network('more', '10.100.0.0/24')
   await overlay.apply()

@@ -5,7 +5,7 @@
  */
 import test from 'ava'
 import { at } from '../../../base/assert.ts'
-import { systemClock } from '../../../base/clock.ts'
+import { systemClock, type Clock } from '../../../base/clock.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { testUnless } from '../../../base/testing/needs.ts'
 import { virtualServer } from '../../conformance/conformance-peers.ts'
@@ -42,9 +42,12 @@ export function sharedTopology(): () => KernelTopology {
 }
 
 /** Opens a driver in the namespace of the topology's node. */
-export function openDriver({ netns }: { readonly netns: string }): Promise<NftablesBalancer> {
+export function openDriver(
+  { netns }: { readonly netns: string },
+  clock: Clock = systemClock,
+): Promise<NftablesBalancer> {
   return NftablesBalancer.open(
-    { native: loadedNative(), clock: systemClock, log: silentLogger },
+    { native: loadedNative(), clock, log: silentLogger },
     { table: TABLE, netns },
   )
 }
