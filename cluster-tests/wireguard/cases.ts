@@ -8,6 +8,7 @@ import { kernelNames, nodeMac } from '../../src/host/kernel-names.ts'
 import type { Native } from '../../src/host/addon.ts'
 import { CLIENT_ADDRESS } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayTask } from '../../src/network/plane/testing/overlay.ts'
+import { isSilentCheck } from '../../src/network/plane/testing/silent-check.ts'
 import { innerVxlanId } from '../../src/network/wireguard/layout.ts'
 import { wireguardTable } from '../../src/network/wireguard/rules.ts'
 import { toIpv6Address } from '../../src/store/ipv6.ts'
@@ -17,6 +18,7 @@ import { WireguardFixture } from './fixture.ts'
 
 /** Two tasks, one on each node. */
 interface Pair {
+  readonly native: Native
   readonly fixture: WireguardFixture
   readonly local: OverlayTask
   readonly remote: OverlayTask
@@ -35,7 +37,7 @@ async function createPair(native: Native): Promise<Pair> {
   await overlay.serve(remote.netns, 'far')
   overlay.serveFiles(remote.netns, '/bin', 99)
   await fixture.untilRoutedBy('inWireguard')
-  return { fixture, local, remote }
+  return { native, fixture, local, remote }
 }
 
 function withPair(title: string, run: (pair: Pair) => Promise<void>): Case {
@@ -117,6 +119,15 @@ export const WIREGUARD_CASES: readonly Case[] = [
     shInNamespace(fixture.wire, 'nft delete table bridge wall')
     await fixture.untilRoutedBy('inWireguard')
     shInNamespace(...downloadCommand(tasks))
+  }),
+
+  withPair('a full check of a correct data plane changes nothing', async (tasks) => {
+    const { node } = tasks.local
+    const check = (): Promise<unknown> => {
+      node.plane.forget()
+      return tasks.fixture.apply(node)
+    }
+    assert.ok(await isSilentCheck(tasks.native, node.netns, check))
   }),
 
   withPair('a port conflict is reported, and a new device gets a new key', async (tasks) => {

@@ -109,9 +109,10 @@ export async function ensureEncryptedDevice(
 ): Promise<EnsuredDevice> {
   const { encrypted: name } = kernelNames(desired.nodeId)
   await open(name)
-  await disableLinkLocal(socket, name)
   const link = await findLink(socket, name)
   if (link === undefined) throw deviceVanishedError(name)
+  // The setting applies when the device comes up. Repeating it later would only cause an event.
+  if (!link.isUp) await disableLinkLocal(socket, name)
   return correctDevice(socket, link, { mtu, macAddress: nodeMac(desired.nodeId) })
 }
 

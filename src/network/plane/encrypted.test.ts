@@ -9,6 +9,7 @@ import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
+import { isSilentCheck } from './testing/silent-check.ts'
 
 /** Larger than any buffer along the path. */
 const LARGE_BYTES = 20_000_000
@@ -120,6 +121,11 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
     `s2 ${s1.address}`,
     'external changes are repaired',
   )
+  const check = (): Promise<unknown> => {
+    n1.plane.forget()
+    return n1.plane.apply(overlay.desired(n1))
+  }
+  t.true(await isSilentCheck(sandbox.native, n1.netns, check), 'a full check changes nothing')
   t.deepEqual(await n1.plane.remove(), [])
   t.is(overlay.run(n1.netns, 'ip -o link | grep -cE ": (ske|sv)" || true'), '0\n')
   t.is(overlay.run(n1.netns, 'ip rule | grep -c 10.32 || true'), '0\n')

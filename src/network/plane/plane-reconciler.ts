@@ -17,7 +17,7 @@ import type { ChangedAddresses } from './plane-derivation.ts'
 import type { DataPlaneReport } from './plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
-/** Minimum interval between full comparisons with the kernel. */
+/** Interval between checks for changes in the kernel. */
 export const DATA_PLANE_VERIFY_MS = 60_000
 
 /** The part of the data plane that the reconciler uses. */
@@ -159,7 +159,7 @@ export class DataPlaneReconciler {
 
   async #verify(): Promise<void> {
     const { plane } = this.#components
-    // The cause of a problem, such as a legacy iptables rule, may disappear without an event.
+    // The cause of a problem, such as one of the host's settings, may disappear without an event.
     if (this.#problems.length > 0 || plane.forgetIfChanged === undefined) plane.forget()
     else await plane.forgetIfChanged()
     this.#follower.markDirty()

@@ -14,7 +14,13 @@ import type { Link } from '../netlink/rtnetlink/link-reply.ts'
 import type { Native } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
-import { deleteRoute, setAddress, setRoute } from '../netlink/rtnetlink/route.ts'
+import {
+  decodeAddress,
+  deleteRoute,
+  dumpAddresses,
+  setAddress,
+  setRoute,
+} from '../netlink/rtnetlink/route.ts'
 import type { Route } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import {
@@ -219,8 +225,11 @@ async function ensureAddressing(
     current: routeKey,
     expected: routeKey,
   })
-  const own = setAddress({ link, prefix: `${wireguardAddress(desired)}/32` })
-  for (const request of [own, ...surplus.map(deleteRoute), ...missing.map(setRoute)]) {
+  const prefix = `${wireguardAddress(desired)}/32`
+  const addresses = (await socket.dump(dumpAddresses(link))).map(decodeAddress)
+  const isAssigned = addresses.some((address) => address.link === link && address.prefix === prefix)
+  if (!isAssigned) await socket.request(setAddress({ link, prefix }))
+  for (const request of [...surplus.map(deleteRoute), ...missing.map(setRoute)]) {
     await socket.request(request)
   }
 }
