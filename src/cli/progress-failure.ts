@@ -33,7 +33,9 @@ export async function describeFailedTask(
   const names = createNameResolver([service], nodes)(task)
   const location = names.node === '' ? '' : ` on ${names.node}`
   const reason = taskError(task) || task.Status.State
-  const logs = task.Status.ContainerStatus === undefined ? [] : await describeLogs(api, task)
+  const wasEvicted = task.Status.State === 'rejected' || task.Status.State === 'orphaned'
+  const hasExited = task.Status.ContainerStatus !== undefined && !wasEvicted
+  const logs = hasExited ? await describeLogs(api, task) : []
   return [`Task ${names.task}${location}: ${reason}`, ...logs]
 }
 

@@ -44,7 +44,7 @@ export async function waitForExit(
   let report = files.hasRunOutOfMemory() ? undefined : onOutOfMemory
   for (;;) {
     signal.throwIfAborted()
-    const exit = await readExitIfDead(files, clock)
+    const exit = await readExitIfDead(files, clock, signal)
     if (exit !== undefined) return exit
     const identity = await files.readProcess()
     // This check is cheap: it neither uses the thread pool nor creates error objects.
@@ -64,6 +64,7 @@ export async function waitForExit(
 export async function readExitIfDead(
   files: TaskFiles,
   clock: Clock,
+  signal?: AbortSignal,
 ): Promise<TaskExit | undefined> {
   const exit = await files.readExit()
   if (exit !== undefined) return exit
@@ -71,7 +72,7 @@ export async function readExitIfDead(
   if (identity !== undefined && isAlive(identity)) return undefined
   const poll = async (limitMs: number, isExpected: () => boolean): Promise<void> => {
     for (let waited = 0; waited < limitMs && isExpected(); waited += GRACE_POLL_MS) {
-      await delay(clock, GRACE_POLL_MS)
+      await delay(clock, GRACE_POLL_MS, signal)
     }
   }
   const isMissing = (): boolean => !existsSync(files.exit)

@@ -5,7 +5,7 @@ import type { ProcessIdentity } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
 /**
- * Finds a task's monitor by the argument that tells it where to write the exit file. This reads the
+ * Finds a task's monitor by the argument that names its exit file or directory. This reads the
  * command line of every process, so use it only when a monitor is overdue.
  */
 export async function findMonitor(files: TaskFiles): Promise<ProcessIdentity | undefined> {
