@@ -73,6 +73,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'logs',
   ],
   compose: ['base', 'formats', 'store/specs'],
+  client: ['base', 'store/specs', 'api'],
   builder: [
     'base',
     'host',
@@ -98,6 +99,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'api',
     'cluster',
   ],
+  dashboard: ['base', 'formats', 'host', 'store/specs', 'api', 'client'],
   // The composition root, with the adapters that connect the folders above.
   daemon: [
     'base',
@@ -118,8 +120,20 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'containers',
     'builder',
     'monitoring',
+    'client',
+    'dashboard',
   ],
-  cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
+  cli: [
+    'base',
+    'formats',
+    'host',
+    'store/specs',
+    'api',
+    'compose',
+    'client',
+    'dashboard',
+    'daemon',
+  ],
 }
 
 /** The top-level folders from the bottom up. Each may import only from itself and earlier ones. */
@@ -229,7 +243,7 @@ function* checkImport(path: string, target: string): Generator<Finding> {
 
 test('the source tree is tidy', (t) => {
   const findings: Finding[] = []
-  for (const path of globSync('src/**/*.ts')) {
+  for (const path of globSync('src/**/*.{ts,tsx}')) {
     findings.push(...checkFile(path, readFileSync(path, 'utf8')))
   }
   t.deepEqual(
@@ -335,7 +349,7 @@ test("the store's tables are listed in only one place", (t) => {
 
 test('there are no import cycles, even between types', (t) => {
   const imports = new Map(
-    globSync('src/**/*.ts').map((path) => {
+    globSync('src/**/*.{ts,tsx}').map((path) => {
       const targets = readFileSync(path, 'utf8').matchAll(/from '(\.[^']*)'/g)
       return [path, [...targets].map((match) => join(dirname(path), match[1] ?? ''))]
     }),

@@ -2,6 +2,7 @@
  * The interfaces that the API needs from the node besides the store and images: swarm membership
  * and information about the node. Implemented by `cluster/` and `daemon/`.
  */
+import type { Duplex } from 'node:stream'
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
 import type { Builder } from './build/ports.ts'
@@ -22,7 +23,7 @@ import type { Commit, StoreView } from '../store/view.ts'
 import type { Alerts } from './alerts/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
 import type { SwarmUsage } from './stats/ports.ts'
-import type { Callers } from './access/callers.ts'
+import type { Caller, Callers } from './access/callers.ts'
 import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
@@ -364,6 +365,8 @@ export interface ApiComponents {
    * Identifies the user behind a connection. If omitted, anyone who can connect has full access.
    */
   readonly callers?: Callers | undefined
+  /** Connects to this API from inside the daemon, on behalf of `caller`. The server provides it. */
+  readonly connect?: (caller: Caller) => Duplex
   readonly dataDirectory: string
   readonly clock: Clock
   readonly random: Random

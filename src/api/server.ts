@@ -6,12 +6,13 @@
  * Docker's headers; if there is a keeper, the keeper owns the socket file.
  */
 import type { IncomingMessage } from 'node:http'
+import { duplexPair } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { AssertionError } from '../base/assert.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { ORIGIN_CHARACTERS_MAX } from '../store/audit/audit-event.ts'
-import { assertAccess } from './access/callers.ts'
+import { ACCESS_HEADER, assertAccess, readOnly } from './access/callers.ts'
 import type { Caller } from './access/callers.ts'
 import type { NodeContainers } from './containers/container-ports.ts'
 import type { RemoteContainers, RemoteRequest } from './containers/remote-containers.ts'
@@ -48,6 +49,8 @@ const COMMAND = /^[a-z][a-z -]{1,40}$/
 /** A running API server. */
 interface ApiServer {
   readonly socketPath: string
+  /** Connects to the API from inside the daemon, on behalf of `caller`. */
+  connect(caller: Caller): Duplex
   /** Ends streams, waits briefly for requests in flight and releases the socket. Idempotent. */
   close(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>
@@ -72,14 +75,10 @@ export async function createApiServer(
 
 /** Serves only this node's containers, to managers that connect through the mesh. */
 export class ContainerApiServer implements AsyncDisposable {
-  readonly #callers = new WeakMap<Duplex, Caller>()
   readonly #server: DockerApiServer
 
   constructor(components: ApiComponents) {
-    const identify = (connection: Duplex): Caller =>
-      this.#callers.get(connection) ?? { user: '', access: 'none' }
-    const { remoteContainers: _remote, ...rest } = components
-    const localComponents = { ...rest, callers: { identify } }
+    const { remoteContainers: _remote, ...localComponents } = components
     this.#server = new DockerApiServer(localComponents, CONTAINER_ROUTES, '')
   }
 
@@ -87,8 +86,7 @@ export class ContainerApiServer implements AsyncDisposable {
    * Serves a connection from a manager. `caller` is the user who sent the request to that manager.
    */
   accept(connection: Duplex, caller: Caller): void {
-    this.#callers.set(connection, caller)
-    this.#server.accept(connection)
+    this.#server.accept(connection, caller)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -103,12 +101,17 @@ class DockerApiServer implements ApiServer {
   readonly #server: HttpServer
   /** Kept here because describing the node lists its network devices, one for each container. */
   readonly #serverName: string
+  /** The callers on connections that did not arrive through the socket. */
+  readonly #callers = new WeakMap<Duplex, Caller>()
 
   constructor(components: ApiComponents, routes: readonly RouteGroup[], socketPath: string) {
     this.#components = components
     this.socketPath = socketPath
     this.#serverName = `Skein/${components.describe().engineVersion} (linux)`
-    this.#routes = new RouteTable(components, routes)
+    this.#routes = new RouteTable(
+      { ...components, connect: (caller) => this.connect(caller) },
+      routes,
+    )
     this.#server = new HttpServer(components, {
       headers: () => this.#headers(),
       handle: (message, signal) => this.#respond(message, signal),
@@ -120,8 +123,17 @@ class DockerApiServer implements ApiServer {
     this.#components.log.info({ socket: this.socketPath }, 'api is listening')
   }
 
-  accept(connection: Duplex): void {
+  accept(connection: Duplex, caller: Caller): void {
+    this.#callers.set(connection, caller)
     this.#server.listener.emit('connection', connection)
+  }
+
+  connect(caller: Caller): Duplex {
+    const [near, far] = duplexPair()
+    near.once('close', () => far.destroy())
+    far.once('close', () => near.destroy())
+    this.accept(far, caller)
+    return near
   }
 
   close(): Promise<void> {
@@ -150,7 +162,7 @@ class DockerApiServer implements ApiServer {
     const [rawPath = '/', query = ''] = (message.url ?? '/').split('?', 2)
     const { path, version: apiVersion } = splitVersion(rawPath)
     const method = message.method ?? 'GET'
-    const caller = this.#components.callers?.identify(message.socket)
+    const caller = this.#identify(message)
     const match = await this.#routes.match(method, path)
     const search = new URLSearchParams(query)
     if (caller !== undefined) authorize(caller, match, search)
@@ -190,6 +202,11 @@ class DockerApiServer implements ApiServer {
       caller,
     }
     return redactReply(caller, await match.handler(request))
+  }
+
+  #identify({ socket, headers }: IncomingMessage): Caller | undefined {
+    const caller = this.#callers.get(socket) ?? this.#components.callers?.identify(socket)
+    return headers[ACCESS_HEADER] === 'read' ? readOnly(caller) : caller
   }
 
   /**

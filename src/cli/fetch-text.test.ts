@@ -1,6 +1,6 @@
 /** Tests the progress of image fetches while a command waits for a service. */
 import test from 'ava'
-import type { NodeJson, TaskJson } from './client/swarm-json.ts'
+import type { NodeJson, TaskJson } from '../client/swarm-json.ts'
 import { fetchLines } from './fetch-text.ts'
 import type { Console } from './parser/command.ts'
 import { Screen } from './progress-screen.ts'

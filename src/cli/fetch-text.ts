@@ -1,6 +1,6 @@
 /** Describes the images that nodes are fetching for their tasks. */
 import { printableLine } from '../base/printable.ts'
-import type { NodeJson, TaskJson } from './client/swarm-json.ts'
+import type { NodeJson, TaskJson } from '../client/swarm-json.ts'
 import { imageText, sizeText } from './output/human.ts'
 
 /** Maximum number of fetches that are listed while a command waits. */

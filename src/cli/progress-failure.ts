@@ -1,9 +1,9 @@
 /** Explains a failed deployment with the failed task's reason and its last log lines. */
-import { ApiError, ConnectionError } from './client/connection.ts'
+import { ApiError, ConnectionError } from '../client/connection.ts'
 import { readFrames } from './client/log-stream.ts'
-import { filterQuery } from './client/swarm-api.ts'
-import type { SwarmApi } from './client/swarm-api.ts'
-import type { ServiceJson, TaskJson } from './client/swarm-json.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import type { ServiceJson, TaskJson } from '../client/swarm-json.ts'
 import { createNameResolver } from './commands/service/tasks.ts'
 import { CommandError } from './parser/command.ts'
 import type { Failure } from './progress-state.ts'

@@ -1,7 +1,7 @@
 /** Works out how far services have got towards their desired state, and whether they still can. */
-import { filterQuery } from './client/swarm-api.ts'
-import type { SwarmApi } from './client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from './client/swarm-json.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../client/swarm-json.ts'
 import { CommandError } from './parser/command.ts'
 import {
   finalTasks,

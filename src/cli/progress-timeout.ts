@@ -5,7 +5,7 @@
 import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
-import type { ServiceJson, TaskJson } from './client/swarm-json.ts'
+import type { ServiceJson, TaskJson } from '../client/swarm-json.ts'
 import { slotKey } from '../api/problems/task-history.ts'
 
 /** Default time to wait for another task to start running. */

@@ -5,8 +5,8 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
-import { SwarmApi } from './client/swarm-api.ts'
-import type { TaskJson } from './client/swarm-json.ts'
+import { SwarmApi } from '../client/swarm-api.ts'
+import type { TaskJson } from '../client/swarm-json.ts'
 import { fetchLines } from './fetch-text.ts'
 import { progressBar } from './output/canvas.ts'
 import type { Arguments } from './parser/arguments.ts'

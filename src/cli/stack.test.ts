@@ -14,7 +14,7 @@ import { at } from '../base/assert.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Command } from './parser/command.ts'
 import { deploy, list, remove, services, tasks } from './commands/stack.ts'
-import { ApiClient } from './client/connection.ts'
+import { ApiClient } from '../client/connection.ts'
 import { parseArguments } from './parser/parse-arguments.ts'
 import { manager, runSkein } from './testing/skein.ts'
 

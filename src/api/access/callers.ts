@@ -19,6 +19,9 @@ export const HIDDEN = '******'
  */
 export type Access = 'read' | 'change'
 
+/** A client that sets this header to `read` is treated as a read-only user for that request. */
+export const ACCESS_HEADER = 'skein-access'
+
 /** The user at the other end of a connection. */
 export interface Caller {
   /** For example `ann`, or `ann as root` under sudo. */
@@ -35,6 +38,11 @@ export interface Callers {
 export interface LocalCallers {
   /** `isSelf` is true if the caller is this daemon. */
   identify(connection: Socket): Promise<Caller & { readonly isSelf: boolean }>
+}
+
+/** Reduces a caller's access to reading. An unidentified caller would have full access. */
+export function readOnly(caller: Caller | undefined): Caller {
+  return caller?.access === 'none' ? caller : { user: caller?.user ?? '', access: 'read' }
 }
 
 /** @throws PERMISSION_DENIED, with the name of the required group */

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { ApiClient } from '../../cli/client/connection.ts'
+import { ApiClient } from '../../client/connection.ts'
 import { AllContainers } from '../../containers/all-containers.ts'
 import { HostOperations } from '../../containers/testing/host-operations.ts'
 import type { ContainerLifecycle } from '../../runtime/standalone-container.ts'

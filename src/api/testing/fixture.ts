@@ -297,6 +297,7 @@ export interface ApiFixture {
   readonly images: MemoryImages
   readonly components: ApiComponents
   readonly socketPath: string
+  readonly connect: NonNullable<ApiComponents['connect']>
   close(): Promise<void>
 }
 
@@ -338,6 +339,7 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     images,
     components,
     socketPath,
+    connect: (caller) => server.connect(caller),
     close: async () => {
       stop()
       await server.close()

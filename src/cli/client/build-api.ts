@@ -1,9 +1,9 @@
 /** Typed wrappers for the API calls about builds and disk usage, like those in `swarm-api.ts`. */
 import type { Readable } from 'node:stream'
 import type { ContainerSpec, Labels } from '../../store/specs/spec.ts'
-import { ConnectionError } from './connection.ts'
-import type { ApiClient, CallOptions, Query } from './connection.ts'
-import type { ContainerJson } from './swarm-json.ts'
+import { ConnectionError } from '../../client/connection.ts'
+import type { ApiClient, CallOptions, Query } from '../../client/connection.ts'
+import type { ContainerJson } from '../../client/swarm-json.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
 export interface BuildOptions {

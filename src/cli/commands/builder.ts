@@ -1,6 +1,6 @@
 /** `skein builder prune` */
 import { BuildApi } from '../client/build-api.ts'
-import { filterQuery } from '../client/swarm-api.ts'
+import { filterQuery } from '../../client/swarm-api.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { sizeText } from '../output/human.ts'
 import type { Command } from '../parser/command.ts'

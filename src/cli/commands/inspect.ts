@@ -6,7 +6,7 @@ import { printableData } from '../../base/printable.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../parser/command.ts'
 import type { CommandContext, Console, Flag } from '../parser/command.ts'
-import { ApiError } from '../client/connection.ts'
+import { ApiError } from '../../client/connection.ts'
 import { suggestObject } from '../parser/object-names.ts'
 import { writeTemplateResult } from '../output/safe-console.ts'
 

@@ -3,7 +3,7 @@
  * tried, but it sets the exit code.
  */
 import type { CommandContext } from '../parser/command.ts'
-import { ApiError } from '../client/connection.ts'
+import { ApiError } from '../../client/connection.ts'
 import { suggestObject } from '../parser/object-names.ts'
 
 /** Calls `action` for each reference and prints its result. Resolves to the exit code. */

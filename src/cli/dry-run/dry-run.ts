@@ -1,7 +1,7 @@
 /** Runs a command without sending its writes, and asks the daemon what they would do. */
 import type { DryRunJson } from '../../api/dry-run/dry-run.ts'
 import { indentedMessage } from '../../base/printable.ts'
-import { ApiError } from '../client/connection.ts'
+import { ApiError } from '../../client/connection.ts'
 import { printObject } from '../commands/inspect.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import type { Command, CommandContext } from '../parser/command.ts'

@@ -1,8 +1,8 @@
 /** A client that reads from the daemon, but records its writes instead of sending them. */
 import type { Step } from '../../api/dry-run/steps.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { ApiClient, ApiError } from '../client/connection.ts'
-import type { CallOptions } from '../client/connection.ts'
+import { ApiClient, ApiError } from '../../client/connection.ts'
+import type { CallOptions } from '../../client/connection.ts'
 import { CommandError } from '../parser/command.ts'
 
 /** Routes that use POST but change nothing. */
@@ -11,8 +11,8 @@ const DRY_RUN_PATHS: ReadonlySet<string> = new Set(['/skein/validate', '/skein/d
 export class RecordingClient extends ApiClient {
   readonly steps: Step[] = []
 
-  constructor({ host, command, socketPath }: ApiClient) {
-    super(host, command, socketPath)
+  constructor({ host, command, endpoint }: ApiClient) {
+    super(host, command, endpoint)
   }
 
   /** A recorded request resolves to an empty ID, which the daemon replaces in later steps. */

@@ -3,7 +3,7 @@
  * is run, to keep start-up fast.
  */
 import type { Arguments } from './arguments.ts'
-import type { ApiClient } from '../client/connection.ts'
+import type { ApiClient } from '../../client/connection.ts'
 
 /** The type of a flag's value. A `list` flag may be repeated. */
 type FlagKind = 'boolean' | 'string' | 'list' | 'uint' | 'decimal' | 'bytes' | 'duration'

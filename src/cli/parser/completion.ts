@@ -5,7 +5,7 @@
 import type { Command, Flag } from './command.ts'
 import { allFlags } from './command.ts'
 import { COMMANDS, GROUPS } from '../commands.ts'
-import type { ApiClient } from '../client/connection.ts'
+import type { ApiClient } from '../../client/connection.ts'
 import { findEntry } from './entry.ts'
 import type { Entry } from './entry.ts'
 import { isKind, listNames } from './object-names.ts'

@@ -12,7 +12,7 @@ import { directoryContext } from '../build/build-context.ts'
 import type { BuildContext } from '../build/build-context.ts'
 import { EXIT_INTERRUPTED, ImageBuilder } from '../build/image-builder.ts'
 import { BuildApi } from '../client/build-api.ts'
-import { ApiError } from '../client/connection.ts'
+import { ApiError } from '../../client/connection.ts'
 import { CommandError } from '../parser/command.ts'
 import type { CommandContext } from '../parser/command.ts'
 

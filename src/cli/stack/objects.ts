@@ -4,9 +4,9 @@
  */
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { CommandError } from '../parser/command.ts'
-import { filterQuery } from '../client/swarm-api.ts'
-import type { SwarmApi } from '../client/swarm-api.ts'
-import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../client/swarm-json.ts'
+import { filterQuery } from '../../client/swarm-api.ts'
+import type { SwarmApi } from '../../client/swarm-api.ts'
+import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../../client/swarm-json.ts'
 
 /** The two kinds of objects that appear as files in containers. */
 export const SECRET_AND_CONFIG_KINDS = ['secrets', 'configs'] as const

@@ -1,8 +1,8 @@
 /** Removes a stack and all of its objects from the swarm. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
-import { ApiError } from '../client/connection.ts'
-import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
+import { ApiError } from '../../client/connection.ts'
+import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
 
 /**

@@ -1,7 +1,7 @@
 /** Handles the `build` sections of a stack that is deployed without `--build`. */
 import type { LoadedStack, Stack } from '../../compose/load.ts'
-import { ApiError } from '../client/connection.ts'
-import { SwarmApi } from '../client/swarm-api.ts'
+import { ApiError } from '../../client/connection.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
 import type { CommandContext } from '../parser/command.ts'
 
 /**

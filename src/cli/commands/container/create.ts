@@ -3,7 +3,7 @@
  * it, so a registry is contacted only after the daemon has reported that the image is missing.
  */
 import { indentedMessage } from '../../../base/printable.ts'
-import { ApiError } from '../../client/connection.ts'
+import { ApiError } from '../../../client/connection.ts'
 import { invalidFlag } from '../../parser/command.ts'
 import type { RunBody } from '../../flags/run-body.ts'
 import { discardedPortsWarning } from '../../flags/run-network.ts'

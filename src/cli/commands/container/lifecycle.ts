@@ -1,6 +1,6 @@
 /** `skein start | stop | restart | kill | wait | rm` */
 import { Semaphore } from '../../../base/semaphore.ts'
-import { ApiError } from '../../client/connection.ts'
+import { ApiError } from '../../../client/connection.ts'
 import { ContainerApi } from '../../client/container-api.ts'
 import { parseInteger } from '../../flags/limit-flags.ts'
 import { DETACH_KEYS_FLAG } from '../../flags/run-flags.ts'

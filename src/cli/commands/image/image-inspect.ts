@@ -3,7 +3,7 @@ import { indentedMessage } from '../../../base/printable.ts'
 import { NO_TRUNC_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { agoText, shortId, truncate, sizeText } from '../../output/human.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
 

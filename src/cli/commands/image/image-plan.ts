@@ -2,8 +2,8 @@
 import { FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
-import type { TransferEstimateJson } from '../../client/swarm-json.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { TransferEstimateJson } from '../../../client/swarm-json.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 

@@ -4,8 +4,8 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { Screen } from '../../progress-screen.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
-import type { PrefetchStatusJson, PrefetchJson } from '../../client/swarm-json.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { PrefetchStatusJson, PrefetchJson } from '../../../client/swarm-json.ts'
 
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 500

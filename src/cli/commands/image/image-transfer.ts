@@ -6,7 +6,7 @@ import { Canvas, progressBar } from '../../output/canvas.ts'
 import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext, Console } from '../../parser/command.ts'
 import { sizeText } from '../../output/human.ts'
-import type { Query } from '../../client/connection.ts'
+import type { Query } from '../../../client/connection.ts'
 
 export const pull: Command = {
   usage: '[OPTIONS] NAME[:TAG|@DIGEST]',

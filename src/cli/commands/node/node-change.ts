@@ -2,7 +2,7 @@
 import type { NodeSpec } from '../../../store/specs/spec.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 

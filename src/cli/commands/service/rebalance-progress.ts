@@ -4,9 +4,9 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../../../base/printable.ts'
-import type { MoveJson, RebalanceJson } from '../../client/rebalance-json.ts'
-import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
+import type { MoveJson, RebalanceJson } from '../../../client/rebalance-json.ts'
+import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 import { fetchLines } from '../../fetch-text.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { CommandContext } from '../../parser/command.ts'

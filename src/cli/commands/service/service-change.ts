@@ -1,12 +1,12 @@
 /** `skein service scale`, `skein service rm` and `skein service accept-volumes` */
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { ApiError } from '../../client/connection.ts'
+import { ApiError } from '../../../client/connection.ts'
 import { suggestObject } from '../../parser/object-names.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 

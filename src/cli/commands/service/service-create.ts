@@ -6,7 +6,7 @@ import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
 import { buildServiceSpec } from '../../flags/service-spec.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 
 export const create: Command = withDryRun({

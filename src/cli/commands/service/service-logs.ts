@@ -7,13 +7,13 @@ import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { ApiError } from '../../client/connection.ts'
+import { ApiError } from '../../../client/connection.ts'
 import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../client/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
-import { SwarmApi, filterQuery, ignoreNotManager } from '../../client/swarm-api.ts'
+import { SwarmApi, filterQuery, ignoreNotManager } from '../../../client/swarm-api.ts'
 import { latestTask } from '../../../api/problems/task-history.ts'
-import type { ServiceJson, TaskJson } from '../../client/swarm-json.ts'
+import type { ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',

@@ -1,5 +1,5 @@
 /** `skein service rebalance` */
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../../progress-timeout.ts'

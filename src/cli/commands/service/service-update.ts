@@ -13,8 +13,8 @@ import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { parseNetworkAttachment } from '../../flags/network-attachment.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
-import type { ServiceJson } from '../../client/swarm-json.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { ServiceJson } from '../../../client/swarm-json.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 
 /** Flags that control how the command waits. */

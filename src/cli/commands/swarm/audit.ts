@@ -4,7 +4,7 @@ import { FILTER_FLAG, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
-import { filterQuery } from '../../client/swarm-api.ts'
+import { filterQuery } from '../../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 
 interface AuditEventJson {

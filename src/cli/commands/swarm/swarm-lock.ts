@@ -3,7 +3,7 @@ import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import type { ClusterSpec } from '../../../store/specs/spec.ts'
 import { readKey } from '../../client/prompt.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 
 export const update: Command = {

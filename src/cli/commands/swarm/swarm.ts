@@ -5,7 +5,7 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../../parser/command.ts'
 import { FULL_ACCESS_GROUP, HIDDEN } from '../../../api/access/callers.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
 

@@ -2,7 +2,7 @@
 import { CommandError } from '../../parser/command.ts'
 import type { Command, HostChoice } from '../../parser/command.ts'
 import { SHELLS, findCompletions, completionScript } from '../../parser/completion.ts'
-import { ApiClient } from '../../client/connection.ts'
+import { ApiClient } from '../../../client/connection.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'
 import { resolveHost } from '../../client/hosts.ts'
 

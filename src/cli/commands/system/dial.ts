@@ -1,5 +1,6 @@
 /** `skein system dial-stdio`, which `-H ssh://…` runs on the remote host. */
 import { createConnection } from 'node:net'
+import { assert } from '../../../base/assert.ts'
 import type { Command } from '../../parser/command.ts'
 
 export const dialStdio: Command = {
@@ -10,7 +11,9 @@ export const dialStdio: Command = {
   flags: [],
   run: ({ client }) =>
     new Promise((resolve, reject) => {
-      const daemon = createConnection({ path: client.socketPath, allowHalfOpen: true })
+      const { endpoint } = client
+      assert(typeof endpoint === 'string', 'the CLI connects through a socket')
+      const daemon = createConnection({ path: endpoint, allowHalfOpen: true })
       daemon.once('error', (error) => reject(client.toConnectionError(error)))
       daemon.once('connect', () => {
         process.stdin.pipe(daemon)

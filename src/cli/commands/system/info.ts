@@ -4,8 +4,8 @@ import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { memoryText } from '../../output/human.ts'
 import { packageVersion } from '../../../host/program-files.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
-import type { InfoJson } from '../../client/swarm-json.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { InfoJson } from '../../../client/swarm-json.ts'
 import { printObject } from '../inspect.ts'
 
 export const info: Command = {

@@ -1,6 +1,6 @@
 /** `skein inspect` finds objects of any type by name or ID. */
-import { ApiError } from '../../client/connection.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { ApiError } from '../../../client/connection.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 import { measureContainer } from '../container/sizes.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'

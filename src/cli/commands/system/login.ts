@@ -4,7 +4,7 @@
  */
 import { buffer } from 'node:stream/consumers'
 import { decodeSource } from '../../../compose/source-text.ts'
-import { ApiError } from '../../client/connection.ts'
+import { ApiError } from '../../../client/connection.ts'
 import { CredentialStore, HUB_KEY } from '../../client/credential-store.ts'
 import type { Credentials } from '../../client/credential-store.ts'
 import { promptLine, readKey } from '../../client/prompt.ts'

@@ -8,7 +8,7 @@ import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { truncate } from '../../output/human.ts'
-import { SwarmApi, ignoreNotManager } from '../../client/swarm-api.ts'
+import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
 import { printObject } from '../inspect.ts'
 
 /**

@@ -3,7 +3,7 @@ import { arch, platform } from 'node:os'
 import { printableData } from '../../../base/printable.ts'
 import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { API_VERSION } from '../../client/connection.ts'
+import { API_VERSION } from '../../../client/connection.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { printObject } from '../inspect.ts'
 

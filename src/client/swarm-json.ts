@@ -5,7 +5,7 @@ import type {
   NodeSpec,
   ServiceSpec,
   TemplatingSpec,
-} from '../../store/specs/spec.ts'
+} from '../store/specs/spec.ts'
 import type { RebalanceJson } from './rebalance-json.ts'
 
 /** Fields common to all swarm objects. */

@@ -2,8 +2,8 @@
  * Typed wrappers for the API calls that commands make. The daemon is trusted to respond in Docker's
  * format, so its JSON is cast to the types in `swarm-json.ts`.
  */
-import type { StatusReport } from '../../api/problems/status-report.ts'
-import type { NetworkSpec, NodeSpec, ServiceSpec } from '../../store/specs/spec.ts'
+import type { StatusReport } from '../api/problems/status-report.ts'
+import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 import type {

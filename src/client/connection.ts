@@ -1,12 +1,12 @@
 /**
- * HTTP client for the daemon's API on a Unix socket. Each call makes one request and exchanges
- * JSON. Errors from the daemon are worded as Docker prints them.
+ * HTTP client for the daemon's API. Each call makes one request and exchanges JSON.
+ * Errors from the daemon are worded as Docker prints them.
  */
 import type { IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { indentedMessage } from '../../base/printable.ts'
-import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
-import { parseJson } from '../../api/http/go-json.ts'
+import { indentedMessage } from '../base/printable.ts'
+import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
+import { parseJson } from '../api/http/go-json.ts'
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
@@ -52,19 +52,22 @@ export interface CallOptions {
   readonly hasOwnConnection?: boolean
 }
 
+/** The path of a Unix socket, or a function that connects from inside the daemon. */
+export type Endpoint = string | (() => Duplex)
+
 /** A client for one daemon. */
 export class ApiClient {
   /** The daemon's address as the user gave it, such as `unix:///run/skein/skein.sock`. */
   readonly host: string
-  readonly socketPath: string
+  readonly endpoint: Endpoint
   /** The CLI command, such as `service update`, which the daemon records in the audit log. */
   readonly command: string
 
-  /** @param socketPath the local end of the tunnel, if the host is not a local socket */
-  constructor(host: string, command: string, socketPath = host.replace(/^unix:\/\//, '')) {
+  /** @param endpoint required if the host is not a local socket */
+  constructor(host: string, command: string, endpoint: Endpoint = host.replace(/^unix:\/\//, '')) {
     this.host = host
     this.command = command
-    this.socketPath = socketPath
+    this.endpoint = endpoint
   }
 
   /**
@@ -205,13 +208,16 @@ export class ApiClient {
     options: CallOptions,
     headers: Readonly<Record<string, string>>,
   ): RequestOptions {
+    const { endpoint } = this
+    const agent = options.hasOwnConnection === true ? false : undefined
     return {
-      socketPath: this.socketPath,
+      ...(typeof endpoint === 'string'
+        ? { socketPath: endpoint, agent }
+        : { createConnection: endpoint }),
       method,
       path: `/v${API_VERSION}${path}${queryText(options.query ?? {})}`,
       headers,
       signal: options.signal,
-      agent: options.hasOwnConnection === true ? false : undefined,
     }
   }
 
