@@ -220,6 +220,13 @@ export interface LinkState {
   readonly duplicateAddresses?: readonly string[] | undefined
 }
 
+/** Whether this node's replica is receiving the leader's updates. */
+export interface ReplicaFreshness {
+  readonly isCurrent: boolean
+  /** If it is not, the time since it last was. Undefined if that was before the daemon started. */
+  readonly ageMs?: number | undefined
+}
+
 /** Controls this node's membership. The requester of a change is recorded in the audit log. */
 export interface SwarmControl {
   status(): SwarmStatus
@@ -242,6 +249,7 @@ export interface SwarmControl {
   reach(nodeId: string, address: string): Promise<boolean>
   /** Returns the current leader, if this node knows of one. */
   leaderId(): string | undefined
+  freshness(): ReplicaFreshness
   /** Reports whether this node currently has a link to the given manager. */
   reachability(nodeId: string): 'reachable' | 'unreachable' | 'unknown'
   /** Returns any known problem with the link to a live node. */
@@ -254,6 +262,8 @@ export interface SwarmControl {
 export interface SwarmContext {
   readonly nodeId: string
   readonly store: StoreView
+  /** The replica as it is stored, which is the same on every node. Defaults to `store`. */
+  readonly sealedStore?: StoreView
   readonly proposer: Proposer
   /**
    * Fetches the recent task failures that the scheduler takes into account. The result is undefined

@@ -157,6 +157,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./problems/problem-routes.ts')).problemRoutes,
   },
   {
+    areas: ['skein/changes'],
+    load: async () => (await import('./changes/change-routes.ts')).changeRoutes,
+  },
+  {
     areas: ['skein/alerts'],
     needsDataKey: true,
     load: async () => (await import('./alerts/alert-routes.ts')).alertRoutes,

@@ -175,7 +175,7 @@ export class SwarmMember {
     this.#leadership = new Leadership({ ...shared, reachability, decrypted, usage }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.#leadership }, nodeId)
     const queries = leaderQueries({ ...shared, leadership: this.#leadership }, nodeId)
-    this.#context = { nodeId, store: decrypted, proposer, ...queries }
+    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...queries }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }

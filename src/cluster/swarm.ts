@@ -25,6 +25,7 @@ import type {
   InitRequest,
   JoinRequest,
   LinkReport,
+  ReplicaFreshness,
   SwarmControl,
   SwarmStatus,
 } from '../api/ports.ts'
@@ -212,6 +213,10 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   leaderId(): string | undefined {
     return this.member?.raft.leader
+  }
+
+  freshness(): ReplicaFreshness {
+    return { isCurrent: this.#state.type === 'active' && this.leaderId() !== undefined }
   }
 
   reachability(nodeId: string): 'reachable' | 'unreachable' | 'unknown' {

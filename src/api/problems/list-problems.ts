@@ -3,8 +3,8 @@ import type { StoreView } from '../../store/view.ts'
 import { imageProblems } from './image-problems.ts'
 import type { Problem } from './problem.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
-import { localReport, swarmReport } from './status-report.ts'
-import type { StatusReport } from './status-report.ts'
+import { localReport, swarmReport, workerReport } from './status-report.ts'
+import type { StatusReport, SwarmFacts } from './status-report.ts'
 import { localFacts, nodeFacts } from './store-facts.ts'
 import type { ProblemSources } from './store-facts.ts'
 
@@ -17,15 +17,26 @@ export function listProblems(components: ProblemSources): Promise<readonly Probl
 }
 
 export function statusReport(components: ProblemSources): StatusReport {
-  const { swarm, clock, pullPolicy } = components
   const local = localFacts(components)
   const store = components.context()?.store
-  if (store === undefined || !swarm.status().controlAvailable) return localReport(local)
+  if (store === undefined || !components.swarm.status().controlAvailable) return localReport(local)
+  return swarmReport(local, swarmFacts(components, store), components.clock.wallMs())
+}
+
+/** Like {@link statusReport}, but a worker also reports the problems that its replica shows. */
+export function replicaStatusReport(components: ProblemSources): StatusReport {
+  const { state, controlAvailable } = components.swarm.status()
+  const store = components.context()?.store
+  if (store === undefined || state !== 'active' || controlAvailable) return statusReport(components)
+  const facts = swarmFacts(components, store)
+  return workerReport(localFacts(components), facts, components.clock.wallMs())
+}
+
+function swarmFacts({ swarm, clock, pullPolicy }: ProblemSources, store: StoreView): SwarmFacts {
   const cache = caches.get(store) ?? new ServiceHealthCache({ store, clock })
   caches.set(store, cache)
   const services = cache.services()
-  const nowMs = clock.wallMs()
   const nodes = store.list('nodes').map((node) => nodeFacts(node, swarm))
-  const images = imageProblems({ store, pullPolicy, nowMs }, services)
-  return swarmReport(local, { nodes, services, imageProblems: images }, nowMs)
+  const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)
+  return { nodes, services, imageProblems: images }
 }

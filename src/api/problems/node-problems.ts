@@ -71,6 +71,16 @@ const NO_LEADER: Problem = {
   Advice: "an election takes a few seconds; if this persists, read the managers' logs",
 }
 
+/** A worker cannot tell whether the swarm has no leader, or whether it is cut off from it. */
+export function leaderUnreachable({ Swarm }: LocalFacts): Problem {
+  const addresses = (Swarm.RemoteManagers ?? []).map(({ Addr }) => Addr).join(', ')
+  const Reason =
+    'this node has no contact with a leader; it keeps its tasks but receives no changes'
+  const where = addresses === '' ? '' : ` (${addresses})`
+  const Advice = `check this node's network, and run skein status on a manager${where}`
+  return { Kind: 'no-leader', ...MANAGERS, State: 'unknown', Reason, Advice }
+}
+
 export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number): Problem[] {
   if (quorum.tolerance < 0) return [quorumLost(quorum)]
   return [

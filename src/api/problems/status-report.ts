@@ -2,12 +2,14 @@
 import { byName, pluralise } from '../../base/wording.ts'
 import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
 import {
+  leaderUnreachable,
   localProblems,
   managerErrors,
   nodeProblems,
   quorumOf,
   quorumProblems,
 } from './node-problems.ts'
+import type { Quorum } from './node-problems.ts'
 import type { Problem } from './problem.ts'
 import { serviceHealth } from './service-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
@@ -43,7 +45,7 @@ export function localReport(local: LocalFacts): StatusReport {
   }
 }
 
-interface SwarmFacts {
+export interface SwarmFacts {
   readonly nodes: readonly NodeFacts[]
   readonly services: readonly ServiceHealth[]
   readonly imageProblems: readonly Problem[]
@@ -51,9 +53,41 @@ interface SwarmFacts {
 
 /** Builds the report for a manager. */
 export function swarmReport(local: LocalFacts, facts: SwarmFacts, nowMs: number): StatusReport {
-  const { nodes, services, imageProblems } = facts
-  const quorum = quorumOf(nodes)
+  const quorum = quorumOf(facts.nodes)
   const hasQuorum = quorum.tolerance >= 0
+  const report = replicaReport(facts, { quorum, hasQuorum, nowMs })
+  const managerProblems = quorumProblems(quorum, facts.nodes.length, nowMs)
+  return { ...report, Problems: [...managerErrors(local), ...managerProblems, ...report.Problems] }
+}
+
+/**
+ * Builds a report from a worker's replica. A worker has no links to most managers, so it knows
+ * whether it has a leader, but not whether the managers have a quorum.
+ */
+export function workerReport(local: LocalFacts, facts: SwarmFacts, nowMs: number): StatusReport {
+  const quorum = quorumOf(facts.nodes)
+  const hasLeader = quorum.leader !== undefined
+  const report = replicaReport(facts, { quorum, hasQuorum: hasLeader, nowMs })
+  // A worker that is cut off cannot update its record, so it may know more about its own disk.
+  const own = localProblems(local).filter(({ Kind, SubjectID }) => {
+    return !report.Problems.some((other) => other.Kind === Kind && other.SubjectID === SubjectID)
+  })
+  return {
+    ...report,
+    Problems: [...(hasLeader ? [] : [leaderUnreachable(local)]), ...own, ...report.Problems],
+  }
+}
+
+interface ReportContext {
+  readonly quorum: Quorum
+  readonly hasQuorum: boolean
+  readonly nowMs: number
+}
+
+/** Builds the summary, and lists the problems of nodes, images and services. */
+function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport {
+  const { nodes, services, imageProblems } = facts
+  const { quorum, hasQuorum } = context
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   const converged = services.filter(({ isConverged }) => isConverged)
   const serviceProblems = services.flatMap(({ problems }) => problems).toSorted(bySubject)
@@ -67,9 +101,7 @@ export function swarmReport(local: LocalFacts, facts: SwarmFacts, nowMs: number)
     Nodes: describeCount(`${ready.length}/${nodes.length} ready`),
     Services: describeCount(`${converged.length}/${services.length} converged`),
     Problems: [
-      ...managerErrors(local),
-      ...quorumProblems(quorum, nodes.length, nowMs),
-      ...nodes.flatMap((node) => nodeProblems(node, { hasQuorum, nowMs })).toSorted(bySubject),
+      ...nodes.flatMap((node) => nodeProblems(node, context)).toSorted(bySubject),
       ...imageProblems.toSorted(bySubject),
       ...serviceProblems.filter(({ Kind }) => Kind === 'volume-moved'),
       ...serviceProblems.filter(({ Kind }) => Kind !== 'volume-moved'),

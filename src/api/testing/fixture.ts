@@ -26,6 +26,7 @@ import type {
   ApiComponents,
   InitRequest,
   NodeRevocation,
+  ReplicaFreshness,
   SwarmControl,
   SwarmManagement,
   SwarmStatus,
@@ -284,6 +285,10 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
 
   leaderId(): string | undefined {
     return this.#status.nodeId === '' ? undefined : this.#status.nodeId
+  }
+
+  freshness(): ReplicaFreshness {
+    return { isCurrent: this.#status.state === 'active' }
   }
 
   reachability(): 'reachable' {

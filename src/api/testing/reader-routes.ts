@@ -15,6 +15,6 @@ export const READER_ROUTES = `
   /plugins /plugins/{name*}/json
   /skein/alerts
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
-  /skein/status`
+  /skein/status /skein/changes`
   .trim()
   .split(/\s+/)

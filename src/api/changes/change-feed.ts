@@ -1,0 +1,190 @@
+/**
+ * Watches the node on behalf of all clients of `GET /skein/changes`, so that summaries and problems
+ * are computed once however many clients there are. A feed exists only while it has a client.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { wallTimeText } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
+import type { LoggedEvent } from '../../base/event-log.ts'
+import type { Commit } from '../../store/view.ts'
+import type { ApiComponents } from '../ports.ts'
+import { replicaStatusReport } from '../problems/list-problems.ts'
+import type { StatusReport } from '../problems/status-report.ts'
+import { HEARTBEAT_MS } from './change-json.ts'
+import type { ChangeFrame, Freshness, SourceSummary } from './change-json.ts'
+import { eventSummary } from './event-summaries.ts'
+import { ReplicaSummaries } from './replica-summaries.ts'
+import { Subscriber } from './subscriber.ts'
+import type { FeedState } from './subscriber.ts'
+
+/** How long commits are collected for one frame. */
+export const COALESCE_MS = 20
+
+/** Interval of the check for changes that are not commits, such as a new leader. */
+export const POLL_MS = 1_000
+
+export type FeedComponents = Pick<
+  ApiComponents,
+  'swarm' | 'context' | 'onCommit' | 'events' | 'describe' | 'pullPolicy' | 'clock'
+>
+
+export interface FrameOptions {
+  readonly isReadOnly: boolean
+  readonly signal: AbortSignal
+}
+
+export class ChangeFeed implements Disposable {
+  readonly #components: FeedComponents
+  readonly #subscriptions = new DisposableStack()
+  readonly #subscribers = new Set<Subscriber>()
+  /** Wakes the clients that are waiting for news. */
+  readonly #wakers = new Set<() => void>()
+  #state: FeedState
+  /** Whether a snapshot has replaced the store's content since the last refresh. */
+  #wasRestored = false
+  #failure: { readonly error: unknown } | undefined
+  #pollTimer: Timer
+  #refreshTimer: Timer | undefined
+
+  constructor(components: FeedComponents) {
+    this.#components = components
+    this.#state = this.#readState(undefined)
+    this.#subscriptions.defer(components.onCommit((commit) => this.#onCommit(commit)))
+    this.#subscriptions.defer(components.events.subscribe((event) => this.#onEvent(event)))
+    this.#pollTimer = components.clock.after(POLL_MS, () => this.#poll())
+  }
+
+  get hasClients(): boolean {
+    return this.#subscribers.size > 0
+  }
+
+  /** @yields one client's frames, until `signal` aborts */
+  async *frames({ isReadOnly, signal }: FrameOptions): AsyncGenerator<ChangeFrame> {
+    const { clock, events } = this.#components
+    // A client that has just made a change must find it in its first frame.
+    if (this.hasClients) this.#refresh()
+    const subscriber = new Subscriber({ isReadOnly })
+    subscriber.addEvents(events.history().flatMap((event) => eventSummary(event) ?? []))
+    this.#subscribers.add(subscriber)
+    try {
+      while (!signal.aborted) {
+        if (this.#failure !== undefined) throw this.#failure.error
+        const header = { Time: wallTimeText(clock.wallMs()), Freshness: this.#freshness() }
+        yield { ...header, ...subscriber.take(this.#state) }
+        await this.#untilNews(subscriber, signal)
+      }
+    } finally {
+      this.#subscribers.delete(subscriber)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#subscriptions.dispose()
+    this.#pollTimer.cancel()
+    this.#refreshTimer?.cancel()
+  }
+
+  /** Resolves when there is something to send, a heartbeat is due, or `signal` aborts. */
+  async #untilNews(subscriber: Subscriber, signal: AbortSignal): Promise<void> {
+    const isDue = (): boolean => this.#failure !== undefined || subscriber.hasNews(this.#state)
+    if (signal.aborted || isDue()) return
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const finish = (): void => resolve()
+    const wake = (): void => (isDue() ? finish() : undefined)
+    const heartbeat = this.#components.clock.after(HEARTBEAT_MS, finish)
+    signal.addEventListener('abort', finish)
+    this.#wakers.add(wake)
+    await promise
+    this.#wakers.delete(wake)
+    signal.removeEventListener('abort', finish)
+    heartbeat.cancel()
+  }
+
+  #onCommit(commit: Commit): void {
+    if (commit.type === 'restored') this.#wasRestored = true
+    else for (const change of commit.changes) this.#state.replica?.onChange(change)
+    this.#scheduleRefresh()
+  }
+
+  #onEvent(event: LoggedEvent): void {
+    const summary = eventSummary(event)
+    if (summary === undefined) return
+    for (const subscriber of this.#subscribers) subscriber.addEvents([summary])
+    this.#scheduleRefresh()
+  }
+
+  #scheduleRefresh(): void {
+    this.#refreshTimer ??= this.#components.clock.after(COALESCE_MS, () => this.#refresh())
+  }
+
+  #poll(): void {
+    this.#pollTimer = this.#components.clock.after(POLL_MS, () => this.#poll())
+    // The leader and the state of the links are part of the nodes' summaries.
+    this.#state.replica?.nodes.markAll()
+    this.#refresh()
+  }
+
+  #refresh(): void {
+    this.#refreshTimer?.cancel()
+    this.#refreshTimer = undefined
+    try {
+      this.#state = this.#readState(this.#state)
+      const { replica } = this.#state
+      if (replica !== undefined) {
+        const changed = replica.refresh()
+        for (const subscriber of this.#subscribers) subscriber.addChanges(changed, replica)
+      }
+    } catch (error) {
+      // Thrown from a timer, the error would stop the daemon. It ends the streams instead.
+      this.#failure = { error }
+    }
+    for (const wake of this.#wakers) wake()
+  }
+
+  /** Reads the node's state, and reuses the parts of `before` that have not changed. */
+  #readState(before: FeedState | undefined): FeedState {
+    const source = sourceSummary(this.#components)
+    const status = replicaStatusReport(this.#components)
+    const isSameStatus = before && isDeepStrictEqual(identityOf(before.status), identityOf(status))
+    return {
+      source: before && isDeepStrictEqual(before.source, source) ? before.source : source,
+      status: isSameStatus === true ? before.status : status,
+      isCurrent: this.#components.swarm.freshness().isCurrent,
+      replica: source.State === 'active' ? this.#followReplica(before?.replica) : undefined,
+    }
+  }
+
+  #followReplica(before: ReplicaSummaries | undefined): ReplicaSummaries | undefined {
+    const context = this.#components.context()
+    const store = context?.sealedStore ?? context?.store
+    if (store === before?.store && !this.#wasRestored) return before
+    this.#wasRestored = false
+    return store && new ReplicaSummaries(store, this.#components.swarm)
+  }
+
+  #freshness(): Freshness {
+    const { isCurrent } = this.#state
+    const { ageMs } = this.#components.swarm.freshness()
+    return {
+      IsCurrent: isCurrent,
+      ...(!isCurrent && ageMs !== undefined && { AgeMs: Math.round(ageMs) }),
+    }
+  }
+}
+
+function sourceSummary(components: FeedComponents): SourceSummary {
+  const { nodeId, state, controlAvailable } = components.swarm.status()
+  const { hostname, engineVersion } = components.describe()
+  return {
+    NodeID: nodeId,
+    Name: hostname,
+    Version: engineVersion,
+    State: state,
+    IsManager: controlAvailable,
+  }
+}
+
+/** Leaves out `Since`, which is an estimate that drifts while a problem stays the same. */
+function identityOf(status: StatusReport): object {
+  return { ...status, Problems: status.Problems.map(({ Since: _since, ...problem }) => problem) }
+}

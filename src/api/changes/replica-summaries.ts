@@ -1,0 +1,123 @@
+/**
+ * Keeps the summaries of one replica up to date. A commit only marks the summaries that it may have
+ * affected, and `refresh` rebuilds those, so a burst of commits costs one rebuild.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import type { Tables } from '../../store/tables.ts'
+import type { Change, StoreView } from '../../store/view.ts'
+import type { SwarmControl } from '../ports.ts'
+import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
+import { nodeSummary, serviceSummary, taskSummary } from './summaries.ts'
+
+export const SUMMARY_TABLES = ['nodes', 'services', 'tasks'] as const
+
+type SummaryTableName = (typeof SUMMARY_TABLES)[number]
+
+/** The IDs of summaries that were created, changed or removed. */
+export type ChangedIds = Readonly<Record<SummaryTableName, ReadonlySet<string>>>
+
+class SummaryTable<Name extends SummaryTableName, Summary> {
+  readonly #store: StoreView
+  readonly #name: Name
+  readonly #summarise: (object: Tables[Name]) => Summary
+  readonly #summaries = new Map<string, Summary>()
+  readonly #stale = new Set<string>()
+
+  constructor(store: StoreView, name: Name, summarise: (object: Tables[Name]) => Summary) {
+    this.#store = store
+    this.#name = name
+    this.#summarise = summarise
+    for (const object of store.list(name)) this.#summaries.set(object.id, summarise(object))
+  }
+
+  get byId(): ReadonlyMap<string, Summary> {
+    return this.#summaries
+  }
+
+  mark(id: string): void {
+    this.#stale.add(id)
+  }
+
+  markAll(): void {
+    for (const id of this.#summaries.keys()) this.#stale.add(id)
+  }
+
+  /** Rebuilds the marked summaries, and returns the IDs of those that turned out to differ. */
+  refresh(): ReadonlySet<string> {
+    const changed = new Set<string>()
+    for (const id of this.#stale) {
+      const object = this.#store.get(this.#name, id)
+      const summary = object && this.#summarise(object)
+      if (isDeepStrictEqual(summary, this.#summaries.get(id))) continue
+      if (summary === undefined) this.#summaries.delete(id)
+      else this.#summaries.set(id, summary)
+      changed.add(id)
+    }
+    this.#stale.clear()
+    return changed
+  }
+}
+
+export class ReplicaSummaries {
+  readonly store: StoreView
+  readonly nodes: SummaryTable<'nodes', NodeSummary>
+  readonly services: SummaryTable<'services', ServiceSummary>
+  readonly tasks: SummaryTable<'tasks', TaskSummary>
+
+  constructor(store: StoreView, swarm: Pick<SwarmControl, 'leaderId' | 'linkState'>) {
+    this.store = store
+    this.nodes = new SummaryTable(store, 'nodes', (node) => nodeSummary(node, swarm))
+    this.services = new SummaryTable(store, 'services', (service) => serviceSummary(service, store))
+    this.tasks = new SummaryTable(store, 'tasks', (task) => taskSummary(task, store))
+  }
+
+  onChange(change: Change): void {
+    switch (change.table) {
+      case 'tasks':
+        return this.#onTaskChange(change)
+      case 'services':
+        return this.#onServiceChange(change)
+      case 'nodes':
+        return this.#onNodeChange(change.id)
+      case 'cluster':
+        // The swarm's format affects which nodes a global service can run on.
+        return this.#markGlobalServices()
+      default:
+        return undefined
+    }
+  }
+
+  refresh(): ChangedIds {
+    const { nodes, services, tasks } = this
+    return { nodes: nodes.refresh(), services: services.refresh(), tasks: tasks.refresh() }
+  }
+
+  #onTaskChange({ id, before, after }: Extract<Change, { table: 'tasks' }>): void {
+    this.tasks.mark(id)
+    this.services.mark((after ?? before)?.serviceId ?? '')
+  }
+
+  #onServiceChange({ id, before, after }: Extract<Change, { table: 'services' }>): void {
+    this.services.mark(id)
+    const isSameSpec = before?.specVersion === after?.specVersion
+    if (isSameSpec && isDeepStrictEqual(before?.endpoint, after?.endpoint)) return
+    for (const task of this.store.find('tasks', 'serviceId', id)) this.tasks.mark(task.id)
+  }
+
+  /** A node decides whether its tasks count as running, and whether they meet new constraints. */
+  #onNodeChange(id: string): void {
+    this.nodes.mark(id)
+    this.#markGlobalServices()
+    for (const task of this.store.find('tasks', 'nodeId', id)) {
+      this.tasks.mark(task.id)
+      this.services.mark(task.serviceId)
+    }
+  }
+
+  #markGlobalServices(): void {
+    for (const { id, spec } of this.store.list('services')) {
+      if (isGlobal(spec)) this.services.mark(id)
+    }
+  }
+}

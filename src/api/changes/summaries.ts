@@ -1,0 +1,109 @@
+/**
+ * Builds the summaries of nodes, services and tasks. The store does not check the type of every
+ * field that a worker reports, so those fields are checked here before they reach a client.
+ */
+import { serviceCounts } from '../../control/commands/commands.ts'
+import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
+import { isJob, serviceMode } from '../../control/orchestrator/service-mode.ts'
+import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { nodeStatusJson } from '../nodes/node-json.ts'
+import type { SwarmControl } from '../ports.ts'
+import { reportedDesiredState } from '../services/task-json.ts'
+import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
+
+const STACK_LABEL = 'com.docker.stack.namespace'
+
+const HEALTH_STATES: ReadonlySet<unknown> = new Set(['starting', 'healthy', 'unhealthy'])
+
+export function nodeSummary(
+  node: Node,
+  swarm: Pick<SwarmControl, 'leaderId' | 'linkState'>,
+): NodeSummary {
+  const { spec, description } = node
+  return {
+    ID: node.id,
+    Name: description.hostname,
+    Role: spec.Role,
+    IsLeader: swarm.leaderId() === node.id,
+    Availability: spec.Availability,
+    State: node.status.state,
+    Message: nodeStatusJson(node, swarm.linkState?.(node.id)).Message ?? '',
+    Address: node.advertiseHost,
+    Architecture: description.platform.architecture,
+    NanoCPUs: description.resources.nanoCpus,
+    MemoryBytes: description.resources.memoryBytes,
+    Version: textOrEmpty(description.engineVersion),
+    Executor: textOrEmpty(description.executor.name),
+    Labels: spec.Labels ?? {},
+    IsLowOnDisk: description.isLowOnDisk === true,
+    UpdatedAt: node.meta.updatedAt,
+  }
+}
+
+export function serviceSummary(service: Service, store: StoreView): ServiceSummary {
+  const { spec, meta, updateStatus: update } = service
+  const { runningTasks, desiredTasks, completedTasks } = serviceCounts(store, service)
+  return {
+    ID: service.id,
+    Name: spec.Name,
+    Stack: spec.Labels?.[STACK_LABEL] ?? '',
+    Image: shortImage(spec.TaskTemplate.ContainerSpec.Image),
+    Mode: serviceMode(spec),
+    RunningTasks: runningTasks,
+    DesiredTasks: desiredTasks,
+    ...(isJob(spec) && { CompletedTasks: completedTasks }),
+    IsAutoscaled: spec.Labels?.[AUTOSCALE_LABEL] !== undefined,
+    Ports: (service.endpoint?.ports ?? []).map((port) => ({
+      Published: port.publishedPort,
+      Target: port.targetPort,
+      Protocol: port.protocol,
+      Mode: port.publishMode,
+    })),
+    SpecVersion: service.specVersion,
+    HasPreviousSpec: service.previousSpec !== undefined,
+    ...(update && {
+      Update: {
+        State: update.state,
+        Message: update.message,
+        StartedAt: update.startedAt,
+        ...(update.completedAt !== undefined && { CompletedAt: update.completedAt }),
+      },
+    }),
+    CreatedAt: meta.createdAt,
+    UpdatedAt: meta.updatedAt,
+  }
+}
+
+export function taskSummary(task: Task, store: StoreView): TaskSummary {
+  const { state, timestamp, message, err, health, container } = task.status
+  const service = store.get('services', task.serviceId)
+  return {
+    ID: task.id,
+    ServiceID: task.serviceId,
+    Slot: task.slot,
+    NodeID: task.nodeId,
+    State: state,
+    DesiredState: reportedDesiredState(task),
+    Timestamp: timestamp,
+    Message: message,
+    ...(err !== undefined && { Err: err }),
+    ...(health !== undefined && HEALTH_STATES.has(health) && { Health: health }),
+    ...(typeof container?.id === 'string' && { ContainerID: container.id }),
+    ...(typeof container?.exitCode === 'number' && { ExitCode: container.exitCode }),
+    ...(service !== undefined && isDirty(store, service, task) && { IsOutdated: true }),
+    CreatedAt: task.meta.createdAt,
+  }
+}
+
+/** Removes the digest from a reference that also has a tag. */
+export function shortImage(reference: string): string {
+  return reference.replace(/(?<=:[^/@]+)@[^@]*$/, '')
+}
+
+function textOrEmpty(value: unknown): string {
+  return typeof value === 'string' ? value : ''
+}
