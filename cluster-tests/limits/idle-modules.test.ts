@@ -34,6 +34,7 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/alerts/',
   'src/monitoring/metrics/',
   'src/monitoring/serving/',
+  'src/monitoring/survey/',
 ]
 
 /** Makes the daemon log the URL of every module that it loads. */

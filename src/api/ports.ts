@@ -22,6 +22,7 @@ import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import type { Alerts } from './alerts/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
+import type { NodeSurvey } from './nodes/ports.ts'
 import type { SwarmUsage } from './stats/ports.ts'
 import type { Caller, Callers } from './access/callers.ts'
 import type { RemoteContainers } from './containers/remote-containers.ts'
@@ -324,6 +325,8 @@ export interface ApiComponents {
   readonly registryEndpoint?: RegistryEndpoint | undefined
   /** If omitted, `stats` for the whole swarm returns 501. */
   readonly usage?: SwarmUsage
+  /** Loads the reader of the nodes' links and storage. The result is undefined outside a swarm. */
+  readonly survey?: () => Promise<NodeSurvey | undefined>
   /** If omitted, `/metrics` returns 501. */
   readonly metrics?: Metrics
   /** If omitted, alerts cannot be tested. */

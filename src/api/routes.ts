@@ -69,6 +69,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
   },
   { areas: ['skein/links'], load: async () => (await import('./nodes/link-routes.ts')).linkRoutes },
   {
+    areas: ['skein/mesh', 'skein/nodes'],
+    load: async () => (await import('./nodes/survey-routes.ts')).surveyRoutes,
+  },
+  {
     areas: ['services', 'skein/services'],
     needsDataKey: true,
     load: async () => (await import('./services/service-routes.ts')).serviceRoutes,
@@ -91,6 +95,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./images/image-routes.ts')).imageRoutes,
   },
   { areas: ['build'], load: async () => (await import('./build/build-routes.ts')).buildRoutes },
+  {
+    areas: ['skein/images'],
+    load: async () => (await import('./images/catalogue.ts')).catalogueRoutes,
+  },
   {
     areas: ['skein/images'],
     load: async () => (await import('./images/image-plan.ts')).imagePlanRoutes,

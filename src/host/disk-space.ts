@@ -12,6 +12,12 @@ export async function freeBytes(directory: string): Promise<number> {
   return bavail * bsize
 }
 
+/** Like the percentage that df(1) shows, the size leaves out the blocks reserved for root. */
+export function diskUsage(directory: string): { usedBytes: number; sizeBytes: number } {
+  const { blocks, bfree, bavail, bsize } = statfsSync(directory)
+  return { usedBytes: (blocks - bfree) * bsize, sizeBytes: (blocks - bfree + bavail) * bsize }
+}
+
 /** On a small disk, this fraction is reserved instead of {@link FREE_BYTES_MIN}. */
 const RESERVED_FRACTION = 1 / 8
 

@@ -285,6 +285,8 @@ export interface ImageFetch {
 
 /** Reports progress by reference. Images that are not being fetched are left out. */
 export interface ImageFetches {
+  /** Reports every fetch on this node. Its sizes are zero until the manifest has arrived. */
+  all(): ReadonlyMap<string, ImageFetch>
   local(references: readonly string[]): ReadonlyMap<string, ImageFetch>
   /** Asks another node. The result is empty if that node does not answer promptly. */
   remote(nodeId: string, references: readonly string[]): Promise<ReadonlyMap<string, ImageFetch>>

@@ -63,6 +63,11 @@ export interface MeshOptions {
   readonly version?: number
 }
 
+export interface LinkStats extends TcpStats {
+  /** When the connection came up (monotonic milliseconds). */
+  readonly upSinceMs: number
+}
+
 /** A running mesh, including the methods that only the daemon's wiring code needs. */
 export interface MeshHost extends Mesh, AsyncDisposable {
   readonly raft: RaftLane
@@ -70,7 +75,7 @@ export interface MeshHost extends Mesh, AsyncDisposable {
    * Returns the kernel's statistics for the link to a member, or undefined if there is no direct
    * link.
    */
-  measure(nodeId: string): TcpStats | undefined
+  measure(nodeId: string): LinkStats | undefined
   /**
    * Opens a link to a reachable member, unless there is one.
    * @throws UNAVAILABLE, TIMED_OUT
@@ -294,9 +299,10 @@ class NodeMesh implements MeshHost {
     this.#streamHandlers.set(method, handler)
   }
 
-  measure(nodeId: string): TcpStats | undefined {
-    const socket = this.#links?.linkTo(nodeId)?.direct?.socket
-    return socket && readTcpStats(socket)
+  measure(nodeId: string): LinkStats | undefined {
+    const session = this.#links?.linkTo(nodeId)?.direct
+    const stats = session?.socket && readTcpStats(session.socket)
+    return stats && { ...stats, upSinceMs: session.upSinceMs }
   }
 
   connectionCount(): number {

@@ -1,5 +1,6 @@
 /** Converts images to Docker's API format. Source: `npm run compare`, 010. */
 import type { ImageDetails, ImageSummary } from '../../image/ports.ts'
+import type { CatalogueImage } from './catalogue-json.ts'
 import { countLiveCopies } from './image-locations.ts'
 import type { ImageLocation } from './image-locations.ts'
 import { fieldsUntil } from '../http/version.ts'
@@ -40,7 +41,11 @@ function virtualSize({ sizeBytes }: ImageSummary, apiVersion: string): object {
 }
 
 /** Builds one entry of `Copies`, a Skein extension that lists where an image is stored. */
-export function locationJson({ node, state, message }: ImageLocation): object {
+export function locationJson({
+  node,
+  state,
+  message,
+}: ImageLocation): CatalogueImage['Copies'][number] {
   return {
     NodeID: node.id,
     Hostname: node.description.hostname,

@@ -27,7 +27,7 @@ const WARNINGS_MAX = 5
  * Returns a function that locates an image by any of its references. All lookups use the same
  * snapshot of the image holders.
  */
-function imageLocator(
+export function imageLocator(
   store: StoreView,
 ): (references: readonly string[]) => readonly ImageLocation[] {
   const holders = imageHolders(store)

@@ -12,6 +12,7 @@ export const READER_ROUTES = `
   /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
   /skein/stats /skein/stats/history
+  /skein/mesh /skein/nodes/{id}/storage /skein/images
   /plugins /plugins/{name*}/json
   /skein/alerts
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain

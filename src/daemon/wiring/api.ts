@@ -22,6 +22,7 @@ import { openAutoscaling } from './autoscaling.ts'
 import { openMetrics } from './metrics.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
+import { openSurvey } from './survey.ts'
 import { nodeDescriber } from './swarm.ts'
 import type { Cluster } from './swarm.ts'
 import { openUsage } from './usage.ts'
@@ -56,11 +57,12 @@ async function openMonitoring(
   startup: Startup,
   node: NodeComponents,
   api: ApiComponents,
-): Promise<Pick<ApiComponents, 'usage' | 'alerts' | 'metrics'>> {
+): Promise<Pick<ApiComponents, 'usage' | 'alerts' | 'metrics' | 'survey'>> {
   const usage = openUsage(startup, node, api)
   openAutoscaling(startup, node, usage)
   const alerts = openAlerts(startup, node, api)
-  return { usage, alerts, metrics: await openMetrics(startup, node, { ...api, alerts }) }
+  const survey = openSurvey(node, api)
+  return { usage, alerts, survey, metrics: await openMetrics(startup, node, { ...api, alerts }) }
 }
 
 async function openRegistry(

@@ -45,6 +45,8 @@ const decode = bodyDecoder({
 
 type Answer = ReadonlyMap<string, ImageFetch>
 
+const STARTING: ImageFetch = { doneBytes: 0, totalBytes: 0, nodeIds: [], registry: undefined }
+
 interface Components {
   readonly clock: Clock
   readonly log: Logger
@@ -84,6 +86,14 @@ export class ActiveFetches implements ImageFetches {
     const active = { reference, digest, progress }
     this.#active.add(active)
     return { progress, [Symbol.dispose]: () => void this.#active.delete(active) }
+  }
+
+  all(): Answer {
+    return new Map(
+      this.#active
+        .values()
+        .map(({ reference, progress }) => [reference, progress.report() ?? STARTING]),
+    )
   }
 
   local(references: readonly string[]): Answer {

@@ -1,5 +1,4 @@
 /** Measures this machine and its running containers. */
-import { statfsSync } from 'node:fs'
 import { isUp } from '../../api/containers/container-filters.ts'
 import type {
   ContainerOperations,
@@ -9,6 +8,7 @@ import type {
 import type { ContainerReading, HostReading, NodeReading } from '../../api/stats/ports.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
+import { diskUsage } from '../../host/disk-space.ts'
 import { HostUsage } from '../../host/host-usage.ts'
 
 const NS_PER_SECOND = 1e9
@@ -77,7 +77,7 @@ export class LocalUsage {
     const memory = this.#host.memory()
     const interfaces = this.#host.interfaces()
     const disks = this.#host.disks()
-    const { blocks, bfree, bavail, bsize } = statfsSync(this.#dataDirectory)
+    const space = diskUsage(this.#dataDirectory)
     const busySeconds = sum(processors, (cpu) => {
       return cpu.user + cpu.nice + cpu.system + cpu.irq + cpu.softirq
     })
@@ -91,9 +91,8 @@ export class LocalUsage {
       sentBytes: sum(interfaces, ({ sent }) => sent.bytes),
       readBytes: sum(disks, ({ readBytes }) => readBytes),
       writtenBytes: sum(disks, ({ writtenBytes }) => writtenBytes),
-      diskUsedBytes: (blocks - bfree) * bsize,
-      // Like the percentage that df(1) shows, this leaves out the blocks reserved for root.
-      diskSizeBytes: (blocks - bfree + bavail) * bsize,
+      diskUsedBytes: space.usedBytes,
+      diskSizeBytes: space.sizeBytes,
     }
   }
 }

@@ -20,13 +20,6 @@ const READ_TIMEOUT_MS = 5_000
 /** A history can take more than a megabyte. */
 const HISTORY_TIMEOUT_MS = 30_000
 
-/** Replaces the mesh's messages, which name node IDs and internal methods. */
-const FAILURES: Partial<Record<SwarmError['code'], string>> = {
-  UNAVAILABLE: 'it is unreachable',
-  TIMED_OUT: 'it did not respond in time',
-  UNIMPLEMENTED: 'it is still starting, or runs a release that cannot report its usage',
-}
-
 interface Member {
   readonly nodeId: string
   readonly store: Pick<StoreView, 'get'>
@@ -49,16 +42,12 @@ export class MeshUsage implements SwarmUsage {
 
   /** Answers the requests of the swarm's managers. */
   serve({ mesh, store }: Member): void {
-    const assertManager = (from: string): void => {
-      if (store.get('nodes', from)?.spec.Role === 'manager') return
-      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
-    }
     mesh.handle(READ_METHOD, async (body, from) => {
-      assertManager(from)
+      assertManager(store, from)
       return await this.#components.local.read(decodeServiceIds(body))
     })
     mesh.handle(HISTORY_METHOD, async (body, from) => {
-      assertManager(from)
+      assertManager(store, from)
       return encodeHistory(await this.#localHistory(decodeHistoryQuery(body)))
     })
   }
@@ -68,7 +57,7 @@ export class MeshUsage implements SwarmUsage {
     if (member === undefined) return await this.#components.local.read(serviceIds)
     const options = { signal, timeoutMs: READ_TIMEOUT_MS }
     const request = member.mesh.request(nodeId, READ_METHOD, { serviceIds }, options)
-    const reading = decodeReading(await request.catch(explainFailure))
+    const reading = decodeReading(await request.catch(explainUsageFailure))
     // A node may only report on its own tasks.
     const containers = reading.containers.filter(({ id, serviceId }) => {
       const task = member.store.get('tasks', id)
@@ -82,7 +71,7 @@ export class MeshUsage implements SwarmUsage {
     if (member === undefined) return await this.#localHistory(query)
     const options = { signal, timeoutMs: HISTORY_TIMEOUT_MS }
     const request = member.mesh.request(nodeId, HISTORY_METHOD, query, options)
-    return decodeHistory(await request.catch(explainFailure), query)
+    return decodeHistory(await request.catch(explainUsageFailure), query)
   }
 
   #localHistory(query: HistoryQuery): Promise<NodeHistory> {
@@ -101,8 +90,24 @@ export class MeshUsage implements SwarmUsage {
   }
 }
 
-function explainFailure(cause: unknown): never {
+/** @throws PERMISSION_DENIED */
+export function assertManager(store: Pick<StoreView, 'get'>, nodeId: string): void {
+  if (store.get('nodes', nodeId)?.spec.Role === 'manager') return
+  throw new SwarmError('PERMISSION_DENIED', `node ${nodeId} is not a manager`)
+}
+
+/** Rethrows a failed request without the mesh's message, which names node IDs and methods. */
+export function explainFailure(cause: unknown, topic: string): never {
   if (!isSwarmError(cause)) throw cause
-  const message = FAILURES[cause.code]
+  const messages: Partial<Record<SwarmError['code'], string>> = {
+    UNAVAILABLE: 'it is unreachable',
+    TIMED_OUT: 'it did not respond in time',
+    UNIMPLEMENTED: `it is still starting, or runs a release that cannot report its ${topic}`,
+  }
+  const message = messages[cause.code]
   throw message === undefined ? cause : new SwarmError(cause.code, message)
+}
+
+function explainUsageFailure(cause: unknown): never {
+  return explainFailure(cause, 'usage')
 }

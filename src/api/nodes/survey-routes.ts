@@ -1,0 +1,78 @@
+/**
+ * `GET /skein/mesh` and `GET /skein/nodes/{id}/storage`, Skein extensions: the links of all nodes,
+ * and one node's disk, images and transfers. A worker reports only on itself.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import type { StoreView } from '../../store/view.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
+import type { ApiComponents } from '../ports.ts'
+import { StatsScope } from '../stats/stats-scope.ts'
+import { meshLinks } from './mesh-links.ts'
+import type { Aged, NodeSurvey, StorageReading } from './ports.ts'
+import type { MeshReport, NodeStorage, StorageReport } from './survey-json.ts'
+
+export function surveyRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/mesh', 'read', (request) => mesh(components, request)),
+    route('GET', '/skein/nodes/{id}/storage', 'read', (request) => storage(components, request)),
+  ]
+}
+
+async function mesh(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, survey } = await requireSurvey(components)
+  const scope = new StatsScope(components, { ...request, query: new URLSearchParams() })
+  const { responses, warnings } = await scope.query('all', ({ id }) => survey.links(id))
+  return json({ Links: meshLinks(store, responses), Warnings: warnings } satisfies MeshReport)
+}
+
+async function storage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, survey } = await requireSurvey(components)
+  const query = new URLSearchParams({ node: parameter(request, 'id') })
+  const scope = new StatsScope(components, { ...request, query })
+  const { responses, warnings } = await scope.query('all', ({ id }) => survey.storage(id))
+  const [response] = responses
+  if (response === undefined) return json({ Warnings: warnings } satisfies StorageReport)
+  const { images, imageCount } = response.value.reading
+  const omission = `only the largest ${images.length} of ${imageCount} images are listed`
+  return json({
+    Storage: storageJson(store, response.value),
+    Warnings: imageCount > images.length ? [omission] : [],
+  } satisfies StorageReport)
+}
+
+function storageJson(store: StoreView, { reading, ageMs }: Aged<StorageReading>): NodeStorage {
+  return {
+    AgeMs: ageMs,
+    DiskUsedBytes: reading.disk.usedBytes,
+    DiskSizeBytes: reading.disk.sizeBytes,
+    Images: reading.images.map(({ digest, tags, sizeBytes }) => ({
+      Digest: digest,
+      Tags: tags,
+      SizeBytes: sizeBytes,
+    })),
+    Transfers: reading.transfers.map(({ reference, doneBytes, totalBytes, nodeIds, registry }) => ({
+      Image: reference,
+      DoneBytes: Math.min(doneBytes, totalBytes),
+      TotalBytes: totalBytes,
+      Sources: [
+        ...nodeIds.flatMap((id) => store.get('nodes', id)?.description.hostname ?? []),
+        ...(registry ? [registry] : []),
+      ],
+    })),
+  }
+}
+
+async function requireSurvey(
+  components: ApiComponents,
+): Promise<{ readonly store: StoreView; readonly survey: NodeSurvey }> {
+  const store = components.context()?.store
+  const survey = await components.survey?.()
+  if (store !== undefined && survey !== undefined) return { store, survey }
+  throw new SwarmError('NOT_SWARM_MEMBER', NOT_IN_SWARM_TEXT)
+}

@@ -1,0 +1,25 @@
+/** Lets managers read this node's links and storage. The code is loaded by the first request. */
+import type { ApiComponents } from '../../api/ports.ts'
+import { Lazy } from '../../base/lazy.ts'
+import { SURVEY_METHOD } from '../../monitoring/survey-method.ts'
+import type { MeshSurvey } from '../../monitoring/survey/mesh-survey.ts'
+import type { NodeComponents } from './node.ts'
+
+export function openSurvey(
+  { hooks }: NodeComponents,
+  { images, dataDirectory, clock }: ApiComponents,
+): NonNullable<ApiComponents['survey']> {
+  let current: Lazy<MeshSurvey> | undefined
+  hooks.add(({ nodeId, store, mesh }) => {
+    const survey = new Lazy(async () => {
+      const module = await import('../../monitoring/survey/mesh-survey.ts')
+      return new module.MeshSurvey({ nodeId, store, mesh, images, dataDirectory, clock })
+    })
+    mesh.handle(SURVEY_METHOD, async (body, from) => await (await survey.get()).answer(body, from))
+    current = survey
+    const membership = new AsyncDisposableStack()
+    membership.defer(() => void (current = undefined))
+    return membership
+  })
+  return async () => await current?.get()
+}

@@ -1,0 +1,124 @@
+/**
+ * Lets managers read the links and the storage of any node. A node is asked only while a client is
+ * asking, and only over a link that is already up. Each response or failure is reused for a while,
+ * so the traffic does not depend on how many clients there are or how often they poll.
+ */
+import type { Aged, LinkReading, NodeSurvey, StorageReading } from '../../api/nodes/ports.ts'
+import { BoundedMap } from '../../base/bounded-map.ts'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { Images } from '../../image/ports.ts'
+import type { MeshHost } from '../../mesh/mesh.ts'
+import { isMetered } from '../../store/specs/node-labels.ts'
+import type { StoreView } from '../../store/view.ts'
+import { SURVEY_METHOD } from '../survey-method.ts'
+import { assertManager, explainFailure } from '../usage/mesh-usage.ts'
+import { LocalLinks } from './local-links.ts'
+import { readStorage } from './local-storage.ts'
+import { decodeLinks, decodeRequest, decodeStorage } from './survey-messages.ts'
+import { encodeStorage, fingerprint } from './survey-messages.ts'
+import type { SurveyRequest } from './survey-messages.ts'
+
+/** Allows for a satellite link, without letting one node hold up the others for long. */
+const TIMEOUT_MS = 3_000
+/** A response is reused for at least this long. */
+const REUSE_MS = 1_500
+/** Links are reused for this long per member, so a manager asks four nodes a second on average. */
+const REUSE_PER_NODE_MS = 250
+/** On a metered link, responses are reused this many times longer. */
+const METERED_FACTOR = 40
+/** Numbers of nodes whose last response is kept. The oldest response is dropped. */
+const LINK_RESPONSES_MAX = 1_024
+const STORAGE_RESPONSES_MAX = 16
+
+interface Components {
+  readonly nodeId: string
+  readonly store: Pick<StoreView, 'get' | 'list'>
+  readonly mesh: Pick<MeshHost, 'peer' | 'peers' | 'measure' | 'request'>
+  readonly images: Pick<Images, 'list' | 'fetches'>
+  readonly dataDirectory: string
+  readonly clock: Clock
+}
+
+interface Question<T> {
+  readonly askedMs: number
+  readonly response: Promise<T>
+}
+
+export class MeshSurvey implements NodeSurvey {
+  readonly #components: Components
+  readonly #localLinks: LocalLinks
+  readonly #links = new BoundedMap<string, Question<readonly LinkReading[]>>(LINK_RESPONSES_MAX)
+  readonly #storage = new BoundedMap<string, Question<StorageReading>>(STORAGE_RESPONSES_MAX)
+  readonly #images = new BoundedMap<string, StorageReading['images']>(STORAGE_RESPONSES_MAX)
+
+  constructor(components: Components) {
+    this.#components = components
+    this.#localLinks = new LocalLinks(components.mesh, components.clock)
+  }
+
+  /** Answers a manager's request. @throws PERMISSION_DENIED, INVALID_ARGUMENT */
+  async answer(body: unknown, from: string): Promise<unknown> {
+    assertManager(this.#components.store, from)
+    const request = decodeRequest(body)
+    if (request.topic === 'links') return this.#localLinks.read()
+    return encodeStorage(await this.#localStorage(), request.knownImages)
+  }
+
+  async links(nodeId: string): Promise<Aged<readonly LinkReading[]>> {
+    if (nodeId === this.#components.nodeId) return { reading: this.#localLinks.read(), ageMs: 0 }
+    const nodeCount = this.#components.store.list('nodes').length
+    const reuseMs = Math.max(REUSE_MS, nodeCount * REUSE_PER_NODE_MS)
+    return await this.#reuse(this.#links, { nodeId, reuseMs }, async () => {
+      return decodeLinks(await this.#request(nodeId, { topic: 'links' }))
+    })
+  }
+
+  async storage(nodeId: string): Promise<Aged<StorageReading>> {
+    if (nodeId === this.#components.nodeId) return { reading: await this.#localStorage(), ageMs: 0 }
+    return await this.#reuse(this.#storage, { nodeId, reuseMs: REUSE_MS }, async () => {
+      const known = this.#images.get(nodeId) ?? []
+      const body = await this.#request(nodeId, {
+        topic: 'storage',
+        knownImages: fingerprint(known),
+      })
+      const reading = decodeStorage(body, known)
+      this.#images.set(nodeId, reading.images)
+      return reading
+    })
+  }
+
+  #localStorage(): Promise<StorageReading> {
+    return readStorage(this.#components.images, this.#components.dataDirectory)
+  }
+
+  async #reuse<T>(
+    questions: BoundedMap<string, Question<T>>,
+    { nodeId, reuseMs }: { readonly nodeId: string; readonly reuseMs: number },
+    ask: () => Promise<T>,
+  ): Promise<Aged<T>> {
+    const { nodeId: ownId, store, mesh, clock } = this.#components
+    if (mesh.peer(nodeId)?.link !== 'up') {
+      questions.delete(nodeId)
+      throw new SwarmError('UNAVAILABLE', 'this node has no link to it')
+    }
+    const nowMs = clock.monotonicMs()
+    const ends = [ownId, nodeId].flatMap((id) => store.get('nodes', id) ?? [])
+    const ageMsMax = ends.some(isMetered) ? reuseMs * METERED_FACTOR : reuseMs
+    let question = questions.get(nodeId)
+    if (question === undefined || nowMs - question.askedMs >= ageMsMax) {
+      question = { askedMs: nowMs, response: ask() }
+      questions.set(nodeId, question)
+    }
+    const reading = await question.response
+    return { reading, ageMs: Math.ceil(clock.monotonicMs() - question.askedMs) }
+  }
+
+  /** Other clients may share the response, so no client's signal can cancel the request. */
+  #request(nodeId: string, request: SurveyRequest): Promise<unknown> {
+    const options = { timeoutMs: TIMEOUT_MS, isIncidental: true }
+    return this.#components.mesh
+      .request(nodeId, SURVEY_METHOD, request, options)
+      .catch((error: unknown) => explainFailure(error, request.topic))
+  }
+}
