@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes a checkout ready to run. On a fresh clone it first runs `npm ci`, without install scripts.
 # It then links the Node binary that npm installed (npm 10 removes the link when it omits the
-# package for the other CPU architecture) and builds the netlink addon.
+# package for the other CPU architecture) and builds the netlink addon and the dashboard.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -27,3 +27,4 @@ if ! "$link" --version >/dev/null; then
   exit 1
 fi
 sh scripts/build-native.sh
+sh scripts/build-dashboard.sh

@@ -7,6 +7,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { ARCHIVE_PATH } from '../src/dashboard/server/assets.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle } from './bundle.ts'
 import { makeDebianPackage } from './debian.ts'
@@ -60,6 +61,7 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
       'package.json': join(ROOT, 'package.json'),
       [basename(addon)]: addon,
       [basename(keeper)]: keeper,
+      [basename(ARCHIVE_PATH)]: join(ROOT, ARCHIVE_PATH),
       'koffi.node': join(modules, koffi),
       'classic-level.node': join(ROOT, 'node_modules', level),
     }

@@ -173,6 +173,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     needsDataKey: true,
     load: async () => (await import('./alerts/alert-routes.ts')).alertRoutes,
   },
+  {
+    areas: ['skein/ui'],
+    load: async () => (await import('./dashboard/dashboard-routes.ts')).dashboardRoutes,
+  },
   { load: async () => (await import('./system/unsupported.ts')).unsupportedRoutes },
 ]
 

@@ -165,6 +165,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE',
     load: async () => (await import('./commands/image/image-inspect.ts')).tag,
   },
+  ui: {
+    short: 'Serve the web dashboard and print a link to it',
+    load: async () => (await import('./commands/system/ui.ts')).ui,
+  },
   version: {
     short: 'Show the Skein version information',
     load: async () => (await import('./commands/system/version.ts')).version,

@@ -11,7 +11,7 @@ import type { Command, CommandContext, Console } from './parser/command.ts'
 import { COMMANDS, GROUPS } from './commands.ts'
 import { findEntry } from './parser/entry.ts'
 import type { Entry, Group } from './parser/entry.ts'
-import { ApiClient, ApiError, ConnectionError } from '../client/connection.ts'
+import { ApiClient, ApiError, ChangeError, ConnectionError } from '../client/connection.ts'
 import { defaultSocketPath } from './default-paths.ts'
 import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts'
 import { suggestContext } from './client/contexts.ts'
@@ -285,7 +285,7 @@ function reportError(error: unknown, console: Console): number {
     console.writeError(`Error response from daemon: ${error.message}\n`)
     return 1
   }
-  if (error instanceof ConnectionError) {
+  if (error instanceof ConnectionError || error instanceof ChangeError) {
     console.writeError(`${error.message}\n`)
     return 1
   }

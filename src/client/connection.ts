@@ -2,7 +2,7 @@
  * HTTP client for the daemon's API. Each call makes one request and exchanges JSON.
  * Errors from the daemon are worded as Docker prints them.
  */
-import type { IncomingMessage, RequestOptions } from 'node:http'
+import type { Agent, IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
@@ -36,6 +36,11 @@ export class ConnectionError extends Error {
   override readonly name = 'ConnectionError'
 }
 
+/** The client refuses a change without sending it to the daemon. */
+export class ChangeError extends Error {
+  override readonly name = 'ChangeError'
+}
+
 /** Query parameters. Undefined values are omitted, and a list becomes a repeated parameter. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>
 
@@ -62,9 +67,19 @@ export class ApiClient {
   readonly endpoint: Endpoint
   /** The CLI command, such as `service update`, which the daemon records in the audit log. */
   readonly command: string
+  readonly #agent: Agent | undefined
 
-  /** @param endpoint required if the host is not a local socket */
-  constructor(host: string, command: string, endpoint: Endpoint = host.replace(/^unix:\/\//, '')) {
+  /**
+   * @param endpoint required if the host is not a local socket
+   * @param agent keeps idle connections to a socket, instead of Node's global agent
+   */
+  constructor(
+    host: string,
+    command: string,
+    endpoint: Endpoint = host.replace(/^unix:\/\//, ''),
+    agent?: Agent,
+  ) {
+    this.#agent = agent
     this.host = host
     this.command = command
     this.endpoint = endpoint
@@ -112,8 +127,9 @@ export class ApiClient {
     path: string,
     query: Query = {},
     signal?: AbortSignal,
+    headers: CallOptions['headers'] = {},
   ): AsyncGenerator<Uint8Array> {
-    const message = await this.open('GET', path, { query, signal })
+    const message = await this.open('GET', path, { query, signal, headers })
     const { socket } = message
     try {
       yield* message as AsyncIterable<Uint8Array>
@@ -126,8 +142,8 @@ export class ApiClient {
   }
 
   /**
-   * Makes a request on a connection of its own, and resolves as soon as the response headers
-   * arrive. If reading `source` fails, the request is aborted.
+   * Makes a request, by default on a connection of its own, and resolves as soon as the response
+   * headers arrive. If reading `source` fails, the request is aborted.
    * @throws ApiError, ConnectionError
    */
   open(
@@ -136,7 +152,7 @@ export class ApiClient {
     options: CallOptions & { readonly source?: Readable } = {},
   ): Promise<IncomingMessage> {
     const { source } = options
-    return this.#send(method, path, { ...options, hasOwnConnection: true }, (request) => {
+    return this.#send(method, path, { hasOwnConnection: true, ...options }, (request) => {
       if (source === undefined) request.end()
       else source.once('error', (error) => request.destroy(error)).pipe(request)
     })
@@ -209,7 +225,7 @@ export class ApiClient {
     headers: Readonly<Record<string, string>>,
   ): RequestOptions {
     const { endpoint } = this
-    const agent = options.hasOwnConnection === true ? false : undefined
+    const agent = options.hasOwnConnection === true ? false : this.#agent
     return {
       ...(typeof endpoint === 'string'
         ? { socketPath: endpoint, agent }

@@ -48,6 +48,11 @@ interface HttpHandler {
    * when the client disconnects or the server closes.
    */
   handle(message: IncomingMessage, signal: AbortSignal): Promise<Reply>
+  /**
+   * Takes over a connection that asks for an upgrade, or returns the reply that refuses it. If this
+   * is omitted, `handle` receives such requests.
+   */
+  upgrade?(message: IncomingMessage, connection: Duplex, signal: AbortSignal): Reply | undefined
 }
 
 /** Serves HTTP on whichever address its {@link listener} is bound to. */
@@ -140,7 +145,11 @@ export class HttpServer implements AsyncDisposable {
     connection.on('error', () => {})
     const signal = AbortSignal.any([disconnect.signal, this.#closing.signal])
     const headers = this.#handler.headers()
-    const reply = await this.#handler.handle(message, signal)
+    const reply =
+      this.#handler.upgrade === undefined
+        ? await this.#handler.handle(message, signal)
+        : this.#handler.upgrade(message, connection, signal)
+    if (reply === undefined) return
     if (reply.type === 'session') {
       const format = {
         'Content-Type': reply.contentType,

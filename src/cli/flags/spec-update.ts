@@ -3,6 +3,7 @@
  * Removals are applied before additions, so that a single command can replace a value. The
  * behaviour follows `docker service update`.
  */
+import { nextForceUpdate } from '../../client/service-changes.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
   ContainerSpec,
@@ -55,6 +56,7 @@ export function applyUpdateFlags(
   { environment, networkNames, files }: UpdateInputs,
 ): ServiceSpec {
   const { TaskTemplate: template } = spec
+  const { ForceUpdate: forceUpdate = 0 } = template
   return {
     ...spec,
     ...updateLabels(args, 'label', spec.Labels),
@@ -69,7 +71,7 @@ export function applyUpdateFlags(
       ...updatePlacement(args, template.Placement),
       ...updateNetworks(args, template, networkNames),
       ...applyLogDriverFlags(args, template.LogDriver),
-      ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0, args.flag('force')),
+      ForceUpdate: args.flag('force') ? nextForceUpdate(forceUpdate) : forceUpdate,
     },
     ...updateMode(args, spec),
     ...updateEndpoint(args, spec),
@@ -78,15 +80,6 @@ export function applyUpdateFlags(
       RollbackConfig: applyUpdateConfigFlags(args, 'rollback', spec.RollbackConfig),
     }),
   }
-}
-
-/**
- * Returns the next `ForceUpdate` counter, which is incremented only if the update is forced. A
- * counter that is too large for a number is represented as a string.
- */
-function nextForceUpdate(count: number | string, isForced: boolean): number | string {
-  if (!isForced) return count
-  return typeof count === 'number' ? count + 1 : String(BigInt(count) + 1n)
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Decides which requests the metrics port answers. TLS has already checked client certificates. */
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
-import { isIP } from 'node:net'
+import { hostOfHeader, isAddressOrLocalhost } from '../../api/http/host-header.ts'
 import type { Reply } from '../../api/http/reply.ts'
 import type { MetricsPortOptions } from './port-options.ts'
 
@@ -24,7 +24,9 @@ export class PortAccess {
 
   /** Returns an error reply if the request is denied, or undefined if it is allowed. */
   check(path: string, query: URLSearchParams, headers: IncomingHttpHeaders): Reply | undefined {
-    if (this.#refusesHostNames && !isAddressOrLocalhost(headers.host)) {
+    // Browsers always send a Host header, so a request without one is not from a web page.
+    const host = hostOfHeader(headers.host ?? 'localhost')
+    if (this.#refusesHostNames && !isAddressOrLocalhost(host)) {
       const text =
         'metrics: connect to "localhost" or an IP address; to use a host name, start the daemon with ' +
         '--metrics-token-file\n'
@@ -50,10 +52,4 @@ export class PortAccess {
 
 function digest(token: string): Buffer {
   return createHash('sha256').update(token).digest()
-}
-
-/** Browsers always send a Host header, so a request without one is not from a web page. */
-function isAddressOrLocalhost(header = 'localhost'): boolean {
-  const host = header.replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1')
-  return host.toLowerCase() === 'localhost' || isIP(host) !== 0
 }

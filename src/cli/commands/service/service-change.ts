@@ -1,11 +1,12 @@
 /** `skein service scale`, `skein service rm` and `skein service accept-volumes` */
 import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
-import { ApiError } from '../../../client/connection.ts'
+import type { Command } from '../../parser/command.ts'
+import { ApiError, ChangeError } from '../../../client/connection.ts'
 import { suggestObject } from '../../parser/object-names.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
+import { scaleService } from '../../../client/service-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
@@ -54,10 +55,10 @@ export const scale: Command = withDryRun({
     let exitCode = 0
     for (const { name, replicas } of targets) {
       try {
-        ids.push(await scaleService(context, name, replicas))
+        ids.push(await scaleService(new SwarmApi(context.client), name, replicas))
         context.console.write(`${name} scaled to ${replicas}\n`)
       } catch (error) {
-        if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error
+        if (!(error instanceof ApiError) && !(error instanceof ChangeError)) throw error
         const prefix = error instanceof ApiError ? 'Error response from daemon: ' : ''
         const suggestion =
           context.isDestructive === true ? '' : await suggestObject(context.client, error.message)
@@ -70,26 +71,6 @@ export const scale: Command = withDryRun({
     return exitCode
   },
 })
-
-async function scaleService(
-  context: CommandContext,
-  name: string,
-  replicas: number,
-): Promise<string> {
-  const api = new SwarmApi(context.client)
-  const service = await api.service(name)
-  const mode = service.Spec.Mode ?? {}
-  if (mode.Global !== undefined || mode.GlobalJob !== undefined) {
-    throw new CommandError('scale can only be used with replicated or replicated-job mode')
-  }
-  const job = mode.ReplicatedJob
-  const scaled =
-    job === undefined
-      ? { Replicated: { ...mode.Replicated, Replicas: replicas } }
-      : { ReplicatedJob: { ...job, TotalCompletions: replicas } }
-  await api.updateService(service, { ...service.Spec, Mode: scaled }, {}, { requireReplicas: '1' })
-  return service.ID
-}
 
 /**
  * Parses `SERVICE=REPLICAS`.

@@ -1,0 +1,27 @@
+/** The changes to services that both the CLI and the dashboard make. */
+import { ChangeError } from './connection.ts'
+import type { SwarmApi } from './swarm-api.ts'
+
+/**
+ * Resolves to the service's ID. The daemon refuses if the autoscaler would undo the change.
+ * @throws ChangeError, ApiError
+ */
+export async function scaleService(api: SwarmApi, name: string, replicas: number): Promise<string> {
+  const service = await api.service(name)
+  const mode = service.Spec.Mode ?? {}
+  if (mode.Global !== undefined || mode.GlobalJob !== undefined) {
+    throw new ChangeError('scale can only be used with replicated or replicated-job mode')
+  }
+  const job = mode.ReplicatedJob
+  const scaled =
+    job === undefined
+      ? { Replicated: { ...mode.Replicated, Replicas: replicas } }
+      : { ReplicatedJob: { ...job, TotalCompletions: replicas } }
+  await api.updateService(service, { ...service.Spec, Mode: scaled }, {}, { requireReplicas: '1' })
+  return service.ID
+}
+
+/** Increments a `ForceUpdate` counter, which is a string if it is too large for a number. */
+export function nextForceUpdate(count: number | string): number | string {
+  return typeof count === 'number' ? count + 1 : String(BigInt(count) + 1n)
+}
