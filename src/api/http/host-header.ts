@@ -1,4 +1,4 @@
-/** Reads the `Host` header, which reveals DNS rebinding: a foreign name that points at this node. */
+/** Reads the `Host` header, which reveals DNS rebinding: a foreign name for this node. */
 import { isIP } from 'node:net'
 
 /** Returns the host in lower case, without the port, brackets or a trailing dot. */

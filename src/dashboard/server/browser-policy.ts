@@ -41,7 +41,7 @@ export interface Site {
 
 /**
  * Refuses a request from another origin, or for a host name that someone else may have pointed at
- * this machine (DNS rebinding). A request without `Origin` is a navigation or is not from a browser.
+ * this machine (DNS rebinding). Browsers send `Origin` with every write and WebSocket.
  * @throws PERMISSION_DENIED
  */
 export function assertSameSite(site: Site, { host = '', origin }: IncomingHttpHeaders): void {

@@ -35,7 +35,7 @@ import type { Channel } from './web-sockets.ts'
 /** Further connections are closed. */
 const CONNECTIONS_MAX = 256
 
-/** The options for the listener. The request timeout leaves time for a stack file on a slow link. */
+/** The request timeout leaves time for a stack file on a slow link. */
 export const HTTP_OPTIONS: ServerOptions = {
   headersTimeout: 20_000,
   requestTimeout: 120_000,

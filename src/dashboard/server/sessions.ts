@@ -58,7 +58,7 @@ export class Session {
   /** Counts a WebSocket until `closed` aborts. @throws RESOURCE_EXHAUSTED */
   addSocket(closed: AbortSignal): void {
     if (this.#sockets >= SESSION_SOCKETS_MAX) {
-      const message = `at most ${SESSION_SOCKETS_MAX} streams and shells can be open; close some tabs`
+      const message = `at most ${SESSION_SOCKETS_MAX} streams can be open; close some tabs`
       throw new SwarmError('RESOURCE_EXHAUSTED', message)
     }
     this.#sockets += 1
