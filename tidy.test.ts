@@ -74,6 +74,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
   compose: ['base', 'formats', 'store/specs'],
   client: ['base', 'store/specs', 'api'],
+  stack: ['base', 'formats', 'store/specs', 'api', 'compose', 'client'],
   builder: [
     'base',
     'host',
@@ -121,6 +122,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'builder',
     'monitoring',
     'client',
+    'stack',
     'dashboard',
   ],
   cli: [
@@ -131,6 +133,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'api',
     'compose',
     'client',
+    'stack',
     'dashboard',
     'daemon',
   ],

@@ -3,10 +3,12 @@
  * import.
  */
 import { run } from './cli/run.ts'
+import { LOADER_COMMAND } from './stack/posted/protocol.ts'
 
 /** Runs the command line of this process. */
 export async function main(): Promise<void> {
-  process.exitCode = await run(process.argv.slice(2))
+  if (process.argv[2] === LOADER_COMMAND) await import('./stack/posted/loader-child.ts')
+  else process.exitCode = await run(process.argv.slice(2))
 }
 
 /** Loads the modules that every daemon needs, so that `scripts/code-cache.ts` can cache them. */

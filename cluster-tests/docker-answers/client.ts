@@ -5,7 +5,7 @@ import type { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open, send } from '../../src/api/testing/client.ts'
-import { readRecords } from '../../src/cli/client/log-stream.ts'
+import { readRecords } from '../../src/formats/log-stream.ts'
 import type { Exchange } from './recordings.ts'
 
 /** How long to read from a streaming response that never ends. */

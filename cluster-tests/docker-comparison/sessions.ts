@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { until } from '../../scripts/daemon-process.ts'
-import { readFrames } from '../../src/cli/client/log-stream.ts'
+import { readFrames } from '../../src/formats/log-stream.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import type { Engine } from './engine.ts'
 

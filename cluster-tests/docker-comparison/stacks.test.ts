@@ -8,6 +8,7 @@ import { dirname, join } from 'node:path'
 import { SKEIN, run, until } from '../../scripts/daemon-process.ts'
 import { isSwarmError } from '../../src/base/errors.ts'
 import { loadStack } from '../../src/compose/load.ts'
+import { localFiles } from '../../src/compose/local-files.ts'
 import { formatStack } from '../../src/compose/stack-text.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { comparison } from './comparison.ts'
@@ -241,7 +242,7 @@ async function recordCases(engine: Engine, tool: 'compose' | 'stack'): Promise<v
 /** Does what `skein stack config` does, without starting a process for each case. */
 function skeinConfig(files: readonly string[]): string | undefined {
   try {
-    return formatStack(loadStack(files, { environment: VARIABLES }).stack)
+    return formatStack(loadStack(files, { access: localFiles, environment: VARIABLES }).stack)
   } catch (error) {
     if (isSwarmError(error, 'INVALID_ARGUMENT')) return undefined
     throw error

@@ -21,6 +21,7 @@ const LOADED_ON_DEMAND = [
   'src/api/registry/manifests.ts',
   'src/api/secrets/',
   'src/api/services/service-schema.ts',
+  'src/api/stacks/',
   'src/api/stats/stats-routes.ts',
   'src/api/swarm/',
   'src/api/volumes/',
@@ -35,6 +36,7 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/metrics/',
   'src/monitoring/serving/',
   'src/monitoring/survey/',
+  'src/stack/posted/',
 ]
 
 /** Makes the daemon log the URL of every module that it loads. */

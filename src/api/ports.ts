@@ -6,6 +6,7 @@ import type { Duplex } from 'node:stream'
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
 import type { Builder } from './build/ports.ts'
+import type { Stacks } from './stacks/ports.ts'
 import type { AutoscalingStatus } from '../control/autoscaling/ports.ts'
 import type { FailureCounts } from '../control/observations.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
@@ -319,6 +320,8 @@ export interface ApiComponents {
   readonly imageCommands?: ImageCommands
   /** If omitted, `build` returns 501 and the build cache is empty. */
   readonly builder?: Builder
+  /** If omitted, posting a stack file returns 501. */
+  readonly stacks?: Stacks
   /** If omitted, `pull` returns 501. */
   readonly registries?: RegistryImages
   /** Undefined if the registry endpoint is disabled. */

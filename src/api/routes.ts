@@ -130,6 +130,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./dry-run/dry-run-routes.ts')).dryRunRoutes,
   },
   {
+    areas: ['skein/stacks'],
+    load: async () => (await import('./stacks/stack-routes.ts')).stackRoutes,
+  },
+  {
     areas: ['volumes'],
     load: async () => (await import('./volumes/volume-routes.ts')).volumeRoutes,
   },

@@ -12,8 +12,13 @@ import { progressBar } from './output/canvas.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { CommandContext } from './parser/command.ts'
 import { Screen } from './progress-screen.ts'
-import { fetchProgress, isRollingBack, monitorMs, progressLine } from './progress-state.ts'
-import type { ProgressOptions, ServiceProgress } from './progress-state.ts'
+import {
+  fetchProgress,
+  isRollingBack,
+  monitorMs,
+  progressLine,
+} from '../stack/progress/progress-state.ts'
+import type { ProgressOptions, ServiceProgress } from '../stack/progress/progress-state.ts'
 import { ProgressTimeout, progressTimeoutMs } from './progress-timeout.ts'
 import { taskNotice, taskReason } from '../api/problems/task-history.ts'
 
@@ -162,7 +167,7 @@ export class ConvergenceWait {
   async #describeNewFailures(): Promise<void> {
     for (const { service, failure } of this.#services) {
       if (failure === undefined || this.#failedTasks.has(service.ID)) continue
-      const { describeFailedTask } = await import('./progress-failure.ts')
+      const { describeFailedTask } = await import('../stack/progress/progress-failure.ts')
       this.#failedTasks.set(service.ID, await describeFailedTask(this.#api, service, failure))
     }
   }

@@ -2,15 +2,16 @@
  * Assembles a service's environment after all files have been merged, so that `environment` takes
  * precedence over `env_file` whichever stack file each comes from.
  */
-import { existsSync } from 'node:fs'
 import { PathError } from './errors.ts'
+import type { FileAccess } from './file-access.ts'
 import type { Service } from './schema.ts'
 import { absolutePath, mapValues } from './specs/resolve-content.ts'
 import type { PathScope } from './specs/resolve-content.ts'
-import { readEnvFileEntries } from './variable-files.ts'
+import { parseEnvFile } from './variable-files.ts'
 import type { EnvFileEntry } from './variable-files.ts'
 
 interface Scope extends PathScope {
+  readonly access: FileAccess
   readonly notice: (message: string) => void
 }
 
@@ -52,11 +53,13 @@ function* fileVariables(service: Service, name: string, scope: Scope): Generator
   for (const entry of files) {
     const { path = '', required, format } = typeof entry === 'string' ? { path: entry } : entry
     const file = absolutePath(path, scope)
-    if (!existsSync(file)) {
+    if (scope.access.kindOf(file) === undefined) {
       if (required === false) continue
       throw new PathError(['services', name, 'env_file'], `file not found: ${file}`)
     }
-    const entries = readEnvFileEntries(file).filter((item) => !Object.hasOwn(declared, item.name))
+    const entries = parseEnvFile(scope.access.readText(file), file).filter(
+      (item) => !Object.hasOwn(declared, item.name),
+    )
     if (format !== 'raw') for (const text of syntaxNotices(file, entries)) scope.notice(text)
     for (const item of entries) {
       const value = item.value ?? scope.variables[item.name]

@@ -3,7 +3,6 @@
  * different file. As in Compose, this happens before the stack's files are merged. Source:
  * compose-spec `05-services.md`.
  */
-import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { mergeFiles } from './merge.ts'
 import type { Service } from './schema.ts'
@@ -12,8 +11,11 @@ import type { PathScope } from './specs/resolve-content.ts'
 import { errorAtPath } from './stack-source.ts'
 import type { StackSource } from './stack-source.ts'
 
-/** Reads one service from a file. The file's other services need not be valid. */
-type ServiceReader = (file: string, service: string) => StackSource
+interface ServiceReader {
+  exists(file: string): boolean
+  /** Reads one service from a file. The file's other services need not be valid. */
+  read(file: string, service: string): StackSource
+}
 
 /** A service, and the file and directory that it comes from. */
 interface Link {
@@ -31,19 +33,19 @@ interface Link {
 export function extendedServices(
   source: StackSource,
   scope: PathScope,
-  read: ServiceReader,
+  reader: ServiceReader,
 ): Record<string, Service> {
   const services = Object.keys(source.content.services ?? {}).map((name) => {
-    const chain = chainOf({ name, source, scope, isBaseFile: false }, read)
+    const chain = chainOf({ name, source, scope, isBaseFile: false }, reader)
     return [name, chain.reduceRight(inherit, {})] as const
   })
   return Object.fromEntries(services)
 }
 
 /** Returns the service, followed by its base, the base of that, and so on. */
-function chainOf(first: Link, read: ServiceReader): Link[] {
+function chainOf(first: Link, reader: ServiceReader): Link[] {
   const chain = [first]
-  for (let link = baseOf(first, read); link !== undefined; link = baseOf(link, read)) {
+  for (let link = baseOf(first, reader); link !== undefined; link = baseOf(link, reader)) {
     const { name, source } = link
     const isCircular = chain.some(
       (other) => other.name === name && resolve(other.source.file) === resolve(source.file),
@@ -55,7 +57,7 @@ function chainOf(first: Link, read: ServiceReader): Link[] {
   return chain
 }
 
-function baseOf(link: Link, read: ServiceReader): Link | undefined {
+function baseOf(link: Link, reader: ServiceReader): Link | undefined {
   const { extends: reference } = serviceOf(link) ?? {}
   if (reference === undefined) return undefined
   const { service: name = '', file = '' } = reference
@@ -63,10 +65,10 @@ function baseOf(link: Link, read: ServiceReader): Link | undefined {
   let base: Link = { ...link, name }
   if (file !== '') {
     const path = absolutePath(file, link.scope)
-    if (!existsSync(path)) throw errorAt(link, `file not found: ${path}`)
+    if (!reader.exists(path)) throw errorAt(link, `file not found: ${path}`)
     const scope = { ...link.scope, directory: dirname(path) }
-    base = { name, source: read(path, name), scope, isBaseFile: true }
-  } else if (link.isBaseFile) base = { ...base, source: read(link.source.file, name) }
+    base = { name, source: reader.read(path, name), scope, isBaseFile: true }
+  } else if (link.isBaseFile) base = { ...base, source: reader.read(link.source.file, name) }
   if (serviceOf(base) !== undefined) return base
   throw errorAt(link, `there is no service "${name}" in ${base.source.file}`)
 }

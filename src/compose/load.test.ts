@@ -6,6 +6,7 @@ import test from 'ava'
 import { array, assert, property, string } from 'fast-check'
 import { shellWords } from '../formats/shell-words.ts'
 import { loadStack } from './load.ts'
+import { localFiles } from './local-files.ts'
 import type { LoadedStack } from './load.ts'
 import { buildServiceSpec } from './specs/service-spec.ts'
 import { startOrder } from './start-order.ts'
@@ -28,7 +29,7 @@ function load(
   const paths = Object.keys(files).filter((name) => name.startsWith('stack'))
   return loadStack(
     paths.map((name) => join(folder, name)),
-    { environment },
+    { access: localFiles, environment },
   )
 }
 

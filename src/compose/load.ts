@@ -3,11 +3,11 @@
  * directory, except in an included file, where they are resolved against that file's directory. A
  * `.env` file next to the first file supplies variables that are not set in the CLI's environment.
  */
-import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { toTypedData } from './document.ts'
 import { withEnvironment } from './environment.ts'
 import { extendedServices } from './extends.ts'
+import type { FileAccess } from './file-access.ts'
 import { externalNotices, ignoredOptionNotices } from './ignored.ts'
 import type { Variables } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
@@ -37,6 +37,8 @@ export interface LoadedStack {
   readonly directory: string
   /** The CLI's environment, plus the variables from `.env`. */
   readonly variables: Variables
+  /** Reads the files of secrets and configs. */
+  readonly access: FileAccess
   /** Notices for the user, such as which options are ignored. */
   readonly notices: readonly string[]
   /** Calls `action` and adds the file and line to any `PathError` that it throws. */
@@ -46,6 +48,9 @@ export interface LoadedStack {
 }
 
 interface LoadOptions {
+  readonly access: FileAccess
+  /** Called for each stack file before the files that it refers to are read. It may throw. */
+  readonly onSource?: (source: StackSource) => void
   /** The CLI's environment. */
   readonly environment: Variables
   /** Whether to leave variables unexpanded. */
@@ -61,8 +66,9 @@ const INCLUDE_DEPTH_MAX = 16
 /** @throws INVALID_ARGUMENT with file and line */
 export function loadStack(files: readonly string[], options: LoadOptions): LoadedStack {
   const [first = '-'] = files
-  const directory = first === '-' ? process.cwd() : dirname(resolve(first))
-  const loader = new Loader(options.skipInterpolation === true)
+  const { access } = options
+  const directory = first === '-' ? access.workingDirectory() : dirname(resolve(first))
+  const loader = new Loader(options)
   const variables = loader.loadVariables(directory, options.environment)
   const load = (): Stack => {
     const {
@@ -82,6 +88,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
     stack,
     directory,
     variables,
+    access,
     notices: [
       ...loader.notices,
       ...ignoredOptionNotices(stack.services),
@@ -111,7 +118,7 @@ interface FileScope {
 
 /** Reads files and keeps their sources, so that errors can name a file and line. */
 class Loader {
-  readonly #skipsInterpolation: boolean
+  readonly #options: LoadOptions
   readonly #sources: StackSource[] = []
   /** The variables of the first file that defines each service. An included file has its own. */
   readonly #serviceVariables = new Map<string, Variables>()
@@ -119,8 +126,8 @@ class Loader {
   readonly extensions: Record<string, unknown> = {}
   readonly #notice = (message: string): void => void this.notices.add(message)
 
-  constructor(skipsInterpolation: boolean) {
-    this.#skipsInterpolation = skipsInterpolation
+  constructor(options: LoadOptions) {
+    this.#options = options
   }
 
   /**
@@ -129,23 +136,31 @@ class Loader {
    */
   loadVariables(directory: string, outer: Variables): Variables {
     const path = join(directory, '.env')
-    const isFile = existsSync(path) && !statSync(path).isDirectory()
-    return isFile ? withDotEnv(path, outer, this.#notice) : copyVariables(outer)
+    const isFile = this.#options.access.kindOf(path) === 'file'
+    return isFile ? this.#withDotEnv(path, outer) : copyVariables(outer)
+  }
+
+  #withDotEnv(file: string, outer: Variables): Variables {
+    return withDotEnv({ file, text: this.#options.access.readText(file) }, outer, this.#notice)
   }
 
   load(files: readonly string[], scope: FileScope): StackFile {
+    const { access, skipInterpolation = false, onSource } = this.#options
+    const variables = skipInterpolation ? undefined : scope.variables
+    const reading = { access, variables, onNotice: this.#notice }
     let merged: StackFile = {}
     for (const path of files) {
-      const variables = this.#skipsInterpolation ? undefined : scope.variables
-      const source = readStackSource(path, variables, this.#notice)
+      const source = readStackSource(path, reading)
+      onSource?.(source)
       this.#sources.push(source)
       for (const [name, value] of source.tree.entries) {
         if (name.startsWith('x-')) this.extensions[name] = toTypedData(value)
       }
       merged = mergeFiles(merged, this.#loadIncludes(source, scope), [])
-      const services = extendedServices(source, scope, (file, service) =>
-        readStackSource(file, variables, this.#notice, service),
-      )
+      const services = extendedServices(source, scope, {
+        exists: (file) => access.kindOf(file) !== undefined,
+        read: (file, service) => readStackSource(file, reading, service),
+      })
       for (const name of Object.keys(services)) {
         if (!this.#serviceVariables.has(name)) this.#serviceVariables.set(name, scope.variables)
       }
@@ -166,7 +181,7 @@ class Loader {
       const variableFiles = item.env_file?.map((path) => absolutePath(path, scope))
       const variables =
         variableFiles?.reduceRight(
-          (outer, path) => withDotEnv(path, outer, this.#notice),
+          (outer, path) => this.#withDotEnv(path, outer),
           scope.variables,
         ) ?? this.loadVariables(directory, scope.variables)
       const inner = { directory, variables, depth: depth + 1 }
@@ -193,7 +208,8 @@ class Loader {
   withEnvironments(services: Stack['services'], scope: FileScope): Stack['services'] {
     return mapValues(services, (service, name) => {
       const variables = this.#serviceVariables.get(name) ?? scope.variables
-      return withEnvironment(service, name, { ...scope, variables, notice: this.#notice })
+      const { access } = this.#options
+      return withEnvironment(service, name, { ...scope, access, variables, notice: this.#notice })
     })
   }
 

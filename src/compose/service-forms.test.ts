@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { loadStack } from './load.ts'
+import { localFiles } from './local-files.ts'
 import { buildServiceSpec } from './specs/service-spec.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skein-forms-'))
@@ -26,7 +27,10 @@ function convert(options: string, files: Readonly<Record<string, string>> = {}):
     writeFileSync(join(folder, name), content)
   }
   const environment = { MODE: '400' }
-  const { stack, notices, withLocation } = loadStack([join(folder, 'stack.yml')], { environment })
+  const { stack, notices, withLocation } = loadStack([join(folder, 'stack.yml')], {
+    access: localFiles,
+    environment,
+  })
   const context = { stack, name: 'st', secrets: new Map([['st_key', 'id']]), configs: new Map() }
   const spec = withLocation(() => buildServiceSpec('web', context))
   return { spec, container: spec.TaskTemplate.ContainerSpec, notices, folder }

@@ -1,6 +1,7 @@
 /** Decodes, interpolates and validates one stack file, keeping the line number of every value. */
 import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, toStringData } from './document.ts'
 import type { Leaf, Source, Tree } from './document.ts'
+import type { FileAccess } from './file-access.ts'
 import { describeIssue } from './fields.ts'
 import { withOctalModes } from './file-modes.ts'
 import { FORBIDDEN } from './ignored.ts'
@@ -10,7 +11,6 @@ import { formatPath, sourceError } from './errors.ts'
 import type { Path } from './errors.ts'
 import { stackFile } from './schema.ts'
 import type { StackFile } from './schema.ts'
-import { readSource } from './source-text.ts'
 
 /** Maximum number of problems listed in one error. */
 const ISSUES_MAX = 10
@@ -20,17 +20,22 @@ export interface StackSource extends Source {
   readonly content: StackFile
 }
 
+interface ReadOptions {
+  readonly access: FileAccess
+  /** If undefined, variables are left unexpanded. */
+  readonly variables: Variables | undefined
+  readonly onNotice: (message: string) => void
+}
+
 /** @throws INVALID_ARGUMENT with file and line */
 export function readStackSource(
   path: string,
-  /** If undefined, variables are left unexpanded. */
-  variables: Variables | undefined,
-  onNotice: (message: string) => void,
+  { access, variables, onNotice }: ReadOptions,
   /** If given, the rest of the file is left out. */
   onlyService?: string,
 ): StackSource {
   const file = path === '-' ? 'standard input' : path
-  const text = readSource(path)
+  const text = access.readText(path)
   const parsed = parseSource(text, file)
   for (const [index, line] of text.split('\n').entries()) {
     if (!NO_BREAK_SPACE.test(line.replace(/(^|\s)#.*/, ''))) continue
@@ -64,9 +69,10 @@ export function readStackSource(
   throw combinedError(source, issues)
 }
 
-type Issue = readonly [path: Path, message: string]
+export type Issue = readonly [path: Path, message: string]
 
-function combinedError(source: Source, found: readonly Issue[]): Error {
+/** Builds one error with a line for each of the first few issues. */
+export function combinedError(source: Source, found: readonly Issue[]): Error {
   const [first, ...others] = found
     .slice(0, ISSUES_MAX)
     .map(([path, message]) => errorAtPath([source], path, message))

@@ -2,6 +2,7 @@ import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { loadStack } from './load.ts'
+import { localFiles } from './local-files.ts'
 import type { LoadedStack } from './load.ts'
 import { secretOrConfigBody, networkSpecs } from './specs/object-specs.ts'
 import { buildServiceSpec } from './specs/service-spec.ts'
@@ -38,12 +39,12 @@ function withoutUnset(value: unknown): unknown {
 function loadCase(name: string): LoadedStack {
   const override = join(FOLDER, `${name}.more.yml`)
   const files = [join(FOLDER, `${name}.yml`), ...(existsSync(override) ? [override] : [])]
-  return loadStack(files, { environment: ENVIRONMENT })
+  return loadStack(files, { access: localFiles, environment: ENVIRONMENT })
 }
 
 function buildRequests(name: string): object[] {
   const { stack, withLocation } = loadCase(name)
-  const scope = { name: 'st', variables: ENVIRONMENT }
+  const scope = { name: 'st', variables: ENVIRONMENT, access: localFiles }
   const bodies = (kind: 'secrets' | 'configs'): { readonly Name: string }[] =>
     Object.keys(stack[kind])
       .filter((key) => stack[kind][key]?.external !== true)

@@ -8,7 +8,6 @@ import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
 import { sourceError } from './errors.ts'
 import type { SourceLocation } from './errors.ts'
-import { readSource } from './source-text.ts'
 
 /**
  * `NAME=value`, `NAME: value` or `NAME`. A name may contain any character that shells or Java
@@ -41,12 +40,12 @@ interface Assignment {
  * @throws INVALID_ARGUMENT
  */
 export function withDotEnv(
-  file: string,
+  { file, text }: { readonly file: string; readonly text: string },
   outer: Variables,
   onNotice: (message: string) => void,
 ): Variables {
   const variables = copyVariables(outer)
-  for (const { name, line, template } of parseAssignments(file)) {
+  for (const { name, line, template } of parseAssignments(text, file)) {
     if (Object.hasOwn(outer, name) && outer[name] !== undefined) continue
     const onMissing = (missing: string): void =>
       onNotice(
@@ -64,8 +63,7 @@ export function copyVariables(variables: Variables): Record<string, string | und
   return Object.assign(Object.create(null) as Record<string, string | undefined>, variables)
 }
 
-function* parseAssignments(file: string): Generator<Assignment> {
-  const text = readSource(file)
+function* parseAssignments(text: string, file: string): Generator<Assignment> {
   const lines = text.split('\n')
   let end = -1
   let valueEnd = 0
@@ -127,15 +125,10 @@ export interface EnvFileEntry {
   readonly value: string | null
 }
 
-/** Reads an `env_file`. If a name is repeated, the last value wins. @throws INVALID_ARGUMENT */
-export function readEnvFile(path: string): Readonly<Record<string, string | null>> {
-  return Object.fromEntries(readEnvFileEntries(path).map(({ name, value }) => [name, value]))
-}
-
-/** Reads the `NAME=value` lines of an `env_file`. @throws INVALID_ARGUMENT */
-export function readEnvFileEntries(path: string): EnvFileEntry[] {
+/** Parses the `NAME=value` lines of an `env_file`. @throws INVALID_ARGUMENT */
+export function parseEnvFile(text: string, path: string): EnvFileEntry[] {
   const entries: EnvFileEntry[] = []
-  for (const [index, raw] of readSource(path).split('\n').entries()) {
+  for (const [index, raw] of text.split('\n').entries()) {
     const line = raw.trimStart()
     if (line === '' || line.startsWith('#')) continue
     const equals = line.indexOf('=')

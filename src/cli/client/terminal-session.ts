@@ -4,7 +4,7 @@
  */
 import type { Duplex } from 'node:stream'
 import { CommandError } from '../parser/command.ts'
-import { readFrames } from './log-stream.ts'
+import { readFrames } from '../../formats/log-stream.ts'
 
 interface SessionOptions {
   readonly hasInput: boolean

@@ -2,6 +2,7 @@
 import { withBuiltImageNames } from '../../compose/builds.ts'
 import { loadStack } from '../../compose/load.ts'
 import type { LoadedStack } from '../../compose/load.ts'
+import { localFiles } from '../../compose/local-files.ts'
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { formatStack } from '../../compose/stack-text.ts'
 import type { Arguments } from '../parser/arguments.ts'
@@ -14,13 +15,15 @@ import {
   QUIET_FLAG,
 } from '../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../parser/command.ts'
+import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import type { StackBuilds } from '../stack/builds.ts'
-import { Deployment } from '../stack/deployment.ts'
-import type { DeployOptions } from '../stack/deployment.ts'
-import { checkStackName, stackFilters } from '../stack/objects.ts'
+import type { DeployContext } from '../../stack/deploy-context.ts'
+import { Deployment } from '../../stack/deployment.ts'
+import type { DeployOptions } from '../../stack/deployment.ts'
+import { checkStackName, stackFilters } from '../../stack/objects.ts'
 import { waitForServices } from '../stack/progress.ts'
 import { removeStack } from '../stack/removal.ts'
 import { checkUnbuiltImages } from '../stack/unbuilt-images.ts'
@@ -95,12 +98,12 @@ export const deploy: Command = withDryRun({
     },
   ],
   async run(context, args) {
-    const options = parseDeployOptions(args)
+    const options = parseDeployOptions(context, args)
     const loaded = loadStackFiles(context, args)
     const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
     const builds = args.flag('build') ? await prepareBuilds(context, named, args) : undefined
     if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
-    const ids = await new Deployment(context, named, { ...options, builds }).run()
+    const ids = await new Deployment(deployContext(context), named, { ...options, builds }).run()
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
       quiet: args.flag('quiet'),
@@ -108,6 +111,14 @@ export const deploy: Command = withDryRun({
     })
   },
 })
+
+function deployContext(context: CommandContext): DeployContext {
+  return {
+    ...context,
+    print: (line) => context.console.write(`${line}\n`),
+    warn: (text) => context.console.writeError(`${text}\n`),
+  }
+}
 
 async function prepareBuilds(
   context: CommandContext,
@@ -119,7 +130,7 @@ async function prepareBuilds(
 }
 
 /** @throws CommandError */
-function parseDeployOptions(args: Arguments): DeployOptions {
+function parseDeployOptions({ environment }: CommandContext, args: Arguments): DeployOptions {
   const text = args.text('resolve-image') ?? 'always'
   const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
   if (resolveImage === undefined) {
@@ -133,7 +144,9 @@ function parseDeployOptions(args: Arguments): DeployOptions {
     name: checkStackName(args.positionals[0] ?? ''),
     prune: args.flag('prune'),
     resolveImage,
-    withRegistryAuth: args.flag('with-registry-auth'),
+    registryAuth: args.flag('with-registry-auth')
+      ? (image) => registryAuthHeader(image, environment)
+      : undefined,
     detach: args.flag('detach'),
     isDryRun: args.flag('dry-run'),
   }
@@ -147,7 +160,7 @@ function loadStackFiles({ console, environment }: CommandContext, args: Argument
   const files = args.list('compose-file').flatMap((text) => text.split(','))
   if (files.length === 0) throw new CommandError('Specify a Compose file (with --compose-file)')
   const skipInterpolation = args.flag('skip-interpolation')
-  const loaded = loadStack(files, { environment, skipInterpolation })
+  const loaded = loadStack(files, { access: localFiles, environment, skipInterpolation })
   for (const notice of loaded.notices) console.writeError(`${notice}\n`)
   return loaded
 }

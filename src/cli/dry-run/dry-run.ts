@@ -1,12 +1,10 @@
 /** Runs a command without sending its writes, and asks the daemon what they would do. */
-import type { DryRunJson } from '../../api/dry-run/dry-run.ts'
 import { indentedMessage } from '../../base/printable.ts'
-import { ApiError } from '../../client/connection.ts'
 import { printObject } from '../commands/inspect.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import type { Command, CommandContext } from '../parser/command.ts'
 import { predictionText } from './prediction-text.ts'
-import { RecordingClient } from './recording-client.ts'
+import { RecordingClient } from '../../stack/recording-client.ts'
 
 /** The exit code of a dry run that would change something. */
 const EXIT_CHANGED = 10
@@ -25,11 +23,7 @@ export async function dryRun(
     args.withFlag('detach'),
   )
   if (exitCode !== 0) return exitCode
-  const body = { Steps: client.steps }
-  const result = (await client.call('POST', '/skein/dry-run', { body })) as DryRunJson
-  if ('Problem' in result) {
-    throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
-  }
+  const result = await client.predict()
   for (const warning of result.Warnings) console.writeError(`${indentedMessage(warning)}\n`)
   if (!(await printObject(context, args, result))) console.write(predictionText(result))
   return result.Changed ? EXIT_CHANGED : 0

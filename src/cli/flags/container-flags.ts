@@ -3,7 +3,7 @@
  * (`--host`) and `service update` (`--host-add`, `--host-rm`). The behaviour follows `docker
  * service create`.
  */
-import { readEnvFile } from '../../compose/variable-files.ts'
+import { readEnvFile } from '../../compose/local-files.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'

@@ -3,7 +3,10 @@
  * is run, to keep start-up fast.
  */
 import type { Arguments } from './arguments.ts'
+import { CommandError } from '../../base/command-error.ts'
 import type { ApiClient } from '../../client/connection.ts'
+
+export { CommandError }
 
 /** The type of a flag's value. A `list` flag may be repeated. */
 type FlagKind = 'boolean' | 'string' | 'list' | 'uint' | 'decimal' | 'bytes' | 'duration'
@@ -87,26 +90,6 @@ export interface Command {
    * @throws CommandError, ApiError
    */
   run(context: CommandContext, args: Arguments): Promise<number>
-}
-
-/**
- * An error raised by the CLI itself, whose message is printed as is. As in Docker, the exit code is
- * 1, or 125 for an invalid flag.
- */
-export class CommandError extends Error {
-  override readonly name = 'CommandError'
-  readonly exitCode: number
-  /** Whether to print the usage line after the message. */
-  readonly showUsage: boolean
-
-  constructor(
-    message: string,
-    options: { readonly exitCode?: number; readonly showUsage?: boolean } = {},
-  ) {
-    super(message)
-    this.exitCode = options.exitCode ?? 1
-    this.showUsage = options.showUsage ?? false
-  }
 }
 
 /** Exit code for an invalid flag. */

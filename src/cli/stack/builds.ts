@@ -8,6 +8,7 @@ import { serviceBuilds } from '../../compose/builds.ts'
 import type { ServiceBuild } from '../../compose/builds.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { taggedImage } from '../../compose/specs/container-spec.ts'
+import type { ImageBuilds } from '../../stack/deploy-context.ts'
 import { directoryContext } from '../build/build-context.ts'
 import type { BuildContext } from '../build/build-context.ts'
 import { EXIT_INTERRUPTED, ImageBuilder } from '../build/image-builder.ts'
@@ -23,7 +24,7 @@ interface Job {
 }
 
 /** The builds of one deployment. */
-export class StackBuilds {
+export class StackBuilds implements ImageBuilds {
   readonly #context: CommandContext
   readonly #loaded: LoadedStack
   readonly #quiet: boolean

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../../client/connection.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
-import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
+import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from '../../stack/objects.ts'
 
 /**
  * How long to wait for tasks to stop. The wait needs a limit because a node that is down never

@@ -2,12 +2,12 @@
 import { isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Labels, NetworkSpec, SecretSpec } from '../../store/specs/spec.ts'
-import type { Variables } from '../interpolate.ts'
-import type { Stack } from '../load.ts'
+import type { LoadedStack, Stack } from '../load.ts'
 import { PathError } from '../errors.ts'
 import type { SecretOrConfig, Network } from '../schema.ts'
-import { readBytes } from '../source-text.ts'
 import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
+
+type ContentSources = Pick<LoadedStack, 'variables' | 'access'>
 
 /** The request body that creates a secret or config. */
 export interface SecretOrConfigBody extends SecretSpec {
@@ -88,14 +88,14 @@ export function secretOrConfigBody(
   stack: Stack,
   kind: 'secrets' | 'configs',
   key: string,
-  scope: { readonly name: string; readonly variables: Variables },
+  scope: ContentSources & { readonly name: string },
 ): SecretOrConfigBody {
   const object = stack[kind][key] ?? {}
   const { driver, driver_opts: Options, template_driver: template } = object
   return {
     Name: nameInSwarm(scope.name, key, object),
     Labels: stackLabels(scope.name, object.labels),
-    Data: driver === undefined ? readContent(object, [kind, key], scope.variables) : '',
+    Data: driver === undefined ? readContent(object, [kind, key], scope) : '',
     ...withoutUndefined({
       Driver: driver === undefined ? undefined : { Name: driver, ...withoutUndefined({ Options }) },
       Templating: template === undefined ? undefined : { Name: template },
@@ -107,7 +107,7 @@ export function secretOrConfigBody(
 function readContent(
   object: SecretOrConfig,
   path: readonly string[],
-  variables: Variables,
+  { variables, access }: ContentSources,
 ): string {
   const { file, content, environment } = object
   const sources = [file, content, environment].filter((item) => item !== undefined)
@@ -115,7 +115,7 @@ function readContent(
     throw new PathError(path, 'must have exactly one of file, content, environment or external')
   }
   try {
-    if (file !== undefined) return readBytes(file).toString('base64')
+    if (file !== undefined) return access.readBytes(file).toString('base64')
   } catch (error) {
     throw isSwarmError(error) ? new PathError([...path, 'file'], error.message) : error
   }

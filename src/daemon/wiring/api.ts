@@ -13,6 +13,7 @@ import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
 import { describeProxies } from '../../image/registry/transport/proxy.ts'
 import { isSlowPathNote } from '../../network/plane/desired-peers.ts'
+import { LazyStacks } from '../../stack/lazy-stacks.ts'
 import { createCallerIdentifier, grantSocketAccess } from '../adapters/access/callers.ts'
 import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
@@ -40,8 +41,9 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   const builder = started.use(
     new LazyBuilder({ ...base, store: engine.images }, options.dataDirectory),
   )
+  const stacks = started.use(new LazyStacks(base))
   const monitoring = await openMonitoring(startup, node, shared)
-  const components = { ...shared, ...monitoring, registryEndpoint, builder }
+  const components = { ...shared, ...monitoring, registryEndpoint, builder, stacks }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
   // The listener is registered after its server and is therefore disposed of first, which resets
   // relayed requests before the server closes.

@@ -20,7 +20,7 @@ import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../../cl
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../../api/problems/task-history.ts'
-import { createNameResolver } from '../service/tasks.ts'
+import { createNameResolver } from '../../../stack/progress/task-names.ts'
 import { withSizes } from './sizes.ts'
 
 /** Reasons are truncated to this length unless `--no-trunc` is set. */

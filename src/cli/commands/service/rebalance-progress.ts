@@ -10,7 +10,7 @@ import type { NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json
 import { fetchLines } from '../../fetch-text.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { CommandContext } from '../../parser/command.ts'
-import { describeFailedTask } from '../../progress-failure.ts'
+import { describeFailedTask } from '../../../stack/progress/progress-failure.ts'
 import { Screen } from '../../progress-screen.ts'
 import { ProgressTimeout } from '../../progress-timeout.ts'
 

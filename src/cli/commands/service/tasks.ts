@@ -17,7 +17,9 @@ import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, imageText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
+import type { ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
+import { createNameResolver, unresolvedNames } from '../../../stack/progress/task-names.ts'
+import type { TaskNames } from '../../../stack/progress/task-names.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 
@@ -140,39 +142,6 @@ const COLUMNS = [
   ['ERROR', 'Error', 'state'],
   ['PORTS', 'Ports'],
 ] as const
-
-/** Display names of a task and its node. */
-interface TaskNames {
-  readonly task: string
-  readonly node: string
-}
-
-function unresolvedNames(task: TaskJson): TaskNames {
-  return { task: `${task.ServiceID}.${slotText(task)}`, node: task.NodeID ?? '' }
-}
-
-/**
- * Returns a function that names a task and its node by service name and host name instead of by ID.
- */
-export function createNameResolver(
-  services: readonly ServiceJson[],
-  nodes: readonly NodeJson[],
-): (task: TaskJson) => TaskNames {
-  const serviceNames = new Map(services.map((service) => [service.ID, service.Spec.Name]))
-  const hostnames = new Map(nodes.map((node) => [node.ID, node.Description.Hostname]))
-  return (task) => ({
-    task: `${serviceNames.get(task.ServiceID) ?? task.ServiceID}.${slotText(task)}`,
-    node: hostnames.get(task.NodeID ?? '') ?? task.NodeID ?? '',
-  })
-}
-
-/**
- * Returns the task's slot number as text. Tasks of global services have no slot, so the node ID is
- * used instead.
- */
-function slotText(task: TaskJson): string {
-  return task.Slot === undefined ? (task.NodeID ?? '') : String(task.Slot)
-}
 
 function taskRow(
   task: TaskJson,

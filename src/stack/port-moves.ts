@@ -2,7 +2,7 @@
  * Moves published ports between the services of a stack. The daemon rejects a port that is in use,
  * so the service that has the port must give it up first, whatever the order of deployment.
  */
-import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
+import type { PortConfig, ServiceSpec } from '../store/specs/spec.ts'
 
 /** The fields that decide whether two ports conflict. */
 interface PublishedPort {

@@ -3,15 +3,15 @@
  * deployment continues. It stops only if a dependency fails for good.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { at } from '../../base/assert.ts'
-import { printableLine } from '../../base/printable.ts'
-import type { Dependency } from '../../compose/start-order.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
-import type { SwarmApi } from '../../client/swarm-api.ts'
-import { fetchProgress, progressLine } from '../progress-state.ts'
-import type { Failure, ServiceProgress } from '../progress-state.ts'
-import { isJob } from '../../api/problems/task-history.ts'
+import { at } from '../base/assert.ts'
+import { printableLine } from '../base/printable.ts'
+import type { Dependency } from '../compose/start-order.ts'
+import { CommandError } from '../base/command-error.ts'
+import type { DeployContext } from './deploy-context.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import { fetchProgress, progressLine } from './progress/progress-state.ts'
+import type { Failure, ServiceProgress } from './progress/progress-state.ts'
+import { isJob } from '../api/problems/task-history.ts'
 
 /**
  * Timeout for one service. It is generous because the image may have to be downloaded over a slow
@@ -24,13 +24,13 @@ const POLL_INTERVAL_MS = 250
 
 /** Tracks the dependency waits of one deployment. */
 export class DependencyWaiter {
-  readonly #context: CommandContext
+  readonly #context: DeployContext
   readonly #api: SwarmApi
   readonly #signal: AbortSignal
   /** Pairs of service and condition that have already been waited for, successfully or not. */
   readonly #settled = new Set<string>()
 
-  constructor(context: CommandContext, api: SwarmApi) {
+  constructor(context: DeployContext, api: SwarmApi) {
     this.#context = context
     this.#api = api
     this.#signal = context.interruption()
@@ -55,17 +55,14 @@ export class DependencyWaiter {
       }
       if (failure === undefined && isReady(progress, condition)) return
       if (!isAnnounced)
-        this.#print(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
+        this.#context.print(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
       if (this.#context.now() >= deadlineMs) return this.#reportTimeout(progress, dependent)
       const isInterrupted = await sleep(POLL_INTERVAL_MS, false, { signal: this.#signal }).catch(
         () => true,
       )
-      if (isInterrupted) return this.#print('Interrupted; no longer waiting for dependencies')
+      if (isInterrupted)
+        return this.#context.print('Interrupted; no longer waiting for dependencies')
     }
-  }
-
-  #print(line: string): void {
-    this.#context.console.write(`${line}\n`)
   }
 
   async #dependencyError(
@@ -73,7 +70,7 @@ export class DependencyWaiter {
     failure: Failure,
     dependent: string,
   ): Promise<CommandError> {
-    const { describeFailedTask } = await import('../progress-failure.ts')
+    const { describeFailedTask } = await import('./progress/progress-failure.ts')
     const lines = [
       `${service.Spec.Name}: ${failure.summary}`,
       ...(await describeFailedTask(this.#api, service, failure)),
@@ -85,9 +82,9 @@ export class DependencyWaiter {
   #reportTimeout(progress: ServiceProgress, dependent: string): void {
     const { Name: name } = progress.service.Spec
     const reason = printableLine(progressLine(progress, this.#context.now()))
-    this.#context.console.writeError(
+    this.#context.warn(
       `Service ${name} is not ready after ${WAIT_TIMEOUT_MS / 1000} s (${reason}); ` +
-        `continuing with ${dependent}. Use \`skein service ps ${name}\` to see its tasks.\n`,
+        `continuing with ${dependent}. Use \`skein service ps ${name}\` to see its tasks.`,
     )
   }
 }

@@ -1,9 +1,12 @@
 /** A client that reads from the daemon, but records its writes instead of sending them. */
-import type { Step } from '../../api/dry-run/steps.ts'
-import { withoutUndefined } from '../../base/without-undefined.ts'
-import { ApiClient, ApiError } from '../../client/connection.ts'
-import type { CallOptions } from '../../client/connection.ts'
-import { CommandError } from '../parser/command.ts'
+import type { DryRunJson } from '../api/dry-run/dry-run.ts'
+import type { PredictionJson } from '../api/dry-run/prediction-json.ts'
+import type { Step } from '../api/dry-run/steps.ts'
+import { indentedMessage } from '../base/printable.ts'
+import { withoutUndefined } from '../base/without-undefined.ts'
+import { ApiClient, ApiError } from '../client/connection.ts'
+import type { CallOptions } from '../client/connection.ts'
+import { CommandError } from '../base/command-error.ts'
 
 /** Routes that use POST but change nothing. */
 const DRY_RUN_PATHS: ReadonlySet<string> = new Set(['/skein/validate', '/skein/dry-run'])
@@ -34,6 +37,18 @@ export class RecordingClient extends ApiClient {
       ...withoutUndefined({ RegistryAuth }),
     })
     return { ID: '' }
+  }
+
+  /**
+   * Asks the daemon what the recorded requests would do.
+   * @throws the ApiError with which one of them would fail
+   */
+  async predict(): Promise<PredictionJson> {
+    const result = (await this.#ask('/skein/dry-run', {
+      body: { Steps: this.steps },
+    })) as DryRunJson
+    if (!('Problem' in result)) return result
+    throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
   }
 
   async #ask(path: string, options: CallOptions): Promise<unknown> {

@@ -1,8 +1,8 @@
 /** Works out how far services have got towards their desired state, and whether they still can. */
-import { filterQuery } from '../client/swarm-api.ts'
-import type { SwarmApi } from '../client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../client/swarm-json.ts'
-import { CommandError } from './parser/command.ts'
+import { filterQuery } from '../../client/swarm-api.ts'
+import type { SwarmApi } from '../../client/swarm-api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
+import { CommandError } from '../../base/command-error.ts'
 import {
   finalTasks,
   hasFailed,
@@ -10,7 +10,7 @@ import {
   isJob,
   slotKey,
   taskReason,
-} from '../api/problems/task-history.ts'
+} from '../../api/problems/task-history.ts'
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000

@@ -2,7 +2,7 @@
  * Decodes the daemon's multiplexed log stream. Each frame is an 8-byte header (stream, three zeros,
  * length) followed by one record. Source: Docker Engine API, "Stream format".
  */
-import { CommandError } from '../parser/command.ts'
+import { CommandError } from '../base/command-error.ts'
 
 const HEADER_BYTES = 8
 

@@ -2,11 +2,11 @@
  * Finds the objects that belong to a stack. They carry the stack's name in a label, whichever tool
  * created them.
  */
-import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
-import { CommandError } from '../parser/command.ts'
-import { filterQuery } from '../../client/swarm-api.ts'
-import type { SwarmApi } from '../../client/swarm-api.ts'
-import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../../client/swarm-json.ts'
+import { NAMESPACE_LABEL } from '../compose/stack-names.ts'
+import { CommandError } from '../base/command-error.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../client/swarm-json.ts'
 
 /** The two kinds of objects that appear as files in containers. */
 export const SECRET_AND_CONFIG_KINDS = ['secrets', 'configs'] as const

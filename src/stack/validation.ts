@@ -1,10 +1,10 @@
 /** Finds the problems that would stop a deployment, by asking the daemon to validate it. */
-import type { DryRunProblem, Step as ApiStep } from '../../api/dry-run/steps.ts'
-import { SwarmError } from '../../base/errors.ts'
-import type { LoadedStack } from '../../compose/load.ts'
-import type { ServiceSpec } from '../../store/specs/spec.ts'
-import { ApiError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
+import type { DryRunProblem, Step as ApiStep } from '../api/dry-run/steps.ts'
+import { SwarmError } from '../base/errors.ts'
+import type { LoadedStack } from '../compose/load.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
+import { ApiError } from '../client/connection.ts'
+import type { ApiClient } from '../client/connection.ts'
 import type { StackPlan, Step } from './plan.ts'
 
 const NO_VALIDATION =

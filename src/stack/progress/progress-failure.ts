@@ -1,13 +1,13 @@
 /** Explains a failed deployment with the failed task's reason and its last log lines. */
-import { ApiError, ConnectionError } from '../client/connection.ts'
-import { readFrames } from './client/log-stream.ts'
-import { filterQuery } from '../client/swarm-api.ts'
-import type { SwarmApi } from '../client/swarm-api.ts'
-import type { ServiceJson, TaskJson } from '../client/swarm-json.ts'
-import { createNameResolver } from './commands/service/tasks.ts'
-import { CommandError } from './parser/command.ts'
+import { ApiError, ConnectionError } from '../../client/connection.ts'
+import { readFrames } from '../../formats/log-stream.ts'
+import { filterQuery } from '../../client/swarm-api.ts'
+import type { SwarmApi } from '../../client/swarm-api.ts'
+import type { ServiceJson, TaskJson } from '../../client/swarm-json.ts'
+import { createNameResolver } from './task-names.ts'
+import { CommandError } from '../../base/command-error.ts'
 import type { Failure } from './progress-state.ts'
-import { latestTask, taskError } from '../api/problems/task-history.ts'
+import { latestTask, taskError } from '../../api/problems/task-history.ts'
 
 const LOG_LINES = 10
 const LOG_LINE_LENGTH_MAX = 1000

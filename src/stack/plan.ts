@@ -1,21 +1,21 @@
 /**
- * Turns a stack into the steps that deploy it, and collects the problems that the CLI can find by
- * itself. It changes nothing. `validation.ts` adds the problems that only the daemon can find.
+ * Turns a stack into the steps that deploy it, and collects the problems that a client can find
+ * by itself. It changes nothing. `validation.ts` adds the problems that only the daemon can find.
  */
-import { isSwarmError } from '../../base/errors.ts'
-import { PathError } from '../../compose/errors.ts'
-import type { Path } from '../../compose/errors.ts'
-import type { LoadedStack } from '../../compose/load.ts'
-import { networkSpecs, secretOrConfigBody } from '../../compose/specs/object-specs.ts'
-import type { SecretOrConfigBody } from '../../compose/specs/object-specs.ts'
-import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
-import { nameInSwarm } from '../../compose/stack-names.ts'
-import { startOrder } from '../../compose/start-order.ts'
-import type { NetworkSpec, PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
-import { ApiError } from '../../client/connection.ts'
-import { filterQuery } from '../../client/swarm-api.ts'
-import type { SwarmApi } from '../../client/swarm-api.ts'
-import type { NetworkJson, SecretOrConfigJson, ServiceJson } from '../../client/swarm-json.ts'
+import { isSwarmError } from '../base/errors.ts'
+import { PathError } from '../compose/errors.ts'
+import type { Path } from '../compose/errors.ts'
+import type { LoadedStack } from '../compose/load.ts'
+import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.ts'
+import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
+import { buildServiceSpec } from '../compose/specs/service-spec.ts'
+import { nameInSwarm } from '../compose/stack-names.ts'
+import { startOrder } from '../compose/start-order.ts'
+import type { NetworkSpec, PortConfig, ServiceSpec } from '../store/specs/spec.ts'
+import { ApiError } from '../client/connection.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
+import type { NetworkJson, SecretOrConfigJson, ServiceJson } from '../client/swarm-json.ts'
 import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
@@ -165,7 +165,7 @@ export class StackPlan {
   }
 
   async #planFiles(kind: FileKind): Promise<void> {
-    const { stack, variables } = this.#loaded
+    const { stack, variables, access } = this.#loaded
     const objects = Object.entries(stack[kind]).map(([key, object]) => {
       return { key, object, name: nameInSwarm(this.#name, key, object) }
     })
@@ -180,7 +180,7 @@ export class StackPlan {
         object.external === true
           ? undefined
           : this.#attempt(() =>
-              secretOrConfigBody(stack, kind, key, { name: this.#name, variables }),
+              secretOrConfigBody(stack, kind, key, { name: this.#name, variables, access }),
             )
       if (spec === undefined && current === undefined) this.unusable[kind].add(name)
       if (spec === undefined) {

@@ -5,19 +5,17 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { indentedMessage } from '../../base/printable.ts'
-import type { LoadedStack } from '../../compose/load.ts'
-import { buildServiceSpec } from '../../compose/specs/service-spec.ts'
-import { IMAGE_LABEL } from '../../compose/stack-names.ts'
-import { dependenciesOf } from '../../compose/start-order.ts'
-import type { ServiceSpec } from '../../store/specs/spec.ts'
-import type { CommandContext } from '../parser/command.ts'
-import { ApiError } from '../../client/connection.ts'
-import type { CallOptions } from '../../client/connection.ts'
-import { registryAuthHeader } from '../client/docker-credentials.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
-import type { ServiceJson } from '../../client/swarm-json.ts'
-import type { StackBuilds } from './builds.ts'
+import { indentedMessage } from '../base/printable.ts'
+import type { LoadedStack } from '../compose/load.ts'
+import { buildServiceSpec } from '../compose/specs/service-spec.ts'
+import { IMAGE_LABEL } from '../compose/stack-names.ts'
+import { dependenciesOf } from '../compose/start-order.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
+import { ApiError } from '../client/connection.ts'
+import type { CallOptions } from '../client/connection.ts'
+import { SwarmApi } from '../client/swarm-api.ts'
+import type { ServiceJson } from '../client/swarm-json.ts'
+import type { DeployContext, ImageBuilds } from './deploy-context.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
 import { StackPlan } from './plan.ts'
 import type { ServiceStep, Step } from './plan.ts'
@@ -33,13 +31,14 @@ export interface DeployOptions {
    * a different image.
    */
   readonly resolveImage: 'always' | 'changed' | 'never'
-  readonly withRegistryAuth: boolean
+  /** Returns the header with the registry credentials for an image. By default, none are sent. */
+  readonly registryAuth?: ((image: string) => Readonly<Record<string, string>>) | undefined
   /** Whether to skip waiting for dependencies. */
   readonly detach: boolean
   /** Whether the client only records the changes, so that there is nothing to wait for. */
   readonly isDryRun: boolean
   /** The images to build first. They are deployed whatever `resolveImage` says. */
-  readonly builds?: StackBuilds | undefined
+  readonly builds?: ImageBuilds | undefined
 }
 
 /** Maximum number of attempts at an update that conflicts with a concurrent change. */
@@ -51,7 +50,7 @@ const PORT_POLL_INTERVAL_MS = 50
 
 /** A single deployment of a stack. */
 export class Deployment {
-  readonly #context: CommandContext
+  readonly #context: DeployContext
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
   readonly #options: DeployOptions
@@ -60,7 +59,7 @@ export class Deployment {
   /** Registry credentials by image. */
   readonly #authHeaders = new Map<string, Readonly<Record<string, string>>>()
 
-  constructor(context: CommandContext, loaded: LoadedStack, options: DeployOptions) {
+  constructor(context: DeployContext, loaded: LoadedStack, options: DeployOptions) {
     this.#context = context
     this.#api = new SwarmApi(context.client)
     this.#loaded = loaded
@@ -105,28 +104,24 @@ export class Deployment {
     return plan
   }
 
-  #print(line: string): void {
-    this.#context.console.write(`${line}\n`)
-  }
-
   #warn(message: string): void {
-    this.#context.console.writeError(`${indentedMessage(message)}\n`)
+    this.#context.warn(indentedMessage(message))
   }
 
   async #perform(step: Step, plan: StackPlan): Promise<unknown> {
     switch (step.type) {
       case 'prune':
-        this.#print(`Removing service ${step.current.Spec.Name}`)
+        this.#context.print(`Removing service ${step.current.Spec.Name}`)
         return await this.#context.client.call('DELETE', `/services/${step.current.ID}`)
       case 'network':
-        this.#print(`Creating network ${step.spec.Name}`)
+        this.#context.print(`Creating network ${step.spec.Name}`)
         return await this.#api.createNetwork(step.spec)
       case 'secrets':
       case 'configs':
         return plan.ids[step.type].set(step.spec.Name, await this.#deployFile(step))
       case 'release': {
         const ports = step.ports.map(portName).join(', ')
-        this.#print(`Releasing port ${ports} from service ${step.spec.Name}`)
+        this.#context.print(`Releasing port ${ports} from service ${step.spec.Name}`)
         // A dry run cannot read the result of an earlier release, so those ports are named again.
         const released = portsOf(step.current.Spec).filter(
           (port) => !portsOf(step.spec).includes(port),
@@ -144,7 +139,7 @@ export class Deployment {
   async #deployFile(step: Extract<Step, { type: 'secrets' | 'configs' }>): Promise<string> {
     const { type: kind, spec, current } = step
     if (current === undefined) {
-      this.#print(`Creating ${kind.slice(0, -1)} ${spec.Name}`)
+      this.#context.print(`Creating ${kind.slice(0, -1)} ${spec.Name}`)
       return (await this.#api.createSecretOrConfig(kind, spec)).ID
     }
     // A secret cannot be read back, so it is always sent and the daemon compares its content.
@@ -188,7 +183,7 @@ export class Deployment {
     await this.#options.builds?.checkUnchanged(spec.TaskTemplate.ContainerSpec.Image)
     const [headers, query] = [this.#authHeader(spec), this.#pinQuery(spec)]
     if (current === undefined) {
-      this.#print(`Creating service ${spec.Name}`)
+      this.#context.print(`Creating service ${spec.Name}`)
       const created = await this.#api.createService(spec, headers, query)
       for (const warning of created.Warnings ?? []) this.#warn(warning)
       return created.ID
@@ -199,7 +194,7 @@ export class Deployment {
       { headers, query: { ...query, skipUnchangedJob: '1' } },
     )
     const rerun = `skein service update --force ${spec.Name}`
-    this.#print(
+    this.#context.print(
       response.SkeinSkipped === true
         ? `Job ${spec.Name} is unchanged. To run it again: ${rerun}`
         : `Updating service ${spec.Name} (id: ${current.ID})`,
@@ -259,10 +254,10 @@ export class Deployment {
   }
 
   #authHeader(spec: ServiceSpec): Readonly<Record<string, string>> {
-    if (!this.#options.withRegistryAuth) return {}
+    const { registryAuth } = this.#options
+    if (registryAuth === undefined) return {}
     const { Image: image } = spec.TaskTemplate.ContainerSpec
-    const header =
-      this.#authHeaders.get(image) ?? registryAuthHeader(image, this.#context.environment)
+    const header = this.#authHeaders.get(image) ?? registryAuth(image)
     this.#authHeaders.set(image, header)
     return header
   }

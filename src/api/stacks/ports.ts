@@ -1,0 +1,25 @@
+/** The API's view of `src/stack/`, which is a client of the API and therefore a higher layer. */
+import type { Duplex } from 'node:stream'
+import type { DeployLineJson, StackRequestJson } from './stack-json.ts'
+
+export interface StackRequest extends StackRequestJson {
+  readonly name: string
+  /** Connects to the API with the permissions of the user who posted the stack. */
+  readonly connect: () => Duplex
+  /** Aborts when that user disconnects. */
+  readonly signal: AbortSignal
+}
+
+export interface Stacks {
+  /**
+   * Resolves to a `StackPlanJson`, whose definition depends on the API's components.
+   * @throws INVALID_ARGUMENT with a line for each problem, or the error of an API request
+   */
+  plan(request: StackRequest): Promise<object>
+  /**
+   * Once the file has been loaded, this runs to its end even if the request's signal aborts.
+   * `onLine` is not called until the stack has been validated.
+   * @throws as `plan`; ALREADY_EXISTS while the same stack is being deployed
+   */
+  deploy(request: StackRequest, onLine: (line: DeployLineJson) => void): Promise<void>
+}

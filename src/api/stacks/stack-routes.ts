@@ -1,0 +1,72 @@
+/** Plans and deploys a posted stack file, as `skein stack deploy` does with a local one. */
+import { z } from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import { requireManager } from '../access/manager.ts'
+import { jsonStream } from '../http/progress-stream.ts'
+import { json } from '../http/reply.ts'
+import { jsonBody, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { StackRequest, Stacks } from './ports.ts'
+import { STACK_BYTES_MAX } from './stack-json.ts'
+
+/** Unknown fields are rejected, because a misspelt one would silently deploy something else. */
+const bodySchema = z.strictObject({
+  Content: z.string(),
+  Variables: z.record(z.string(), z.string()).exactOptional(),
+  Prune: z.boolean().exactOptional(),
+})
+
+/** A plan needs write access for the same reason as any other dry run. */
+export function stackRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('POST', '/skein/stacks/{name}/plan', 'change', async (request) => {
+      const { stacks, posted } = await readRequest(components, request)
+      return json(await stacks.plan(posted))
+    }),
+    route('POST', '/skein/stacks/{name}/deploy', 'change', async (request) => {
+      const { stacks, posted } = await readRequest(components, request)
+      return await jsonStream((lines) => stacks.deploy(posted, (line) => lines.write(line)))
+    }),
+  ]
+}
+
+/** @throws UNIMPLEMENTED, NOT_MANAGER, INVALID_ARGUMENT */
+async function readRequest(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<{ readonly stacks: Stacks; readonly posted: StackRequest }> {
+  const { stacks, connect } = components
+  if (stacks === undefined || connect === undefined) {
+    throw new SwarmError('UNIMPLEMENTED', 'stacks: this daemon cannot deploy stack files')
+  }
+  requireManager(components)
+  const result = bodySchema.safeParse(await jsonBody(request))
+  if (!result.success) {
+    const shape = '{"Content": "…", "Variables": {"NAME": "…"}, "Prune": false}'
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      `request body: expected ${shape}; only Content is required`,
+    )
+  }
+  const body = result.data
+  checkSize('the stack file', body.Content)
+  checkSize(
+    'the list of variables',
+    Object.entries(body.Variables ?? {})
+      .flat()
+      .join(''),
+  )
+  // Without a way to identify callers, everyone who can connect has full access.
+  const { caller = { user: '', access: 'change' }, signal } = request
+  const name = parameter(request, 'name')
+  return { stacks, posted: { ...body, name, signal, connect: () => connect(caller) } }
+}
+
+function checkSize(subject: string, text: string): void {
+  if (Buffer.byteLength(text) <= STACK_BYTES_MAX) return
+  const message = `${subject} is larger than ${STACK_BYTES_MAX / 1024} KiB; use skein stack deploy`
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}

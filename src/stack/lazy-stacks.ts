@@ -1,0 +1,27 @@
+/** Loads the code for posted stacks on first use. */
+import type { StackRequest, Stacks } from '../api/stacks/ports.ts'
+import type { DeployLineJson } from '../api/stacks/stack-json.ts'
+import { Lazy } from '../base/lazy.ts'
+import type { PostedStacks, PostedStacksComponents } from './posted/posted-stacks.ts'
+
+export class LazyStacks implements Stacks, AsyncDisposable {
+  readonly #stacks: Lazy<PostedStacks>
+
+  constructor(components: PostedStacksComponents) {
+    this.#stacks = new Lazy(async () => {
+      return new (await import('./posted/posted-stacks.ts')).PostedStacks(components)
+    })
+  }
+
+  async plan(request: StackRequest): Promise<object> {
+    return await (await this.#stacks.get()).plan(request)
+  }
+
+  async deploy(request: StackRequest, onLine: (line: DeployLineJson) => void): Promise<void> {
+    await (await this.#stacks.get()).deploy(request, onLine)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await (await this.#stacks.peek())?.close()
+  }
+}

@@ -1,0 +1,282 @@
+/** Tests the routes for posted stacks against an API server, with the real loader process. */
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import type { StackPlanJson } from '../../api/stacks/plan-json.ts'
+import type { StackRequestJson } from '../../api/stacks/stack-json.ts'
+import { open, send } from '../../api/testing/client.ts'
+import type { TestResponse } from '../../api/testing/client.ts'
+import type { ApiFixture } from '../../api/testing/fixture.ts'
+import { systemClock } from '../../base/clock.ts'
+import { silentLogger } from '../../base/log.ts'
+import { until } from '../../base/testing/until.ts'
+import { manager, runInProcess } from '../../cli/testing/skein.ts'
+import { LazyStacks } from '../lazy-stacks.ts'
+import { loadPosted } from './load-posted.ts'
+
+interface Setup {
+  readonly fixture: ApiFixture
+  readonly stacks: LazyStacks
+  readonly post: (action: string, body: unknown) => Promise<TestResponse>
+  readonly serviceNames: () => string[]
+}
+
+async function setUp(t: ExecutionContext): Promise<Setup> {
+  const stacks = new LazyStacks({ clock: systemClock, log: silentLogger })
+  const fixture = await manager({
+    stacks,
+    callers: { identify: () => ({ user: 'ann', access: 'change' }) },
+  })
+  t.teardown(async () => {
+    await fixture.close()
+    await stacks[Symbol.asyncDispose]()
+  })
+  return {
+    fixture,
+    stacks,
+    post: (action, body) =>
+      send(fixture.socketPath, { method: 'POST', path: `/skein/stacks/shop/${action}`, body }),
+    serviceNames: () =>
+      fixture.swarm.store
+        .list('services')
+        .map(({ spec }) => spec.Name)
+        .toSorted(),
+  }
+}
+
+function messageOf(response: TestResponse): string {
+  return (response.json() as { message: string }).message
+}
+
+function refusalOf(Content: string, Variables: Record<string, string> = {}): string {
+  const report = loadPosted({ name: 'shop', Content, Variables })
+  return report.type === 'refused' ? report.message : 'loaded'
+}
+
+const WEB = 'services:\n  web:\n    image: web:1\n'
+
+const SHOP = `${WEB}    depends_on: [db]
+    privileged: true
+  db:
+    image: web:1
+    environment: [PASSWORD]
+    secrets: [key]
+secrets:
+  key: {environment: KEY}
+`
+const shop = (password: string): StackRequestJson => ({
+  Content: SHOP,
+  Variables: { PASSWORD: password, KEY: 'hunter-key' },
+})
+
+test.serial('a plan matches the dry run of the CLI and changes nothing', async (t) => {
+  const { fixture, post, serviceNames } = await setUp(t)
+  const directory = await mkdtemp(join(tmpdir(), 'skein-posted-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const file = join(directory, 'stack.yml')
+  await writeFile(file, SHOP)
+  const cli = await runInProcess(['stack', 'deploy', '--dry-run', '--json', '-c', file, 'shop'], {
+    SKEIN_HOST: `unix://${fixture.socketPath}`,
+    ...shop('a').Variables,
+  })
+  const { Notices, ...prediction } = (await post('plan', shop('a'))).json() as StackPlanJson
+  t.deepEqual(prediction, JSON.parse(cli.out))
+  t.is(prediction.Objects.length, 4)
+  t.deepEqual(Notices, ['Ignoring unsupported options: privileged (web)'])
+  t.deepEqual(serviceNames(), [])
+})
+
+test.serial(
+  'a deployment streams its progress, is audited, and never returns a secret',
+  async (t) => {
+    const { fixture, post, serviceNames } = await setUp(t)
+    const first = await post('deploy', shop('hunter-old'))
+    const lines = first.text
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line) as unknown)
+    t.deepEqual(lines.slice(0, 3), [
+      { warning: 'Ignoring unsupported options: privileged (web)' },
+      { status: 'Creating network shop_default' },
+      { status: 'Creating secret shop_key' },
+    ])
+    t.deepEqual(lines.at(-1), { status: 'Deployed stack shop', done: true })
+    t.deepEqual(serviceNames(), ['shop_db', 'shop_web'])
+    const audit = await send(fixture.socketPath, { path: '/skein/audit' })
+    t.regex(audit.text, /"User":"ann".*"Command":"stack deploy"/)
+
+    const plan = await post('plan', shop('hunter-new'))
+    t.regex(plan.text, /Env\.PASSWORD/)
+    const pruned = await post('deploy', { Content: WEB, Prune: true })
+    t.deepEqual(serviceNames(), ['shop_web'])
+    for (const { text } of [first, plan, pruned]) t.notRegex(text, /hunter/)
+  },
+)
+
+/** Deploys `SHOP` up to its first service, whose creation waits until `resume` is called. */
+async function startStalled({ fixture }: Setup): Promise<{
+  readonly resume: () => void
+  readonly reply: Awaited<ReturnType<typeof open>>
+}> {
+  const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const { proposer } = fixture.swarm
+  const propose = proposer.propose.bind(proposer)
+  proposer.propose = async (actions, options) => {
+    if (actions.some((action) => 'table' in action && action.table === 'services')) {
+      reached.resolve()
+      await resumed.promise
+    }
+    return await propose(actions, options)
+  }
+  const reply = await open(fixture.socketPath, {
+    method: 'POST',
+    path: '/skein/stacks/shop/deploy',
+    body: shop('a'),
+  })
+  await reached.promise
+  return { resume: resumed.resolve, reply }
+}
+
+test.serial(
+  'a deployment finishes after its client disconnects, and excludes a second one',
+  async (t) => {
+    const setup = await setUp(t)
+    const { resume, reply } = await startStalled(setup)
+    reply.destroy()
+    const second = await setup.post('deploy', shop('a'))
+    t.is(second.status, 409)
+    resume()
+    await until(() => setup.serviceNames().length === 2)
+    t.deepEqual(setup.serviceNames(), ['shop_db', 'shop_web'])
+  },
+)
+
+test.serial('a deployment that the shutdown interrupts ends with an error line', async (t) => {
+  const setup = await setUp(t)
+  const { resume, reply } = await startStalled(setup)
+  const closed = setup.stacks[Symbol.asyncDispose]()
+  resume()
+  await closed
+  const lines = (await reply.setEncoding('utf8').toArray()).join('').trim().split('\n')
+  t.regex(lines.at(-1) ?? '', /"error":"the daemon is stopping/)
+  t.deepEqual(setup.serviceNames(), ['shop_db'])
+})
+
+test.serial('bad requests get status 400 with the reason, and deploy nothing', async (t) => {
+  const { fixture, post, serviceNames } = await setUp(t)
+  const missing = await post('deploy', {
+    Content: `${WEB}    privileged: true\n    secrets: [key]\nsecrets:\n  key: {external: true}\n`,
+  })
+  t.is(missing.status, 400)
+  t.regex(messageOf(missing), /^stack\.yml:7: secrets\.key: secret "key" not found/)
+  t.regex(messageOf(await post('plan', { Content: WEB, prune: true })), /^request body: expected/)
+  t.regex(messageOf(await post('plan', { Content: '#'.repeat(600_000) })), /larger than 512 KiB/)
+  const named = await send(fixture.socketPath, {
+    method: 'POST',
+    path: '/skein/stacks/a%20b/plan',
+    body: { Content: WEB },
+  })
+  t.regex(messageOf(named), /^invalid stack name "a b"/)
+  fixture.swarm.setControlAvailable(false)
+  t.regex(messageOf(await post('plan', { Content: WEB })), /not a swarm manager/)
+  t.deepEqual(serviceNames(), [])
+})
+
+test.serial('a file that exhausts the memory of the loader is refused', async (t) => {
+  const { post } = await setUp(t)
+  const response = await post('plan', {
+    Content: `${WEB}    ports:\n${'      - 1-65535\n'.repeat(2000)}`,
+  })
+  t.is(response.status, 400)
+  t.regex(messageOf(response), /^stack\.yml: loading it takes more than 30 s or 64 MiB/)
+})
+
+test('every key that refers to a local file is refused with its line', (t) => {
+  const message = refusalOf(
+    `include: [other.yml]
+${WEB}    build: .
+    env_file: [{path: web.env, required: false}]
+    label_file: labels
+    extends: {file: stack.yml, service: base}
+    volumes:
+      - /srv:/absolute
+      - ./site:/relative
+      - {type: bind, source: "\${DIRECTORY}", target: /home}
+secrets:
+  key: {file: ./key}
+configs:
+  site: {file: ./site}
+`,
+    { DIRECTORY: '~/site', HOME: '/home/ann' },
+  )
+  t.deepEqual(
+    message.split('\n').map((line) => line.replace(/: refers to a local file.*; .+/, '')),
+    [
+      'stack.yml:1: include',
+      'stack.yml:5: services.web.build',
+      'stack.yml:6: services.web.env_file',
+      'stack.yml:7: services.web.label_file',
+      'stack.yml:8: services.web.extends.file',
+      'stack.yml:11: services.web.volumes[1]',
+      'stack.yml:12: services.web.volumes[2]',
+      'stack.yml:14: secrets.key.file',
+      'stack.yml:16: configs.site.file',
+    ],
+  )
+})
+
+test('the loader imports no module that can read files', async (t) => {
+  const files = new Set([join(import.meta.dirname, 'load-posted.ts')])
+  const builtIn = new Set<string>()
+  for (const file of files) {
+    for (const [, name = ''] of (await readFile(file, 'utf8')).matchAll(
+      /^import (?!type)[^']*'(.+)'/gm,
+    )) {
+      if (name.startsWith('.')) files.add(join(dirname(file), name))
+      else if (name.startsWith('node:')) builtIn.add(name)
+    }
+  }
+  t.true(files.size > 20)
+  t.deepEqual(
+    [...builtIn].filter((name) => /fs|child_process|module/.test(name)),
+    [],
+  )
+})
+
+test('variables come only from the request', (t) => {
+  const report = loadPosted({
+    name: 'shop',
+    Content: `\uFEFF${WEB}    environment: [PATH, "COPY=$PATH"]\r\n`,
+  })
+  t.like(report, {
+    stack: { services: { web: { environment: { PATH: null, COPY: '' } } } },
+    notices: [
+      'The variable PATH is not set. Defaulting to an empty string.',
+      'Service web: no value for PATH. Set one in the file or the variables.',
+    ],
+  })
+  t.is(
+    refusalOf(`${WEB}secrets:\n  key: {environment: PATH}\n`),
+    'stack.yml:5: secrets.key.environment: the variable PATH is not set',
+  )
+})
+
+test('a file that expands to a large stack is refused', (t) => {
+  const repeat = (count: number, line: (index: number) => string): string =>
+    Array.from({ length: count }, (_, index) => `${line(index)}\n`).join('')
+  const large = 'x'.repeat(100_000)
+  const mounts = `${WEB}    volumes:\n${repeat(100, (n) => `      - data:/${n}`)}volumes:\n  data: {labels: {a: $V}}\n`
+  const secrets = `${WEB}secrets:\n${repeat(100, (n) => `  s${n}: {environment: V}`)}`
+  const inherited = `${WEB}    hostname: $V\n${repeat(100, (n) => `  s${n}: {extends: web}`)}`
+  for (const text of [mounts, secrets, inherited])
+    t.regex(refusalOf(text, { V: large }), /too large once/)
+  t.regex(refusalOf(`${WEB}    ports: [1-2000]\n`), /at most 200 services and 1000 ports/)
+  const aliases = `x-0: &a0 x\n${repeat(9, (n) => `x-${n + 1}: &a${n + 1} [${`*a${n},`.repeat(9)}]`)}`
+  t.regex(refusalOf(aliases), /more than 200000 values/)
+  t.regex(
+    refusalOf(`x-a: ${'['.repeat(20_000)}${']'.repeat(20_000)}`),
+    /^stack\.yml.*(nested too deeply|call stack)/,
+  )
+})
