@@ -41,6 +41,7 @@ const PROBES = {
   prometheus: () => commandError('prometheus', '--version'),
   promtool: () => commandError('promtool', '--version'),
   alertmanager: () => commandError('prometheus-alertmanager', '--version'),
+  chromium: () => commandError('chromium', '--version'),
   ps: () => commandError('ps', '--version'),
   procfs: () => (existsSync('/proc/self/fdinfo') ? undefined : '/proc is not mounted'),
   ipv6: () => {

@@ -1,0 +1,135 @@
+/** The browser's client for the dashboard's server. Reads are passed on to the node's API. */
+import type { Action, ActionResult } from '../../actions.ts'
+import { LineSplitter } from './line-splitter.ts'
+
+/** The server refused a request, or could not be reached. */
+export class RequestError extends Error {
+  override readonly name = 'RequestError'
+  /** The HTTP status, or 0 if there was no response. */
+  readonly status: number
+
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
+  }
+}
+
+export const UNAUTHORISED = 401
+const NORMAL_CLOSURE = 1000
+const UNREACHABLE_TEXT = 'The dashboard’s server cannot be reached.'
+
+interface RequestOptions {
+  readonly token?: string
+  /** Sent as JSON. */
+  readonly body?: unknown
+  readonly signal?: AbortSignal | undefined
+}
+
+/** @throws RequestError, or the signal's reason */
+export async function send(
+  method: string,
+  path: string,
+  { token, body, signal }: RequestOptions,
+): Promise<Response> {
+  const headers = {
+    ...(token !== undefined && { Authorization: `Bearer ${token}` }),
+    ...(body !== undefined && { 'Content-Type': 'application/json' }),
+  }
+  const options = { method, headers, body: JSON.stringify(body) as string | null }
+  const response = await fetch(path, { ...options, signal: signal ?? null }).catch(() => {
+    signal?.throwIfAborted()
+    throw new RequestError(0, UNREACHABLE_TEXT)
+  })
+  if (response.ok) return response
+  const isJson = response.headers.get('Content-Type')?.includes('json') === true
+  const message = isJson
+    ? ((await response.json()) as { readonly message: string }).message
+    : await response.text()
+  throw new RequestError(response.status, message.trim() || response.statusText)
+}
+
+export interface StreamHandlers<T> {
+  onData(data: T): void
+  /** Called once, unless the caller closes the stream. There is no error after a normal end. */
+  onEnd(error: RequestError | undefined): void
+}
+
+/** A signed-in client. Paths are those of the API, with their query: `/services?status=1`. */
+export class Api {
+  readonly #token: string
+  readonly #onUnauthorised: (error: RequestError) => void
+
+  constructor(token: string, onUnauthorised: (error: RequestError) => void) {
+    this.#token = token
+    this.#onUnauthorised = onUnauthorised
+  }
+
+  /** @throws RequestError */
+  async get<T>(path: string, signal?: AbortSignal): Promise<T> {
+    return (await (await this.request('GET', `/api${path}`, { signal })).json()) as T
+  }
+
+  /** @throws RequestError */
+  async perform(action: Action): Promise<ActionResult> {
+    return (await (await this.request('POST', '/actions', { body: action })).json()) as ActionResult
+  }
+
+  /** Sends a request to a path of the dashboard's server. @throws RequestError */
+  async request(method: string, path: string, options: RequestOptions = {}): Promise<Response> {
+    try {
+      return await send(method, path, { ...options, token: this.#token })
+    } catch (error) {
+      if (error instanceof RequestError && error.status === UNAUTHORISED) {
+        this.#onUnauthorised(error)
+      }
+      throw error
+    }
+  }
+
+  /** Opens a WebSocket to a path of the dashboard's server. */
+  openSocket(path: string): WebSocket {
+    const url = `${location.origin.replace(/^http/, 'ws')}${path}`
+    return Object.assign(new WebSocket(url, ['skein', this.#token]), { binaryType: 'arraybuffer' })
+  }
+
+  /** Reads a streaming response. Returns a function that closes the stream. */
+  stream(path: string, handlers: StreamHandlers<Uint8Array>): () => void {
+    const socket = this.openSocket(`/stream${path}`)
+    const listening = new AbortController()
+    const close = (): void => {
+      listening.abort()
+      socket.close()
+    }
+    const end = (error: RequestError | undefined): void => {
+      close()
+      if (error?.status === UNAUTHORISED) this.#onUnauthorised(error)
+      handlers.onEnd(error)
+    }
+    const onMessage = ({ data }: MessageEvent<string | ArrayBuffer>): void => {
+      if (typeof data !== 'string') return handlers.onData(new Uint8Array(data))
+      const { status, message } = JSON.parse(data) as Pick<RequestError, 'status' | 'message'>
+      return end(new RequestError(status, message))
+    }
+    const onClose = ({ code }: CloseEvent): void => {
+      end(code === NORMAL_CLOSURE ? undefined : new RequestError(0, UNREACHABLE_TEXT))
+    }
+    socket.addEventListener('message', onMessage, { signal: listening.signal })
+    socket.addEventListener('close', onClose, { signal: listening.signal })
+    return close
+  }
+
+  /** Like {@link stream}, for a response with one JSON value on each line. */
+  streamJson<T>(path: string, handlers: StreamHandlers<T>): () => void {
+    const splitter = new LineSplitter()
+    return this.stream(path, {
+      onData: (chunk) => {
+        for (const line of splitter.push(chunk)) handlers.onData(JSON.parse(line) as T)
+      },
+      onEnd: (error) => handlers.onEnd(error),
+    })
+  }
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}

@@ -1,0 +1,93 @@
+/** Lists problems, each with its cause and its fix. */
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import type { Problem } from '../../../api/problems/problem.ts'
+import { useSwarm } from '../dashboard-context.ts'
+import { Link, pathOf } from '../router.tsx'
+import { adviceParts, problemHeadline } from '../swarm/problem-text.ts'
+import { problemTone } from '../swarm/states.ts'
+import type { SwarmState } from '../swarm/swarm-state.ts'
+import { Ago } from './ago.tsx'
+import { Icon } from './icon.tsx'
+
+/** Causes are listed before their effects, so the first problems matter most. */
+const SHOWN_AT_FIRST = 4
+
+/** Renders nothing if there are no problems. */
+export function ProblemList({
+  problems,
+}: {
+  readonly problems: readonly Problem[]
+}): JSX.Element | null {
+  const swarm = useSwarm()
+  const [isExpanded, setIsExpanded] = useState(false)
+  if (problems.length === 0) return null
+  const shown = isExpanded ? problems : problems.slice(0, SHOWN_AT_FIRST)
+  return (
+    <section class="problems" aria-label="Problems">
+      <ul>
+        {shown.map((problem) => (
+          <ProblemItem
+            key={`${problem.Kind} ${problem.SubjectID}`}
+            problem={problem}
+            href={subjectPath(problem, swarm)}
+          />
+        ))}
+      </ul>
+      {problems.length > SHOWN_AT_FIRST && (
+        <button type="button" aria-expanded={isExpanded} onClick={() => setIsExpanded(!isExpanded)}>
+          {isExpanded ? 'Show fewer' : `Show all ${problems.length}`}
+        </button>
+      )}
+    </section>
+  )
+}
+
+function subjectPath(
+  { SubjectID: id, Kind }: Problem,
+  { nodes, services }: SwarmState,
+): string | undefined {
+  const service = services.get(id)
+  if (service !== undefined) return pathOf('services', service.Name)
+  if (nodes.has(id)) return pathOf('nodes', id)
+  if (Kind === 'last-image-copy') return '/images'
+  return id === 'managers' ? '/nodes' : undefined
+}
+
+interface ProblemItemProps {
+  readonly problem: Problem
+  readonly href: string | undefined
+}
+
+function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
+  const { Reason, Advice, Since } = problem
+  const tone = problemTone(problem)
+  const headline = problemHeadline(problem)
+  return (
+    <li class={`problem ${tone}`}>
+      <Icon name={tone} />
+      <div class="problem-title">
+        <strong>{href === undefined ? headline : <Link href={href}>{headline}</Link>}</strong>
+        {Since !== undefined && (
+          <span class="muted">
+            began <Ago time={Since} />
+          </span>
+        )}
+      </div>
+      {(Reason !== '' || Advice !== '') && (
+        <dl>
+          {Reason !== '' && <dt>Cause</dt>}
+          {Reason !== '' && <dd>{Reason}</dd>}
+          {Advice !== '' && <dt>{tone === 'busy' ? 'Details' : 'Fix'}</dt>}
+          {Advice !== '' && (
+            <dd>
+              {adviceParts(Advice).map((part, index) =>
+                index % 2 === 0 ? part : <code>{part}</code>,
+              )}
+            </dd>
+          )}
+        </dl>
+      )}
+    </li>
+  )
+}

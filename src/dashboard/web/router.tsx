@@ -1,0 +1,54 @@
+/** Maps the URL to the view. Tabs, filters and selections live in the query string. */
+import type { AnchorHTMLAttributes, JSX } from 'preact'
+import { Observable, useSelection } from './observable.ts'
+
+/** Mirrors `location`, which is global too. */
+const currentUrl = new Observable(new URL(location.href))
+addEventListener('popstate', () => currentUrl.set(new URL(location.href)))
+
+export function navigate(
+  to: string,
+  { replace = false }: { readonly replace?: boolean } = {},
+): void {
+  if (replace) history.replaceState(null, '', to)
+  else history.pushState(null, '', to)
+  currentUrl.set(new URL(location.href))
+}
+
+export function usePath(): string {
+  return useSelection(currentUrl, ({ pathname }) => pathname)
+}
+
+/** Returns a query parameter (empty if it is absent), and a setter that adds no history entry. */
+export function useQuery(name: string): readonly [string, (value: string) => void] {
+  const value = useSelection(currentUrl, ({ searchParams }) => searchParams.get(name) ?? '')
+  return [value, (next) => navigate(withQuery(name, next), { replace: true })]
+}
+
+/** Returns the current URL with a query parameter changed, or removed if the value is empty. */
+export function withQuery(name: string, value: string): string {
+  const url = new URL(location.href)
+  if (value === '') url.searchParams.delete(name)
+  else url.searchParams.set(name, value)
+  return url.pathname + url.search
+}
+
+/** Builds a path from segments that may contain any characters: `pathOf('nodes', id)`. */
+export function pathOf(...segments: readonly string[]): string {
+  return `/${segments.map(encodeURIComponent).join('/')}`
+}
+
+/** Follows a link without loading the page again, unless the user asks for a new tab. */
+export function followLink(event: MouseEvent & { readonly currentTarget: Element }): void {
+  if (event.button !== 0 || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return
+  event.preventDefault()
+  navigate(event.currentTarget.getAttribute('href') ?? '/')
+}
+
+type LinkProps = Omit<AnchorHTMLAttributes, 'role' | 'href'> & {
+  readonly href: string
+}
+
+export function Link(props: LinkProps): JSX.Element {
+  return <a {...props} onClick={followLink} />
+}

@@ -1,0 +1,88 @@
+/** Shows the dashboard if there is a session, and otherwise asks the user to sign in. */
+import type { JSX } from 'preact'
+import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import { Api, messageOf } from '../api/api.ts'
+import { forgetSession, keyIn, resumeSession } from '../api/session.ts'
+import type { Session } from '../api/session.ts'
+import { Loading } from '../components/notices.tsx'
+import { DashboardContext } from '../dashboard-context.ts'
+import { LiveSwarm } from '../swarm/live-swarm.ts'
+import { Frame } from './frame.tsx'
+import { SignIn } from './sign-in.tsx'
+import { Toasts, ToastList } from './toasts.tsx'
+import './shell.css'
+
+type AppState =
+  | { readonly type: 'starting' }
+  | { readonly type: 'signed-out'; readonly reason?: string | undefined }
+  | { readonly type: 'signed-in'; readonly session: Session }
+
+export function App(): JSX.Element {
+  const [state, setState] = useState<AppState>({ type: 'starting' })
+  const signOut = (reason?: string): void => setState({ type: 'signed-out', reason })
+  const enter = (session: Session | undefined): void =>
+    session === undefined ? signOut() : setState({ type: 'signed-in', session })
+  useLayoutEffect(() => {
+    const resume = (): void => {
+      resumeSession().then(enter, (error: unknown) => signOut(messageOf(error)))
+    }
+    resume()
+    // Pasting a new link into an open tab changes only the fragment.
+    addEventListener('hashchange', () => keyIn(location.hash) !== undefined && resume())
+  }, [])
+  switch (state.type) {
+    case 'starting':
+      return (
+        <main class="centred">
+          <Loading />
+        </main>
+      )
+    case 'signed-out':
+      return <SignIn reason={state.reason} onSignedIn={enter} />
+    case 'signed-in':
+      return <SignedIn key={state.session.Token} session={state.session} onEnd={signOut} />
+    default:
+      return state satisfies never
+  }
+}
+
+interface SignedInProps {
+  readonly session: Session
+  readonly onEnd: (reason?: string) => void
+}
+
+function SignedIn({ session, onEnd }: SignedInProps): JSX.Element {
+  const end = (reason?: string): void => {
+    forgetSession(session)
+    onEnd(reason)
+  }
+  const toasts = useMemo(() => new Toasts(), [])
+  const dashboard = useMemo(() => {
+    const api = new Api(session.Token, ({ message }) => end(message))
+    return { api, session, swarm: new LiveSwarm(api), notify: toasts.add.bind(toasts) }
+  }, [])
+  const { api, swarm } = dashboard
+  useLayoutEffect(() => swarm.start(), [])
+  useEffect(
+    () =>
+      swarm.connection.subscribe(() => {
+        // A browser does not reveal why a WebSocket was refused, so ask whether the session has
+        // ended. Any other failure is already on screen.
+        if (swarm.connection.value.type === 'lost') api.request('GET', '/session').catch(() => {})
+      }),
+    [],
+  )
+  const signOut = (): void => {
+    api.request('DELETE', '/session').then(
+      () => end(),
+      (error: unknown) =>
+        end(`This browser has signed out, but the server was not told. ${messageOf(error)}`),
+    )
+  }
+  return (
+    <DashboardContext.Provider value={dashboard}>
+      <Frame onSignOut={signOut} />
+      <ToastList toasts={toasts} />
+    </DashboardContext.Provider>
+  )
+}

@@ -1,0 +1,42 @@
+/** Turns problems into sentences. The list itself comes from the daemon, as for `skein status`. */
+import type { Problem, ProblemKind } from '../../../api/problems/problem.ts'
+
+const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) => string>> = {
+  'node-error': (node, state) => {
+    if (state === 'inactive') return `${node} is not part of a swarm`
+    return state === 'locked' ? `${node} is locked` : `${node} cannot take part in the swarm`
+  },
+  'quorum-lost': () => 'The managers have lost quorum',
+  'quorum-at-risk': () => 'The managers’ quorum is at risk',
+  'no-leader': () => 'The swarm has no leader',
+  'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
+  'node-refuses-tasks': (node) => `Node ${node} cannot run tasks`,
+  'node-unavailable': (node, state) =>
+    `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
+  'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
+  'last-image-copy': (image, state) => `Image ${image} is ${state}`,
+  'volume-moved': (service) => `Service ${service} has moved without its data`,
+  'service-held': (service) => `Service ${service} is waiting for its data`,
+  'rollout-failed': (service) => `The update of ${service} has failed`,
+  'job-failed': (job) => `Job ${job} has failed`,
+  'crash-loop': (service) => `Service ${service} keeps crashing`,
+  'replicas-missing': (service, state) =>
+    `Service ${service} is running ${state.replace('/', ' of ')} replicas`,
+  'task-problem': (service) => `A task of ${service} has a problem`,
+  'rebalance-paused': (service) => `Rebalancing of ${service} is paused`,
+}
+
+export function problemHeadline({ Kind, Subject, State }: Problem): string {
+  // A newer daemon may report kinds that this page does not know.
+  const headline = HEADLINES[Kind] as (typeof HEADLINES)[ProblemKind] | undefined
+  return headline?.(Subject, State) ?? `${Subject}: ${State}`
+}
+
+/** A command runs to the end of its clause. Punctuation inside quotes does not end it. */
+const COMMAND =
+  /(\bskein (?:'[^']*'|[^,;'(]|[,;](?! )|(?<! )\()*?)(?=[,;] | \(| (?:on|there|and|or|to) |$)/
+
+/** Splits advice into prose, at even indexes, and commands, at odd ones. */
+export function adviceParts(advice: string): readonly string[] {
+  return advice.split(COMMAND)
+}

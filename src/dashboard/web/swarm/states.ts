@@ -1,0 +1,111 @@
+/** Names the state of a task, a node or a service in the same way for every view. */
+import type { NodeSummary, ServiceSummary, TaskSummary } from '../../../api/changes/change-json.ts'
+import type { Problem } from '../../../api/problems/problem.ts'
+import type { TaskState } from '../../../store/tables/tasks.ts'
+import type { SwarmState } from './swarm-state.ts'
+
+/** Each tone has an icon as well as a colour. */
+export type Tone = 'good' | 'busy' | 'warning' | 'bad' | 'idle'
+
+export interface StateLabel {
+  readonly tone: Tone
+  readonly text: string
+}
+
+const ENDED: Partial<Record<TaskState, StateLabel>> = {
+  complete: { tone: 'idle', text: 'complete' },
+  shutdown: { tone: 'idle', text: 'stopped' },
+  remove: { tone: 'idle', text: 'removed' },
+  orphaned: { tone: 'idle', text: 'orphaned' },
+  failed: { tone: 'bad', text: 'failed' },
+  rejected: { tone: 'bad', text: 'rejected' },
+}
+
+export function hasEnded(task: TaskSummary): boolean {
+  return task.State in ENDED
+}
+
+/** Whether the swarm wants the task to run. The desired state of a job's task is `complete`. */
+export function isWanted({ DesiredState }: TaskSummary): boolean {
+  return DesiredState === 'complete' || !(DesiredState in ENDED)
+}
+
+export function taskLabel(task: TaskSummary, { nodes }: Pick<SwarmState, 'nodes'>): StateLabel {
+  const ended = ENDED[task.State]
+  if (ended !== undefined) return ended
+  // A node that is down cannot report what has become of its tasks.
+  if (nodes.get(task.NodeID)?.State === 'down') return { tone: 'warning', text: 'unknown' }
+  if (!isWanted(task)) return { tone: 'busy', text: 'stopping' }
+  if (task.Health === 'unhealthy') return { tone: 'bad', text: 'unhealthy' }
+  if (task.State === 'running') return { tone: 'good', text: 'running' }
+  if (task.DesiredState === 'ready') return { tone: 'busy', text: 'waiting' }
+  const text = task.NodeID === '' ? 'pending' : task.State === 'preparing' ? task.State : 'starting'
+  return { tone: task.Err === undefined ? 'busy' : 'warning', text }
+}
+
+/** Returns `web.2`, or `agent.node1` for a global service. */
+export function taskName(
+  task: TaskSummary,
+  { services, nodes }: Pick<SwarmState, 'services' | 'nodes'>,
+): string {
+  const service = services.get(task.ServiceID)?.Name ?? task.ServiceID.slice(0, 12)
+  const slot = task.Slot > 0 ? task.Slot : nodes.get(task.NodeID)?.Name
+  return slot === undefined ? service : `${service}.${slot}`
+}
+
+/** Identifies the slot, which a task shares with the tasks that it replaced. */
+export function slotKey({ ServiceID, Slot, NodeID }: TaskSummary): string {
+  return `${ServiceID}/${Slot > 0 ? Slot : NodeID}`
+}
+
+export function nodeLabel({ State, Availability }: NodeSummary): StateLabel {
+  if (State === 'down') return { tone: 'bad', text: 'down' }
+  if (State === 'unknown') return { tone: 'warning', text: 'unknown' }
+  if (Availability === 'drain') return { tone: 'idle', text: 'drained' }
+  return Availability === 'pause' ? { tone: 'idle', text: 'paused' } : { tone: 'good', text: State }
+}
+
+export function roleText({ Role, IsLeader }: NodeSummary): string {
+  return IsLeader ? 'leader' : Role
+}
+
+export function serviceLabel(
+  service: ServiceSummary,
+  { status }: Pick<SwarmState, 'status'>,
+): StateLabel {
+  const { RunningTasks: running, DesiredTasks: desired, Update: update } = service
+  const isJob = service.Mode.endsWith('-job')
+  if (update?.State === 'updating') return { tone: 'busy', text: 'updating' }
+  if (update?.State === 'rollback_started') return { tone: 'busy', text: 'rolling back' }
+  const tones = problemsOf(service.ID, status.Problems).map(problemTone)
+  if (tones.includes('bad') || tones.includes('warning')) {
+    if (running > 0) return { tone: 'warning', text: 'degraded' }
+    return { tone: 'bad', text: isJob ? 'failed' : 'down' }
+  }
+  if (tones.includes('busy')) return { tone: 'busy', text: 'starting' }
+  if (isJob) return running > 0 ? { tone: 'busy', text: 'running' } : { tone: 'idle', text: 'done' }
+  return desired === 0 ? { tone: 'idle', text: 'stopped' } : { tone: 'good', text: 'healthy' }
+}
+
+export function problemsOf(id: string, problems: readonly Problem[]): readonly Problem[] {
+  return problems.filter(({ SubjectID }) => SubjectID === id)
+}
+
+const SEVERE_KINDS: readonly Problem['Kind'][] = [
+  'node-error',
+  'quorum-lost',
+  'node-down',
+  'crash-loop',
+  'job-failed',
+]
+
+/** The reasons of missing replicas that are merely on their way. */
+const STARTING =
+  /^(|created|pending task scheduling|scheduler assigned.*|accepted|prepar.*|starting)$/
+
+export function problemTone({ Kind, State, Reason, Intended, AwaitedTask }: Problem): Tone {
+  if (Intended === true) return 'idle'
+  if (AwaitedTask !== undefined) return 'busy'
+  if (Kind === 'replicas-missing' && STARTING.test(Reason)) return 'busy'
+  return SEVERE_KINDS.includes(Kind) || State.startsWith('0/') ? 'bad' : 'warning'
+}
