@@ -95,7 +95,7 @@ export function demoImage(): Promise<string> {
 
 /** The daemon options that a test may override. */
 export type DaemonSettings = Partial<
-  Pick<DaemonOptions, 'wrapper' | 'env' | 'dataDirectory' | 'program' | 'listenAddress'>
+  Pick<DaemonOptions, 'name' | 'wrapper' | 'env' | 'dataDirectory' | 'program' | 'listenAddress'>
 >
 
 /** Daemons on 127.`subnet`.0.1, .2, … */

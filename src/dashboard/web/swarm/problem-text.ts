@@ -26,7 +26,11 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'rebalance-paused': (service) => `Rebalancing of ${service} is paused`,
 }
 
-export function problemHeadline({ Kind, Subject, State }: Problem): string {
+export function problemHeadline({
+  Kind,
+  Subject,
+  State,
+}: Pick<Problem, 'Kind' | 'Subject' | 'State'>): string {
   // A newer daemon may report kinds that this page does not know.
   const headline = HEADLINES[Kind] as (typeof HEADLINES)[ProblemKind] | undefined
   return headline?.(Subject, State) ?? `${Subject}: ${State}`

@@ -1,0 +1,90 @@
+/** A small shop on five real daemons, which the screenshots show. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { skeinOk } from '../../scripts/daemon-process.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const NODES = ['gateway', 'office', 'storeroom', 'till-1', 'till-2']
+const IMAGES = [
+  'web:2.3',
+  'web:2.4',
+  'orders:1.9',
+  'cache:7',
+  'db:17',
+  'sensors:0.6',
+  'printer:1.2',
+]
+
+/** Logs requests and uses a varying amount of CPU time, so that charts and logs have content. */
+const BUSY = `trap exit TERM; while :; do
+  i=$$((RANDOM % 4000)); while [ $$i -gt 0 ]; do i=$$((i - 1)); done
+  echo "GET /products/$$((RANDOM % 900 + 100)) 200 $$((RANDOM % 40 + 2))ms"
+  [ $$((RANDOM % 9)) = 0 ] && echo "slow query: stock lookup took $$((RANDOM % 700 + 300))ms" >&2
+  sleep 3 & wait; done`
+
+const idle = (image: string, deploy: object): object => ({ image: `shop/${image}`, deploy })
+
+export const SHOP = {
+  services: {
+    web: {
+      image: 'shop/web:2.3',
+      command: ['sh', '-c', BUSY],
+      environment: { SESSION_KEY: 'not-for-the-browser' },
+      networks: ['front'],
+      configs: ['web.conf'],
+      deploy: { replicas: 5, resources: { limits: { memory: '64M' } } },
+    },
+    orders: { ...idle('orders:1.9', { replicas: 3 }), networks: ['front', 'back'] },
+    cache: { ...idle('cache:7', { replicas: 2 }), networks: ['back'] },
+    db: {
+      ...idle('db:17', { placement: { constraints: ['node.hostname == gateway'] } }),
+      networks: ['back'],
+      secrets: ['db-password'],
+      volumes: ['data:/data'],
+    },
+    sensors: { ...idle('sensors:0.6', { mode: 'global' }), networks: ['back'] },
+  },
+  networks: { front: {}, back: {} },
+  volumes: { data: {} },
+  secrets: { 'db-password': { file: 'password.txt' } },
+  configs: { 'web.conf': { file: 'web.conf' } },
+}
+
+export function createDemoSwarm(): TestSwarm {
+  return new TestSwarm(
+    NODES.length,
+    118,
+    NODES.map((name) => ({ name })),
+  )
+}
+
+/** Forms the swarm, deploys the shop and updates it once. */
+export async function populate(swarm: TestSwarm): Promise<void> {
+  await swarm.start()
+  await swarm.form(3)
+  await swarm.loadImage()
+  const run = (...args: string[]): Promise<string> => skeinOk(swarm.node(0), ...args)
+  for (const image of IMAGES) await run('tag', IMAGE, `shop/${image}`)
+  await run('node', 'update', '--label-add', 'skein.link=metered', 'till-2')
+  await run('node', 'update', '--label-add', 'zone=shop-floor', 'till-1')
+  const file = (name: string): string => join(swarm.directory, name)
+  writeFileSync(file('password.txt'), 'not-for-the-browser')
+  writeFileSync(file('web.conf'), 'workers 2\n')
+  writeFileSync(file('stack.yml'), JSON.stringify(SHOP))
+  await run('stack', 'deploy', '--compose-file', file('stack.yml'), 'shop')
+  const update = [
+    '--image',
+    'shop/web:2.4',
+    '--env-add',
+    'THEME=winter',
+    '--update-parallelism',
+    '0',
+  ]
+  await run('service', 'update', ...update, 'shop_web')
+}
+
+/** Adds a service that no node can run, because none has the required label. */
+export async function addStuckService(swarm: TestSwarm): Promise<void> {
+  const flags = ['--detach', '--name', 'printer', '--constraint', 'node.labels.printer==true']
+  await skeinOk(swarm.node(0), 'service', 'create', ...flags, 'shop/printer:1.2')
+}

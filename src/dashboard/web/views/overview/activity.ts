@@ -1,0 +1,71 @@
+/** Merges the node's events with what has happened to tasks, for which there are no events. */
+import type { EventSummary, TaskSummary } from '../../../../api/changes/change-json.ts'
+import { taskLabel, taskName } from '../../swarm/states.ts'
+import type { Tone } from '../../swarm/states.ts'
+import type { SwarmState } from '../../swarm/swarm-state.ts'
+
+export interface Activity {
+  readonly key: string
+  readonly time: string
+  readonly tone: Tone
+  readonly subject: string
+  /** The segments of the subject's path, if it has a page. */
+  readonly path: readonly string[] | undefined
+  readonly text: string
+}
+
+const VERBS: Readonly<Record<string, string>> = {
+  create: 'was created',
+  update: 'was updated',
+  remove: 'was removed',
+  destroy: 'was removed',
+  delete: 'was deleted',
+  load: 'was loaded',
+  pull: 'was pulled',
+  tag: 'was tagged',
+}
+
+/** Returns the newest entries first. Each service's tasks contribute at most one of each state. */
+export function recentActivity(swarm: SwarmState, limit: number): readonly Activity[] {
+  const latest = new Map<string, TaskSummary>()
+  for (const task of swarm.tasks.values()) {
+    if (task.State !== 'failed' && task.State !== 'rejected' && task.State !== 'running') continue
+    const key = task.ServiceID + task.State
+    if ((latest.get(key)?.Timestamp ?? '') < task.Timestamp) latest.set(key, task)
+  }
+  return [
+    ...swarm.events.map((event, index) => fromEvent(event, index, swarm)).toReversed(),
+    ...[...latest.values()].map((task) => fromTask(task, swarm)),
+  ]
+    .toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time))
+    .slice(0, limit)
+}
+
+function fromEvent(event: EventSummary, index: number, { services, nodes }: SwarmState): Activity {
+  const { Time, Type, Action, ID, Name, Detail } = event
+  const service = services.get(ID)
+  const verb = Type === 'node' && Action === 'create' ? 'joined' : (VERBS[Action] ?? Action)
+  return {
+    key: `${index}`,
+    time: Time,
+    tone: Type === 'node' && Detail.endsWith('→ down') ? 'bad' : 'idle',
+    subject: `${Type} ${Name || ID.slice(0, 12)}`,
+    path: service ? ['services', service.Name] : nodes.has(ID) ? ['nodes', ID] : undefined,
+    text: Detail === '' ? verb : `${verb}: ${Detail}`,
+  }
+}
+
+function fromTask(task: TaskSummary, swarm: SwarmState): Activity {
+  const node = swarm.nodes.get(task.NodeID)?.Name
+  const isStart = task.State === 'running'
+  const verb = isStart ? 'started' : task.State === 'failed' ? 'failed' : 'was rejected'
+  const cause = isStart || task.Err === undefined ? '' : `: ${task.Err}`
+  return {
+    key: task.ID,
+    time: task.Timestamp,
+    tone: isStart ? 'good' : taskLabel(task, swarm).tone,
+    subject: `task ${taskName(task, swarm)}`,
+    path: ['tasks', task.ID],
+    text: `${verb}${node === undefined ? '' : ` on ${node}`}${cause}`,
+  }
+}
