@@ -78,6 +78,11 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./services/service-routes.ts')).serviceRoutes,
   },
   {
+    areas: ['skein/services'],
+    needsDataKey: true,
+    load: async () => (await import('./services/last-update.ts')).lastUpdateRoutes,
+  },
+  {
     areas: ['tasks'],
     needsDataKey: true,
     load: async () => (await import('./services/task-routes.ts')).taskRoutes,

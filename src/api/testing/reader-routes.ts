@@ -10,6 +10,7 @@ export const READER_ROUTES = `
   /networks /networks/{id} /volumes /volumes/{name} /secrets /secrets/{id} /configs /configs/{id}
   /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
   /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
+  /skein/services/{id}/last-update
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images

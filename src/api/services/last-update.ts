@@ -1,0 +1,29 @@
+/** `GET /skein/services/{id}/last-update`, a Skein extension: what a rollback would undo. */
+import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
+import { requireManager } from '../access/manager.ts'
+import { serviceSpecChanges } from '../dry-run/spec-changes.ts'
+import type { FieldChange } from '../dry-run/spec-changes.ts'
+import { json } from '../http/reply.ts'
+import { parameter } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { findService } from '../lookup.ts'
+import type { ApiComponents } from '../ports.ts'
+
+export interface LastUpdateJson {
+  /** Empty if the service has never been changed. Values that may be secret are hidden. */
+  readonly Changes: readonly FieldChange[]
+}
+
+export function lastUpdateRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/services/{id}/last-update', 'read', (request) => {
+      const { store } = requireManager(components)
+      const { spec, previousSpec = spec } = findService(store, parameter(request, 'id'))
+      // This leaves out the replica count if the autoscaler sets it.
+      const before = rollbackSpec(store, { current: spec, previous: previousSpec })
+      const body: LastUpdateJson = { Changes: serviceSpecChanges(before, spec) }
+      return json(body)
+    }),
+  ]
+}
