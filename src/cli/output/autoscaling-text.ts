@@ -1,10 +1,8 @@
 /** Lays out the autoscaling section of `skein explain`. */
-import type { AutoscalingJson, PolicyJson } from '../../api/services/explain-autoscaling.ts'
+import type { AutoscalingJson } from '../../api/services/explain-autoscaling.ts'
+import { measurementText, targetText } from '../../api/services/explain-wording.ts'
 import { pluralise } from '../../base/wording.ts'
-import { memoryText } from '../../formats/size-text.ts'
 import { agoText } from './human.ts'
-
-const NANO_CPUS = 1_000_000_000
 
 export function autoscalingLines(autoscaling: AutoscalingJson, nowMs: number): string[] {
   const { Policy: policy, Measurement: measurement, Reason, Decisions } = autoscaling
@@ -25,18 +23,6 @@ export function autoscalingLines(autoscaling: AutoscalingJson, nowMs: number): s
     `  Status:    ${Reason}`,
     ...(decisions.length === 0 ? [] : ['', 'Recent scaling decisions:', ...decisions]),
   ]
-}
-
-function targetText({ Resource, Percent, RelativeTo, Amount }: PolicyJson['Targets'][number]) {
-  const amount = Resource === 'cpu' ? pluralise(Amount / NANO_CPUS, 'core') : memoryText(Amount)
-  const baseline = RelativeTo === 'core' ? 'one core' : `the ${RelativeTo} (${amount})`
-  return `${Resource} at ${Percent}% of ${baseline}`
-}
-
-function measurementText(measurement: NonNullable<AutoscalingJson['Measurement']>): string {
-  const { Loads, Replicas, AgeSeconds } = measurement
-  const loads = Loads.map(({ Resource, Percent }) => `${Resource} at ${Percent}%`).join(', ')
-  return `${loads} (average of ${pluralise(Replicas, 'replica')}, ${AgeSeconds}s ago)`
 }
 
 /** Formats a duration as it would be written in the label. */

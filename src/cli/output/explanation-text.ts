@@ -3,9 +3,14 @@ import type {
   ExplanationJson,
   NodeVerdictJson,
   PlacementJson,
-  SuggestionJson,
   WaitJson,
 } from '../../api/services/explain-json.ts'
+import {
+  nodesHeading,
+  placesText,
+  scoreText,
+  suggestionsHeading,
+} from '../../api/services/explain-wording.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import { autoscalingLines } from './autoscaling-text.ts'
 import { byName } from './human.ts'
@@ -74,22 +79,12 @@ function nodeLines(placement: PlacementJson, { showsAll }: Layout): string[] {
     ['DETAILS', 'Details'],
   ])
   return [
-    nodesHeading(placement),
+    `${nodesHeading(placement)}:`,
     ...table
       .trimEnd()
       .split('\n')
       .map((line) => line.trimEnd()),
   ]
-}
-
-function nodesHeading({ Kind, Task, Nodes }: PlacementJson): string {
-  const accepting = Nodes.filter(({ Rejections }) => Rejections.length === 0).length
-  const share = `${accepting} of ${pluralise(Nodes.length, 'node')}`
-  if (Task === '') return `${share} can run the service:`
-  if (Kind === 'pending') return `${share} can take ${Task}:`
-  return Kind === 'next'
-    ? `${share} could take one more task:`
-    : `${share} could take ${Task} if it were placed again:`
 }
 
 /** Shows the first few nodes that the same filters rejected, and counts the rest. */
@@ -115,35 +110,18 @@ function nodeRows({ Hostname, Rejections, Rank, Score }: NodeVerdictJson): Row[]
     })
   }
   if (Score === undefined) return [{ Node: Hostname, Result: 'accepted', Details: '' }]
-  const parts = [
-    ...(Score.HasOldData ? ['has outdated data of this slot'] : []),
-    ...Score.Spread.map(({ Key, Value, Replicas }) => {
-      const where = Value === '' ? `without ${Key}` : `in ${Key}=${Value}`
-      return `${pluralise(Replicas, 'replica')} ${where}`
-    }),
-    ...(Score.RecentFailures === 0 ? [] : [pluralise(Score.RecentFailures, 'recent failure')]),
-    `${pluralise(Score.Replicas, 'replica')} here`,
-    `${pluralise(Score.Tasks, 'task')} in total`,
-  ]
-  return [{ Node: Hostname, Result: `rank ${Rank}`, Details: parts.join(', ') }]
+  return [{ Node: Hostname, Result: `rank ${Rank}`, Details: scoreText(Score) }]
 }
 
-function suggestionLines({ Kind, Task, Waiting, Suggestions }: PlacementJson): string[] {
+function suggestionLines(placement: PlacementJson): string[] {
+  const { Waiting, Suggestions } = placement
   if (Suggestions.length === 0) return []
-  const choice = Suggestions.length === 1 ? 'This' : 'Any one of these'
-  const goal = Kind === 'next' && Task !== '' ? 'make room for one more task' : 'help'
   const items = Suggestions.flatMap((suggestion, index) => [
     `${index + 1}. ${capitalise(suggestion.Text)}${placesText(suggestion, Waiting)}`,
     ...suggestion.Notes.map((note) => `   Note: ${note}`),
     ...suggestion.Commands.map((command) => `   $ ${command}`),
   ])
-  return [`${choice} would ${goal}:`, ...items]
-}
-
-function placesText({ Places }: SuggestionJson, waiting: number): string {
-  if (waiting === 1) return ''
-  if (Places < waiting) return ` (places ${Places} of ${waiting} tasks)`
-  return waiting === 2 ? ' (places both tasks)' : ` (places all ${waiting} tasks)`
+  return [`${suggestionsHeading(placement)}:`, ...items]
 }
 
 function capitalise(text: string): string {
