@@ -1,0 +1,79 @@
+/** The scrolling list of log lines. Scrolling up pauses it, and scrolling to the end resumes it. */
+import type { ComponentChildren, JSX } from 'preact'
+import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
+import { visibleText } from './log-buffer.ts'
+import type { LogLine } from './log-buffer.ts'
+
+/** A position this close to the end counts as the end. */
+const END_PIXELS = 8
+
+interface LogLinesProps {
+  readonly lines: readonly LogLine[]
+  readonly showsOrigin: boolean
+  readonly isPaused: boolean
+  readonly onPause: (isPaused: boolean) => void
+  /** Shown if there are no lines. */
+  readonly children: ComponentChildren
+}
+
+export function LogLines(props: LogLinesProps): JSX.Element {
+  const { lines, showsOrigin, isPaused, onPause, children } = props
+  const box = useRef<HTMLDivElement>(null)
+  const lastTop = useRef(0)
+  useLayoutEffect(() => {
+    if (box.current === null) return
+    if (!isPaused) box.current.scrollTop = box.current.scrollHeight
+    lastTop.current = box.current.scrollTop
+  }, [lines, isPaused])
+  const onScroll = ({ scrollTop, scrollHeight, clientHeight }: HTMLElement): void => {
+    const isAtEnd = scrollHeight - scrollTop - clientHeight < END_PIXELS
+    if (isAtEnd && scrollTop > lastTop.current) onPause(false)
+    if (!isAtEnd && scrollTop < lastTop.current) onPause(true)
+    lastTop.current = scrollTop
+  }
+  const rows = useMemo(
+    () => lines.map((line) => <Line key={line.id} line={line} showsOrigin={showsOrigin} />),
+    [lines],
+  )
+  const originColumns = lines.reduce((widest, { origin }) => Math.max(widest, origin.length), 0)
+  // A screen reader that announced every new line would be unusable.
+  return (
+    <div
+      ref={box}
+      class="log"
+      role="log"
+      aria-live="off"
+      aria-label="Log lines"
+      tabIndex={0}
+      style={{ '--origin-width': `${originColumns + 0.5}ch` }}
+      onScroll={(event) => onScroll(event.currentTarget)}
+    >
+      {lines.length === 0 ? <p class="empty muted">{children}</p> : rows}
+    </div>
+  )
+}
+
+interface LineProps {
+  readonly line: LogLine
+  readonly showsOrigin: boolean
+}
+
+/** Preact skips a node that it has already rendered, so only new lines cost time. */
+function Line({ line, showsOrigin }: LineProps): JSX.Element {
+  return useMemo(() => {
+    const { time, origin, stream, text, isTruncated } = line
+    return (
+      <div class={`log-line from-${stream}`}>
+        <time dateTime={time} title={time}>
+          {new Date(time).toTimeString().slice(0, 8)}
+        </time>{' '}
+        {showsOrigin && <span class="log-origin">{origin} </span>}
+        <span class="log-text">
+          {stream !== 'stdout' && <b>{stream === 'notice' ? 'skein' : stream} </b>}
+          {visibleText(text)}
+          {isTruncated && <b> … truncated</b>}
+        </span>
+      </div>
+    )
+  }, [line])
+}
