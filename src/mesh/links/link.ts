@@ -166,10 +166,12 @@ export class Link {
     if (!this.supportsPacing) return { lateMs, beatMs: 0 }
     const beatMs = Math.max(MONITORED_HEARTBEAT_MS, MONITORED_HEARTBEAT_FACTOR * meteredMs)
     const expectedSilenceMs = this.#intervals.deadAfterMs - lateMs - this.#timers.deadAfterMs
-    const silentMs = Math.max(0, this.#silentMs - (meteredMs === 0 ? 0 : expectedSilenceMs))
+    const totalSilentMs = this.#silentMs
+    const silentMs = Math.max(0, totalSilentMs - (meteredMs === 0 ? 0 : expectedSilenceMs))
     const canIdle = this.#current?.supportsIdleMode === true
     const onIdleEnd = (listener: () => void): void => void (this.#idleListener = listener)
-    const watched = { silentMs, beatMs, ...(this.#current?.inIdleMode === true && { onIdleEnd }) }
+    const idle = this.#current?.inIdleMode === true && { onIdleEnd }
+    const watched = { silentMs, totalSilentMs, beatMs, ...idle }
     return { lateMs, beatMs: canIdle ? beatMs : meteredMs, watched }
   }
 

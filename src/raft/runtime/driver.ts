@@ -26,6 +26,7 @@ import { Applier } from './log/applier.ts'
 import type { DriverHooks } from './driver-hooks.ts'
 import { EventReporter } from './observability/event-reporter.ts'
 import { Failover } from './leadership/failover.ts'
+import { SyncTracker } from './leadership/sync-tracker.ts'
 import { removalNotices } from './membership/removal-notice.ts'
 import { collectStats, type DriverStats } from './observability/stats.ts'
 import { DeferredCommits } from './log/deferred-commits.ts'
@@ -74,6 +75,7 @@ export class Driver<R> implements TransportHandler {
   readonly #lease: LeaderLease
   readonly links: LinkTimings
   readonly emitter: ObservationEmitter
+  readonly sync: SyncTracker
   #options: limits.ResolvedRaftOptions
   #soft: SoftState = { lead: NO_PEER, role: 'follower' }
   #status: Status = 'running'
@@ -126,6 +128,8 @@ export class Driver<R> implements TransportHandler {
       campaign: () => this.act(() => this.core.campaign()),
     })
     this.#lease = new LeaderLease({ clock: components.clock, core: this.core })
+    const { contacts } = this.emitter
+    this.sync = new SyncTracker({ ...components, ...timed, contacts, applier: this.#applier })
     this.ticker = new Ticker(components.clock, options.tickMs, {
       onTick: () => this.#tick(),
       onIdleTicks: (ticks) => this.core.skipTicks(ticks),
@@ -258,6 +262,7 @@ export class Driver<R> implements TransportHandler {
     this.#writer.abort()
     this.#halt(error)
     this.#soft = { lead: NO_PEER, role: 'follower' }
+    this.sync.onLeader(undefined)
     this.#hooks.onLeadership()
     this.#hooks.onFatal(error)
   }
@@ -300,6 +305,7 @@ export class Driver<R> implements TransportHandler {
     if (message.type === 'preVote' || message.type === 'vote') this.links.poll(this.#options)
     if (message.type === 'timeoutNow') void this.#campaignAfterApplying(message)
     else this.act(() => this.core.step(message))
+    if (message.type === 'app') this.sync.onLeaderCommit(message.term, message.commit)
   }
 
   /**
@@ -330,6 +336,7 @@ export class Driver<R> implements TransportHandler {
       throw new RaftError('UNAVAILABLE', 'another snapshot is being installed')
     }
     const isNeeded = metadata.index > this.core.commitIndex && message.term >= this.core.term
+    this.sync.onLeaderCommit(message.term, metadata.index)
     if (isNeeded) await this.#transfers.receive(transfer)
     this.act(() => this.core.step(message))
   }
@@ -427,6 +434,7 @@ export class Driver<R> implements TransportHandler {
     if (soft.role === before.role && soft.lead === before.lead) return
     const fields = { role: soft.role, term, leader: this.leader }
     this.#components.log.info(fields, 'raft role changed')
+    this.sync.onLeader(this.leader)
     this.emitter.onSoftState(before, soft, term)
     this.#hooks.onLeadership()
   }

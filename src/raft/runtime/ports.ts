@@ -120,6 +120,11 @@ export interface Line {
     readonly silentMs: number
     readonly beatMs: number
     /**
+     * The whole silence, if `silentMs` leaves out a part that the transport excuses, such as the
+     * pause between pings on a metered link. Only `Raft.syncStatus` uses it.
+     */
+    readonly totalSilentMs?: number
+    /**
      * Set while the link is idle. Raft then stops polling it and registers a listener, which
      * replaces any earlier one. The transport must call the listener when the link closes, when its
      * timing changes, and before `silentMs` reaches the election timeout plus `lateMs`.

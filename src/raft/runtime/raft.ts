@@ -24,6 +24,7 @@ import { Driver } from './driver.ts'
 import type { DriverHooks } from './driver-hooks.ts'
 import type { DriverStats } from './observability/stats.ts'
 import * as handover from './leadership/handover.ts'
+import type { SyncStatus } from './leadership/sync-tracker.ts'
 import type { Leadership } from './leadership/handover.ts'
 import { LatestValue } from './observability/latest-value.ts'
 import { Listeners } from './observability/listeners.ts'
@@ -200,6 +201,11 @@ export class Raft<R> implements AsyncDisposable {
     const { emitter, links } = this.#driver
     const lastMs = emitter.contacts.lastMs(id)
     return lastMs && Math.max(lastMs, links.lastTrafficMs(id) ?? lastMs)
+  }
+
+  /** Estimates, without sending anything, whether this member is keeping up with a leader. */
+  get syncStatus(): SyncStatus {
+    return this.#driver.sync.status
   }
 
   get reloadableConfig(): ReloadableConfig {
@@ -623,10 +629,7 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   #isChangePending(): boolean {
-    const isOpen =
-      this.#lastProposedChange.term === this.term &&
-      this.#lastProposedChange.index > this.appliedIndex
-    if (isOpen || this.configuration.joint) return true
-    return false
+    const { term, index } = this.#lastProposedChange
+    return (term === this.term && index > this.appliedIndex) || this.configuration.joint
   }
 }
