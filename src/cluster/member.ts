@@ -74,6 +74,7 @@ import { buildReachability } from './links/reachability.ts'
 import { RemovalWatch } from './join/removal.ts'
 import { outageError } from './resumption.ts'
 import { DuplicateNotices } from './links/duplicate-notices.ts'
+import { StepDownNotices } from './links/step-down-notices.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
 import { assertLogExists, assertUndamaged, raftStores, recordDamage } from './swarm-directory.ts'
 
@@ -125,6 +126,7 @@ export class SwarmMember {
   readonly formats: MemberFormats
   readonly sealedSpecs: SealedSpecs
   readonly duplicates: DuplicateNotices
+  readonly stepDowns: StepDownNotices
   readonly leases: MeshLeases
   readonly #context: SwarmContext
   readonly #leadership: Leadership
@@ -170,6 +172,7 @@ export class SwarmMember {
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
+    this.stepDowns = new StepDownNotices(shared, nodeId)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     const usage: TaskUsage = { read: (...request) => this.#taskUsage().read(...request) }
     this.#leadership = new Leadership({ ...shared, reachability, decrypted, usage }, nodeId)

@@ -212,11 +212,11 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   leaderId(): string | undefined {
-    return this.member?.raft.leader
+    return this.member?.stepDowns.leader
   }
 
   freshness(): ReplicaFreshness {
-    return { isCurrent: this.#state.type === 'active' && this.leaderId() !== undefined }
+    return this.member?.stepDowns.freshness ?? { isCurrent: false }
   }
 
   reachability(nodeId: string): 'reachable' | 'unreachable' | 'unknown' {
