@@ -10,6 +10,7 @@ const LOADED_ON_DEMAND = [
   'node_modules/yaml/',
   'src/api/alerts/',
   'src/api/build/',
+  'src/api/changes/',
   'src/api/containers/exec.ts',
   'src/api/containers/schemas/',
   'src/api/dry-run/',

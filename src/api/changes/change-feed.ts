@@ -7,9 +7,10 @@ import { wallTimeText } from '../../base/clock.ts'
 import type { Timer } from '../../base/clock.ts'
 import type { LoggedEvent } from '../../base/event-log.ts'
 import type { Commit } from '../../store/view.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents, SwarmContext, SwarmControl } from '../ports.ts'
 import { replicaStatusReport } from '../problems/list-problems.ts'
 import type { StatusReport } from '../problems/status-report.ts'
+import type { ProblemSources } from '../problems/store-facts.ts'
 import { HEARTBEAT_MS } from './change-json.ts'
 import type { ChangeFrame, Freshness, SourceSummary } from './change-json.ts'
 import { eventSummary } from './event-summaries.ts'
@@ -17,31 +18,49 @@ import { ReplicaSummaries } from './replica-summaries.ts'
 import { Subscriber } from './subscriber.ts'
 import type { FeedState } from './subscriber.ts'
 
-/** How long commits are collected for one frame. */
+/** Commits within this time share one frame. */
 export const COALESCE_MS = 20
 
 /** Interval of the check for changes that are not commits, such as a new leader. */
 export const POLL_MS = 1_000
 
-export type FeedComponents = Pick<
-  ApiComponents,
-  'swarm' | 'context' | 'onCommit' | 'events' | 'describe' | 'pullPolicy' | 'clock'
->
+export interface FeedComponents extends ProblemSources, Pick<ApiComponents, 'onCommit' | 'events'> {
+  readonly swarm: ProblemSources['swarm'] & Pick<SwarmControl, 'freshness'>
+  context(): Pick<SwarmContext, 'store' | 'sealedStore'> | undefined
+}
 
-export interface FrameOptions {
+interface FrameOptions {
   readonly isReadOnly: boolean
   readonly signal: AbortSignal
 }
 
-export class ChangeFeed implements Disposable {
+/** Returns a function that streams one client's frames. Concurrent clients share one feed. */
+export function changeStreams(
+  components: FeedComponents,
+): (options: FrameOptions) => AsyncGenerator<ChangeFrame, void> {
+  let shared: ChangeFeed | undefined
+  return async function* (options) {
+    const feed = (shared ??= new ChangeFeed(components))
+    try {
+      yield* feed.frames(options)
+    } finally {
+      if (shared === feed && !feed.hasClients) {
+        feed[Symbol.dispose]()
+        shared = undefined
+      }
+    }
+  }
+}
+
+class ChangeFeed implements Disposable {
   readonly #components: FeedComponents
   readonly #subscriptions = new DisposableStack()
   readonly #subscribers = new Set<Subscriber>()
-  /** Wakes the clients that are waiting for news. */
+  /** Wakes the clients that are waiting for an update. */
   readonly #wakers = new Set<() => void>()
   #state: FeedState
-  /** Whether a snapshot has replaced the store's content since the last refresh. */
-  #wasRestored = false
+  /** Whether all summaries must be built again, as after a snapshot was restored. */
+  #needsRebuild = false
   #failure: { readonly error: unknown } | undefined
   #pollTimer: Timer
   #refreshTimer: Timer | undefined
@@ -59,7 +78,7 @@ export class ChangeFeed implements Disposable {
   }
 
   /** @yields one client's frames, until `signal` aborts */
-  async *frames({ isReadOnly, signal }: FrameOptions): AsyncGenerator<ChangeFrame> {
+  async *frames({ isReadOnly, signal }: FrameOptions): AsyncGenerator<ChangeFrame, void> {
     const { clock, events } = this.#components
     // A client that has just made a change must find it in its first frame.
     if (this.hasClients) this.#refresh()
@@ -71,7 +90,7 @@ export class ChangeFeed implements Disposable {
         if (this.#failure !== undefined) throw this.#failure.error
         const header = { Time: wallTimeText(clock.wallMs()), Freshness: this.#freshness() }
         yield { ...header, ...subscriber.take(this.#state) }
-        await this.#untilNews(subscriber, signal)
+        await this.#untilUpdate(subscriber, signal)
       }
     } finally {
       this.#subscribers.delete(subscriber)
@@ -85,8 +104,8 @@ export class ChangeFeed implements Disposable {
   }
 
   /** Resolves when there is something to send, a heartbeat is due, or `signal` aborts. */
-  async #untilNews(subscriber: Subscriber, signal: AbortSignal): Promise<void> {
-    const isDue = (): boolean => this.#failure !== undefined || subscriber.hasNews(this.#state)
+  async #untilUpdate(subscriber: Subscriber, signal: AbortSignal): Promise<void> {
+    const isDue = (): boolean => this.#failure !== undefined || subscriber.hasUpdate(this.#state)
     if (signal.aborted || isDue()) return
     const { promise, resolve } = Promise.withResolvers<void>()
     const finish = (): void => resolve()
@@ -101,7 +120,7 @@ export class ChangeFeed implements Disposable {
   }
 
   #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') this.#wasRestored = true
+    if (commit.type === 'restored') this.#needsRebuild = true
     else for (const change of commit.changes) this.#state.replica?.onChange(change)
     this.#scheduleRefresh()
   }
@@ -127,6 +146,7 @@ export class ChangeFeed implements Disposable {
   #refresh(): void {
     this.#refreshTimer?.cancel()
     this.#refreshTimer = undefined
+    this.#failure = undefined
     try {
       this.#state = this.#readState(this.#state)
       const { replica } = this.#state
@@ -137,6 +157,7 @@ export class ChangeFeed implements Disposable {
     } catch (error) {
       // Thrown from a timer, the error would stop the daemon. It ends the streams instead.
       this.#failure = { error }
+      this.#needsRebuild = true
     }
     for (const wake of this.#wakers) wake()
   }
@@ -144,21 +165,22 @@ export class ChangeFeed implements Disposable {
   /** Reads the node's state, and reuses the parts of `before` that have not changed. */
   #readState(before: FeedState | undefined): FeedState {
     const source = sourceSummary(this.#components)
+    const isActive = source.State === 'active'
     const status = replicaStatusReport(this.#components)
     const isSameStatus = before && isDeepStrictEqual(identityOf(before.status), identityOf(status))
     return {
       source: before && isDeepStrictEqual(before.source, source) ? before.source : source,
       status: isSameStatus === true ? before.status : status,
-      isCurrent: this.#components.swarm.freshness().isCurrent,
-      replica: source.State === 'active' ? this.#followReplica(before?.replica) : undefined,
+      isCurrent: isActive && this.#components.swarm.freshness().isCurrent,
+      replica: isActive ? this.#followReplica(before?.replica) : undefined,
     }
   }
 
   #followReplica(before: ReplicaSummaries | undefined): ReplicaSummaries | undefined {
     const context = this.#components.context()
     const store = context?.sealedStore ?? context?.store
-    if (store === before?.store && !this.#wasRestored) return before
-    this.#wasRestored = false
+    if (store === before?.store && !this.#needsRebuild) return before
+    this.#needsRebuild = false
     return store && new ReplicaSummaries(store, this.#components.swarm)
   }
 

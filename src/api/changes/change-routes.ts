@@ -3,37 +3,25 @@ import { flag } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { ChangeFeed } from './change-feed.ts'
-import type { FeedComponents } from './change-feed.ts'
+import type { ApiComponents } from '../ports.ts'
+import { changeStreams } from './change-feed.ts'
 
-export function changeRoutes(components: FeedComponents): readonly Route[] {
-  let shared: ChangeFeed | undefined
+export function changeRoutes(components: ApiComponents): readonly Route[] {
+  const frames = changeStreams(components)
 
   async function* lines(request: ApiRequest): AsyncGenerator<string> {
     const { caller, query, signal } = request
     const isStream = !query.has('stream') || flag(request, 'stream')
-    const feed = (shared ??= new ChangeFeed(components))
-    try {
-      for await (const frame of feed.frames({ isReadOnly: caller?.access === 'read', signal })) {
-        yield `${JSON.stringify(frame)}\n`
-        if (!isStream) return
-      }
-    } finally {
-      if (shared === feed && !feed.hasClients) {
-        feed[Symbol.dispose]()
-        shared = undefined
-      }
+    for await (const frame of frames({ isReadOnly: caller?.access === 'read', signal })) {
+      yield `${JSON.stringify(frame)}\n`
+      if (!isStream) return
     }
   }
 
   return [
     route('GET', '/skein/changes', 'read', (request) => {
-      return {
-        type: 'stream',
-        status: 200,
-        contentType: 'application/json',
-        chunks: lines(request),
-      }
+      const chunks = lines(request)
+      return { type: 'stream', status: 200, contentType: 'application/json', chunks }
     }),
   ]
 }

@@ -53,7 +53,7 @@ export class Subscriber {
     this.#events = [...this.#events, ...events].slice(-EVENTS_MAX)
   }
 
-  hasNews(state: FeedState): boolean {
+  hasUpdate(state: FeedState): boolean {
     const sent = this.#sent
     if (sent?.source !== state.source || sent.replica !== state.replica) return true
     if (sent.status !== state.status || sent.isCurrent !== state.isCurrent) return true
