@@ -100,7 +100,17 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'api',
     'cluster',
   ],
-  dashboard: ['base', 'formats', 'host', 'store/specs', 'api', 'client'],
+  dashboard: [
+    'base',
+    'formats',
+    'host',
+    'store/specs',
+    'api',
+    'compose/decode-source.ts',
+    'compose/variable-files.ts',
+    'client',
+    'stack/prediction-text.ts',
+  ],
   // The composition root, with the adapters that connect the folders above.
   daemon: [
     'base',

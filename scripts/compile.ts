@@ -16,6 +16,7 @@ await build({
   entryPoints: {
     main: join(ROOT, 'src/cli/main.ts'),
     child: join(ROOT, 'src/image/unpack/child.ts'),
+    'loader-child': join(ROOT, 'src/stack/posted/loader-child.ts'),
   },
   // `host/program-files.ts` expects to be two levels below the package's root.
   outdir: join(ROOT, 'dist/cli'),

@@ -19,6 +19,13 @@ export function shellWord(text: string): string {
   return /^[\w-][\w.,:/=@+-]*$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`
 }
 
+/**
+ * Truncates text to at most `length` characters, ending with an ellipsis if anything was removed.
+ */
+export function truncate(text: string, length: number): string {
+  return text.length <= length ? text : `${text.slice(0, length - 1)}…`
+}
+
 /** Compares names in natural order, as Docker does: embedded numbers are compared by value. */
 export function byName(a: string, b: string): number {
   return a.localeCompare(b, 'en', { numeric: true })

@@ -9,12 +9,14 @@ import { requireManager, requireWriter } from '../access/manager.ts'
 import { decode } from '../http/decode.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
-import { jsonBody, parameter } from '../http/request.ts'
+import { flag, jsonBody, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { findWebhook } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
+import type { AlertJson, WebhookWithAlertsJson } from './alert-json.ts'
+import type { DeliveryState } from './ports.ts'
 import { endpointOf, guessType, maskUrl, parseWebhookUrl } from './webhook-url.ts'
 
 const NS_PER_MS = 1e6
@@ -54,9 +56,9 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const webhooks = requireManager(components).store.list('webhooks')
   const states = webhooks.length === 0 ? undefined : await components.alerts?.states(request.signal)
   return json(
-    webhooks.map((webhook) => {
+    webhooks.map((webhook): WebhookWithAlertsJson => {
       const { id, spec, meta } = webhook
-      const { firing = 0, queued = 0, dropped = 0, lastError = '' } = states?.get(id) ?? {}
+      const { firing = [], queued = 0, dropped = 0, lastError = '' } = states?.get(id) ?? {}
       return {
         ID: id,
         Name: spec.Name,
@@ -64,13 +66,27 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
         URL: maskUrl(webhookUrl(webhook)),
         For: spec.ForMs * NS_PER_MS,
         CreatedAt: meta.createdAt,
-        Firing: firing,
+        Firing: firing.length,
         Queued: queued,
         Dropped: dropped,
         LastError: lastError,
+        ...(flag(request, 'alerts') && { Alerts: firing.map(alertJson) }),
       }
     }),
   )
+}
+
+function alertJson(alert: DeliveryState['firing'][number]): AlertJson {
+  const { id, kind, subject, state, reason, advice, began } = alert
+  return {
+    ID: id,
+    Kind: kind,
+    Subject: subject,
+    State: state,
+    Reason: reason,
+    Advice: advice,
+    StartedAt: began.at,
+  }
 }
 
 async function add(components: ApiComponents, request: ApiRequest): Promise<Reply> {

@@ -1,7 +1,11 @@
+import type { Alert } from '../../store/tables/alerts.ts'
+
+type FiringAlert = Pick<Alert, 'id' | 'kind' | 'subject' | 'state' | 'reason' | 'advice' | 'began'>
+
 /** The delivery status of one webhook. */
 export interface DeliveryState {
-  /** Number of alerts that have begun and not ended. */
-  readonly firing: number
+  /** The alerts that have begun and not ended. */
+  readonly firing: readonly FiringAlert[]
   /** Number of beginnings and ends that the receiver has not accepted yet. */
   readonly queued: number
   /** Number of alerts that a full queue has discarded since the last delivery. */

@@ -1,7 +1,9 @@
 /** Plans and deploys a posted stack file, as `skein stack deploy` does with a local one. */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
+import { readOnly } from '../access/callers.ts'
 import { requireManager } from '../access/manager.ts'
+import { redactReply } from '../access/reader-view.ts'
 import { jsonStream } from '../http/progress-stream.ts'
 import { json } from '../http/reply.ts'
 import { jsonBody, parameter } from '../http/request.ts'
@@ -24,7 +26,8 @@ export function stackRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('POST', '/skein/stacks/{name}/plan', 'change', async (request) => {
       const { stacks, posted } = await readRequest(components, request)
-      return json(await stacks.plan(posted))
+      // The plan is shown in browsers, so it is masked for every caller.
+      return redactReply(readOnly(request.caller), json(await stacks.plan(posted)))
     }),
     route('POST', '/skein/stacks/{name}/deploy', 'change', async (request) => {
       const { stacks, posted } = await readRequest(components, request)

@@ -1,4 +1,5 @@
 /** The `add`, `ls`, `test` and `rm` commands of `skein alert`. */
+import type { WebhookJson } from '../../api/alerts/alert-json.ts'
 import { decodeSource } from '../../compose/source-text.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { readKey } from '../client/prompt.ts'
@@ -9,20 +10,6 @@ import { CommandError, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command, CommandContext } from '../parser/command.ts'
 import { runForEach } from './run-for-each.ts'
 import { readContent } from './secret.ts'
-
-interface WebhookJson {
-  readonly ID: string
-  readonly Name: string
-  readonly Type: string
-  readonly URL: string
-  /** In nanoseconds. */
-  readonly For: number
-  readonly CreatedAt: string
-  readonly Firing: number
-  readonly Queued: number
-  readonly Dropped: number
-  readonly LastError: string
-}
 
 export const add: Command = {
   usage: '[OPTIONS] --webhook URL',

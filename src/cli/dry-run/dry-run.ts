@@ -3,7 +3,7 @@ import { indentedMessage } from '../../base/printable.ts'
 import { printObject } from '../commands/inspect.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import type { Command, CommandContext } from '../parser/command.ts'
-import { predictionText } from './prediction-text.ts'
+import { predictionText } from '../../stack/prediction-text.ts'
 import { RecordingClient } from '../../stack/recording-client.ts'
 
 /** The exit code of a dry run that would change something. */

@@ -1,6 +1,6 @@
 /** Formats times, sizes and names as Docker does. The behaviour follows Docker's go-units. */
 
-export { byName } from '../../base/wording.ts'
+export { byName, truncate } from '../../base/wording.ts'
 
 const SECOND_MS = 1000
 
@@ -34,13 +34,6 @@ export { memoryText, sizeText } from '../../formats/size-text.ts'
 
 export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
-}
-
-/**
- * Truncates text to at most `length` characters, ending with an ellipsis if anything was removed.
- */
-export function truncate(text: string, length: number): string {
-  return text.length <= length ? text : `${text.slice(0, length - 1)}…`
 }
 
 /** Returns the 12-character short ID that Docker displays. */

@@ -4,6 +4,15 @@ import { Overview } from './views/overview/overview.tsx'
 import { ServiceList } from './views/service/service-list.tsx'
 import { ServiceView } from './views/service/service-view.tsx'
 import { TaskView } from './views/task/task-view.tsx'
+import { DeployStack } from './views/stacks/deploy-stack.tsx'
+import { StackList } from './views/stacks/stack-list.tsx'
+import { StackPage } from './views/stacks/stack-page.tsx'
+import { DEPLOY_PATH } from './views/stacks/stacks.ts'
+import { Alerts } from './views/tables/alerts.tsx'
+import { Audit } from './views/tables/audit.tsx'
+import { Networks } from './views/tables/networks.tsx'
+import { Configs, Secrets } from './views/tables/secrets.tsx'
+import { Volumes } from './views/tables/volumes.tsx'
 
 export type View = ComponentType<{ readonly name: string }>
 
@@ -19,4 +28,13 @@ export const PAGES: readonly (readonly [pattern: string, view: View])[] = [
   // Nodes and images
 
   // Stacks and tables
+  ['/stacks', StackList],
+  [DEPLOY_PATH, DeployStack],
+  ['/stacks/*', StackPage],
+  ['/networks', Networks],
+  ['/volumes', Volumes],
+  ['/secrets', Secrets],
+  ['/configs', Configs],
+  ['/alerts', Alerts],
+  ['/audit', Audit],
 ]

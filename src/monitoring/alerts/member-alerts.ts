@@ -131,7 +131,7 @@ export class MemberAlerts {
       const outboxes = [this.#replicatedOutboxes.read(id), localOutboxes.read(id)]
       const error = errors[id]
       return {
-        firing: outboxes.flatMap(firingAlerts).length,
+        firing: outboxes.flatMap(firingAlerts),
         queued: outboxes.flatMap(queuedEvents).length,
         dropped: outboxes.reduce((sum, { queue }) => sum + queue.dropped, 0),
         lastError: typeof error === 'string' && error !== '' ? error : this.#own.lastError(id),

@@ -1,35 +1,12 @@
 /** `skein audit` prints the audit log. */
-import type { ScalingJson } from '../../../api/services/scaling-json.ts'
+import { changeText } from '../../../api/swarm/audit-text.ts'
+import type { AuditEventJson } from '../../../api/swarm/audit-text.ts'
 import { FILTER_FLAG, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { filterQuery } from '../../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
-
-interface AuditEventJson {
-  readonly Time: string
-  readonly User: string
-  readonly NodeID: string
-  readonly Node: string
-  readonly Command: string
-  readonly Changes: readonly {
-    readonly Type: string
-    readonly ID: string
-    readonly Name: string
-    readonly Action: string
-    readonly Members: readonly string[]
-  }[]
-  readonly More: number
-  readonly Scaling?: ScalingJson
-}
-
-const PAST_TENSE: Readonly<Record<string, string>> = {
-  create: 'created',
-  update: 'changed',
-  remove: 'removed',
-  use: 'used',
-}
 
 export const audit: Command = {
   usage: '[OPTIONS]',
@@ -81,23 +58,6 @@ export const audit: Command = {
     })
     return 0
   },
-}
-
-/**
- * Summarises an event's changes: `service web changed (Image, Replicas); 3 more`. `Members` lists
- * the fields that changed, and `More` counts the changes that are not listed.
- */
-function changeText({ Changes: changes, More: more, Scaling: scaling }: AuditEventJson): string {
-  if (scaling !== undefined) {
-    const { From, To, Reason } = scaling
-    return `service ${changes[0]?.Name} scaled from ${From} to ${To}: ${Reason}`
-  }
-  const summaries = changes.map(({ Type, ID, Name, Action, Members }) => {
-    const verb = Type === 'node' && Action === 'create' ? 'joined' : (PAST_TENSE[Action] ?? Action)
-    const summary = `${Type === 'swarm' ? Type : `${Type} ${Name || ID}`} ${verb}`
-    return Members.length === 0 ? summary : `${summary} (${Members.join(', ')})`
-  })
-  return [...summaries, ...(more === 0 ? [] : [`${more} more`])].join('; ')
 }
 
 /** Formats a time as `2026-01-31 13:05:09` in the local time zone. */

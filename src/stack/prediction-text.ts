@@ -4,10 +4,10 @@ import type {
   PredictionJson,
   ServiceChangeJson,
   TaskChangeJson,
-} from '../../api/dry-run/prediction-json.ts'
-import type { FieldChange } from '../../api/dry-run/spec-changes.ts'
-import { printableLine } from '../../base/printable.ts'
-import { byName, truncate } from '../output/human.ts'
+} from '../api/dry-run/prediction-json.ts'
+import type { FieldChange } from '../api/dry-run/spec-changes.ts'
+import { printableLine } from '../base/printable.ts'
+import { byName, truncate } from '../base/wording.ts'
 
 type Action = TaskChangeJson['Action']
 
@@ -22,30 +22,59 @@ const VALUE_CHARACTERS_MAX = 100
 
 const HEADINGS = { create: 'Create', update: 'Update', remove: 'Remove' } as const
 
+/** The changes to one object and to its tasks. */
+export interface ChangeSection {
+  /** Undefined for a service whose tasks change although the service itself does not. */
+  readonly action: ObjectChangeJson['Action'] | undefined
+  readonly kind: string
+  readonly name: string
+  /** For example `~ Replicas: 2 -> 3`. */
+  readonly fields: readonly string[]
+  readonly tasks: readonly TaskLine[]
+}
+
+export type TaskLine = readonly [label: Action | 'warning', text: string]
+
 export function predictionText(prediction: PredictionJson): string {
-  const { Objects: objects, Services: services } = prediction
-  const unlisted = new Map(services.map((service) => [service.Name, service]))
-  const lines: string[] = []
-  for (const object of objects) {
-    const service = object.Kind === 'service' ? unlisted.get(object.Name) : undefined
-    lines.push(...objectLines(object), ...(service === undefined ? [] : taskLines(service)))
-    if (service !== undefined) unlisted.delete(service.Name)
-  }
-  for (const service of unlisted.values())
-    lines.push(`Service ${service.Name}`, ...taskLines(service))
+  const lines = changeSections(prediction).flatMap(({ action, kind, name, fields, tasks }) => [
+    action === undefined ? `Service ${name}` : `${HEADINGS[action]} ${kind} ${name}`,
+    ...fields.map((field) => `  ${field}`),
+    ...tasks.map(([label, text]) => `  ${label.padEnd(9)}${text}`),
+  ])
   if (lines.length > 0) lines.push('')
   return [...lines, ...summaryLines(prediction)].map((text) => `${printableLine(text)}\n`).join('')
 }
 
-function objectLines({ Action, Kind, Name, Fields }: ObjectChangeJson): string[] {
-  return [`${HEADINGS[Action]} ${Kind} ${Name}`, ...Fields.map(fieldLine)]
+export function changeSections({
+  Objects: objects,
+  Services: services,
+}: PredictionJson): ChangeSection[] {
+  const unlisted = new Map(services.map((service) => [service.Name, service]))
+  const sections = objects.map(
+    ({ Action: action, Kind: kind, Name: name, Fields }): ChangeSection => {
+      const service = kind === 'service' ? unlisted.get(name) : undefined
+      if (service !== undefined) unlisted.delete(name)
+      const tasks = service === undefined ? [] : taskLines(service)
+      return { action, kind, name, fields: Fields.map(fieldLine), tasks }
+    },
+  )
+  for (const [name, service] of unlisted) {
+    sections.push({
+      action: undefined,
+      kind: 'service',
+      name,
+      fields: [],
+      tasks: taskLines(service),
+    })
+  }
+  return sections
 }
 
 function fieldLine({ Field, Before, After }: FieldChange): string {
   const name = Field.replace(/^TaskTemplate\.(?:ContainerSpec\.)?/, '')
-  if (Before === undefined) return `  + ${name}: ${valueText(After)}`
-  if (After === undefined) return `  - ${name}: ${valueText(Before)}`
-  return `  ~ ${name}: ${valueText(Before)} -> ${valueText(After)}`
+  if (Before === undefined) return `+ ${name}: ${valueText(After)}`
+  if (After === undefined) return `- ${name}: ${valueText(Before)}`
+  return `~ ${name}: ${valueText(Before)} -> ${valueText(After)}`
 }
 
 function valueText(value: unknown): string {
@@ -57,22 +86,18 @@ function taskLines({
   Name: name,
   Tasks: tasks,
   OutdatedTasks: outdated,
-}: ServiceChangeJson): string[] {
+}: ServiceChangeJson): TaskLine[] {
   const lines = ACTIONS.flatMap((action) => {
     const matching = tasks.filter((task) => task.Action === action)
-    return groupsOf(matching).map((group) => line(action, groupText(name, group)))
+    return groupsOf(matching).map((group): TaskLine => [action, groupText(name, group)])
   })
   const moved = tasks.filter(({ LeftBehind }) => LeftBehind !== undefined)
-  if (moved.length > 0) lines.push(line('warning', volumeWarning(name, moved)))
+  if (moved.length > 0) lines.push(['warning', volumeWarning(name, moved)])
   if (outdated > 0) {
     const text = `the update would not finish: ${countText(outdated)} would keep the old spec`
-    lines.push(line('warning', text))
+    lines.push(['warning', text])
   }
   return lines
-}
-
-function line(label: string, text: string): string {
-  return `  ${label.padEnd(9)}${text}`
 }
 
 /** Groups the tasks that share their nodes or their reason, unless that takes too many lines. */
@@ -117,7 +142,7 @@ function countText(count: number): string {
   return `${count} ${count === 1 ? 'task' : 'tasks'}`
 }
 
-function summaryLines({ Changed, Services, UnrelatedTasks }: PredictionJson): string[] {
+export function summaryLines({ Changed, Services, UnrelatedTasks }: PredictionJson): string[] {
   const tasks = Object.groupBy(
     Services.flatMap(({ Tasks }) => Tasks),
     ({ Action }) => Action,

@@ -1,0 +1,40 @@
+/**
+ * Decodes hand-written text files. They may be UTF-8, or UTF-16 as saved by Windows editors and
+ * PowerShell, with or without a byte-order mark. The dashboard runs this in the browser.
+ */
+import { sourceError } from './errors.ts'
+
+/**
+ * Decodes a file, strips the byte-order mark and normalises line endings to `\n`.
+ * @throws INVALID_ARGUMENT
+ */
+export function decodeSource(bytes: Uint8Array, file: string): string {
+  const text = decode(bytes, file)
+  return text.replace(/^\uFEFF/, '').replaceAll(/\r\n?/g, '\n')
+}
+
+function decode(bytes: Uint8Array, file: string): string {
+  const encoding = detectUtf16(bytes)
+  try {
+    return new TextDecoder(encoding ?? 'utf-8', { fatal: true }).decode(bytes)
+  } catch {
+    const line = encoding === undefined ? firstInvalidLine(bytes) : 1
+    throw sourceError({ file, line }, 'invalid UTF-8: save the file with UTF-8 encoding')
+  }
+}
+
+/** Detects UTF-16 from the byte-order mark, or from the zero bytes in the first two characters. */
+function detectUtf16(bytes: Uint8Array): string | undefined {
+  const [first, second, third, fourth] = bytes
+  if (first === 0xff && second === 0xfe) return 'utf-16le'
+  if (first === 0xfe && second === 0xff) return 'utf-16be'
+  if (first !== 0 && second === 0 && third !== 0 && fourth === 0) return 'utf-16le'
+  if (first === 0 && second !== 0 && third === 0 && fourth !== 0) return 'utf-16be'
+  return undefined
+}
+
+/** Returns the number of the first line that is not valid UTF-8. */
+function firstInvalidLine(bytes: Uint8Array): number {
+  const lines = new TextDecoder().decode(bytes).split('\n')
+  return lines.findIndex((line) => line.includes('\uFFFD')) + 1
+}
