@@ -17,9 +17,14 @@ export function meshLinks(
   responses: readonly NodeResponse<Aged<readonly LinkReading[]>>[],
 ): readonly MeshLink[] {
   const isMember = (id: string): boolean => store.get('nodes', id) !== undefined
+  const isDown = (id: string): boolean => store.get('nodes', id)?.status.state === 'down'
   const ends = responses.flatMap(({ node: { id }, value: { reading, ageMs } }) =>
     reading
       .filter(({ nodeId, via = nodeId }) => nodeId !== id && isMember(nodeId) && isMember(via))
+      // An earlier reading can predate the death of the other end, by minutes on a metered link.
+      .map((link) =>
+        ageMs > 0 && isDown(link.nodeId) ? { nodeId: link.nodeId, isUp: false } : link,
+      )
       .map((link): LinkEnd => {
         return { ...link, ageMs, pair: id < link.nodeId ? [id, link.nodeId] : [link.nodeId, id] }
       }),

@@ -42,7 +42,8 @@ export class LocalLinks {
     const atMs = this.#clock.monotonicMs()
     const before = this.#windows
     this.#windows = new Map()
-    return this.#mesh.peers().flatMap(({ nodeId, link, reachable, via, rttMs }): LinkReading[] => {
+    return this.#mesh.peers().flatMap((peer): LinkReading[] => {
+      const { nodeId, link, reachable, via, rttMs, meteredMs = 0 } = peer
       // A link that is not needed, or that is just being opened on demand, is not missing.
       if (link !== 'up') return link === 'none' || reachable ? [] : [{ nodeId, isUp: false }]
       const tcp = via === undefined ? this.#mesh.measure(nodeId) : undefined
@@ -52,7 +53,10 @@ export class LocalLinks {
       const now = { atMs, sentPackets: tcp.sentPackets, repeatedPackets: tcp.repeatedPackets }
       const window = advance(before.get(nodeId), tcp.upSinceMs, now)
       this.#windows.set(nodeId, window)
-      return [{ nodeId, isUp: true, delayMs: tcp.rttMs, packets: countsBetween(window.start, now) }]
+      // Delayed acknowledgements inflate the kernel's figure, and a busy daemon inflates the pings.
+      // On a metered link, the last ping may be very old.
+      const delayMs = meteredMs > 0 ? tcp.rttMs : Math.min(tcp.rttMs, rttMs ?? Infinity)
+      return [{ nodeId, isUp: true, delayMs, packets: countsBetween(window.start, now) }]
     })
   }
 }

@@ -131,6 +131,17 @@ test('responses are reused, and for much longer on a metered link', async (t) =>
   t.is(responses.length, 3)
 })
 
+test('an old reading does not keep the links of a dead node alive', async (t) => {
+  const { swarm, serve, links, clock, id } = await startSwarm(t, ['a', 'b'])
+  serve('a')
+  await links()
+  const { meta, ...node } = defined(swarm.store.get('nodes', id('b')), 'b')
+  const object = { ...node, status: { state: 'down', message: '' } } as const
+  await swarm.proposer.propose([{ type: 'update', table: 'nodes', object, version: meta.version }])
+  clock.nowMs += 1
+  t.is((await links()).Links.find(({ Nodes }) => !Nodes.includes(id('goose')))?.Way, 'none')
+})
+
 test('a worker reports only on itself, and answers only managers', async (t) => {
   const { swarm, serve, links, get, responses, mesh, id } = await startSwarm(t, ['a', 'b'])
   serve('a')
