@@ -1,5 +1,9 @@
 /** The views and their paths. `*` matches one segment, which the view receives decoded. */
 import type { ComponentType } from 'preact'
+import { Images } from './views/images/images.tsx'
+import { Mesh } from './views/mesh/mesh.tsx'
+import { NodeList } from './views/nodes/node-list.tsx'
+import { NodePage } from './views/nodes/node-page.tsx'
 import { Overview } from './views/overview/overview.tsx'
 import { ServiceList } from './views/service/service-list.tsx'
 import { ServiceView } from './views/service/service-view.tsx'
@@ -26,6 +30,10 @@ export const PAGES: readonly (readonly [pattern: string, view: View])[] = [
   ['/tasks/*', TaskView],
 
   // Nodes and images
+  ['/nodes', NodeList],
+  ['/nodes/*', NodePage],
+  ['/mesh', Mesh],
+  ['/images', Images],
 
   // Stacks and tables
   ['/stacks', StackList],
