@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo and Buildah. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
+# skopeo, Buildah and Chromium. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail
@@ -8,7 +8,7 @@ set -euo pipefail
 target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
 has_all() { for program; do has "$program" || return; done; }
-if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager; then
+if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium; then
   exit 0
 fi
 
@@ -31,6 +31,11 @@ unpack() {
 apt-get update -qq
 has skopeo || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo
 has buildah || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends buildah
+# Ubuntu ships Chromium only as a snap, so the browser tests are skipped there.
+. /etc/os-release
+if [ "$ID" != ubuntu ] && ! has chromium; then
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core
+fi
 unpack docker-registry docker-registry
 unpack prometheus prometheus
 # promtool has had its own package since Debian 13.
@@ -43,7 +48,6 @@ if [ -d prometheus-alertmanager/usr/share/prometheus ]; then
 fi
 if has docker && has docker-compose; then exit 0; fi
 
-. /etc/os-release
 if [ "$ID" = ubuntu ]; then
   unpack docker docker.io
   unpack docker-compose docker-compose-v2

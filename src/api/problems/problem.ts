@@ -47,6 +47,8 @@ export interface Problem {
    * them: the ID of the task that it has waited for longest. A new ID shows that it has progressed.
    */
   readonly AwaitedTask?: string
+  /** Set if replicas are missing while their tasks are starting, and none has reported an error. */
+  readonly Starting?: true
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true
 }

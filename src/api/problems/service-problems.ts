@@ -133,14 +133,16 @@ function taskProblem(service: ServiceFacts, slots: Slots): Finding | undefined {
   // The desired count of a job is its concurrency, which it need not reach.
   if (isJob(service)) return explainTask(service, slots, [...stopped, ...suspects])
   if (missingCount <= 0) return explainTask(service, slots, suspects)
-  const { Reason = stopped[0]?.Status.Message ?? '', Advice = listTasks(service) } =
-    explainTask(service, slots, [...stopped, ...suspects]) ?? {}
+  const cause = explainTask(service, slots, [...stopped, ...suspects])
+  const { Reason = stopped[0]?.Status.Message ?? '', Advice = listTasks(service) } = cause ?? {}
+  const isStarting = cause === undefined && stopped.length > 0 && !stopped.some(hasEnded)
   const missingSince = stopped.map((task) => (hasEnded(task) ? changedAt(task) : task.CreatedAt))
   return {
     Kind: 'replicas-missing',
     Reason,
     Advice,
     ...since(slots.nowMs, missingSince),
+    ...(isStarting && { Starting: true }),
     ...awaitedTask(service, { ...slots, missingCount, stopped }),
   }
 }

@@ -82,12 +82,24 @@ function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
           {Advice !== '' && (
             <dd>
               {adviceParts(Advice).map((part, index) =>
-                index % 2 === 0 ? part : <code>{part}</code>,
+                index % 2 === 0 ? part : <AdvisedCommand text={part} />,
               )}
             </dd>
           )}
         </dl>
       )}
     </li>
+  )
+}
+
+/** A command that only shows something also links to the view that shows the same. */
+function AdvisedCommand({ text }: { readonly text: string }): JSX.Element {
+  const [, command, name] = /^skein (explain|logs|service ps) ([\w.-]+)$/.exec(text) ?? []
+  if (name === undefined) return <code>{text}</code>
+  const query = command === 'service ps' ? '' : `?tab=${command}`
+  return (
+    <Link href={pathOf('services', name) + query}>
+      <code>{text}</code>
+    </Link>
   )
 }

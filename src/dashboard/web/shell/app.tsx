@@ -1,6 +1,6 @@
 /** Shows the dashboard if there is a session, and otherwise asks the user to sign in. */
 import type { JSX } from 'preact'
-import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import { Api, messageOf } from '../api/api.ts'
 import { forgetSession, keyIn, resumeSession } from '../api/session.ts'
 import type { Session } from '../api/session.ts'
@@ -63,15 +63,6 @@ function SignedIn({ session, onEnd }: SignedInProps): JSX.Element {
   }, [])
   const { api, swarm } = dashboard
   useLayoutEffect(() => swarm.start(), [])
-  useEffect(
-    () =>
-      swarm.connection.subscribe(() => {
-        // A browser does not reveal why a WebSocket was refused, so ask whether the session has
-        // ended. Any other failure is already on screen.
-        if (swarm.connection.value.type === 'lost') api.request('GET', '/session').catch(() => {})
-      }),
-    [],
-  )
   const signOut = (): void => {
     api.request('DELETE', '/session').then(
       () => end(),

@@ -99,7 +99,12 @@ function Identity({ onSignOut }: { readonly onSignOut: () => void }): JSX.Elemen
       {Name !== '' && (
         <p>
           <strong>{Name}</strong>
-          <span class="muted">{`${State === 'active' ? `${role} · ` : ''}Skein ${Version}`}</span>
+          <span class="muted">
+            {State === 'active' && `${role} · `}
+            <a href="/assets/licenses.txt" title="Third-party licences">
+              Skein {Version}
+            </a>
+          </span>
         </p>
       )}
       <div class="row">

@@ -21,7 +21,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'job-failed': (job) => `Job ${job} has failed`,
   'crash-loop': (service) => `Service ${service} keeps crashing`,
   'replicas-missing': (service, state) =>
-    `Service ${service} is running ${state.replace('/', ' of ')} replicas`,
+    `Service ${service} has ${state.replace('/', ' of ')} ${state.endsWith('/1') ? 'replica' : 'replicas'} running`,
   'task-problem': (service) => `A task of ${service} has a problem`,
   'rebalance-paused': (service) => `Rebalancing of ${service} is paused`,
 }
@@ -37,8 +37,7 @@ export function problemHeadline({
 }
 
 /** A command runs to the end of its clause. Punctuation inside quotes does not end it. */
-const COMMAND =
-  /(\bskein (?:'[^']*'|[^,;'(]|[,;](?! )|(?<! )\()*?)(?=[,;] | \(| (?:on|there|and|or|to) |$)/
+const COMMAND = /(\bskein (?:'[^']*'|[^'])*?)(?=[,;] |\)| \(| (?:on|there|and|or|to) |$)/
 
 /** Splits advice into prose, at even indexes, and commands, at odd ones. */
 export function adviceParts(advice: string): readonly string[] {

@@ -99,13 +99,8 @@ const SEVERE_KINDS: readonly Problem['Kind'][] = [
   'job-failed',
 ]
 
-/** The reasons of missing replicas that are merely on their way. */
-const STARTING =
-  /^(|created|pending task scheduling|scheduler assigned.*|accepted|prepar.*|starting)$/
-
-export function problemTone({ Kind, State, Reason, Intended, AwaitedTask }: Problem): Tone {
+export function problemTone({ Kind, State, Intended, AwaitedTask, Starting }: Problem): Tone {
   if (Intended === true) return 'idle'
-  if (AwaitedTask !== undefined) return 'busy'
-  if (Kind === 'replicas-missing' && STARTING.test(Reason)) return 'busy'
+  if (AwaitedTask !== undefined || Starting === true) return 'busy'
   return SEVERE_KINDS.includes(Kind) || State.startsWith('0/') ? 'bad' : 'warning'
 }

@@ -1,6 +1,7 @@
 /** Merges the node's events with what has happened to tasks, for which there are no events. */
 import type { EventSummary, TaskSummary } from '../../../../api/changes/change-json.ts'
-import { taskLabel, taskName } from '../../swarm/states.ts'
+import type { IconName } from '../../components/icon.tsx'
+import { taskName } from '../../swarm/states.ts'
 import type { Tone } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
@@ -8,11 +9,23 @@ export interface Activity {
   readonly key: string
   readonly time: string
   readonly tone: Tone
+  readonly icon: IconName
   readonly subject: string
   /** The segments of the subject's path, if it has a page. */
   readonly path: readonly string[] | undefined
+  /** Continues the subject, so it begins with a space or a colon. */
   readonly text: string
 }
+
+const TYPE_ICONS: readonly IconName[] = [
+  'service',
+  'node',
+  'network',
+  'volume',
+  'image',
+  'secret',
+  'config',
+]
 
 const VERBS: Readonly<Record<string, string>> = {
   create: 'was created',
@@ -23,6 +36,13 @@ const VERBS: Readonly<Record<string, string>> = {
   load: 'was loaded',
   pull: 'was pulled',
   tag: 'was tagged',
+  push: 'was pushed',
+  import: 'was imported',
+  start: 'started',
+  die: 'exited',
+  oom: 'had a process killed',
+  pause: 'was paused',
+  unpause: 'was resumed',
 }
 
 /** Returns the newest entries first. Each service's tasks contribute at most one of each state. */
@@ -34,7 +54,10 @@ export function recentActivity(swarm: SwarmState, limit: number): readonly Activ
     if ((latest.get(key)?.Timestamp ?? '') < task.Timestamp) latest.set(key, task)
   }
   return [
-    ...swarm.events.map((event, index) => fromEvent(event, index, swarm)).toReversed(),
+    ...swarm.events
+      .filter(({ Action }) => Action !== 'prune')
+      .map((event, index) => fromEvent(event, index, swarm))
+      .toReversed(),
     ...[...latest.values()].map((task) => fromTask(task, swarm)),
   ]
     .toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time))
@@ -49,9 +72,10 @@ function fromEvent(event: EventSummary, index: number, { services, nodes }: Swar
     key: `${index}`,
     time: Time,
     tone: Type === 'node' && Detail.endsWith('→ down') ? 'bad' : 'idle',
-    subject: `${Type} ${Name || ID.slice(0, 12)}`,
+    icon: TYPE_ICONS.find((icon) => icon === Type) ?? 'service',
+    subject: `${Type} ${Name}`,
     path: service ? ['services', service.Name] : nodes.has(ID) ? ['nodes', ID] : undefined,
-    text: Detail === '' ? verb : `${verb}: ${Detail}`,
+    text: (Action === 'update' && Detail !== '' ? '' : ` ${verb}`) + (Detail && `: ${Detail}`),
   }
 }
 
@@ -63,9 +87,10 @@ function fromTask(task: TaskSummary, swarm: SwarmState): Activity {
   return {
     key: task.ID,
     time: task.Timestamp,
-    tone: isStart ? 'good' : taskLabel(task, swarm).tone,
+    tone: isStart ? 'good' : 'bad',
+    icon: isStart ? 'good' : 'bad',
     subject: `task ${taskName(task, swarm)}`,
     path: ['tasks', task.ID],
-    text: `${verb}${node === undefined ? '' : ` on ${node}`}${cause}`,
+    text: ` ${verb}${node === undefined ? '' : ` on ${node}`}${cause}`,
   }
 }

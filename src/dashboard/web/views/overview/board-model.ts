@@ -14,7 +14,7 @@ export interface Tile extends StateLabel {
 }
 
 export interface BoardColumn {
-  /** Undefined for the tasks that have no node yet. */
+  /** Undefined for the last column, which holds the tasks that have no node yet. */
   readonly node: NodeSummary | undefined
   readonly tiles: readonly Tile[]
 }
@@ -28,7 +28,7 @@ export function boardColumns(swarm: SwarmState, filter: string): readonly BoardC
   )
   const needle = filter.trim().toLowerCase()
   const matches = (text: string): boolean => text.toLowerCase().includes(needle)
-  return [undefined, ...nodes].flatMap((node) => {
+  return [...nodes, undefined].flatMap((node) => {
     const all = byNode.get(node?.ID ?? '') ?? []
     if (node !== undefined && matches(node.Name)) return [{ node, tiles: all }]
     const tiles = all.filter(({ name, text }) => matches(name) || matches(text))

@@ -29,6 +29,9 @@ export function Board(): JSX.Element {
   const isCompact = layout === '' ? isLarge : layout === 'compact'
   const board = useRef<HTMLDivElement>(null)
   useTileMoves(board, { isEnabled: !isCompact && !isLarge })
+  const renderColumn = (column: BoardColumn): JSX.Element => (
+    <Column key={column.node?.ID} column={column} isCompact={isCompact} />
+  )
   const controls = (
     <>
       <input
@@ -50,9 +53,8 @@ export function Board(): JSX.Element {
   return (
     <Card title="Nodes and tasks" aside={controls}>
       <div ref={board} class={isCompact ? 'board compact' : 'board'}>
-        {columns.map((column) => (
-          <Column key={column.node?.ID ?? ''} column={column} isCompact={isCompact} />
-        ))}
+        <div class="board-nodes">{columns.filter(({ node }) => node).map(renderColumn)}</div>
+        {columns.filter(({ node }) => !node).map(renderColumn)}
       </div>
       {columns.length === 0 && <Empty title="Nothing matches the filter" />}
       {isCompact && <Legend />}
@@ -99,27 +101,20 @@ interface ColumnHeaderProps {
 }
 
 function ColumnHeader({ node, isCompact }: ColumnHeaderProps): JSX.Element {
-  if (node === undefined) {
-    return (
-      <div class="board-node">
-        <h3>Not scheduled</h3>
-        {!isCompact && <span class="muted">waiting for a node</span>}
-      </div>
-    )
-  }
+  if (node === undefined) return <h3>Waiting for a node</h3>
   const label = nodeLabel(node)
   return (
     <div class="board-node">
       <h3>
         <Link href={pathOf('nodes', node.ID)}>{node.Name}</Link>
       </h3>
-      {(!isCompact || label.tone !== 'good') && <Badge {...label} />}
       {(!isCompact || node.Role === 'manager') && (
         <span class="muted">
           {node.IsLeader && <Icon name="leader" />}
           {roleText(node)}
         </span>
       )}
+      {(!isCompact || label.tone !== 'good') && <Badge {...label} />}
     </div>
   )
 }

@@ -33,11 +33,11 @@ export function RecentEvents(): JSX.Element {
         <ol class="activity">
           {entries
             .slice(0, isExpanded ? SHOWN_MAX : SHOWN_AT_FIRST)
-            .map(({ key, time, tone, subject, path, text }) => (
+            .map(({ key, time, tone, icon, subject, path, text }) => (
               <li key={key} class={tone}>
-                <Icon name={tone} />
+                <Icon name={icon} />
                 <p>
-                  <strong>{path ? <Link href={pathOf(...path)}>{subject}</Link> : subject}</strong>{' '}
+                  <strong>{path ? <Link href={pathOf(...path)}>{subject}</Link> : subject}</strong>
                   {text}
                 </p>
                 <span class="muted">
