@@ -5,7 +5,7 @@ import type { Problem } from '../../../api/problems/problem.ts'
 import { useSwarm } from '../dashboard-context.ts'
 import { Link, pathOf } from '../router.tsx'
 import { adviceParts, problemHeadline } from '../swarm/problem-text.ts'
-import { problemTone } from '../swarm/states.ts'
+import { isFault, problemTone } from '../swarm/states.ts'
 import type { SwarmState } from '../swarm/swarm-state.ts'
 import { Ago } from './ago.tsx'
 import { Icon } from './icon.tsx'
@@ -13,18 +13,23 @@ import { Icon } from './icon.tsx'
 /** Causes are listed before their effects, so the first problems matter most. */
 const SHOWN_AT_FIRST = 4
 
+interface ProblemListProps {
+  readonly problems: readonly Problem[]
+  /** The accessible name, which must be unique on the page. */
+  readonly label?: string
+}
+
 /** Renders nothing if there are no problems. */
 export function ProblemList({
   problems,
-}: {
-  readonly problems: readonly Problem[]
-}): JSX.Element | null {
+  label = 'Problems',
+}: ProblemListProps): JSX.Element | null {
   const swarm = useSwarm()
   const [isExpanded, setIsExpanded] = useState(false)
   if (problems.length === 0) return null
   const shown = isExpanded ? problems : problems.slice(0, SHOWN_AT_FIRST)
   return (
-    <section class="problems" aria-label="Problems">
+    <section class="problems" aria-label={label}>
       <ul>
         {shown.map((problem) => (
           <ProblemItem
@@ -78,7 +83,7 @@ function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
         <dl>
           {Reason !== '' && <dt>Cause</dt>}
           {Reason !== '' && <dd>{Reason}</dd>}
-          {Advice !== '' && <dt>{tone === 'busy' ? 'Details' : 'Fix'}</dt>}
+          {Advice !== '' && <dt>{isFault(problem) ? 'Fix' : 'Tip'}</dt>}
           {Advice !== '' && (
             <dd>
               {adviceParts(Advice).map((part, index) =>

@@ -7,7 +7,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
     return state === 'locked' ? `${node} is locked` : `${node} cannot take part in the swarm`
   },
   'quorum-lost': () => 'The managers have lost quorum',
-  'quorum-at-risk': () => 'The managers’ quorum is at risk',
+  'quorum-at-risk': () => 'The swarm cannot afford to lose a manager',
   'no-leader': () => 'The swarm has no leader',
   'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
   'node-refuses-tasks': (node) => `Node ${node} cannot run tasks`,

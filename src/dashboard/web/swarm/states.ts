@@ -77,18 +77,23 @@ export function serviceLabel(
   const isJob = service.Mode.endsWith('-job')
   if (update?.State === 'updating') return { tone: 'busy', text: 'updating' }
   if (update?.State === 'rollback_started') return { tone: 'busy', text: 'rolling back' }
-  const tones = problemsOf(service.ID, status.Problems).map(problemTone)
-  if (tones.includes('bad') || tones.includes('warning')) {
+  const problems = problemsOf(service.ID, status.Problems)
+  if (problems.some(isFault)) {
     if (running > 0) return { tone: 'warning', text: 'degraded' }
     return { tone: 'bad', text: isJob ? 'failed' : 'down' }
   }
-  if (tones.includes('busy')) return { tone: 'busy', text: 'starting' }
+  if (problems.some(({ Intended }) => Intended !== true)) return { tone: 'busy', text: 'starting' }
   if (isJob) return running > 0 ? { tone: 'busy', text: 'running' } : { tone: 'idle', text: 'done' }
   return desired === 0 ? { tone: 'idle', text: 'stopped' } : { tone: 'good', text: 'healthy' }
 }
 
 export function problemsOf(id: string, problems: readonly Problem[]): readonly Problem[] {
   return problems.filter(({ SubjectID }) => SubjectID === id)
+}
+
+/** Whether the problem needs attention, unlike an intended state or a change in progress. */
+export function isFault(problem: Problem): boolean {
+  return ['bad', 'warning'].includes(problemTone(problem))
 }
 
 const SEVERE_KINDS: readonly Problem['Kind'][] = [

@@ -7,7 +7,7 @@ import { Empty } from '../../components/notices.tsx'
 import { ProblemList } from '../../components/problem-list.tsx'
 import { useDashboard, useIsConnected, useSwarm } from '../../dashboard-context.ts'
 import { useSelection } from '../../observable.ts'
-import { taskLabel } from '../../swarm/states.ts'
+import { isFault, taskLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 import { Board } from './board.tsx'
 import { healthSentence } from './health-sentence.ts'
@@ -18,6 +18,9 @@ export function Overview(): JSX.Element {
   const swarm = useSwarm()
   const hasLeader = useSelection(useDashboard().swarm.currency, (value) => value?.hasLeader)
   const { tone, text } = healthSentence(swarm, { isLive: useIsConnected() && hasLeader === true })
+  const { faults = [], notes = [] } = Object.groupBy(swarm.status.Problems, (problem) =>
+    isFault(problem) ? 'faults' : 'notes',
+  )
   return (
     <Page title="Overview">
       <div class={`health ${tone}`}>
@@ -34,9 +37,10 @@ export function Overview(): JSX.Element {
           To join a swarm, run <code>skein swarm join-token worker</code> on one of its managers.
         </Empty>
       ) : (
-        <ProblemList problems={swarm.status.Problems} />
+        <ProblemList problems={faults} />
       )}
       {swarm.nodes.size > 0 && <Board />}
+      <ProblemList label="Notes" problems={notes} />
       <RecentEvents />
     </Page>
   )
