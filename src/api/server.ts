@@ -18,7 +18,7 @@ import type { NodeContainers } from './containers/container-ports.ts'
 import type { RemoteContainers, RemoteRequest } from './containers/remote-containers.ts'
 import { HttpServer } from './http/http-server.ts'
 import type { ApiComponents } from './ports.ts'
-import { redactReply } from './access/reader-view.ts'
+import { redactRelayedReply, redactReply } from './access/reader-view.ts'
 import { errorReply } from './http/reply.ts'
 import type { Reply } from './http/reply.ts'
 import { drainableBody } from './http/request.ts'
@@ -183,7 +183,7 @@ class DockerApiServer implements ApiServer {
       caller: caller ?? { user: '', access: 'change' },
       signal,
     })
-    if (relayed !== undefined) return relayed
+    if (relayed !== undefined) return redactRelayedReply(caller, path, await relayed)
     const request: ApiRequest = {
       method,
       path,

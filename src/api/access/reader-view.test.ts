@@ -7,7 +7,7 @@ import { testRequiring } from '../../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { json } from '../http/reply.ts'
 import { HIDDEN } from './callers.ts'
-import { assertSafePsArguments, redactReply } from './reader-view.ts'
+import { assertSafePsArguments, redactRelayedReply, redactReply } from './reader-view.ts'
 
 const ALLOWED = ['-e', '-ef', '-eF', '-el', '-elf', '-eLf', '-efww', 'aux', '-aux', 'ax ww']
 const WITH_COLUMNS = ['-eo pid,etime,args', '-e -o user,pid,%cpu,cmd', 'axo pid,user,command']
@@ -66,4 +66,23 @@ testRequiring('ps')('only the rejected options make ps print environment variabl
     t.regex(table, new RegExp(`\\b${child.pid}\\b`), args)
     t.is(table.includes(marker), REVEALS_ENVIRONMENT.includes(args), args)
   }
+})
+
+test('an inspection from an older node is masked again by the manager that relays it', async (t) => {
+  const inspection = { Env: ['A=******'], Options: { device: '//ann:hunter2@nas/share' } }
+  const reply = {
+    type: 'bytes',
+    status: 200,
+    headers: {},
+    chunks: [Buffer.from(JSON.stringify(inspection))],
+  } as const
+  const reader = { user: 'bob', access: 'read' } as const
+  t.like(await redactRelayedReply(reader, '/containers/web.1/json', reply), {
+    body: { Env: ['A=******'], Options: { device: '//ann:******@nas/share' } },
+  })
+  t.is(await redactRelayedReply(reader, '/containers/web.1/logs', reply), reply)
+  t.is(
+    await redactRelayedReply({ user: 'ann', access: 'change' }, '/containers/web.1/json', reply),
+    reply,
+  )
 })

@@ -2,6 +2,7 @@
  * Limits what read-only users can see (docs/reference/access.md). Secrets are masked by field name
  * in every JSON response, so new routes are covered automatically.
  */
+import { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 import type { LoggedEvent } from '../../base/event-log.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
@@ -9,6 +10,7 @@ import { FULL_ACCESS_GROUP, HIDDEN } from './callers.ts'
 import type { Caller } from './callers.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
+import { readBody } from '../http/request.ts'
 
 /** The values in a build step: `ENV KEY=…`, `ENV KEY …`, `RUN |1 KEY=… make`. */
 const BUILD_STEP_VALUES = /(=|\bENV\s+[^\s=]+\s)[^]*/i
@@ -28,6 +30,21 @@ export function redactError(text: string): string {
 export function redactReply(caller: Caller | undefined, reply: Reply): Reply {
   if (caller?.access !== 'read' || reply.type !== 'json') return reply
   return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
+}
+
+/**
+ * Masks the inspection of a container or an exec that another node has sent. That node has masked
+ * it too, but an older release knows fewer of the fields.
+ */
+export async function redactRelayedReply(
+  caller: Caller | undefined,
+  path: string,
+  reply: Reply,
+): Promise<Reply> {
+  if (caller?.access !== 'read' || !/\/json\/?$/.test(path)) return reply
+  if (reply.type !== 'bytes' || reply.status !== 200 || reply.chunks === undefined) return reply
+  const body = await readBody(Readable.from(reply.chunks))
+  return json(JSON.parse(Buffer.from(body).toString(), hideSecrets))
 }
 
 /** Masks the arguments of an exec command, which often include passwords. */
