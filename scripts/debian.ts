@@ -121,7 +121,8 @@ export async function makeDebianPackage(
     write('usr/lib/systemd/system/skein.service', UNIT)
     write(
       'usr/share/doc/skein/copyright',
-      'Apache-2.0, see /usr/share/common-licenses/Apache-2.0\n',
+      'Apache-2.0, see /usr/share/common-licenses/Apache-2.0\n' +
+        'The dashboard serves the licences of its libraries at /assets/licenses.txt.\n',
     )
     mkdirSync(join(root, 'usr/bin'))
     copyFileSync(program, join(root, 'usr/bin/skein'))

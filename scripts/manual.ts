@@ -1,6 +1,6 @@
 /** Generates the manual page and `/etc/default/skein` from the CLI's command definitions. */
 import type { Command } from '../src/cli/parser/command.ts'
-import { COMMANDS, GROUPS } from '../src/cli/commands.ts'
+import { COMMANDS, GROUPS, groupNamed } from '../src/cli/commands.ts'
 import { daemon } from '../src/cli/daemon.ts'
 import { commandHelp } from '../src/cli/parser/help.ts'
 
@@ -12,8 +12,10 @@ interface Page {
 
 /** Returns all commands, sorted by name. */
 export async function allPages(): Promise<readonly Page[]> {
-  const grouped = Object.entries(GROUPS).flatMap(([group, { entries }]) =>
-    Object.entries(entries).map(([name, entry]) => [`${group} ${name}`, entry] as const),
+  const grouped = Object.keys({ ...GROUPS, ...COMMANDS }).flatMap((group) =>
+    Object.entries(groupNamed(group)?.entries ?? {}).map(
+      ([name, entry]) => [`${group} ${name}`, entry] as const,
+    ),
   )
   const topLevel = Object.entries(COMMANDS).filter(([, entry]) => entry.isHidden !== true)
   const loaded = [...topLevel, ...grouped].map(async ([path, { load }]) => {

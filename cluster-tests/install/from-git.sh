@@ -26,6 +26,7 @@ for npm in "$@"; do
   PATH=$work/npm-$npm/node_modules/.bin:$PATH \
     npm install --global --prefix "$work/$npm" --allow-git=all "git+file://$work/skein.git"
   "$work/$npm/bin/skein" --version | grep -Fx "Skein version $version"
+  test -s "$work/$npm/lib/node_modules/skein/build/dashboard.json"
   # This command loads bundled dependencies.
   echo 'services: {web: {image: web}}' | "$work/$npm/bin/skein" stack config -c - >/dev/null
 done

@@ -39,7 +39,7 @@ PATH=/opt/skein/bin:$PATH
 echo "installed in $(($(date +%s) - started)) s"
 skein --version
 
-skein daemon --offline >/root/daemon.log 2>&1 &
+skein daemon --offline --ui-addr 127.0.0.1:9443 >/root/daemon.log 2>&1 &
 daemon=$!
 trap 'status=$?; [ $status = 0 ] || tail -20 /root/daemon.log >&2; kill $daemon 2>/dev/null || true; exit $status' EXIT
 timeout 60 sh -c 'until curl -sf --unix-socket /run/skein/skein.sock http://skein/_ping >/dev/null; do sleep 0.2; done'
@@ -48,6 +48,7 @@ skein swarm init >/dev/null
 skein image load --input /given/web.tar
 skein service create --name web --replicas 2 --publish 8080:80 web:1
 curl -sf --retry 10 --retry-connrefused http://127.0.0.1:8080/
+curl -sf --cacert /var/lib/skein/ui-certificate.pem https://127.0.0.1:9443/ | grep '/assets/main-' >/dev/null
 
 [ "$1" != debian ] || grep -qx '/run/notify --ready' /run/notified
 # The Debian package does this itself when it is purged.

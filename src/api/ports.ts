@@ -22,6 +22,7 @@ import type { ClusterSpec } from '../store/specs/spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import type { Alerts } from './alerts/ports.ts'
+import type { Dashboard } from './dashboard/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
 import type { NodeSurvey } from './nodes/ports.ts'
 import type { SwarmUsage } from './stats/ports.ts'
@@ -332,6 +333,8 @@ export interface ApiComponents {
   readonly survey?: () => Promise<NodeSurvey | undefined>
   /** If omitted, `/metrics` returns 501. */
   readonly metrics?: Metrics
+  /** If omitted, there are no dashboard tokens. */
+  readonly dashboard?: Dashboard
   /** If omitted, alerts cannot be tested. */
   readonly alerts?: Alerts
   /** If omitted, the log endpoints return 501. */

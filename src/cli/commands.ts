@@ -1,4 +1,5 @@
 /** The command tree. Each entry loads its module only when the command is run. */
+import { findEntry } from './parser/entry.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import { alert } from './groups/alert-commands.ts'
 import {
@@ -168,6 +169,12 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   ui: {
     short: 'Serve the web dashboard and print a link to it',
     load: async () => (await import('./commands/system/ui.ts')).ui,
+    subcommands: {
+      token: {
+        short: 'Create, list or revoke tokens for a dashboard that is served with --ui-addr',
+        load: async () => (await import('./commands/system/ui-token.ts')).token,
+      },
+    },
   },
   version: {
     short: 'Show the Skein version information',
@@ -177,4 +184,11 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Wait for one or more containers to exit, and print their exit codes',
     load: async () => (await import('./commands/container/lifecycle.ts')).wait,
   },
+}
+
+/** Returns a group, or the subcommands of a top-level command as a group. */
+export function groupNamed(name: string): Group | undefined {
+  if (Object.hasOwn(GROUPS, name)) return GROUPS[name]
+  const { short = '', subcommands } = findEntry(COMMANDS, name) ?? {}
+  return subcommands === undefined ? undefined : { short, entries: subcommands }
 }

@@ -32,6 +32,7 @@ import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 import { PORT_MAX, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
+import { UI_FLAGS, parseUiPort } from './flags/ui-flags.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253
@@ -188,6 +189,7 @@ export const daemon: Command = {
         'limit registries; the most specific rule applies',
     },
     ...METRICS_FLAGS,
+    ...UI_FLAGS,
     {
       name: 'stats-history',
       kind: 'string',
@@ -284,6 +286,7 @@ export function daemonOptions(
     registryListen: parseRegistryListen(option('registry-listen')),
     imageRates: options('image-rate').map(parseImageRate),
     metricsPort: parseMetricsPort(option),
+    uiPort: parseUiPort(option),
     statsHistory: isOn('stats-history', option('stats-history')),
     logLevel: oneOf('log-level', option('log-level') ?? 'info', LOG_LEVELS),
     logFormat: oneOf('log-format', option('log-format') ?? (host.isTerminal ? 'text' : 'json'), [

@@ -8,12 +8,12 @@ import { NO_COLOUR_FLAG, checkArgumentCount, parseArguments } from './parser/par
 import { supportsColour } from './output/colours.ts'
 import { CommandError } from './parser/command.ts'
 import type { Command, CommandContext, Console } from './parser/command.ts'
-import { COMMANDS, GROUPS } from './commands.ts'
+import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
 import { findEntry } from './parser/entry.ts'
 import type { Entry, Group } from './parser/entry.ts'
-import { ApiClient, ApiError, ChangeError, ConnectionError } from '../client/connection.ts'
+import { ApiClient, ApiError, ConnectionError } from '../client/connection.ts'
 import { defaultSocketPath } from './default-paths.ts'
-import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts'
+import { commandHelp, commandList, groupHelp, optionsText, usageLine } from './parser/help.ts'
 import { suggestContext } from './client/contexts.ts'
 import { hostFlag, resolveHost } from './client/hosts.ts'
 import { isDestructive, isDestructiveVerb } from './parser/destructive-commands.ts'
@@ -77,7 +77,9 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
     return 0
   }
   const entry = findEntry(COMMANDS, first)
-  if (entry !== undefined) return runCommand(`skein ${first}`, entry, { globals, skip: 1, cli })
+  if (entry !== undefined && !hasSubcommand(entry, second)) {
+    return runCommand(`skein ${first}`, entry, { globals, skip: 1, cli })
+  }
   const group = findGroup(first)
   if (second === undefined || ['help', '-h', '--help'].includes(second)) {
     console.write(await helpText([first, ...words.slice(2)]))
@@ -97,12 +99,27 @@ async function helpText([first, second]: readonly string[]): Promise<string> {
     return groupHelp('skein', { short, entries: topLevelEntries() })
   }
   const entry = findEntry(COMMANDS, first)
-  if (entry !== undefined) return commandHelp(`skein ${first}`, await entry.load())
+  if (entry !== undefined && !hasSubcommand(entry, second)) {
+    return entryHelp(`skein ${first}`, entry, await entry.load())
+  }
   const group = findGroup(first)
   if (second === undefined) {
-    return groupHelp(`skein ${first}`, { short: group.short, entries: commandSummaries(group) })
+    return groupHelp(`skein ${first}`, {
+      short: group.short,
+      entries: commandSummaries(group.entries),
+    })
   }
   return commandHelp(`skein ${first} ${second}`, await findSubcommand(first, group, second).load())
+}
+
+function hasSubcommand({ subcommands }: Entry, word: string | undefined): boolean {
+  return subcommands !== undefined && word?.startsWith('-') === false
+}
+
+function entryHelp(path: string, { subcommands }: Entry, command: Command): string {
+  const help = commandHelp(path, command)
+  if (subcommands === undefined) return help
+  return `${help}\n${commandList(path, commandSummaries(subcommands))}`
 }
 
 async function runCommand(
@@ -117,7 +134,7 @@ async function runCommand(
   try {
     const parsed = parseArguments(command, args)
     if (parsed.flag('help')) {
-      console.write(commandHelp(path, command))
+      console.write(entryHelp(path, entry, command))
       return 0
     }
     checkArgumentCount(command, path, parsed)
@@ -156,7 +173,7 @@ async function connectAndRun(
   } catch (error) {
     throw await withSuggestion(error, context)
   }
-  using tunnel = await openTunnel(host)
+  using tunnel = await openTunnel(host, command)
   const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
   try {
     return await command.run({ ...context, client }, args)
@@ -168,9 +185,10 @@ async function connectAndRun(
 /** Opens an SSH tunnel if the daemon is on another machine. */
 async function openTunnel(
   host: string,
+  { isLongLived = false }: Command,
 ): Promise<(Disposable & { socketPath: string }) | undefined> {
   if (!host.startsWith('ssh:')) return undefined
-  return await (await import('./client/ssh-connection.ts')).openSshTunnel(host)
+  return await (await import('./client/ssh-connection.ts')).openSshTunnel(host, { isLongLived })
 }
 
 /**
@@ -203,7 +221,7 @@ function selectHost(
 
 /** @throws CommandError if there is no such group */
 function findGroup(name: string): Group {
-  const group = Object.hasOwn(GROUPS, name) ? GROUPS[name] : undefined
+  const group = groupNamed(name)
   if (group !== undefined) return group
   const similar = suggestCommand(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
   const parentGroup = Object.keys(GROUPS).find((word) =>
@@ -232,8 +250,8 @@ function suggestCommand(word: string, names: readonly string[], prefix: string):
   )
 }
 
-function commandSummaries(group: Group): ReadonlyMap<string, string> {
-  return new Map(Object.entries(group.entries).map(([name, entry]) => [name, entry.short]))
+function commandSummaries(entries: Group['entries']): ReadonlyMap<string, string> {
+  return new Map(Object.entries(entries).map(([name, entry]) => [name, entry.short]))
 }
 
 function topLevelEntries(): ReadonlyMap<string, string> {
@@ -285,7 +303,7 @@ function reportError(error: unknown, console: Console): number {
     console.writeError(`Error response from daemon: ${error.message}\n`)
     return 1
   }
-  if (error instanceof ConnectionError || error instanceof ChangeError) {
+  if (error instanceof ConnectionError) {
     console.writeError(`${error.message}\n`)
     return 1
   }

@@ -36,11 +36,6 @@ export class ConnectionError extends Error {
   override readonly name = 'ConnectionError'
 }
 
-/** The client refuses a change without sending it to the daemon. */
-export class ChangeError extends Error {
-  override readonly name = 'ChangeError'
-}
-
 /** Query parameters. Undefined values are omitted, and a list becomes a repeated parameter. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>
 

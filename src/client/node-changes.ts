@@ -1,6 +1,6 @@
 /** The changes to nodes that both the CLI and the dashboard make. */
+import { CommandError } from '../base/command-error.ts'
 import type { NodeSpec } from '../store/specs/spec.ts'
-import { ChangeError } from './connection.ts'
 import type { SwarmApi } from './swarm-api.ts'
 
 interface NodeUpdate {
@@ -10,7 +10,7 @@ interface NodeUpdate {
   readonly role?: NodeSpec['Role'] | undefined
 }
 
-/** @throws ChangeError, ApiError */
+/** @throws CommandError, ApiError */
 export async function updateNode(
   api: SwarmApi,
   reference: string,
@@ -19,7 +19,7 @@ export async function updateNode(
   const node = await api.node(await api.resolveNodeReference(reference))
   const labels = new Map([...Object.entries(node.Spec.Labels ?? {}), ...(update.addedLabels ?? [])])
   for (const key of update.removedLabels ?? []) {
-    if (!labels.delete(key)) throw new ChangeError(`key ${key} doesn't exist in node's labels`)
+    if (!labels.delete(key)) throw new CommandError(`key ${key} doesn't exist in node's labels`)
   }
   await api.updateNode(node, {
     ...node.Spec,

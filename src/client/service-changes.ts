@@ -1,16 +1,16 @@
 /** The changes to services that both the CLI and the dashboard make. */
-import { ChangeError } from './connection.ts'
+import { CommandError } from '../base/command-error.ts'
 import type { SwarmApi } from './swarm-api.ts'
 
 /**
  * Resolves to the service's ID. The daemon refuses if the autoscaler would undo the change.
- * @throws ChangeError, ApiError
+ * @throws CommandError, ApiError
  */
 export async function scaleService(api: SwarmApi, name: string, replicas: number): Promise<string> {
   const service = await api.service(name)
   const mode = service.Spec.Mode ?? {}
   if (mode.Global !== undefined || mode.GlobalJob !== undefined) {
-    throw new ChangeError('scale can only be used with replicated or replicated-job mode')
+    throw new CommandError('scale can only be used with replicated or replicated-job mode')
   }
   const job = mode.ReplicatedJob
   const scaled =

@@ -1,5 +1,6 @@
 /** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
+import type { DashboardPortOptions } from '../api/dashboard/ports.ts'
 import type { MetricsPortOptions } from '../monitoring/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
@@ -86,6 +87,8 @@ export interface DaemonOptions {
   readonly imageRates?: readonly NetworkRate[]
   /** The TCP port for metrics and health checks. Disabled if undefined. */
   readonly metricsPort?: MetricsPortOptions | undefined
+  /** The HTTPS port for the dashboard. Disabled if undefined. */
+  readonly uiPort?: DashboardPortOptions | undefined
   /** Whether to keep a day of resource usage in memory. Defaults to true. */
   readonly statsHistory?: boolean
   /** `text` writes short human-readable lines; `json` writes one object per line. */

@@ -78,7 +78,7 @@ test('an inspection from an older node is masked again by the manager that relay
   } as const
   const reader = { user: 'bob', access: 'read' } as const
   t.like(await redactRelayedReply(reader, '/containers/web.1/json', reply), {
-    body: { Env: ['A=******'], Options: { device: '//ann:******@nas/share' } },
+    body: { Env: ['A=******'], Options: { device: '//ann:********@nas/share' } },
   })
   t.is(await redactRelayedReply(reader, '/containers/web.1/logs', reply), reply)
   t.is(

@@ -19,7 +19,7 @@ import { rejectUnlessRunning } from './running-container.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
-import { jsonBody, parameter } from '../http/request.ts'
+import { flag, jsonBody, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
@@ -154,6 +154,9 @@ class ExecSessions {
       writeMessage(connection, client, stream, errorText(error))
       return
     }
+    // A Skein extension. On a Unix socket, a client that has gone looks like one that has only
+    // closed its input, so a silent process would never get its hang-up.
+    if (flag(client.request, 'hangUpOnEof')) connection.once('end', () => connection.destroy())
     const onDetach = (): void => this.#emit(session, 'exec_detach')
     if (hasStreams) await proxyExec({ session, exec, onDetach }, client, connection)
     else connection.resume()

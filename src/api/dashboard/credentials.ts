@@ -2,7 +2,9 @@
 import { createHash } from 'node:crypto'
 import type { Random } from '../../base/random.ts'
 
-export type Role = 'read-only' | 'full'
+export const ROLES = ['read-only', 'full'] as const
+
+export type Role = (typeof ROLES)[number]
 
 /** Attempts are not rate-limited, so a credential must be too long to guess. */
 const CREDENTIAL_BYTES = 20

@@ -1,4 +1,5 @@
 /** The API's interface to the metrics. Implemented by `monitoring/`. */
+import type { PortStatus } from '../http/port-settings.ts'
 export interface Metrics {
   /**
    * Passes this node's metrics, in Prometheus's text format, to `encode` and returns its result.
@@ -11,18 +12,10 @@ export interface Metrics {
    */
   scrapeNode(nodeId: string, options: NodeScrapeOptions): Promise<Uint8Array>
   /** Undefined unless the daemon runs with `--metrics-addr`. */
-  readonly endpoint?: MetricsEndpoint | undefined
+  readonly endpoint?: PortStatus | undefined
 }
 
 export interface NodeScrapeOptions {
   readonly signal: AbortSignal
   readonly timeoutMs: number
-}
-
-/** The TCP port that serves metrics and health checks. */
-export interface MetricsEndpoint {
-  /** For example `https://0.0.0.0:9323`. */
-  readonly url: string
-  /** If the port is not open, explains why and what to do. */
-  readonly problem: string | undefined
 }

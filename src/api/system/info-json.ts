@@ -13,6 +13,7 @@ import { stateOf } from '../containers/container-filters.ts'
 import type { ListedContainer } from '../containers/container-list-json.ts'
 import { lastCopyWarnings } from '../images/image-locations.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { PortStatus } from '../http/port-settings.ts'
 import type { ApiComponents } from '../ports.ts'
 import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
 import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
@@ -41,7 +42,8 @@ export function infoJson(
       ['Balancer Reason', description.balancer.reason],
       ...keeperStatus(components),
       ...registryStatus(components),
-      ...metricsStatus(components),
+      ...portStatus('Metrics', components.metrics?.endpoint),
+      ...dashboardStatus(components),
       ...imageRates(components),
       ...offlineStatus(components),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
@@ -91,14 +93,20 @@ function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly
   ]
 }
 
-function metricsStatus({ metrics }: ApiComponents): readonly string[][] {
-  const endpoint = metrics?.endpoint
-  if (endpoint === undefined) return []
-  if (endpoint.problem === undefined) return [['Metrics', endpoint.url]]
+function portStatus(name: string, port: PortStatus | undefined): readonly string[][] {
+  if (port === undefined) return []
+  if (port.problem === undefined) return [[name, port.url]]
   return [
-    ['Metrics', 'not reachable'],
-    ['Metrics Reason', endpoint.problem],
+    [name, 'not reachable'],
+    [`${name} Reason`, port.problem],
   ]
+}
+
+function dashboardStatus({ dashboard }: ApiComponents): readonly string[][] {
+  const endpoint = dashboard?.endpoint()
+  const fingerprint = endpoint?.fingerprint
+  const certificate = fingerprint === undefined ? [] : [['Dashboard Fingerprint', fingerprint]]
+  return [...portStatus('Dashboard', endpoint), ...certificate]
 }
 
 function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[][] {

@@ -18,13 +18,23 @@ import { shellWord } from '../../base/wording.ts'
 const CONNECT_TIMEOUT_SECONDS = 30
 const IDLE_TIMEOUT_SECONDS = 30
 
+/**
+ * For a long-lived command, the login outlasts idle periods, because a later one cannot ask for a
+ * password. A login whose link has died ends after three unanswered probes, so that the next
+ * connection logs in again instead of hanging.
+ */
+const LONG_LIVED_OPTIONS = ['-oControlPersist=1h', '-oServerAliveInterval=10']
+
 /** A local socket that forwards to a remote daemon. */
 interface SshTunnel extends Disposable {
   readonly socketPath: string
 }
 
 /** @param host `ssh://[USER@]HOST[:PORT][/SOCKET]` */
-export async function openSshTunnel(host: string): Promise<SshTunnel> {
+export async function openSshTunnel(
+  host: string,
+  { isLongLived }: { readonly isLongLived: boolean },
+): Promise<SshTunnel> {
   const { hostname, username, port, pathname } = new URL(host)
   // Only the current user can access this directory.
   const directory = mkdtempSync(join(tmpdir(), 'skein-ssh-'))
@@ -36,7 +46,8 @@ export async function openSshTunnel(host: string): Promise<SshTunnel> {
     ...(username === '' ? [] : ['-l', decodeURIComponent(username)]),
     ...(port === '' ? [] : ['-p', port]),
   ]
-  const loginOptions = ['-oControlMaster=auto', `-oControlPersist=${IDLE_TIMEOUT_SECONDS}`, '-T']
+  const lifetime = isLongLived ? LONG_LIVED_OPTIONS : [`-oControlPersist=${IDLE_TIMEOUT_SECONDS}`]
+  const loginOptions = ['-oControlMaster=auto', ...lifetime, '-T']
   const hostFlags = pathname.length > 1 ? ['-H', shellWord(decodeURIComponent(pathname))] : []
   const remote = ['skein', ...hostFlags, 'system', 'dial-stdio']
   const clients = new Set<Socket>()

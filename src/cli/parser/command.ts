@@ -85,6 +85,8 @@ export interface Command {
   readonly needsNoDaemon?: boolean
   /** If true, the command needs no daemon but still acts on `--host` and `--context`. */
   readonly readsHostChoice?: boolean
+  /** If true, the command keeps connecting for hours, so its SSH login is kept and monitored. */
+  readonly isLongLived?: boolean
   /**
    * Resolves to the exit code.
    * @throws CommandError, ApiError

@@ -4,10 +4,10 @@
  */
 import type { Command, Flag } from './command.ts'
 import { allFlags } from './command.ts'
-import { COMMANDS, GROUPS } from '../commands.ts'
+import { COMMANDS, GROUPS, groupNamed } from '../commands.ts'
 import type { ApiClient } from '../../client/connection.ts'
 import { findEntry } from './entry.ts'
-import type { Entry } from './entry.ts'
+import type { Entry, Group } from './entry.ts'
 import { isKind, listNames } from './object-names.ts'
 
 /** A partially typed command line. */
@@ -35,7 +35,7 @@ async function allCandidates(
   const { words } = request
   const [first = '', second = ''] = words
   if (words.length <= 1) return [...visibleNames(COMMANDS), ...Object.keys(GROUPS), 'help']
-  const group = Object.hasOwn(GROUPS, first) ? GROUPS[first] : undefined
+  const group = typedGroup(first, second)
   if (group !== undefined && words.length === 2) return visibleNames(group.entries)
   const entries = group?.entries ?? COMMANDS
   const name = group === undefined ? first : second
@@ -46,6 +46,11 @@ async function allCandidates(
   // `create` takes a new name, so existing objects of that kind are not suggested.
   const expected = expectedKind(command, preceding, name === 'create' ? first : '')
   return namesFor(expected, command, request)
+}
+
+/** In `skein ui --port`, the first word is a command, although it also has subcommands. */
+function typedGroup(first: string, second: string): Group | undefined {
+  return Object.hasOwn(COMMANDS, first) && second.startsWith('-') ? undefined : groupNamed(first)
 }
 
 async function namesFor(

@@ -8,6 +8,8 @@ export interface Entry {
   readonly aliases?: readonly string[]
   /** Hides the command from help and completion. */
   readonly isHidden?: boolean
+  /** Commands below a top-level command, such as `token` in `skein ui token`. */
+  readonly subcommands?: Readonly<Record<string, Entry>>
   readonly load: () => Promise<Command>
 }
 

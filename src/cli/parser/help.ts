@@ -42,10 +42,15 @@ export function groupHelp(
   path: string,
   group: { readonly short: string; readonly entries: ReadonlyMap<string, string> },
 ): string {
-  const width = Math.max(...[...group.entries.keys()].map((name) => name.length)) + 3
-  const lines = [...group.entries].map(([name, short]) => `  ${name.padEnd(width)}${short}`)
+  return `Usage:  ${path} COMMAND\n\n${group.short}\n\n${commandList(path, group.entries)}`
+}
+
+/** Renders the commands below `path`, given their names and descriptions. */
+export function commandList(path: string, entries: ReadonlyMap<string, string>): string {
+  const width = Math.max(...[...entries.keys()].map((name) => name.length)) + 3
+  const lines = [...entries].map(([name, short]) => `  ${name.padEnd(width)}${short}`)
   return (
-    `Usage:  ${path} COMMAND\n\n${group.short}\n\nCommands:\n${lines.join('\n')}\n\n` +
+    `Commands:\n${lines.join('\n')}\n\n` +
     `Run '${path} COMMAND --help' for more information on a command.\n`
   )
 }

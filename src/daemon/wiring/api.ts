@@ -20,6 +20,7 @@ import type { DaemonOptions } from '../options.ts'
 import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
 import { openAlerts } from './alerts.ts'
 import { openAutoscaling } from './autoscaling.ts'
+import { NodeDashboard } from './dashboard.ts'
 import { openMetrics } from './metrics.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
@@ -43,13 +44,15 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   )
   const stacks = started.use(new LazyStacks(base))
   const monitoring = await openMonitoring(startup, node, shared)
-  const components = { ...shared, ...monitoring, registryEndpoint, builder, stacks }
+  const dashboard = new NodeDashboard(startup)
+  const components = { ...shared, ...monitoring, dashboard, registryEndpoint, builder, stacks }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
   // The listener is registered after its server and is therefore disposed of first, which resets
   // relayed requests before the server closes.
   started.use(relayListener)
 
-  started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
+  const server = started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
+  await dashboard.serve(components.describe().hostname, (caller) => server.connect(caller))
   if (callers !== undefined) await grantSocketAccess(options.socketPath)
   if (options.dockerSocket === true) await openDockerSocket(base.log, options)
   engine.apiSocket.onListening()

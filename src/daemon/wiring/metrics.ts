@@ -32,7 +32,7 @@ export async function openMetrics(
     },
   }
   if (options.metricsPort === undefined) return metrics
-  const { MetricsPort } = await import('../../monitoring/serving/metrics-port.ts')
-  const endpoint = started.use(await MetricsPort.open({ ...api, metrics }, options.metricsPort))
+  const { openMetricsPort } = await import('../../monitoring/serving/metrics-port.ts')
+  const endpoint = started.use(await openMetricsPort({ ...api, metrics }, options.metricsPort))
   return { ...metrics, endpoint }
 }

@@ -23,7 +23,7 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.txt': 'text/plain; charset=utf-8',
 }
 
-/** A name that includes a hash of the content, which can therefore be cached for ever. */
+/** A name that includes a hash of the content, which can therefore be cached forever. */
 const HASHED_NAME = /-\w{8}\.\w+$/
 
 export class Assets {

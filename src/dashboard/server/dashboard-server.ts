@@ -138,7 +138,7 @@ class DashboardHandler {
 
   /**
    * Refuses only foreign pages with an HTTP status. Other errors are sent through the WebSocket,
-   * because browsers do not tell a page why its handshake failed.
+   * because a page cannot see why its handshake failed.
    */
   upgrade(message: IncomingMessage, connection: Duplex, signal: AbortSignal): Reply | undefined {
     try {

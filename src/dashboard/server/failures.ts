@@ -2,9 +2,10 @@
 import { redactError } from '../../api/access/reader-view.ts'
 import { toHttpError } from '../../api/http/status.ts'
 import { AssertionError } from '../../base/assert.ts'
+import { CommandError } from '../../base/command-error.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { ApiError, ChangeError, ConnectionError } from '../../client/connection.ts'
+import { ApiError, ConnectionError } from '../../client/connection.ts'
 
 export interface Failure {
   readonly message: string
@@ -28,6 +29,6 @@ function statusOf(error: unknown): number | undefined {
   if (isSwarmError(error)) return error.code === 'UNAUTHENTICATED' ? 401 : toHttpError(error).status
   // A 401 from the API is about a registry, and must not sign the user out.
   if (error instanceof ApiError) return error.status === 401 ? 403 : error.status
-  if (error instanceof ChangeError) return 400
+  if (error instanceof CommandError) return 400
   return error instanceof ConnectionError ? 502 : undefined
 }

@@ -11,8 +11,8 @@ import { parseMessage } from './messages.ts'
 import type { Channel } from './web-sockets.ts'
 
 /**
- * The API always has detach keys. Its default would hold back Ctrl-P, which shells use, and nobody
- * could attach to a detached shell again.
+ * The API always has detach keys. Its default would hold back Ctrl-P, which shells use, and a
+ * detached shell could not be attached again.
  */
 const UNUSED_DETACH_KEYS = 'ctrl-^,ctrl-@,ctrl-^,ctrl-@'
 
@@ -31,7 +31,11 @@ export async function runShell(
   // Keep what the user types until the command has started.
   channel.socket.pause()
   const id = await createExec(client, container, query, signal)
-  const connection = await client.openSession(`/exec/${id}/start`, { body: { Tty: true }, signal })
+  const connection = await client.openSession(`/exec/${id}/start`, {
+    query: { hangUpOnEof: '1' },
+    body: { Tty: true },
+    signal,
+  })
   const failed = new AbortController()
   const stopped = AbortSignal.any([signal, failed.signal])
   const resize = resizer(client, id, failed)

@@ -1,4 +1,4 @@
-/** Accepts WebSockets, sends with backpressure, and closes those whose browser has gone. */
+/** Accepts WebSockets, sends with backpressure, and closes those that stop responding. */
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { WebSocketServer } from 'ws'

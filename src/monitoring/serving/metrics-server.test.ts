@@ -16,7 +16,7 @@ import { allRoutes } from '../../api/routes.ts'
 import { startFixture } from '../../api/testing/fixture.ts'
 import { firstMissing, testRequiring } from '../../base/testing/needs.ts'
 import { until } from '../../base/testing/until.ts'
-import { MetricsPort } from './metrics-port.ts'
+import { openMetricsPort } from './metrics-port.ts'
 import type { MetricsPortOptions } from './port-options.ts'
 
 const HOST = '127.54.0.1'
@@ -72,7 +72,7 @@ async function start(t: ExecutionContext, options: Partial<MetricsPortOptions> =
   t.teardown(() => fixture.close())
   const port = options.port ?? (await freePort())
   const { components } = fixture
-  const server = await MetricsPort.open(components, {
+  const server = await openMetricsPort(components, {
     host: HOST,
     port,
     isLoopback: true,

@@ -1,6 +1,5 @@
 /** The server of `--metrics-addr`, which serves `api/metrics/` and nothing else of the API. */
 import type { IncomingMessage, ServerOptions } from 'node:http'
-import type { Socket } from 'node:net'
 import type { TlsOptions } from 'node:tls'
 import { HttpServer } from '../../api/http/http-server.ts'
 import type { Reply } from '../../api/http/reply.ts'
@@ -35,12 +34,10 @@ interface Credentials {
 }
 
 export class MetricsServer {
+  readonly http: HttpServer
   readonly #components: ApiComponents
   readonly #access: PortAccess
   readonly #router: Router<MetricsHandler>
-  readonly #server: HttpServer
-  /** Includes connections in the TLS handshake, which the HTTP server cannot close. */
-  readonly #sockets = new Set<Socket>()
 
   constructor(components: ApiComponents, options: MetricsPortOptions, { token, tls }: Credentials) {
     this.#components = components
@@ -53,15 +50,7 @@ export class MetricsServer {
             .getBuiltinModule('node:https')
             .createServer({ ...HTTP_OPTIONS, ...tls, handshakeTimeout: CLIENT_TIMEOUT_MS })
     listener.maxConnections = CONNECTIONS_MAX
-    listener.on('connection', (socket: Socket) => {
-      this.#sockets.add(socket)
-      socket.once('close', () => this.#sockets.delete(socket))
-    })
-    listener.on('error', (error) => {
-      // `listen` reports the errors that occur before the port is open.
-      if (listener.listening) components.log.warn({ err: error }, 'could not accept a connection')
-    })
-    this.#server = new HttpServer(
+    this.http = new HttpServer(
       components,
       {
         headers: () => ({ 'X-Content-Type-Options': 'nosniff' }),
@@ -69,16 +58,6 @@ export class MetricsServer {
       },
       listener,
     )
-  }
-
-  async listen(options: MetricsPortOptions): Promise<void> {
-    await this.#server.listen(options)
-  }
-
-  async close(): Promise<void> {
-    const closed = this.#server.close()
-    for (const socket of this.#sockets) socket.destroy()
-    await closed
   }
 
   async #respond(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {

@@ -1,7 +1,7 @@
 /** `skein service scale`, `skein service rm` and `skein service accept-volumes` */
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { ApiError, ChangeError } from '../../../client/connection.ts'
+import { ApiError } from '../../../client/connection.ts'
 import { suggestObject } from '../../parser/object-names.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
@@ -58,7 +58,7 @@ export const scale: Command = withDryRun({
         ids.push(await scaleService(new SwarmApi(context.client), name, replicas))
         context.console.write(`${name} scaled to ${replicas}\n`)
       } catch (error) {
-        if (!(error instanceof ApiError) && !(error instanceof ChangeError)) throw error
+        if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error
         const prefix = error instanceof ApiError ? 'Error response from daemon: ' : ''
         const suggestion =
           context.isDestructive === true ? '' : await suggestObject(context.client, error.message)

@@ -26,9 +26,10 @@ export const ui: Command = {
   usage: '[OPTIONS]',
   short:
     'Serve the web dashboard on this machine, and print a link that signs you in. To serve it ' +
-    'on the network, see "skein ui token --help".',
+    'on the network, start the daemon with --ui-addr.',
   minimum: 0,
   maximum: 0,
+  isLongLived: true,
   flags: [
     { name: 'port', short: 'p', kind: 'uint', help: 'Port on 127.0.0.1 (default: any free port)' },
     { name: 'read-only', kind: 'boolean', help: 'Do not allow changes or shells' },

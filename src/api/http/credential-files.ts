@@ -1,32 +1,27 @@
-/** Reads and validates the token and the TLS files of the metrics port. */
+/** Reads and validates the credential files of the daemon's optional ports. */
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { TlsOptions } from 'node:tls'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import type { TlsFiles } from './port-options.ts'
+import type { TlsFiles } from './port-settings.ts'
 
 /** Larger files are rejected. A bundle of all public authorities is about 250 KB. */
 const FILE_BYTES_MAX = 1024 * 1024
 
-/** Attempts are not rate-limited, so a token must be too long to guess. */
-const TOKEN = /^[!-~]{16,1024}$/
-
-/** @throws INVALID_ARGUMENT */
-export function readToken(path: string): Promise<string> {
-  return readOption('metrics-token-file', path, (text) => {
-    if (TOKEN.test(text)) return text
-    throw new Error(
-      'the token must be 16 to 1024 ASCII characters without spaces; create one with "openssl rand -hex 32"',
-    )
-  })
-}
-
-/** @throws INVALID_ARGUMENT */
-export async function readTlsOptions(files: TlsFiles): Promise<TlsOptions> {
-  const cert = await readOption('metrics-tls-cert', files.certificateFile, validateCertificate)
-  const key = await readOption('metrics-tls-key', files.keyFile, (text) => validateKey(text, cert))
+/**
+ * @param prefix the prefix of the port's flags, for error messages
+ * @throws INVALID_ARGUMENT
+ */
+export async function readTlsOptions(
+  prefix: string,
+  files: TlsFiles,
+): Promise<TlsOptions & { readonly cert: string; readonly key: string }> {
+  const cert = await readOption(`${prefix}-tls-cert`, files.certificateFile, validateCertificate)
+  const key = await readOption(`${prefix}-tls-key`, files.keyFile, (text) =>
+    validateKey(text, cert, prefix),
+  )
   if (files.clientCaFile === undefined) return { cert, key }
-  const ca = await readOption('metrics-tls-client-ca', files.clientCaFile, validateCertificate)
+  const ca = await readOption(`${prefix}-tls-client-ca`, files.clientCaFile, validateCertificate)
   return { cert, key, ca, requestCert: true, rejectUnauthorized: true }
 }
 
@@ -35,10 +30,10 @@ function validateCertificate(text: string): string {
   return text
 }
 
-function validateKey(text: string, certificate: string): string {
+function validateKey(text: string, certificate: string, prefix: string): string {
   const key = parsePem('an unencrypted private key', () => createPrivateKey(text))
   if (new X509Certificate(certificate).checkPrivateKey(key)) return text
-  throw new Error('the key does not match the certificate in --metrics-tls-cert')
+  throw new Error(`the key does not match the certificate in --${prefix}-tls-cert`)
 }
 
 /** Replaces OpenSSL's errors, which do not say what was expected. */
@@ -51,7 +46,7 @@ function parsePem<T>(expected: string, parse: () => T): T {
 }
 
 /** Passes the file's text to `validate`, without a byte order mark or surrounding white space. */
-async function readOption(
+export async function readOption(
   flag: string,
   path: string,
   validate: (text: string) => string,
