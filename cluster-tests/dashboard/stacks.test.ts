@@ -86,7 +86,7 @@ browserTest(
     await tab.page.getByText('There are no stacks').waitFor()
     t.deepEqual(await tab.findings(), [])
     await tab.page.getByRole('link', { name: 'Deploy a stack' }).click()
-    const text = `services:\n  web:\n    image: ${IMAGE}\n    env_file: web.env\n`
+    const text = `services:\n  web:\n    image: ${IMAGE}\n    env_file: web.env\n    build: .\n`
     await field('Name').fill('shop')
     await field('Stack file').fill(text)
     await button('Dry run').click()

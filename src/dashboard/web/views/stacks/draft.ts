@@ -71,7 +71,7 @@ export interface Location {
 
 /** Splits a message such as `stack.yml:4: text` into its location and its text. */
 export function locate(message: string): { readonly location?: Location; readonly text: string } {
-  const [, file, line, text = ''] = /^([^:]+):(\d+): (.*)$/s.exec(message) ?? []
+  const [, file, line, text = ''] = /^\s*([^:]+):(\d+): (.*)$/s.exec(message) ?? []
   if (file !== POSTED_FILE && file !== VARIABLES_FILE) return { text: message }
   return {
     location: { field: file === POSTED_FILE ? 'content' : 'variables', line: Number(line) },

@@ -42,7 +42,13 @@ function Section({ section }: { readonly section: ChangeSection }): JSX.Element 
         <p>
           <span class="muted">{kind}</span> <strong>{name}</strong>
         </p>
-        {fields.length > 0 && <pre>{fields.join('\n')}</pre>}
+        {fields.length > 0 && (
+          <ul class="plan-fields mono">
+            {fields.map((field) => (
+              <li key={field}>{field}</li>
+            ))}
+          </ul>
+        )}
         {tasks.map(([label, text]) => {
           const isProblem = label === 'pending' || label === 'warning'
           return (

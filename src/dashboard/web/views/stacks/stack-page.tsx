@@ -14,7 +14,8 @@ import type { Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf } from '../../router.tsx'
 import { problemsOf, serviceLabel } from '../../swarm/states.ts'
-import { DEPLOY_PATH, portsText, stacksOf, taskCounts } from './stacks.ts'
+import { modeText, portsText, replicasText } from '../service/service-text.ts'
+import { DEPLOY_PATH, stacksOf, taskCounts } from './stacks.ts'
 import type { Stack } from './stacks.ts'
 
 export const STACKS_PARENT = { text: 'Stacks', href: '/stacks' }
@@ -59,10 +60,10 @@ export function StackServices({ stack }: { readonly stack: Stack }): JSX.Element
   const columns: readonly Column<ServiceSummary>[] = [
     { title: 'Name', render: ({ Name }) => <Link href={pathOf('services', Name)}>{Name}</Link> },
     { title: 'State', render: (service) => <Badge {...serviceLabel(service, swarm)} /> },
-    { title: 'Tasks', value: (service) => taskCounts([service]) },
-    { title: 'Mode', value: ({ Mode }) => Mode },
+    { title: 'Replicas', value: replicasText },
+    { title: 'Mode', value: modeText },
     { title: 'Image', value: ({ Image }) => Image },
-    { title: 'Ports', value: (service) => portsText([service]) },
+    { title: 'Ports', value: portsText },
     { title: 'Updated', render: ({ UpdatedAt }) => <Ago time={UpdatedAt} /> },
   ]
   return (

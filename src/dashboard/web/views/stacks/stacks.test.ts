@@ -39,7 +39,7 @@ test('variables have the syntax of a .env file, and their errors name the line',
 })
 
 test('a message leads to its line', (t) => {
-  t.deepEqual(locate('stack.yml:2: a: b'), {
+  t.deepEqual(locate('  stack.yml:2: a: b'), {
     location: { field: 'content', line: 2 },
     text: 'a: b',
   })
