@@ -26,7 +26,11 @@ export function truncate(text: string, length: number): string {
   return text.length <= length ? text : `${text.slice(0, length - 1)}…`
 }
 
+/** Created on first use. `localeCompare` with options would create one for every comparison. */
+let collator: Intl.Collator | undefined
+
 /** Compares names in natural order, as Docker does: embedded numbers are compared by value. */
 export function byName(a: string, b: string): number {
-  return a.localeCompare(b, 'en', { numeric: true })
+  collator ??= new Intl.Collator('en', { numeric: true })
+  return collator.compare(a, b)
 }
