@@ -221,6 +221,24 @@ test('incremental summaries always equal summaries built from scratch', async (t
   t.is(mirror.frames.filter(({ Reset }) => Reset).length, 1)
 })
 
+test("a node's state reaches the counts and problems of the services it affects", async (t) => {
+  const node = await TestNode.start(3)
+  const Placement = { Constraints: ['node.id==n1'] }
+  const web = await node.create(serviceSpec('web', 1, { TaskTemplate: taskSpec({ Placement }) }))
+  node.swarm.setAvailability('n2', 'drain')
+  const agent = await node.create(serviceSpec('agent', 1, { Mode: { Global: {} } }))
+  const mirror = await node.follow(t)
+  const states = (): string[] => mirror.problems.map(({ Subject, State }) => `${Subject} ${State}`)
+  node.swarm.updateNode('n1', () => ({ status: { state: 'down', message: '' } }))
+  await node.clock.advance(COALESCE_MS)
+  t.like(mirror.services.get(web), { RunningTasks: 0, DesiredTasks: 1 })
+  t.deepEqual(states(), ['host-n1 down', 'web 0/1'])
+  node.swarm.setAvailability('n2', 'active')
+  await node.clock.advance(COALESCE_MS)
+  t.like(mirror.services.get(agent), { RunningTasks: 1, DesiredTasks: 2 })
+  t.deepEqual(states(), ['host-n1 down', 'agent 1/2', 'web 0/1'])
+})
+
 test('a new image marks tasks as outdated, but scaling does not', async (t) => {
   const node = await TestNode.start(1)
   const id = await node.create(serviceSpec('web', 2))
@@ -261,7 +279,7 @@ test('a client that has missed too many removals gets a reset', async (t) => {
   t.like(await nextFrame(frames), { Reset: true, Tasks: undefined })
 })
 
-test('clients share one subscription, and nothing runs after the last has gone', async (t) => {
+test('clients share one subscription, and nothing runs after the last disconnects', async (t) => {
   const node = await TestNode.start(1)
   const [first, second] = [await node.follow(t), await node.follow(t)]
   t.is(node.commitListenerCount, 1)

@@ -12,10 +12,10 @@ import { replicaStatusReport } from '../problems/list-problems.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ProblemSources } from '../problems/store-facts.ts'
 import { HEARTBEAT_MS } from './change-json.ts'
-import type { ChangeFrame, Freshness, SourceSummary } from './change-json.ts'
+import type { ChangeFrame, EventSummary, Freshness, SourceSummary } from './change-json.ts'
 import { eventSummary } from './event-summaries.ts'
 import { ReplicaSummaries } from './replica-summaries.ts'
-import { Subscriber } from './subscriber.ts'
+import { EVENTS_MAX, Subscriber } from './subscriber.ts'
 import type { FeedState } from './subscriber.ts'
 
 /** Commits within this time share one frame. */
@@ -61,6 +61,8 @@ class ChangeFeed implements Disposable {
   #state: FeedState
   /** Whether all summaries must be built again, as after a snapshot was restored. */
   #needsRebuild = false
+  /** Held until the next refresh, so that an event arrives together with its effects. */
+  #events: readonly EventSummary[] = []
   #failure: { readonly error: unknown } | undefined
   #pollTimer: Timer
   #refreshTimer: Timer | undefined
@@ -128,7 +130,7 @@ class ChangeFeed implements Disposable {
   #onEvent(event: LoggedEvent): void {
     const summary = eventSummary(event)
     if (summary === undefined) return
-    for (const subscriber of this.#subscribers) subscriber.addEvents([summary])
+    this.#events = [...this.#events, summary].slice(-EVENTS_MAX)
     this.#scheduleRefresh()
   }
 
@@ -147,6 +149,8 @@ class ChangeFeed implements Disposable {
     this.#refreshTimer?.cancel()
     this.#refreshTimer = undefined
     this.#failure = undefined
+    for (const subscriber of this.#subscribers) subscriber.addEvents(this.#events)
+    this.#events = []
     try {
       this.#state = this.#readState(this.#state)
       const { replica } = this.#state

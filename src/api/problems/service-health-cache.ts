@@ -3,6 +3,7 @@
  * checks do not scan all tasks. The cache has no timer, and lives as long as its store.
  */
 import type { Clock } from '../../base/clock.ts'
+import { isGlobal } from '../../control/orchestrator/service-mode.ts'
 import { imageStatusOf } from '../../store/image-holders.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -12,8 +13,8 @@ import { serviceHealth } from './service-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
 import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
 
-/** The tables that decide which tasks count as running, are desired, or have left data behind. */
-const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['nodes', 'cluster', 'slotVolumes'])
+/** The tables that decide which tasks are desired, or have left data behind. */
+const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes'])
 
 type CachedService = ServiceHealth & ImageUse
 
@@ -84,7 +85,21 @@ export class ServiceHealthCache {
   #onChange(change: Change): void {
     if (change.table === 'services') this.#results.delete(change.id)
     else if (change.table === 'tasks') this.#onTaskChange(change)
+    else if (change.table === 'nodes') this.#onNodeChange(change)
     else if (SHARED_INPUTS.has(change.table)) this.#results.clear()
+  }
+
+  /**
+   * A node's state matters to the services that have tasks on it, and to global ones. Its existence
+   * and name matter to any service that has left data there.
+   */
+  #onNodeChange({ id, before, after }: Extract<Change, { table: 'nodes' }>): void {
+    if (before?.description.hostname !== after?.description.hostname) this.#results.clear()
+    if (this.#results.size === 0) return
+    for (const task of this.#store.find('tasks', 'nodeId', id)) this.#results.delete(task.serviceId)
+    for (const { service } of this.#results.values()) {
+      if (isGlobal(service.spec)) this.#results.delete(service.id)
+    }
   }
 
   #onTaskChange({ id, before, after }: Extract<Change, { table: 'tasks' }>): void {
