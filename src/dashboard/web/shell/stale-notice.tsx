@@ -12,12 +12,13 @@ export function StaleNotice(): JSX.Element | null {
   const source = useSelection(swarm.state, (state) => state.source)
   const age = currency && <Age asOfMs={currency.asOfMs} />
   if (connection.type === 'lost') {
+    const from = source.Name && ` from ${source.Name}`
     return (
       <div class="stale" data-stale="disconnected">
         <Notice tone="warning">
-          <strong role="alert">Disconnected{source.Name && ` from ${source.Name}`}.</strong> {age}{' '}
-          Reconnecting…
+          <strong role="alert">Disconnected{from}.</strong> {age}
           <p>{connection.reason}</p>
+          <p>The page reconnects automatically.</p>
         </Notice>
       </div>
     )

@@ -1,7 +1,6 @@
 /** Names the state of a task, a node or a service in the same way for every view. */
 import type { NodeSummary, ServiceSummary, TaskSummary } from '../../../api/changes/change-json.ts'
 import type { Problem } from '../../../api/problems/problem.ts'
-import type { TaskState } from '../../../store/tables/tasks.ts'
 import type { SwarmState } from './swarm-state.ts'
 
 /** Each tone has an icon as well as a colour. */
@@ -12,7 +11,7 @@ export interface StateLabel {
   readonly text: string
 }
 
-const ENDED: Partial<Record<TaskState, StateLabel>> = {
+const ENDED: Partial<Record<TaskSummary['State'], StateLabel>> = {
   complete: { tone: 'idle', text: 'complete' },
   shutdown: { tone: 'idle', text: 'stopped' },
   remove: { tone: 'idle', text: 'removed' },
