@@ -2,10 +2,14 @@
 import { FitAddon } from '@xterm/addon-fit'
 import { Terminal } from '@xterm/xterm'
 import rules from '@xterm/xterm/css/xterm.css' with { type: 'text' }
-import { adoptStyles } from './adopted-styles.ts'
-import { policyDocument } from './policy-document.ts'
+import {
+  adoptStyles,
+  documentWithoutStyleElements,
+  redirectStyleAttributes,
+} from './inline-styles.ts'
 
 adoptStyles(rules)
+redirectStyleAttributes()
 
 /** WCAG's minimum for text. xterm.js adjusts colours that have less contrast. */
 const CONTRAST_MIN = 4.5
@@ -19,7 +23,7 @@ export interface Screen {
 export function openScreen(parent: HTMLElement): Screen {
   const { fontFamily, color, backgroundColor } = getComputedStyle(parent)
   const terminal = new Terminal({
-    documentOverride: policyDocument(),
+    documentOverride: documentWithoutStyleElements(),
     fontFamily,
     fontSize: 13,
     minimumContrastRatio: CONTRAST_MIN,
@@ -31,8 +35,10 @@ export function openScreen(parent: HTMLElement): Screen {
   const fit = new FitAddon()
   terminal.loadAddon(fit)
   terminal.open(parent)
-  // The browser handles Shift+Tab, which moves the focus out of the terminal.
-  terminal.attachCustomKeyEventHandler(({ key, shiftKey }) => !(key === 'Tab' && shiftKey))
+  // The browser handles Shift+Tab, and Tab once the command has ended, so that the focus can leave.
+  terminal.attachCustomKeyEventHandler(
+    ({ key, shiftKey }) => key !== 'Tab' || !(shiftKey || terminal.options.disableStdin),
+  )
   fit.fit()
   const observer = new ResizeObserver(() => fit.fit())
   observer.observe(parent)

@@ -1,6 +1,7 @@
 /** Connects a terminal to a command in a container. Closing the connection hangs up the command. */
 import type { Terminal } from '@xterm/xterm'
 import type { Api } from '../api/api.ts'
+import { boundedWriter } from './bounded-writer.ts'
 
 export type ShellEnd =
   | { readonly type: 'exited'; readonly exitCode: number }
@@ -16,8 +17,6 @@ interface ShellOptions {
 const EXIT_CODE_NOT_FOUND = 127
 /** A paste is sent in pieces, because the server limits the size of a message. */
 const MESSAGE_BYTES_MAX = 16 * 1024
-/** Output is dropped while the terminal is this far behind, since WebSockets cannot be paused. */
-const BACKLOG_BYTES_MAX = 4 * 1024 * 1024
 
 /** Returns a function that disconnects. */
 export function connectShell(api: Api, terminal: Terminal, options: ShellOptions): () => void {
@@ -69,17 +68,4 @@ function parseEnd(text: string, hasInput: boolean): ShellEnd {
   // A shell also exits with this code if the last command that the user typed was not found.
   if (exitCode === EXIT_CODE_NOT_FOUND && !hasInput) return { type: 'not-found' }
   return { type: 'exited', exitCode }
-}
-
-function boundedWriter(terminal: Terminal): (bytes: Uint8Array) => void {
-  let backlogBytes = 0
-  let isDropping = false
-  return (bytes) => {
-    const wasDropping = isDropping
-    isDropping = backlogBytes > (wasDropping ? 0 : BACKLOG_BYTES_MAX)
-    if (isDropping && !wasDropping) terminal.write('\r\n[skein: some output was skipped]\r\n')
-    if (isDropping) return
-    backlogBytes += bytes.length
-    terminal.write(bytes, () => (backlogBytes -= bytes.length))
-  }
 }

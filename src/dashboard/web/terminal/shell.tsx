@@ -86,7 +86,7 @@ function RunStatus({ run: { end, command } }: { readonly run: Run }): JSX.Elemen
       return (
         <p class="muted">
           Press <kbd>Shift</kbd>+<kbd>Tab</kbd> to move the focus out of the terminal. The shell
-          ends when you leave this tab.
+          ends when you leave this view.
         </p>
       )
     case 'closed':
