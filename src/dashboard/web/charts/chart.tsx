@@ -24,7 +24,7 @@ interface ChartProps {
   readonly figure: keyof typeof FIGURES
   readonly samples: readonly Sample[]
   readonly span: TimeSpan
-  /** What the value is relative to: `of 2GiB`. */
+  /** The reference for the value: `of 2GiB`. */
   readonly scale: string
 }
 

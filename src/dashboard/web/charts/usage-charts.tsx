@@ -72,8 +72,8 @@ function Usage({ query }: { readonly query: string }): JSX.Element {
   )
   return (
     <Card title="Usage" aside={picker}>
-      <Warnings warnings={[...warnings]} />
       <Charts samples={samples} rangeMs={minutes * 60_000} live={live} />
+      <Warnings warnings={[...warnings]} />
     </Card>
   )
 }

@@ -1,7 +1,7 @@
 /**
  * Splits the body of a log response into records. It must have been requested with `timestamps`.
  * The body consists of frames, or of plain lines if the container has a terminal. The first byte
- * tells them apart, because a line starts with a printable character.
+ * distinguishes them, because a line starts with a printable character.
  * Source: Docker Engine API, "Stream format".
  */
 

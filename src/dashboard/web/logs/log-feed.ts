@@ -13,7 +13,8 @@ const PUBLISH_MS = 250
 /** Lines that arrive this soon after the first one of a response count as its backlog. */
 const BACKLOG_MS = 2_000
 const TAIL_MIN = 20
-/** How the daemon begins the notices that it inserts into a log. */
+const NOT_FOUND = 404
+/** The start of a notice that the daemon inserts into a log. */
 const DAEMON_NOTICE = /^skein: (?=lines (?:are|may be) missing here)/
 const RESUMED_TEXT = 'lines may be missing or repeated here: the log was interrupted'
 
@@ -35,7 +36,6 @@ interface FollowOptions {
   readonly tasks: number
   /** Called when the response ends. There is no reason if the log is complete. */
   readonly onEnd: (reason: string | undefined) => void
-  readonly onData: () => void
 }
 
 export class LogFeed {
@@ -55,7 +55,7 @@ export class LogFeed {
   }
 
   /** Follows a log from where this feed left it. Returns a function that stops. */
-  follow({ path, taskId }: LogSource, { tasks, onData, onEnd }: FollowOptions): () => void {
+  follow({ path, taskId }: LogSource, { tasks, onEnd }: FollowOptions): () => void {
     const hasDetails = taskId === undefined
     const decoder = new LogDecoder({ hasDetails })
     const tail = Math.max(TAIL_MIN, Math.floor(LINES_MAX / 2 / Math.max(1, tasks)))
@@ -71,16 +71,14 @@ export class LogFeed {
     this.#positions.rewind(taskId)
     return this.#api.stream(`${path}/logs?${query}&tail=${tail}`, {
       onData: (chunk) => {
-        if (isFirst) {
-          this.#beginBacklog()
-          onData()
-        }
+        if (isFirst) this.#beginBacklog()
         isFirst = false
         receive(decoder.push(chunk))
       },
       onEnd: (error) => {
         if (error === undefined) receive(decoder.end())
-        const reason = failure ?? error?.message
+        // The log has been deleted together with its task.
+        const reason = error?.status === NOT_FOUND ? undefined : (failure ?? error?.message)
         onEnd(reason && this.#withNodeNames(reason))
       },
     })

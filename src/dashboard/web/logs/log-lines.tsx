@@ -58,6 +58,13 @@ interface LineProps {
   readonly showsOrigin: boolean
 }
 
+/** Returns the local time, preceded by the date unless that is today. */
+function timeText(time: Date): string {
+  const clock = time.toTimeString().slice(0, 8)
+  const date = time.toDateString()
+  return date === new Date().toDateString() ? clock : `${date.slice(4, 10)} ${clock}`
+}
+
 /** Preact skips a node that it has already rendered, so only new lines cost time. */
 function Line({ line, showsOrigin }: LineProps): JSX.Element {
   return useMemo(() => {
@@ -65,7 +72,7 @@ function Line({ line, showsOrigin }: LineProps): JSX.Element {
     return (
       <div class={`log-line from-${stream}`}>
         <time dateTime={time} title={time}>
-          {new Date(time).toTimeString().slice(0, 8)}
+          {timeText(new Date(time))}
         </time>{' '}
         {showsOrigin && <span class="log-origin">{origin} </span>}
         <span class="log-text">

@@ -6,13 +6,13 @@
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import type { LogRecord } from './log-decoder.ts'
 
-/** Far more than the daemon follows at once. The oldest task is forgotten first. */
+/** Far more than the daemon follows concurrently. The oldest task is forgotten first. */
 const TASKS_MAX = 2_000
 
 interface Position {
   /** The last line that was received. All lines of one write have the same time. */
   last: LogRecord
-  /** How often each line with that time was received. */
+  /** The number of copies of each line with that time. */
   counts: Map<string, number>
   /** After a reconnect: whether a known line has been seen, and how many copies of `last`. */
   replay?: { hasOverlap: boolean; copies: number } | undefined

@@ -36,6 +36,8 @@ export function Logs({ sources, tasks, showsOrigin, command }: LogsProps): JSX.E
   const open = sources.filter(({ path }) => !complete.includes(path))
   const isConnected = useIsConnected()
   const state = open.length === 0 ? 'The log has ended' : isConnected ? 'Live' : 'Disconnected'
+  const emptyText =
+    open.length === 0 ? 'The log is empty or has been deleted.' : 'No output so far.'
   const pause = (isPaused: boolean): void => setPaused(isPaused ? (paused ?? latest) : undefined)
   const controls = (
     <>
@@ -61,7 +63,7 @@ export function Logs({ sources, tasks, showsOrigin, command }: LogsProps): JSX.E
         />
       ))}
       <LogLines lines={matches} showsOrigin={showsOrigin} isPaused={!!paused} onPause={pause}>
-        {lines.length > 0 ? 'No line matches the filter.' : 'No output so far.'}
+        {lines.length > 0 ? 'No line matches the filter.' : emptyText}
       </LogLines>
       <p class="log-status muted">
         <span role="status">{paused === undefined ? state : 'Paused'}</span>
@@ -96,17 +98,17 @@ function Follower({ feed, source, tasks, onComplete }: FollowerProps): JSX.Eleme
   const [failure, setFailure] = useState<string>()
   const currentTasks = useRef(tasks)
   currentTasks.current = tasks
-  useStream(source.path, (retry) =>
-    feed.follow(source, {
+  useStream(source.path, (retry) => {
+    setFailure(undefined)
+    return feed.follow(source, {
       tasks: currentTasks.current,
-      onData: () => setFailure(undefined),
       onEnd(reason) {
         setFailure(reason)
         if (reason === undefined) onComplete()
         else retry()
       },
-    }),
-  )
+    })
+  })
   if (failure === undefined) return null
   return (
     <Notice tone="warning">

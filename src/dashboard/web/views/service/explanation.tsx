@@ -25,7 +25,7 @@ const REFRESH_MS = 5_000
 
 interface ExplanationProps {
   readonly id: string
-  /** How the equivalent command refers to the service or task. */
+  /** The argument of the equivalent command. */
   readonly name: string
 }
 

@@ -1,4 +1,4 @@
-/** What changed in the last update of a service. */
+/** The settings that changed in the last update of a service. */
 import type { JSX } from 'preact'
 import type { ServiceSummary } from '../../../../api/changes/change-json.ts'
 import type { LastUpdateJson } from '../../../../api/services/last-update.ts'

@@ -1,4 +1,4 @@
-/** What is known about a task's past, and about the other attempts in its slot. */
+/** A task's state history, its details, and the other attempts in its slot. */
 import type { JSX } from 'preact'
 import type { TaskSummary } from '../../../../api/changes/change-json.ts'
 import type { FetchJson } from '../../../../api/services/task-fetches.ts'
@@ -70,7 +70,7 @@ interface DetailsProps {
 }
 
 function Details({ task, image }: DetailsProps): JSX.Element {
-  const { ID, ContainerID } = task
+  const { ContainerID } = task
   return (
     <Card title="Details">
       <Facts
@@ -81,7 +81,6 @@ function Details({ task, image }: DetailsProps): JSX.Element {
           ['Health', task.Health],
           ['Exit code', hasEnded(task) ? task.ExitCode : undefined],
           ['Container', ContainerID && <code>{ContainerID.slice(0, 12)}</code>],
-          ['Task ID', <code>{ID}</code>],
         ]}
       />
     </Card>

@@ -60,6 +60,7 @@ function TaskPage(props: Memory & { readonly isRemoved: boolean }): JSX.Element 
   return (
     <Page
       title={title}
+      subtitle={<code>{task.ID}</code>}
       parent={service ? { text: service.Name, href: pathOf('services', service.Name) } : SERVICES}
       badges={
         <>
