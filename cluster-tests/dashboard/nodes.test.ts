@@ -103,7 +103,11 @@ browserTest('the mesh shows metered links, and the keyboard selects a node', asy
   t.is(await page.locator('.mesh-link.dimmed').count(), 1)
   t.is(await row('Links', 'direct').count(), 2)
   await page.keyboard.press('Escape')
-  await row('Links', /n1.*n3/).waitFor()
+  await row('Links', /n1.*n3/)
+    .getByRole('link', { name: 'n3' })
+    .click()
+  await page.getByRole('button', { name: 'Show charts' }).click()
+  await page.getByText('The link to this node is metered').waitFor({ state: 'detached' })
   await skeinOk(swarm.node(0), 'node', 'update', '--label-rm', 'skein.link', 'n3')
 })
 
@@ -138,6 +142,7 @@ browserTest('a node is paused, drained and activated', async (t) => {
 })
 
 browserTest('a node is promoted and demoted, but the only manager is not', async (t) => {
+  await tab.goto('/nodes/n2')
   await openDialog('Promote')
   await confirm(t, /2 managers, with a quorum of 2/, /skein node promote n2/)
   t.is(await inspect('n2', '{{.Spec.Role}}'), 'manager')

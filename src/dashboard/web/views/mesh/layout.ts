@@ -28,7 +28,7 @@ export interface Position extends Point {
   readonly radius: number
   /** The direction away from the centre, in degrees clockwise from the right. */
   readonly angle: number
-  /** Where the node's name goes. `radial` runs outwards, and `none` means that there is no space. */
+  /** Where the node's name goes. `radial` runs outwards, and `none` means that it does not fit. */
   readonly name: 'above' | 'below' | 'left' | 'right' | 'radial' | 'none'
 }
 

@@ -41,7 +41,8 @@ export function quorumText(
   const quorum = Math.floor(managers.length / 2) + 1
   const up = managers.filter(({ State }) => State === 'ready').length
   const spare = up - quorum
-  const count = `The swarm will have ${pluralise(managers.length, 'manager')}, with a quorum of ${quorum}.`
+  const size = pluralise(managers.length, 'manager')
+  const count = `The swarm will have ${size}, with a quorum of ${quorum}.`
   if (spare < 0) {
     const shortage = `Only ${up} of them ${up === 1 ? 'is' : 'are'} up`
     return `${count} ${shortage}, so the node keeps its vote until more are back.`

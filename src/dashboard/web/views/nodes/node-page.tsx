@@ -11,7 +11,7 @@ import { ProblemList } from '../../components/problem-list.tsx'
 import { Table } from '../../components/table.tsx'
 import type { Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
-import { Link, pathOf } from '../../router.tsx'
+import { Link, pathOf, useQuery } from '../../router.tsx'
 import { hasEnded, problemsOf, roleText, taskLabel, taskName } from '../../swarm/states.ts'
 import { NodeActions } from './node-actions.tsx'
 import { resourcesText } from './node-facts.ts'
@@ -45,7 +45,7 @@ export function NodePage({ name }: { readonly name: string }): JSX.Element {
     >
       <ProblemList problems={problemsOf(node.ID, status.Problems)} />
       <Details node={node} />
-      <UsageCharts kind="node" id={node.ID} />
+      <Usage node={node} />
       <div class="columns node-columns">
         <div class="page">
           <Tasks node={node} />
@@ -92,6 +92,27 @@ function Details({ node }: { readonly node: NodeSummary }): JSX.Element {
           ['Message', node.Message || undefined],
         ]}
       />
+    </Card>
+  )
+}
+
+/** The charts measure the node every two seconds, which costs money on a metered link. */
+function Usage({ node }: { readonly node: NodeSummary }): JSX.Element {
+  const { nodes, source } = useSwarm()
+  const [charts, setCharts] = useQuery('charts')
+  const isRemote = source.IsManager && node.ID !== source.NodeID
+  const isMetered = [node, nodes.get(source.NodeID)].some(
+    (end) => end?.Labels['skein.link'] === 'metered',
+  )
+  if (!isRemote || !isMetered || charts === '1') return <UsageCharts kind="node" id={node.ID} />
+  const button = (
+    <button type="button" onClick={() => setCharts('1')}>
+      Show charts
+    </button>
+  )
+  return (
+    <Card title="Usage" aside={button}>
+      <p class="muted">The link to this node is metered, and live charts use it constantly.</p>
     </Card>
   )
 }
