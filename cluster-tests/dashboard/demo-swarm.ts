@@ -16,11 +16,11 @@ const IMAGES = [
 ]
 
 /** Logs requests and uses a varying amount of CPU time, so that charts and logs have content. */
-const BUSY = `trap exit TERM; while :; do
+const BUSY = `trap exit TERM; serve & while :; do
   i=$$((RANDOM % 4000)); while [ $$i -gt 0 ]; do i=$$((i - 1)); done
   echo "GET /products/$$((RANDOM % 900 + 100)) 200 $$((RANDOM % 40 + 2))ms"
   [ $$((RANDOM % 9)) = 0 ] && echo "slow query: stock lookup took $$((RANDOM % 700 + 300))ms" >&2
-  sleep 3 & wait; done`
+  sleep 3 & wait $$!; done`
 
 const idle = (image: string, deploy: object): object => ({ image: `shop/${image}`, deploy })
 
