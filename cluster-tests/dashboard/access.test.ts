@@ -164,12 +164,10 @@ test.serial(
     for (const stream of streams) await stream.waitFor('"Reset"')
     await daemon.kill('SIGTERM')
     await Promise.all(streams.map(({ ended }) => ended))
-    // The keeper answers with 503 while it holds the socket.
-    t.true([502, 503].includes((await visitor.get('/api/info')).status))
     await daemon.start()
     await (await visitor.open(CHANGES)).waitFor('"Reset"')
-    // This visitor trusts only the certificate from before the restart.
-    t.like(await direct.signIn(), { status: 200 })
+    // This visitor has the session and trusts only the certificate from before the restart.
+    t.like(await direct.get('/api/info'), { status: 200 })
 
     ui.kill('SIGTERM')
     t.deepEqual(await once(ui, 'exit'), [0, null])

@@ -30,7 +30,10 @@ const LOADED_ON_DEMAND = [
   'src/api/swarm/',
   'src/api/volumes/',
   'src/builder/node-builder.ts',
-  'src/client/',
+  // The CLI's entry point, which also starts the daemon, always loads `client/connection.ts`.
+  'src/client/node-changes.ts',
+  'src/client/service-changes.ts',
+  'src/client/swarm-api.ts',
   'src/compose/schema.ts',
   'src/dashboard/',
   'src/control/autoscaling/',

@@ -38,6 +38,7 @@ async function setUp(t: ExecutionContext) {
   return {
     directory,
     errors,
+    tokens,
     port,
     random: components.random,
     stored: join(directory, 'ui-certificate.pem'),
@@ -163,4 +164,30 @@ test('malformed and abandoned requests are not logged as errors of the node', as
   t.regex(await send(`GET /stream/events HTTP/1.1\r\n${upgrade}\r\n\r\n`), /^HTTP\/1.1 400/)
   t.like(await new Visitor(endpoint.url, ca).get('/%'), { status: 200 })
   t.deepEqual(errors, [])
+})
+
+test('browsers that share a token sign out separately, and stay signed in across a restart', async (t) => {
+  const { open, release, stored, tokens } = await setUp(t)
+  await release()
+  const { token } = await tokens.create({ name: 'wall', role: 'read-only', createdBy: '' })
+  await using first = await open()
+  const signIn = () => Visitor.signedIn(`${first.url}/#key=${token}`, readFileSync(stored, 'utf8'))
+  const [leaver, stayer] = [await signIn(), await signIn()]
+  const [ending, lasting] = [
+    await leaver.open('/stream/skein/changes'),
+    await stayer.open('/stream/skein/changes'),
+  ]
+  await leaver.send('DELETE', '/session')
+  t.like(await ending.ended, { status: 401 })
+  await first[Symbol.asyncDispose]()
+  t.not((await lasting.ended)['status'], 401)
+
+  await using second = await open()
+  t.is(second.problem, undefined)
+  t.deepEqual((await stayer.get('/session')).json, { Role: 'read-only', User: 'token:wall' })
+  for (const forged of ['', `wrong.${token}`, `${tokens.list()[0]?.hash}.a`]) {
+    t.like(await stayer.get('/session', { Authorization: `Bearer ${forged}` }), { status: 401 })
+  }
+  await tokens.revoke('wall')
+  t.like(await stayer.get('/session'), { status: 401 })
 })

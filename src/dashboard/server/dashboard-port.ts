@@ -49,7 +49,7 @@ export async function openDashboardPort(
     }
     const tokens = await components.tokens()
     const authenticate = (key: string): Identity => identify(components, tokens, key)
-    const all = { ...components, assets: Assets.load(), site, authenticate }
+    const all = { ...components, assets: Assets.load(), site, authenticate, areKeysReusable: true }
     return createDashboardServer(all, createHttpsListener(tls))
   }
   const port = await NetworkPort.open(components, {

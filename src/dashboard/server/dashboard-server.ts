@@ -13,10 +13,8 @@ import { empty, errorJson, json } from '../../api/http/reply.ts'
 import type { Reply } from '../../api/http/reply.ts'
 import { Router, route } from '../../api/http/router.ts'
 import type { Match } from '../../api/http/router.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { proxyRead, proxyStack, streamRead } from './api-proxy.ts'
 import type { SessionRequest } from './api-proxy.ts'
 import { PAGE_NAME } from './assets.ts'
@@ -27,7 +25,7 @@ import { toFailure } from './failures.ts'
 import { readMessage } from './messages.ts'
 import { actionSchema, performAction } from './perform-action.ts'
 import { Sessions } from './sessions.ts'
-import type { Identity } from './sessions.ts'
+import type { Identity, SessionComponents } from './sessions.ts'
 import { runShell } from './shell.ts'
 import { WebSockets, offeredToken } from './web-sockets.ts'
 import type { Channel } from './web-sockets.ts'
@@ -48,14 +46,10 @@ const PRIVATE_PATH = /^\/(?:session$|actions$|(?:api|stream|shell)\/)/
 
 const signInSchema = z.object({ Key: z.string() })
 
-export interface DashboardComponents {
-  readonly clock: Clock
-  readonly random: Random
+export interface DashboardComponents extends SessionComponents {
   readonly log: Logger
   readonly assets: Assets
   readonly site: Site
-  /** Checks a one-time key or a token. @throws UNAUTHENTICATED */
-  readonly authenticate: (key: string) => Identity
 }
 
 type Handler<T> = (request: SessionRequest, parameters: Match['parameters']) => T | Promise<T>
@@ -176,11 +170,11 @@ class DashboardHandler {
 
   async #signIn(message: IncomingMessage): Promise<Reply> {
     const { Key: key } = await readMessage(signInSchema, message)
-    const identity = this.#components.authenticate(key.trim())
+    const { token, identity } = this.#sessions.start(key.trim())
     const { user, role } = identity
     const address = message.socket.remoteAddress
     this.#components.log.info({ user, role, address }, 'signed in to the dashboard')
-    return json({ Token: this.#sessions.start(identity), ...describe(identity) })
+    return json({ Token: token, ...describe(identity) })
   }
 }
 

@@ -25,7 +25,7 @@ interface LoopbackOptions {
 
 /** Resolves after the first call of `onLink`. @throws a system error if the port cannot be used */
 export async function serveOnLoopback(
-  components: Omit<DashboardComponents, 'site' | 'authenticate'>,
+  components: Omit<DashboardComponents, 'site' | 'authenticate' | 'areKeysReusable'>,
   { port, identity, onLink }: LoopbackOptions,
 ): Promise<AsyncDisposable> {
   const listener = process.getBuiltinModule('node:http').createServer(HTTP_OPTIONS)
@@ -38,7 +38,8 @@ export async function serveOnLoopback(
     keys.redeem(key)
     return identity
   }
-  const server = createDashboardServer({ ...components, site: SITE, authenticate }, listener)
+  const all = { ...components, site: SITE, authenticate, areKeysReusable: false }
+  const server = createDashboardServer(all, listener)
   await server.listen({ host: HOST, port })
   keys.issue('first')
   return server

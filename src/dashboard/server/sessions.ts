@@ -1,6 +1,8 @@
 /**
- * The browsers that are signed in. Sessions are kept only in memory. Everything that a session has
- * open ends when its signal aborts.
+ * The browsers that are signed in. Everything that a session has open ends when its signal aborts.
+ *
+ * Sessions are kept only in memory. If keys are reusable, a session's token includes its key, so
+ * that the next request can start the session again after the daemon has restarted.
  */
 import { hashCredential, newCredential } from '../../api/dashboard/credentials.ts'
 import type { Role } from '../../api/dashboard/credentials.ts'
@@ -79,33 +81,52 @@ export class Session {
   }
 }
 
+export interface SessionComponents {
+  readonly clock: Clock
+  readonly random: Random
+  /** Checks a one-time key or a token. @throws UNAUTHENTICATED */
+  readonly authenticate: (key: string) => Identity
+  readonly areKeysReusable: boolean
+}
+
 export class Sessions {
-  readonly #components: { readonly clock: Clock; readonly random: Random }
+  readonly #components: SessionComponents
   /** Keyed by the hash of the session's token. */
   readonly #sessions = new Map<string, Session>()
 
-  constructor(components: { readonly clock: Clock; readonly random: Random }) {
+  constructor(components: SessionComponents) {
     this.#components = components
   }
 
-  /** Starts a session and returns its token. */
-  start(identity: Identity): string {
-    const own = [...this.#sessions.values()].filter(
-      (session) => session.isValid && session.identity.user === identity.user,
-    )
-    if (own.length >= USER_SESSIONS_MAX) own.toSorted((a, b) => b.idleMs - a.idleMs)[0]?.end()
-    for (const [hash, session] of this.#sessions) if (!session.isValid) this.#sessions.delete(hash)
-    const token = newCredential(this.#components.random)
-    this.#sessions.set(hashCredential(token), new Session(this.#components.clock, identity))
-    return token
+  /** @throws UNAUTHENTICATED */
+  start(key: string): { readonly token: string; readonly identity: Identity } {
+    const { random, areKeysReusable } = this.#components
+    const token = `${areKeysReusable ? `${key}.` : ''}${newCredential(random)}`
+    return { token, identity: this.#add(token, key).identity }
   }
 
   /** @throws UNAUTHENTICATED */
   find(token = ''): Session {
     const session = this.#sessions.get(hashCredential(token))
-    if (session?.isValid !== true) throw signedOut()
-    session.touch()
-    return session
+    if (session?.isValid === true) {
+      session.touch()
+      return session
+    }
+    if (!this.#components.areKeysReusable) throw signedOut()
+    const [key = ''] = token.split('.', 1)
+    return this.#add(token, key)
+  }
+
+  #add(token: string, key: string): Session {
+    const identity = this.#components.authenticate(key)
+    const own = [...this.#sessions.values()].filter(
+      (session) => session.isValid && session.identity.user === identity.user,
+    )
+    if (own.length >= USER_SESSIONS_MAX) own.toSorted((a, b) => b.idleMs - a.idleMs)[0]?.end()
+    for (const [hash, session] of this.#sessions) if (!session.isValid) this.#sessions.delete(hash)
+    const added = new Session(this.#components.clock, identity)
+    this.#sessions.set(hashCredential(token), added)
+    return added
   }
 }
 
