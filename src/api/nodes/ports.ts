@@ -3,6 +3,7 @@
 /** The data packets that one end of a connection has sent in a period that ends now. */
 export interface PacketCounts {
   readonly sent: number
+  /** Without the retransmissions that turned out to be unnecessary. */
   readonly retransmitted: number
   readonly periodMs: number
 }

@@ -3,6 +3,7 @@
  * and one node's disk, images and transfers. A worker reports only on itself.
  */
 import { SwarmError } from '../../base/errors.ts'
+import { byName } from '../../base/wording.ts'
 import type { StoreView } from '../../store/view.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -11,8 +12,10 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
+import { shortName } from '../images/image-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { StatsScope } from '../stats/stats-scope.ts'
+import type { NodeResponse } from '../stats/stats-scope.ts'
 import { meshLinks } from './mesh-links.ts'
 import type { Aged, NodeSurvey, StorageReading } from './ports.ts'
 import type { MeshReport, NodeStorage, StorageReport } from './survey-json.ts'
@@ -41,19 +44,28 @@ async function storage(components: ApiComponents, request: ApiRequest): Promise<
   const { images, imageCount } = response.value.reading
   const omission = `only the largest ${images.length} of ${imageCount} images are listed`
   return json({
-    Storage: storageJson(store, response.value),
+    Storage: storageJson(store, response),
     Warnings: imageCount > images.length ? [omission] : [],
   } satisfies StorageReport)
 }
 
-function storageJson(store: StoreView, { reading, ageMs }: Aged<StorageReading>): NodeStorage {
+function storageJson(
+  store: StoreView,
+  { node, value: { reading, ageMs } }: NodeResponse<Aged<StorageReading>>,
+): NodeStorage {
+  // A node records only the name under which it first fetched an image.
+  const used = store.find('tasks', 'nodeId', node.id).map(({ spec }) => spec.ContainerSpec.Image)
+  const namesOf = (digest: string): readonly string[] =>
+    used
+      .filter((image) => image.endsWith(`@${digest}`))
+      .map((image) => shortName(image.replace(/@.*$/, '')))
   return {
     AgeMs: ageMs,
     DiskUsedBytes: reading.disk.usedBytes,
     DiskSizeBytes: reading.disk.sizeBytes,
     Images: reading.images.map(({ digest, tags, sizeBytes }) => ({
       Digest: digest,
-      Tags: tags,
+      Tags: [...new Set([...tags, ...namesOf(digest)])].toSorted(byName),
       SizeBytes: sizeBytes,
     })),
     Transfers: reading.transfers.map(({ reference, doneBytes, totalBytes, nodeIds, registry }) => ({

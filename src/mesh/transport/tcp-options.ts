@@ -32,6 +32,7 @@ const TCP_INFO_OFFSETS = {
   minRttUs: 148,
   sentSegments: 156,
   bytesPerSecond: 160,
+  duplicates: 216,
 } as const
 
 interface TcpAddon {
@@ -49,6 +50,8 @@ export interface TcpStats {
   /** Data packets sent, and how many of them were retransmissions. */
   readonly sentPackets: number
   readonly repeatedPackets: number
+  /** Retransmissions that the peer reported as duplicates. Always 0 before Linux 4.19. */
+  readonly spuriousPackets: number
   readonly sentBytes: number
   readonly receivedBytes: number
   /** The largest packet that the kernel would send: the interface's MTU, or a smaller path MTU. */
@@ -105,6 +108,10 @@ export function readTcpStats(socket: Socket): TcpStats | undefined {
     queueMs: unsentMs + rttMs - info.readUInt32LE(TCP_INFO_OFFSETS.minRttUs) / 1_000,
     sentPackets: info.readUInt32LE(TCP_INFO_OFFSETS.sentSegments),
     repeatedPackets: info.readUInt32LE(TCP_INFO_OFFSETS.retransmissions),
+    spuriousPackets:
+      info.length > TCP_INFO_OFFSETS.duplicates
+        ? info.readUInt32LE(TCP_INFO_OFFSETS.duplicates)
+        : 0,
     sentBytes: socket.bytesWritten,
     receivedBytes: socket.bytesRead,
     packetBytes: info.readUInt32LE(TCP_INFO_OFFSETS.packetBytes),

@@ -18,6 +18,7 @@ interface Checkpoint {
   readonly atMs: number
   readonly sentPackets: number
   readonly repeatedPackets: number
+  readonly spuriousPackets: number
 }
 
 interface LossWindow {
@@ -50,7 +51,7 @@ export class LocalLinks {
       if (tcp === undefined) {
         return [{ nodeId, isUp: true, ...withoutUndefined({ via, delayMs: rttMs }) }]
       }
-      const now = { atMs, sentPackets: tcp.sentPackets, repeatedPackets: tcp.repeatedPackets }
+      const now = { ...tcp, atMs }
       const window = advance(before.get(nodeId), tcp.upSinceMs, now)
       this.#windows.set(nodeId, window)
       // Delayed acknowledgements inflate the kernel's figure, and a busy daemon inflates the pings.
@@ -63,7 +64,7 @@ export class LocalLinks {
 
 function advance(window: LossWindow | undefined, upSinceMs: number, now: Checkpoint): LossWindow {
   if (window?.upSinceMs !== upSinceMs) {
-    const start = { atMs: upSinceMs, sentPackets: 0, repeatedPackets: 0 }
+    const start = { atMs: upSinceMs, sentPackets: 0, repeatedPackets: 0, spuriousPackets: 0 }
     return { upSinceMs, start, nextStart: now }
   }
   const { sent, periodMs } = countsBetween(window.nextStart, now)
@@ -73,9 +74,11 @@ function advance(window: LossWindow | undefined, upSinceMs: number, now: Checkpo
 
 function countsBetween(start: Checkpoint, end: Checkpoint): PacketCounts {
   // The kernel's counters have 32 bits and wrap around.
+  const increase = (name: keyof Checkpoint): number => (end[name] - start[name]) >>> 0
   return {
-    sent: (end.sentPackets - start.sentPackets) >>> 0,
-    retransmitted: (end.repeatedPackets - start.repeatedPackets) >>> 0,
+    sent: increase('sentPackets'),
+    // TCP also resends a packet whose acknowledgement is merely late, which is not a loss.
+    retransmitted: Math.max(0, increase('repeatedPackets') - increase('spuriousPackets')),
     periodMs: Math.round(end.atMs - start.atMs),
   }
 }

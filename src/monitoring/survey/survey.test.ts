@@ -186,6 +186,23 @@ test('storage has the disk, images and transfers, and sends the images only once
   t.deepEqual(Warnings, ['only the largest 200 of 201 images are listed'])
 })
 
+test('an image also has the names under which the node’s tasks use it', async (t) => {
+  const fixture = await startFixture({ survey: () => Promise.resolve(survey) })
+  t.teardown(() => fixture.close())
+  const { swarm, images, components, socketPath } = fixture
+  await send(socketPath, { method: 'POST', path: '/swarm/init', body: {} })
+  await using mesh = await loopbackMesh()
+  const { nodeId } = swarm.status()
+  const survey: MeshSurvey = new MeshSurvey({ ...components, nodeId, store: swarm.store, mesh })
+  const digest = `sha256:${'a'.repeat(64)}`
+  images.add('web:1', digest)
+  const body = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: `alias:2@${digest}` } } }
+  await send(socketPath, { method: 'POST', path: '/services/create', body })
+  await until(() => swarm.store.find('tasks', 'nodeId', nodeId).length > 0)
+  const response = await send(socketPath, { path: '/skein/nodes/goose/storage' })
+  t.deepEqual((response.json() as StorageReport).Storage?.Images[0]?.Tags, ['alias:2', 'web:1'])
+})
+
 function peer(nodeId: string, state: Partial<PeerState> = {}): PeerState {
   return { nodeId, link: 'up', reachable: true, sinceMs: 0, ...state }
 }
@@ -205,7 +222,7 @@ test('only links that are up or missing are read', (t) => {
 
 test('loss covers the whole connection at first, and then the last minutes', (t) => {
   const clock = stoppedClock()
-  let counters = { upSinceMs: 0, sentPackets: 0, repeatedPackets: 0 }
+  let counters = { upSinceMs: 0, sentPackets: 0, repeatedPackets: 0, spuriousPackets: 0 }
   const rest = { rttMs: 1, queueMs: 0, sentBytes: 0, receivedBytes: 0, packetBytes: 1500 }
   const measure = (): LinkStats => ({ ...rest, ...counters })
   const links = new LocalLinks({ peers: () => [peer('a')], measure }, clock)
@@ -220,4 +237,5 @@ test('loss covers the whole connection at first, and then the last minutes', (t)
   t.is(readAt(103, { sentPackets: 9_300, repeatedPackets: 903 }), '3/300 in 3')
   const reconnected = { upSinceMs: 104 * 60_000, sentPackets: 10, repeatedPackets: 0 }
   t.is(readAt(105, reconnected), '0/10 in 1')
+  t.is(readAt(106, { sentPackets: 50, repeatedPackets: 5, spuriousPackets: 4 }), '1/50 in 2')
 })
