@@ -45,20 +45,21 @@ const VERBS: Readonly<Record<string, string>> = {
   unpause: 'was resumed',
 }
 
-/** Returns the newest entries first. Each service's tasks contribute at most one of each state. */
+/** Returns the newest entries first. Each service contributes its last start and last failure. */
 export function recentActivity(swarm: SwarmState, limit: number): readonly Activity[] {
-  const latest = new Map<string, TaskSummary>()
+  const [starts, failures] = [new Map<string, TaskSummary>(), new Map<string, TaskSummary>()]
   for (const task of swarm.tasks.values()) {
     if (task.State !== 'failed' && task.State !== 'rejected' && task.State !== 'running') continue
-    const key = task.ServiceID + task.State
-    if ((latest.get(key)?.Timestamp ?? '') < task.Timestamp) latest.set(key, task)
+    const latest = task.State === 'running' ? starts : failures
+    const { ServiceID: id } = task
+    if ((latest.get(id)?.Timestamp ?? '') < task.Timestamp) latest.set(id, task)
   }
   return [
     ...swarm.events
       .filter(({ Action }) => Action !== 'prune')
       .map((event, index) => fromEvent(event, index, swarm))
       .toReversed(),
-    ...[...latest.values()].map((task) => fromTask(task, swarm)),
+    ...[...starts.values(), ...failures.values()].map((task) => fromTask(task, swarm)),
   ]
     .toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time))
     .slice(0, limit)

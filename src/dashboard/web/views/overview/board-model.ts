@@ -40,13 +40,16 @@ function currentTiles(swarm: SwarmState): readonly Tile[] {
   const services = [...swarm.services.values()].toSorted((a, b) => byName(a.Name, b.Name))
   const ranks = new Map(services.map(({ ID }, rank) => [ID, rank]))
   const tasks = [...swarm.tasks.values()]
-  const failedSlots = slotsThatLastFailed(tasks)
-  return tasks
+  const shown = tasks.filter((task) => isOnBoard(task, swarm))
+  // Most tasks are history, which matters only for services with a task that is waiting to start.
+  const waiting = new Set(shown.filter(isWaiting).map(({ ServiceID }) => ServiceID))
+  const failedSlots = slotsThatLastFailed(tasks.filter(({ ServiceID }) => waiting.has(ServiceID)))
+  return shown
     .flatMap((task): Tile[] => {
       const serviceRank = ranks.get(task.ServiceID) ?? -1
       const service = services[serviceRank]
-      if (service === undefined || !isOnBoard(task, swarm)) return []
-      const isRestart = task.DesiredState === 'ready' && failedSlots.has(slotKey(task))
+      if (service === undefined) return []
+      const isRestart = isWaiting(task) && failedSlots.has(slotKey(task))
       const label: StateLabel = isRestart
         ? { tone: 'bad', text: 'restarting' }
         : taskLabel(task, swarm)
@@ -54,6 +57,10 @@ function currentTiles(swarm: SwarmState): readonly Tile[] {
       return [{ ...label, task, name, serviceRank }]
     })
     .toSorted((a, b) => a.serviceRank - b.serviceRank || a.task.Slot - b.task.Slot)
+}
+
+function isWaiting({ DesiredState }: TaskSummary): boolean {
+  return DesiredState === 'ready'
 }
 
 function isOnBoard(task: TaskSummary, swarm: SwarmState): boolean {

@@ -50,7 +50,9 @@ function totals(swarm: SwarmState): readonly string[] {
   const nodes = [...swarm.nodes.values()]
   const leader = nodes.find(({ IsLeader }) => IsLeader)
   const managers = nodes.filter(({ Role }) => Role === 'manager').length
-  const running = [...swarm.tasks.values()].filter((task) => taskLabel(task, swarm).tone === 'good')
+  const running = [...swarm.tasks.values()].filter(
+    (task) => task.State === 'running' && taskLabel(task, swarm).tone === 'good',
+  )
   return [
     ...(leader === undefined ? [] : [`Leader ${leader.Name}`]),
     pluralise(managers, 'manager'),
