@@ -105,7 +105,7 @@ hostTest('a swarm works with IPv6-only nodes, even with only link-local addresse
 })
 
 hostTest(
-  'with discovery off, nodes are found through `node reach` and seed addresses',
+  'with discovery off, nodes are found through `node reach` and seed addresses (long)',
   async (t) => {
     using hosts = new TestHosts('skt-f', '10.78.8', 2)
     const firstEnv: Record<string, string> = { SKEIN_DISCOVERY: 'off' }

@@ -35,7 +35,7 @@ function createProject(t: ExecutionContext, runner: string) {
   write('src/stable.test.ts', STABLE)
   symlinkSync(join(import.meta.dirname, '../../node_modules'), join(cwd, 'node_modules'))
   const run = (): readonly [number | null, string] => {
-    const args = [join(import.meta.dirname, runner), 'ava.config.js']
+    const args = [join(import.meta.dirname, '../runner', runner), 'ava.config.js']
     const { status, stdout } = spawnSync(process.execPath, args, { cwd, encoding: 'utf8' })
     return [status, stdout]
   }
