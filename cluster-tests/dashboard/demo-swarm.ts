@@ -2,7 +2,9 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { skeinOk } from '../../scripts/daemon-process.ts'
-import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { IMAGE } from '../harness/swarm.ts'
+import type { TestSwarm } from '../harness/swarm.ts'
 
 const NODES = ['gateway', 'office', 'storeroom', 'till-1', 'till-2']
 const IMAGES = [
@@ -24,7 +26,7 @@ const BUSY = `trap exit TERM; serve & while :; do
 
 const idle = (image: string, deploy: object): object => ({ image: `shop/${image}`, deploy })
 
-export const SHOP = {
+const SHOP = {
   services: {
     web: {
       image: 'shop/web:2.3',
@@ -32,6 +34,7 @@ export const SHOP = {
       environment: { SESSION_KEY: 'not-for-the-browser' },
       networks: ['front'],
       configs: ['web.conf'],
+      ports: ['8080:80'],
       deploy: { replicas: 5, resources: { limits: { memory: '64M' } } },
     },
     orders: { ...idle('orders:1.9', { replicas: 3 }), networks: ['front', 'back'] },
@@ -50,11 +53,15 @@ export const SHOP = {
   configs: { 'web.conf': { file: 'web.conf' } },
 }
 
-export function createDemoSwarm(): TestSwarm {
-  return new TestSwarm(
-    NODES.length,
-    118,
-    NODES.map((name) => ({ name })),
+/** Creates the hosts and their daemons, which `resources` removes again. */
+export function createDemoSwarm(resources: AsyncDisposableStack): TestSwarm {
+  const hosts = resources.use(new TestHosts('shop', '10.118.0', NODES.length))
+  return resources.use(
+    new HostSwarm(
+      hosts,
+      NODES.length,
+      NODES.map((name) => ({ name })),
+    ),
   )
 }
 

@@ -10,7 +10,7 @@ import { addStuckService, createDemoSwarm, populate } from './demo-swarm.ts'
 
 const USAGE = `Usage: npm run screenshots [-- --output DIRECTORY]
 
-Start five daemons, deploy a demo stack and photograph the dashboard. This takes about five minutes,
+Start five daemons, deploy a demo stack and take the screenshots. This takes about five minutes,
 and requires root and Chromium. The exit status is 1 if axe finds a problem on any of the pages.
 
   --output    Directory for the PNG files (default: docs/images)
@@ -19,7 +19,7 @@ and requires root and Chromium. The exit status is 1 if axe finds a problem on a
 
 const SCREEN = { width: 1280, height: 800 }
 
-/** The charts are photographed once they cover this many minutes. */
+/** The charts are captured once they cover this many minutes. */
 const CHART_MINUTES = 3
 
 const NEW_STACK = stringify({
@@ -74,7 +74,7 @@ async function captureWorkloads(tab: Tab): Promise<void> {
   await page.getByLabel('Stack file', { exact: true }).fill(NEW_STACK)
   await page.getByRole('button', { name: 'Dry run' }).click()
   await page.getByLabel('Changes', { exact: true }).waitFor()
-  await capture(tab, 'stack', '.card')
+  await capture(tab, 'stack')
 }
 
 async function captureNodes(tab: Tab): Promise<void> {
@@ -99,7 +99,7 @@ async function captureProblems(tab: Tab): Promise<void> {
   await tab.goto('/')
   await page.getByText('1 of 5 nodes is down and 1 of 6 services needs attention.').waitFor()
   await page.locator('.tile.busy').first().waitFor({ state: 'detached' })
-  await capture(tab, 'overview', '.activity li:nth-child(3)')
+  await capture(tab, 'overview', '.card >> nth=0')
 
   await page.emulateMedia({ colorScheme: 'dark' })
   await page.setViewportSize(PHONE.viewport)
@@ -107,7 +107,8 @@ async function captureProblems(tab: Tab): Promise<void> {
 }
 
 mkdirSync(output, { recursive: true })
-await using swarm = createDemoSwarm()
+await using resources = new AsyncDisposableStack()
+const swarm = createDemoSwarm(resources)
 await populate(swarm)
 await using server = await DashboardProcess.start(swarm.node(0))
 await using browser = await TestBrowser.launch()
