@@ -117,6 +117,8 @@ browserTest.serial('a service shows its usage, and can be scaled', async (t) => 
   t.true(await tab.page.locator('dialog [type=submit]').isDisabled())
   await tab.page.keyboard.press('Escape')
   await button('Scale').click()
+  await tab.page.keyboard.type('3')
+  await untilText('skein service scale web=3')
   await tab.page.getByRole('spinbutton').fill('-1')
   await untilText('Enter a whole number')
   await tab.page.getByRole('spinbutton').fill('2')

@@ -68,22 +68,44 @@ export function roleText({ Role, IsLeader }: NodeSummary): string {
   return IsLeader ? 'leader' : Role
 }
 
+export function isJob({ Mode }: ServiceSummary): boolean {
+  return Mode.endsWith('-job')
+}
+
 export function serviceLabel(
   service: ServiceSummary,
-  { status }: Pick<SwarmState, 'status'>,
+  { status, tasks }: Pick<SwarmState, 'status' | 'tasks'>,
 ): StateLabel {
-  const { RunningTasks: running, DesiredTasks: desired, Update: update } = service
-  const isJob = service.Mode.endsWith('-job')
+  const { RunningTasks: running, Update: update } = service
   if (update?.State === 'updating') return { tone: 'busy', text: 'updating' }
   if (update?.State === 'rollback_started') return { tone: 'busy', text: 'rolling back' }
   const problems = problemsOf(service.ID, status.Problems)
-  if (problems.some(isFault)) {
-    if (running > 0) return { tone: 'warning', text: 'degraded' }
-    return { tone: 'bad', text: isJob ? 'failed' : 'down' }
-  }
+  const faults = problems.filter(isFault).map(({ Kind }) => Kind)
+  if (faults.length > 0) return faultLabel(service, faults)
   if (problems.some(({ Intended }) => Intended !== true)) return { tone: 'busy', text: 'starting' }
-  if (isJob) return running > 0 ? { tone: 'busy', text: 'running' } : { tone: 'idle', text: 'done' }
-  return desired === 0 ? { tone: 'idle', text: 'stopped' } : { tone: 'good', text: 'healthy' }
+  if (running === 0) return labelWithoutRunningTasks(service, tasks)
+  return isJob(service) ? { tone: 'busy', text: 'running' } : { tone: 'good', text: 'healthy' }
+}
+
+function faultLabel(service: ServiceSummary, faults: readonly Problem['Kind'][]): StateLabel {
+  if (service.RunningTasks > 0) {
+    const isIntact = faults.every((kind) => kind === 'rollout-failed')
+    return { tone: 'warning', text: isIntact ? 'update failed' : 'degraded' }
+  }
+  if (!isJob(service)) return { tone: 'bad', text: 'down' }
+  return { tone: 'bad', text: faults.includes('job-failed') ? 'failed' : 'stuck' }
+}
+
+function labelWithoutRunningTasks(service: ServiceSummary, tasks: SwarmState['tasks']): StateLabel {
+  const { ID, Mode, DesiredTasks: desired, CompletedTasks: completed = 0 } = service
+  const own = [...tasks.values()].filter(({ ServiceID }) => ServiceID === ID)
+  if (own.some((task) => isWanted(task) && !hasEnded(task)))
+    return { tone: 'busy', text: 'starting' }
+  if (desired === 0 && completed === 0) {
+    return { tone: 'idle', text: Mode.startsWith('global') ? 'no eligible node' : 'stopped' }
+  }
+  const isDone = isJob(service) ? completed > 0 : own.some(({ State }) => State === 'complete')
+  return isDone ? { tone: 'idle', text: 'done' } : { tone: 'busy', text: 'starting' }
 }
 
 export function problemsOf(id: string, problems: readonly Problem[]): readonly Problem[] {

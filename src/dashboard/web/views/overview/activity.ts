@@ -74,7 +74,7 @@ function fromEvent(event: EventSummary, index: number, { services, nodes }: Swar
     time: Time,
     tone: Type === 'node' && Detail.endsWith('→ down') ? 'bad' : 'idle',
     icon: TYPE_ICONS.find((icon) => icon === Type) ?? 'service',
-    subject: `${Type} ${Name}`,
+    subject: `${Type} ${Name.replace(/^sha256:(\w{12})\w+$/, '$1')}`,
     path: service ? ['services', service.Name] : nodes.has(ID) ? ['nodes', ID] : undefined,
     text: (Action === 'update' && Detail !== '' ? '' : ` ${verb}`) + (Detail && `: ${Detail}`),
   }

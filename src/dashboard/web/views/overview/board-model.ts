@@ -43,24 +43,25 @@ function currentTiles(swarm: SwarmState): readonly Tile[] {
   const shown = tasks.filter((task) => isOnBoard(task, swarm))
   // Most tasks are history, which matters only for services with a task that is waiting to start.
   const waiting = new Set(shown.filter(isWaiting).map(({ ServiceID }) => ServiceID))
-  const failedSlots = slotsThatLastFailed(tasks.filter(({ ServiceID }) => waiting.has(ServiceID)))
+  const failedSlots = slotsThatLastFailed(
+    tasks.filter((task) => waiting.has(task.ServiceID) && !isWaiting(task)),
+  )
   return shown
     .flatMap((task): Tile[] => {
       const serviceRank = ranks.get(task.ServiceID) ?? -1
       const service = services[serviceRank]
       if (service === undefined) return []
-      const isRestart = isWaiting(task) && failedSlots.has(slotKey(task))
-      const label: StateLabel = isRestart
-        ? { tone: 'bad', text: 'restarting' }
-        : taskLabel(task, swarm)
+      const plain = taskLabel(task, swarm)
+      const isRestart = plain.tone === 'busy' && isWaiting(task) && failedSlots.has(slotKey(task))
+      const label: StateLabel = isRestart ? { tone: 'bad', text: 'restarting' } : plain
       const name = task.Slot > 0 ? `${service.Name}.${task.Slot}` : service.Name
       return [{ ...label, task, name, serviceRank }]
     })
     .toSorted((a, b) => a.serviceRank - b.serviceRank || a.task.Slot - b.task.Slot)
 }
 
-function isWaiting({ DesiredState }: TaskSummary): boolean {
-  return DesiredState === 'ready'
+function isWaiting(task: TaskSummary): boolean {
+  return task.State !== 'running' && !hasEnded(task) && isWanted(task)
 }
 
 function isOnBoard(task: TaskSummary, swarm: SwarmState): boolean {
@@ -71,7 +72,7 @@ function isOnBoard(task: TaskSummary, swarm: SwarmState): boolean {
 
 function slotsThatLastFailed(tasks: readonly TaskSummary[]): ReadonlySet<string> {
   const latest = new Map<string, TaskSummary>()
-  for (const task of tasks.filter(hasEnded)) {
+  for (const task of tasks) {
     const slot = slotKey(task)
     if ((latest.get(slot)?.CreatedAt ?? '') <= task.CreatedAt) latest.set(slot, task)
   }

@@ -24,7 +24,7 @@ export function Board(): JSX.Element {
   const [layout, setLayout] = useQuery('layout')
   const columns = boardColumns(swarm, filter)
   const isLarge =
-    columns.length > DETAILED_COLUMNS_MAX ||
+    columns.filter(({ node }) => node).length > DETAILED_COLUMNS_MAX ||
     columns.some(({ tiles }) => tiles.length > DETAILED_TILES_MAX)
   const isCompact = layout === '' ? isLarge : layout === 'compact'
   const board = useRef<HTMLDivElement>(null)

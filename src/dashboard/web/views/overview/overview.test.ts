@@ -2,6 +2,7 @@ import test from 'ava'
 import { LineSplitter } from '../../api/line-splitter.ts'
 import { matchPath } from '../../shell/match-path.ts'
 import { adviceParts } from '../../swarm/problem-text.ts'
+import { serviceLabel } from '../../swarm/states.ts'
 import { EMPTY_STATE, applyFrame } from '../../swarm/swarm-state.ts'
 import { agoText } from '../../time-text.ts'
 import { recentActivity } from './activity.ts'
@@ -97,7 +98,7 @@ test('the board shows current tasks, and does not claim to know those on a node 
     nodes: [node('n10'), node('n2', { State: 'down' }), node('n1'), node('z', { Role: 'manager' })],
     tasks: [
       task('crashed', { State: 'failed', DesiredState: 'shutdown' }),
-      task('next', { State: 'ready', DesiredState: 'ready' }),
+      task('next', { State: 'ready', CreatedAt: at(1) }),
       task('replaced', { Slot: 2, NodeID: 'n2', DesiredState: 'shutdown' }),
       task('stranded', { Slot: 3, NodeID: 'n2' }),
       task('stuck', { Slot: 2, NodeID: '', State: 'pending', Err: 'no suitable node' }),
@@ -116,6 +117,36 @@ test('the board shows current tasks, and does not claim to know those on a node 
   ])
   t.deepEqual(board(swarm, ' DB'), ['n1: db.1 failed'])
   t.deepEqual(board(swarm, 'n2'), ['n2: web.3 unknown'])
+})
+
+test('an update of a slot that failed long ago is not shown as a restart', (t) => {
+  const tasks = [
+    task('crashed', { State: 'failed', DesiredState: 'shutdown' }),
+    task('old', { DesiredState: 'shutdown', CreatedAt: at(1) }),
+    task('new', { State: 'ready', DesiredState: 'ready', CreatedAt: at(2) }),
+  ]
+  t.deepEqual(board(swarmWith({ tasks })), ['n1: web.1 stopping, web.1 waiting'])
+})
+
+test('a service is healthy only if it runs, and done only if it has run', (t) => {
+  const label = (fields: object, tasks: object[] = [], Kind?: string) => {
+    const problems = Kind === undefined ? [] : [{ Kind, SubjectID: 'web', State: '' }]
+    const Services = { Put: [service('web', { RunningTasks: 0, ...fields })] }
+    const swarm = swarmWith({ Services, tasks, problems })
+    return [...swarm.services.values()].map((web) => serviceLabel(web, swarm).text).join()
+  }
+  const job = { Mode: 'replicated-job' }
+  const complete = task('a', { State: 'complete' })
+  const preparing = task('b', { State: 'preparing', DesiredState: 'complete' })
+  t.is(label({}, [complete]), 'done')
+  t.is(label({ DesiredTasks: 0 }, [complete]), 'stopped')
+  t.is(label({ Mode: 'global-job', DesiredTasks: 0 }), 'no eligible node')
+  t.is(label({ RunningTasks: 1 }, [], 'rollout-failed'), 'update failed')
+  t.is(label(job), 'starting')
+  t.is(label({ ...job, CompletedTasks: 1 }, [complete, preparing]), 'starting')
+  t.is(label({ ...job, CompletedTasks: 1 }, [complete]), 'done')
+  t.is(label(job, [preparing], 'task-problem'), 'stuck')
+  t.is(label(job, [], 'job-failed'), 'failed')
 })
 
 test('a crash loop contributes one entry to the recent events', (t) => {

@@ -20,6 +20,10 @@ const COLUMNS: readonly Column<ChangeText>[] = [
   { title: 'After', render: ({ after }) => after && <ins class="value good">{after}</ins> },
 ]
 
+export function wasRollback({ Update }: ServiceSummary): boolean {
+  return Update?.State.startsWith('rollback') === true
+}
+
 export function LastUpdate({ service }: { readonly service: ServiceSummary }): JSX.Element {
   const { Update: update } = service
   const outcome = update?.CompletedAt && (
@@ -27,8 +31,9 @@ export function LastUpdate({ service }: { readonly service: ServiceSummary }): J
       {UPDATE_TITLES[update.State] ?? update.State} <Ago time={update.CompletedAt} />
     </span>
   )
+  const title = `What changed in the ${wasRollback(service) ? 'rollback' : 'last update'}`
   return (
-    <Card title="What changed in the last update" aside={outcome}>
+    <Card title={title} aside={outcome}>
       <Changes service={service} />
     </Card>
   )

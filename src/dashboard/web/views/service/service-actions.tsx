@@ -6,8 +6,8 @@ import { pluralise } from '../../../../base/wording.ts'
 import { ActionButton } from '../../components/action-button.tsx'
 import { Notice } from '../../components/notices.tsx'
 import { useIsManager } from '../../dashboard-context.ts'
-import { Changes } from './last-update.tsx'
-import { isJob } from './service-text.ts'
+import { isJob } from '../../swarm/states.ts'
+import { Changes, wasRollback } from './last-update.tsx'
 
 interface Props {
   readonly service: ServiceSummary
@@ -56,6 +56,7 @@ function Scale({ service }: Props): JSX.Element {
             min={0}
             required
             value={text}
+            onFocus={(event) => event.currentTarget.select()}
             onInput={(event) => setText(event.currentTarget.value)}
           />
         </label>
@@ -118,7 +119,7 @@ function Restart({ service }: Props): JSX.Element {
         <p>
           {isJob(service)
             ? 'The job starts from the beginning, and any of its tasks that still run are stopped.'
-            : 'Every task is replaced by a new one. Files outside of volumes are lost.'}
+            : 'Every task is replaced by a new one. Files outside volumes are lost.'}
         </p>
       )}
     </ActionButton>
@@ -142,6 +143,11 @@ function RollBack({ service }: Props): JSX.Element {
           The service returns to its settings from before the last update.
           {isJob(service) && ' The job will run again.'}
         </p>
+      )}
+      {canRollBack && wasRollback(service) && (
+        <Notice tone="warning">
+          The last update was itself a rollback, so this restores the version that was rolled back.
+        </Notice>
       )}
       {canRollBack && isManager && <Changes isReversed service={service} />}
     </ActionButton>

@@ -1,9 +1,6 @@
 /** Short descriptions of a service's settings. */
 import type { ServiceSummary } from '../../../../api/changes/change-json.ts'
-
-export function isJob({ Mode }: ServiceSummary): boolean {
-  return Mode.endsWith('-job')
-}
+import { isJob } from '../../swarm/states.ts'
 
 export function modeText({ Mode, IsAutoscaled }: ServiceSummary): string {
   return IsAutoscaled ? 'autoscaled' : Mode.replace('-', ' ')

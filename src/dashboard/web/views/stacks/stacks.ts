@@ -14,7 +14,7 @@ export interface Stack {
   readonly label: StateLabel
 }
 
-export function stacksOf(swarm: Pick<SwarmState, 'services' | 'status'>): Stack[] {
+export function stacksOf(swarm: SwarmState): Stack[] {
   const members = [...swarm.services.values()]
     .filter((service) => service.Stack !== '')
     .toSorted((a, b) => byName(a.Name, b.Name))
