@@ -1,18 +1,20 @@
 /** Gives components the session, the API and the swarm's live state. */
 import { createContext } from 'preact'
-import { useContext } from 'preact/hooks'
+import { useContext, useLayoutEffect, useRef } from 'preact/hooks'
+import { messageOf } from './api/api.ts'
 import type { Api } from './api/api.ts'
 import type { Session } from './api/session.ts'
 import { useSelection } from './observable.ts'
 import type { LiveSwarm } from './swarm/live-swarm.ts'
+import type { Tone } from './swarm/states.ts'
 import type { SwarmState } from './swarm/swarm-state.ts'
 
 export interface Dashboard {
   readonly api: Api
   readonly session: Session
   readonly swarm: LiveSwarm
-  /** Reports that an action has succeeded. A message with notes stays until it is dismissed. */
-  readonly notify: (title: string, notes?: readonly string[]) => void
+  /** Reports the outcome of an action. A message with notes stays until it is dismissed. */
+  readonly notify: (title: string, notes?: readonly string[], tone?: Tone) => void
 }
 
 export const DashboardContext = createContext<Dashboard | undefined>(undefined)
@@ -38,6 +40,20 @@ export function useIsManager(): boolean {
 
 export function useCanChange(): boolean {
   return useDashboard().session.Role === 'full'
+}
+
+/** Returns a function that reports a failure if the component is no longer there to show it. */
+export function useLateFailure(): (title: string, error: unknown) => void {
+  const { notify } = useDashboard()
+  const isMounted = useRef(true)
+  useLayoutEffect(() => {
+    return () => {
+      isMounted.current = false
+    }
+  }, [])
+  return (title, error) => {
+    if (!isMounted.current) notify(title, [messageOf(error)], 'bad')
+  }
 }
 
 /** Returns a value that depends on the node's clock, and keeps it current to the second. */

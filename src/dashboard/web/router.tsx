@@ -42,7 +42,8 @@ export function pathOf(...segments: readonly string[]): string {
 export function followLink(event: MouseEvent & { readonly currentTarget: Element }): void {
   if (event.button !== 0 || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return
   event.preventDefault()
-  navigate(event.currentTarget.getAttribute('href') ?? '/')
+  const to = event.currentTarget.getAttribute('href') ?? '/'
+  navigate(to, { replace: to === location.pathname + location.search })
 }
 
 type LinkProps = Omit<AnchorHTMLAttributes, 'role' | 'href'> & {

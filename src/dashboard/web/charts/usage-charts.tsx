@@ -42,10 +42,12 @@ function Usage({ query }: { readonly query: string }): JSX.Element {
   const [chosen, choose] = useQuery('range')
   const range = RANGES.find((name) => name === chosen) ?? DEFAULT_RANGE
   const minutes = RANGE_MINUTES[range]
+  const live = useLiveUsage(query)
   const history = useResource<StatsHistory>(`/skein/stats/history?${query}&minutes=${minutes}`, {
     refreshMs: HISTORY_REFRESH_MS,
+    // A node that returns brings its history with it.
+    version: live.frame?.Warnings.length ?? 0,
   })
-  const live = useLiveUsage(query)
   const samples = useMemo(() => {
     // Next to averages of ten minutes, live samples would look like spikes.
     return joinSamples(history.data, minutes > 60 ? live.samples.slice(-1) : live.samples)

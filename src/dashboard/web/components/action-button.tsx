@@ -3,7 +3,13 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { commandFor } from '../../actions.ts'
 import type { Action } from '../../actions.ts'
-import { useCanChange, useDashboard, useIsConnected, useSwarm } from '../dashboard-context.ts'
+import {
+  useCanChange,
+  useDashboard,
+  useIsConnected,
+  useLateFailure,
+  useSwarm,
+} from '../dashboard-context.ts'
 import { useSelection } from '../observable.ts'
 import { Dialog } from './dialog.tsx'
 import type { DialogProps } from './dialog.tsx'
@@ -48,8 +54,15 @@ function ActionDialog(props: ActionButtonProps & Pick<DialogProps, 'onClose'>): 
   const { action, doneText, text, submitText = text } = props
   const { api, notify } = useDashboard()
   const obstacle = useObstacle()
+  const reportLate = useLateFailure()
   const submit = async (): Promise<void> => {
-    if (action !== undefined) notify(doneText, (await api.perform(action)).Notes)
+    if (action === undefined) return
+    try {
+      notify(doneText, (await api.perform(action)).Notes)
+    } catch (error) {
+      reportLate(`Failed: ${commandFor(action)}`, error)
+      throw error
+    }
   }
   return (
     <Dialog

@@ -99,7 +99,8 @@ function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
 
 /** A command that only shows something also links to the view that shows the same. */
 function AdvisedCommand({ text }: { readonly text: string }): JSX.Element {
-  const [, command, name] = /^skein (explain|logs|service ps) ([\w.-]+)$/.exec(text) ?? []
+  const [, command, name] =
+    /^skein (explain|logs|service ps)(?: --no-trunc)? ([\w.-]+)$/.exec(text) ?? []
   if (name === undefined) return <code>{text}</code>
   const query = command === 'service ps' ? '' : `?tab=${command}`
   return (

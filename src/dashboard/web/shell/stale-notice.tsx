@@ -17,7 +17,7 @@ export function StaleNotice(): JSX.Element | null {
       <div class="stale" data-stale="disconnected">
         <Notice tone="warning">
           <strong role="alert">Disconnected{from}.</strong> {age}
-          <p>{connection.reason}</p>
+          <p class="sentence">{connection.reason}</p>
           <p>The page reconnects automatically.</p>
         </Notice>
       </div>

@@ -104,7 +104,11 @@ function RunStatus({ run: { end, command } }: { readonly run: Run }): JSX.Elemen
         </Notice>
       )
     case 'failed':
-      return <Notice tone="bad">{end.message}</Notice>
+      return (
+        <Notice tone="bad">
+          <p class="sentence">{end.message}</p>
+        </Notice>
+      )
     default:
       return end satisfies never
   }

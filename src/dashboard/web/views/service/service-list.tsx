@@ -11,11 +11,11 @@ import type { Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf } from '../../router.tsx'
 import { serviceLabel } from '../../swarm/states.ts'
+import type { SwarmState } from '../../swarm/swarm-state.ts'
 import { modeText, portsText, replicasText } from './service-text.ts'
 
-export function ServiceList(): JSX.Element {
-  const swarm = useSwarm()
-  const columns: readonly Column<ServiceSummary>[] = [
+export function serviceColumns(swarm: SwarmState): readonly Column<ServiceSummary>[] {
+  return [
     {
       title: 'Name',
       value: ({ Name }) => Name,
@@ -36,6 +36,10 @@ export function ServiceList(): JSX.Element {
       render: ({ UpdatedAt }) => <Ago time={UpdatedAt} />,
     },
   ]
+}
+
+export function ServiceList(): JSX.Element {
+  const swarm = useSwarm()
   const empty = (
     <Empty title="There are no services" command="skein service create --name web IMAGE">
       <Link href="/stacks">Deploy a stack</Link>, or create a service on the command line.
@@ -46,7 +50,7 @@ export function ServiceList(): JSX.Element {
       <Table
         isMain
         label="Services"
-        columns={columns}
+        columns={serviceColumns(swarm)}
         rows={[...swarm.services.values()].toSorted((a, b) => byName(a.Name, b.Name))}
         keyOf={({ ID }) => ID}
         empty={empty}

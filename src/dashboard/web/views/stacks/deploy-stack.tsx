@@ -112,7 +112,7 @@ function Steps({ lines }: { readonly lines: readonly DeployLineJson[] }): JSX.El
       <div role="log" aria-label="Progress">
         {lines.map((line, index) => 'status' in line && <p key={index}>{line.status}</p>)}
       </div>
-      <Messages tone="warning" messages={warnings} />
+      <Messages tone="warning" messages={[...new Set(warnings)]} />
     </>
   )
 }

@@ -16,6 +16,8 @@ export interface Draft {
 export type TextField = 'content' | 'variables'
 
 const VARIABLES_FILE = '.env'
+/** Browsers drop the leading dot of a download, and Notepad appends `.txt`. */
+const VARIABLES_FILE_NAME = /^\.env\.|(^|\.)env(\.txt)?$/i
 const LIMIT_TEXT = `larger than ${STACK_BYTES_MAX / 1024} KiB`
 
 /** Returns a file's field and its text. @throws if it is not a small text file */
@@ -35,9 +37,10 @@ export async function readFile(file: File): Promise<readonly [TextField, string]
     throw binary
   const text = decodeSource(bytes, file.name)
   if (text.includes('\0')) throw binary
-  if (text.trim() === '') throw new Error(`${file.name} is empty.`)
+  const field = VARIABLES_FILE_NAME.test(file.name) ? 'variables' : 'content'
+  if (field === 'content' && text.trim() === '') throw new Error(`${file.name} is empty.`)
   if (isTooLarge(text)) throw tooLarge
-  return [/(^\.env(\.|$)|\.env$)/.test(file.name) ? 'variables' : 'content', text]
+  return [field, text]
 }
 
 function isTooLarge(text: string): boolean {

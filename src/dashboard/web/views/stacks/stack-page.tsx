@@ -1,20 +1,17 @@
 /** `/stacks/NAME`: the problems and the services of one stack. */
 import type { JSX } from 'preact'
-import type { ServiceSummary } from '../../../../api/changes/change-json.ts'
 import { pluralise } from '../../../../base/wording.ts'
 import { commandLine } from '../../../actions.ts'
-import { Ago } from '../../components/ago.tsx'
 import { Badge } from '../../components/badge.tsx'
 import { EquivalentCommand } from '../../components/dialog.tsx'
 import { Card, Page } from '../../components/layout.tsx'
 import { Empty } from '../../components/notices.tsx'
 import { ProblemList } from '../../components/problem-list.tsx'
 import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
-import { Link, pathOf } from '../../router.tsx'
-import { problemsOf, serviceLabel } from '../../swarm/states.ts'
-import { modeText, portsText, replicasText } from '../service/service-text.ts'
+import { Link } from '../../router.tsx'
+import { problemsOf } from '../../swarm/states.ts'
+import { serviceColumns } from '../service/service-list.tsx'
 import { DEPLOY_PATH, stacksOf, taskCounts } from './stacks.ts'
 import type { Stack } from './stacks.ts'
 
@@ -57,22 +54,13 @@ export function useStack(name: string): Stack | undefined {
 export function StackServices({ stack }: { readonly stack: Stack }): JSX.Element {
   const swarm = useSwarm()
   const { services } = stack
-  const columns: readonly Column<ServiceSummary>[] = [
-    { title: 'Name', render: ({ Name }) => <Link href={pathOf('services', Name)}>{Name}</Link> },
-    { title: 'State', render: (service) => <Badge {...serviceLabel(service, swarm)} /> },
-    { title: 'Replicas', value: replicasText },
-    { title: 'Mode', value: modeText },
-    { title: 'Image', value: ({ Image }) => Image },
-    { title: 'Ports', value: portsText },
-    { title: 'Updated', render: ({ UpdatedAt }) => <Ago time={UpdatedAt} /> },
-  ]
   return (
     <>
       <ProblemList problems={services.flatMap(({ ID }) => problemsOf(ID, swarm.status.Problems))} />
       <Card title="Services">
         <Table
           label="Services"
-          columns={columns}
+          columns={serviceColumns(swarm)}
           rows={services}
           keyOf={({ ID }) => ID}
           empty={null}

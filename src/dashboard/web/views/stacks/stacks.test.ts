@@ -17,7 +17,13 @@ test('files are read in the encodings and line endings that editors use', async 
   for (const bytes of [Buffer.from(text), utf16, utf16.subarray(2), Buffer.from(utf16).swap16()]) {
     t.deepEqual(await readFile(fileOf(bytes)), ['content', 'a: é\nb: 1\n'])
   }
-  t.deepEqual(await readFile(fileOf('A=1', 'prod.env')), ['variables', 'A=1'])
+})
+
+test('a .env file is recognised by its name, and may be empty', async (t) => {
+  for (const name of ['.env', '.env.local', 'prod.env', 'env', 'env.txt', 'prod.env.txt']) {
+    t.deepEqual(await readFile(fileOf('', name)), ['variables', ''])
+  }
+  t.deepEqual(await readFile(fileOf('a:', 'env.yml')), ['content', 'a:'])
 })
 
 test('binary, empty, oversized and Latin-1 files are rejected with the reason', async (t) => {

@@ -3,7 +3,7 @@ import { useRef, useState } from 'preact/hooks'
 import type { StackPlanJson } from '../../../../api/stacks/plan-json.ts'
 import type { DeployLineJson } from '../../../../api/stacks/stack-json.ts'
 import { messageOf } from '../../api/api.ts'
-import { useDashboard } from '../../dashboard-context.ts'
+import { useDashboard, useLateFailure } from '../../dashboard-context.ts'
 import type { Draft } from './draft.ts'
 import { deployStack, planStack } from './stack-requests.ts'
 
@@ -32,6 +32,7 @@ const unfinished = new Map<string, Draft>()
 
 export function useDeployment(initialName: string): Deployment {
   const { api, swarm, notify } = useDashboard()
+  const reportLate = useLateFailure()
   const [draft, setDraft] = useState<Draft>(
     unfinished.get(initialName) ?? { name: initialName, content: '', variables: '', prune: false },
   )
@@ -68,6 +69,7 @@ export function useDeployment(initialName: string): Deployment {
         })
       } catch (error) {
         setStage({ type: 'stopped', lines, error: messageOf(error) })
+        reportLate(`The deployment of ${draft.name.trim()} needs attention`, error)
         return
       }
       if (unfinished.get(initialName) === draft) unfinished.delete(initialName)

@@ -6,7 +6,7 @@ import { commandLine } from '../../../actions.ts'
 import { Badge, Tag } from '../../components/badge.tsx'
 import { Page, Tabs } from '../../components/layout.tsx'
 import { Empty, Notice, OnManager } from '../../components/notices.tsx'
-import { useCanChange, useSwarm } from '../../dashboard-context.ts'
+import { useCanChange, useIsConnected, useSwarm } from '../../dashboard-context.ts'
 import { Logs } from '../../logs/logs.tsx'
 import { Link, pathOf } from '../../router.tsx'
 import { hasEnded, isWanted, slotKey, taskLabel, taskName } from '../../swarm/states.ts'
@@ -121,7 +121,10 @@ function TaskLogs({ task }: { readonly task: TaskSummary }): JSX.Element {
 
 function TaskShell({ task, isRemoved }: TaskProps): JSX.Element {
   const swarm = useSwarm()
-  const obstacle = isRemoved ? 'This task has been removed.' : shellObstacle(task, swarm)
+  const offline = useIsConnected() ? undefined : 'A shell needs a connection to the node.'
+  const obstacle = isRemoved
+    ? 'This task has been removed.'
+    : (offline ?? shellObstacle(task, swarm))
   const shell = <Shell containerId={task.ContainerID ?? ''} obstacle={obstacle} />
   if (task.NodeID === swarm.source.NodeID) return shell
   return <OnManager what="A shell on another node">{shell}</OnManager>
