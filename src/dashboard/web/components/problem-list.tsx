@@ -5,7 +5,7 @@ import type { Problem } from '../../../api/problems/problem.ts'
 import { useSwarm } from '../dashboard-context.ts'
 import { Link, pathOf } from '../router.tsx'
 import { adviceParts, problemHeadline } from '../swarm/problem-text.ts'
-import { isFault, problemTone } from '../swarm/states.ts'
+import { needsAttention, problemTone } from '../swarm/states.ts'
 import type { SwarmState } from '../swarm/swarm-state.ts'
 import { Ago } from './ago.tsx'
 import { Icon } from './icon.tsx'
@@ -83,7 +83,7 @@ function ProblemItem({ problem, href }: ProblemItemProps): JSX.Element {
         <dl>
           {Reason !== '' && <dt>Cause</dt>}
           {Reason !== '' && <dd>{Reason}</dd>}
-          {Advice !== '' && <dt>{isFault(problem) ? 'Fix' : 'Tip'}</dt>}
+          {Advice !== '' && <dt>{needsAttention(problem) ? 'Fix' : 'Tip'}</dt>}
           {Advice !== '' && (
             <dd>
               {adviceParts(Advice).map((part, index) =>

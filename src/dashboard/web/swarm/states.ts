@@ -80,20 +80,20 @@ export function serviceLabel(
   if (update?.State === 'updating') return { tone: 'busy', text: 'updating' }
   if (update?.State === 'rollback_started') return { tone: 'busy', text: 'rolling back' }
   const problems = problemsOf(service.ID, status.Problems)
-  const faults = problems.filter(isFault).map(({ Kind }) => Kind)
-  if (faults.length > 0) return faultLabel(service, faults)
+  const kinds = problems.filter(needsAttention).map(({ Kind }) => Kind)
+  if (kinds.length > 0) return problemLabel(service, kinds)
   if (problems.some(({ Intended }) => Intended !== true)) return { tone: 'busy', text: 'starting' }
   if (running === 0) return labelWithoutRunningTasks(service, tasks)
   return isJob(service) ? { tone: 'busy', text: 'running' } : { tone: 'good', text: 'healthy' }
 }
 
-function faultLabel(service: ServiceSummary, faults: readonly Problem['Kind'][]): StateLabel {
+function problemLabel(service: ServiceSummary, kinds: readonly Problem['Kind'][]): StateLabel {
   if (service.RunningTasks > 0) {
-    const isIntact = faults.every((kind) => kind === 'rollout-failed')
+    const isIntact = kinds.every((kind) => kind === 'rollout-failed')
     return { tone: 'warning', text: isIntact ? 'update failed' : 'degraded' }
   }
   if (!isJob(service)) return { tone: 'bad', text: 'down' }
-  return { tone: 'bad', text: faults.includes('job-failed') ? 'failed' : 'stuck' }
+  return { tone: 'bad', text: kinds.includes('job-failed') ? 'failed' : 'stuck' }
 }
 
 function labelWithoutRunningTasks(service: ServiceSummary, tasks: SwarmState['tasks']): StateLabel {
@@ -113,7 +113,7 @@ export function problemsOf(id: string, problems: readonly Problem[]): readonly P
 }
 
 /** Whether the problem needs attention, unlike an intended state or a change in progress. */
-export function isFault(problem: Problem): boolean {
+export function needsAttention(problem: Problem): boolean {
   return ['bad', 'warning'].includes(problemTone(problem))
 }
 

@@ -2,7 +2,7 @@
 import type { Problem } from '../../../../api/problems/problem.ts'
 import { nameList, pluralise } from '../../../../base/wording.ts'
 import { problemHeadline } from '../../swarm/problem-text.ts'
-import { isFault, problemTone, serviceLabel } from '../../swarm/states.ts'
+import { needsAttention, problemTone, serviceLabel } from '../../swarm/states.ts'
 import type { StateLabel, Tone } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
@@ -36,7 +36,7 @@ export function healthSentence(
 function liveSentence(swarm: SwarmState): StateLabel {
   const { nodes, services, status } = swarm
   const tones = status.Problems.map(problemTone)
-  const faultCount = status.Problems.filter(isFault).length
+  const problemCount = status.Problems.filter(needsAttention).length
   const labels = [...services.values()].map((service) => serviceLabel(service, swarm).tone)
   const count = (...wanted: readonly Tone[]): number =>
     labels.filter((tone) => wanted.includes(tone)).length
@@ -48,8 +48,8 @@ function liveSentence(swarm: SwarmState): StateLabel {
       'need attention',
     ]),
   ]
-  if (faultCount > 0) {
-    const fallback = `the swarm is running, but has ${pluralise(faultCount, 'problem')}`
+  if (problemCount > 0) {
+    const fallback = `the swarm is running, but has ${pluralise(problemCount, 'problem')}`
     return {
       tone: tones.includes('bad') ? 'bad' : 'warning',
       text: sentence(nameList(clauses) || fallback),

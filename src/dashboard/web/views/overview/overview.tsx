@@ -7,7 +7,7 @@ import { Empty } from '../../components/notices.tsx'
 import { ProblemList } from '../../components/problem-list.tsx'
 import { useDashboard, useIsConnected, useSwarm } from '../../dashboard-context.ts'
 import { useSelection } from '../../observable.ts'
-import { isFault, taskLabel } from '../../swarm/states.ts'
+import { needsAttention, taskLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 import { Board } from './board.tsx'
 import { healthSentence } from './health-sentence.ts'
@@ -18,8 +18,8 @@ export function Overview(): JSX.Element {
   const swarm = useSwarm()
   const hasLeader = useSelection(useDashboard().swarm.currency, (value) => value?.hasLeader)
   const { tone, text } = healthSentence(swarm, { isLive: useIsConnected() && hasLeader === true })
-  const { faults = [], notes = [] } = Object.groupBy(swarm.status.Problems, (problem) =>
-    isFault(problem) ? 'faults' : 'notes',
+  const { problems = [], notes = [] } = Object.groupBy(swarm.status.Problems, (problem) =>
+    needsAttention(problem) ? 'problems' : 'notes',
   )
   return (
     <Page title="Overview">
@@ -37,7 +37,7 @@ export function Overview(): JSX.Element {
           To join a swarm, run <code>skein swarm join-token worker</code> on one of its managers.
         </Empty>
       ) : (
-        <ProblemList problems={faults} />
+        <ProblemList problems={problems} />
       )}
       {swarm.nodes.size > 0 && <Board />}
       <ProblemList label="Notes" problems={notes} />

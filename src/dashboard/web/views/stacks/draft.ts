@@ -8,7 +8,7 @@ import { commandLine } from '../../../actions.ts'
 export interface Draft {
   readonly name: string
   readonly content: string
-  /** In the syntax of a `.env` file. */
+  /** The text of a `.env` file. */
   readonly variables: string
   readonly prune: boolean
 }
