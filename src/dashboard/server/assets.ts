@@ -28,6 +28,8 @@ const HASHED_NAME = /-\w{8}\.\w+$/
 
 export class Assets {
   readonly #files: ReadonlyMap<string, Uint8Array>
+  /** Shared by all replies. Anyone can request a file hundreds of times without reading it. */
+  readonly #decompressed = new Map<string, Uint8Array>()
 
   constructor(archive: Archive) {
     this.#files = new Map(
@@ -59,7 +61,13 @@ export class Assets {
       ...(acceptsGzip && { 'Content-Encoding': 'gzip' }),
       ...(HASHED_NAME.test(name) && { 'Cache-Control': 'max-age=31536000, immutable' }),
     }
-    const body = acceptsGzip ? compressed : gunzipSync(compressed)
+    const body = acceptsGzip ? compressed : this.#decompress(name, compressed)
     return { type: 'buffer', status: 200, headers, body }
+  }
+
+  #decompress(name: string, compressed: Uint8Array): Uint8Array {
+    const content = this.#decompressed.get(name) ?? gunzipSync(compressed)
+    this.#decompressed.set(name, content)
+    return content
   }
 }

@@ -5,13 +5,14 @@ import type { RequestListener, ServerResponse } from 'node:http'
 import { connect } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { text as readText } from 'node:stream/consumers'
-import { gunzipSync } from 'node:zlib'
+import { gunzipSync, gzipSync } from 'node:zlib'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { defined } from '../../base/assert.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { until } from '../../base/testing/until.ts'
 import type { Endpoint } from '../../client/connection.ts'
+import { Assets } from './assets.ts'
 import { KEY_LIFETIME_MS } from './one-time-keys.ts'
 import { SESSION_IDLE_MS, SESSION_SOCKETS_MAX, USER_SESSIONS_MAX } from './sessions.ts'
 import { FILES, serve } from './testing/served.ts'
@@ -42,6 +43,13 @@ test('every view gets the page with a strict policy, and only bundles are cached
   for (const name of ['main-OLD00000.js', '../../package.json', 'constructor']) {
     t.like(await anonymous.get(`/assets/${name}`), { status: 404 })
   }
+})
+
+test('replies without compression share one copy of the file', (t) => {
+  const assets = new Assets({ 'a.js': gzipSync('script()').toString('base64') })
+  const body = (): unknown => Object(assets.reply('a.js', {})).body
+  t.is(String(body()), 'script()')
+  t.is(body(), body())
 })
 
 test('a key works once, and using it produces the next one', async (t) => {

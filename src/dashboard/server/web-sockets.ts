@@ -31,6 +31,8 @@ export class WebSockets {
   readonly #server = new WebSocketServer({
     noServer: true,
     clientTracking: false,
+    // Browsers send no pings, and the answers to a client that does not read would pile up.
+    autoPong: false,
     maxPayload: MESSAGE_BYTES_MAX,
     perMessageDeflate: true,
     handleProtocols: (offers) => offers.has(PROTOCOL) && PROTOCOL,
