@@ -27,7 +27,14 @@ async function setUp(t: ExecutionContext) {
   await once(holder, 'listening')
   const { port } = holder.address() as AddressInfo
   const errors: object[] = []
-  const log = { ...components.log, error: (fields: object) => void errors.push(fields) }
+  const signIns: object[] = []
+  const log = {
+    ...components.log,
+    error: (fields: object) => void errors.push(fields),
+    info: (fields: object, message: string) => {
+      if (message.startsWith('signed in')) signIns.push(fields)
+    },
+  }
   const all = {
     ...components,
     log,
@@ -38,6 +45,7 @@ async function setUp(t: ExecutionContext) {
   return {
     directory,
     errors,
+    signIns,
     tokens,
     port,
     random: components.random,
@@ -164,6 +172,17 @@ test('malformed and abandoned requests are not logged as errors of the node', as
   t.regex(await send(`GET /stream/events HTTP/1.1\r\n${upgrade}\r\n\r\n`), /^HTTP\/1.1 400/)
   t.like(await new Visitor(endpoint.url, ca).get('/%'), { status: 200 })
   t.deepEqual(errors, [])
+})
+
+test('a token that is used without signing in is logged too, once', async (t) => {
+  const { open, release, stored, tokens, signIns } = await setUp(t)
+  await release()
+  const { token } = await tokens.create({ name: 'wall', role: 'read-only', createdBy: '' })
+  await using endpoint = await open()
+  const visitor = new Visitor(endpoint.url, readFileSync(stored, 'utf8'))
+  visitor.token = token
+  for (const path of ['/api/info', '/api/nodes']) t.like(await visitor.get(path), { status: 200 })
+  t.deepEqual(signIns, [{ user: 'token:wall', role: 'read-only', address: '127.0.0.1' }])
 })
 
 test('browsers that share a token sign out separately, and stay signed in across a restart', async (t) => {

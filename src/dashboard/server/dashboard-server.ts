@@ -14,7 +14,6 @@ import type { Reply } from '../../api/http/reply.ts'
 import { Router, route } from '../../api/http/router.ts'
 import type { Match } from '../../api/http/router.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { proxyRead, proxyStack, streamRead } from './api-proxy.ts'
 import type { SessionRequest } from './api-proxy.ts'
 import { PAGE_NAME } from './assets.ts'
@@ -47,7 +46,6 @@ const PRIVATE_PATH = /^\/(?:session$|actions$|(?:api|stream|shell)\/)/
 const signInSchema = z.object({ Key: z.string() })
 
 export interface DashboardComponents extends SessionComponents {
-  readonly log: Logger
   readonly assets: Assets
   readonly site: Site
 }
@@ -119,7 +117,8 @@ class DashboardHandler {
       assertSameSite(this.#components.site, headers)
       if (!PRIVATE_PATH.test(target.path)) return this.#serveFile(message, target.path)
       if (method === 'POST' && target.path === '/session') return await this.#signIn(message)
-      const session = this.#sessions.find(/^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1])
+      const [, token = ''] = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '') ?? []
+      const session = this.#sessions.find(token, message.socket.remoteAddress)
       signal = AbortSignal.any([signal, session.signal])
       const { handler, parameters } = ROUTES.match(method, target.path) ?? noSuchRoute()
       return await handler({ ...target, session, message, signal }, parameters)
@@ -151,7 +150,7 @@ class DashboardHandler {
     const target = splitUrl(message)
     let signal = open
     try {
-      const session = this.#sessions.find(offeredToken(message))
+      const session = this.#sessions.find(offeredToken(message) ?? '', message.socket.remoteAddress)
       session.addSocket(channel.closed)
       signal = AbortSignal.any([signal, session.signal])
       const { handler, parameters } = SOCKET_ROUTES.match('GET', target.path) ?? noSuchRoute()
@@ -170,10 +169,7 @@ class DashboardHandler {
 
   async #signIn(message: IncomingMessage): Promise<Reply> {
     const { Key: key } = await readMessage(signInSchema, message)
-    const { token, identity } = this.#sessions.start(key.trim())
-    const { user, role } = identity
-    const address = message.socket.remoteAddress
-    this.#components.log.info({ user, role, address }, 'signed in to the dashboard')
+    const { token, identity } = this.#sessions.start(key.trim(), message.socket.remoteAddress)
     return json({ Token: token, ...describe(identity) })
   }
 }

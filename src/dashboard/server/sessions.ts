@@ -8,6 +8,7 @@ import { hashCredential, newCredential } from '../../api/dashboard/credentials.t
 import type { Role } from '../../api/dashboard/credentials.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { ApiClient } from '../../client/connection.ts'
 
@@ -84,6 +85,7 @@ export class Session {
 export interface SessionComponents {
   readonly clock: Clock
   readonly random: Random
+  readonly log: Logger
   /** Checks a one-time key or a token. @throws UNAUTHENTICATED */
   readonly authenticate: (key: string) => Identity
   readonly areKeysReusable: boolean
@@ -99,14 +101,17 @@ export class Sessions {
   }
 
   /** @throws UNAUTHENTICATED */
-  start(key: string): { readonly token: string; readonly identity: Identity } {
+  start(
+    key: string,
+    address: string | undefined,
+  ): { readonly token: string; readonly identity: Identity } {
     const { random, areKeysReusable } = this.#components
     const token = `${areKeysReusable ? `${key}.` : ''}${newCredential(random)}`
-    return { token, identity: this.#add(token, key).identity }
+    return { token, identity: this.#add(token, key, address).identity }
   }
 
   /** @throws UNAUTHENTICATED */
-  find(token = ''): Session {
+  find(token: string, address: string | undefined): Session {
     const session = this.#sessions.get(hashCredential(token))
     if (session?.isValid === true) {
       session.touch()
@@ -114,13 +119,15 @@ export class Sessions {
     }
     if (!this.#components.areKeysReusable) throw signedOut()
     const [key = ''] = token.split('.', 1)
-    return this.#add(token, key)
+    return this.#add(token, key, address)
   }
 
-  #add(token: string, key: string): Session {
+  #add(token: string, key: string, address: string | undefined): Session {
     const identity = this.#components.authenticate(key)
+    const { user, role } = identity
+    this.#components.log.info({ user, role, address }, 'signed in to the dashboard')
     const own = [...this.#sessions.values()].filter(
-      (session) => session.isValid && session.identity.user === identity.user,
+      (session) => session.isValid && session.identity.user === user,
     )
     if (own.length >= USER_SESSIONS_MAX) own.toSorted((a, b) => b.idleMs - a.idleMs)[0]?.end()
     for (const [hash, session] of this.#sessions) if (!session.isValid) this.#sessions.delete(hash)
