@@ -92,7 +92,11 @@ export class Api {
     return Object.assign(new WebSocket(url, ['skein', this.#token]), { binaryType: 'arraybuffer' })
   }
 
-  /** Reads a streaming response. Returns a function that closes the stream. */
+  /**
+   * Reads a streaming response. Returns a function that closes the stream. If the WebSocket does
+   * not open, an ordinary request is made instead: some versions of Safari refuse WebSockets to a
+   * server with a self-signed certificate, even after the user has accepted it.
+   */
   stream(path: string, handlers: StreamHandlers<Uint8Array>): () => void {
     const socket = this.openSocket(`/stream${path}`)
     const listening = new AbortController()
@@ -110,9 +114,12 @@ export class Api {
       const { status, message } = JSON.parse(data) as Pick<RequestError, 'status' | 'message'>
       return end(new RequestError(status, message))
     }
+    let hasOpened = false
     const onClose = ({ code }: CloseEvent): void => {
-      end(code === NORMAL_CLOSURE ? undefined : new RequestError(0, UNREACHABLE_TEXT))
+      if (!hasOpened) void this.#fetchStream(path, { ...handlers, onEnd: end }, listening.signal)
+      else end(code === NORMAL_CLOSURE ? undefined : new RequestError(0, UNREACHABLE_TEXT))
     }
+    socket.addEventListener('open', () => (hasOpened = true))
     socket.addEventListener('message', onMessage, { signal: listening.signal })
     socket.addEventListener('close', onClose, { signal: listening.signal })
     return close
@@ -127,6 +134,23 @@ export class Api {
       },
       onEnd: (error) => handlers.onEnd(error),
     })
+  }
+
+  async #fetchStream(
+    path: string,
+    handlers: StreamHandlers<Uint8Array>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    let failure: RequestError | undefined
+    try {
+      const { body } = await send('GET', `/api${path}`, { token: this.#token, signal })
+      await body?.pipeTo(new WritableStream({ write: (chunk) => handlers.onData(chunk) }), {
+        signal,
+      })
+    } catch (error) {
+      failure = error instanceof RequestError ? error : new RequestError(0, UNREACHABLE_TEXT)
+    }
+    if (!signal.aborted) handlers.onEnd(failure)
   }
 }
 
