@@ -165,6 +165,7 @@ class DockerApiServer implements ApiServer {
     const caller = this.#identify(message)
     const match = await this.#routes.match(method, path)
     const search = new URLSearchParams(query)
+    assertNotRestricted(message, match)
     if (caller !== undefined) authorize(caller, match, search)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
     const target = this.#resolveTarget(path, match.parameters)
@@ -261,6 +262,16 @@ interface RequestTarget {
   readonly parameters: Match['parameters']
   /** Undefined if this node handles the request. */
   readonly nodeId: string | undefined
+}
+
+/**
+ * Refuses a request that has given up the access that it needs. Joining a group, which is the usual
+ * advice, would not help its caller.
+ * @throws PERMISSION_DENIED
+ */
+function assertNotRestricted({ headers }: IncomingMessage, match: Match | undefined): void {
+  if (match?.access !== 'change' || headers[ACCESS_HEADER] !== 'read') return
+  throw new SwarmError('PERMISSION_DENIED', 'this request is read-only, but needs full access')
 }
 
 /**

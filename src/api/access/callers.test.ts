@@ -25,5 +25,7 @@ test('a client can reduce its own access to reading', async (t) => {
   const client = new ApiClient(`unix://${fixture.socketPath}`, 'test')
   const headers = { [ACCESS_HEADER]: 'read' }
   t.regex(JSON.stringify(await client.call('GET', '/services/web', { headers })), /PASSWORD=\*{6}/)
-  await t.throwsAsync(client.call('DELETE', '/services/web', { headers }), { message: /read-only/ })
+  await t.throwsAsync(client.call('DELETE', '/services/web', { headers }), {
+    message: 'this request is read-only, but needs full access',
+  })
 })
