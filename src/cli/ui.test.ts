@@ -67,6 +67,8 @@ test('mistakes create no token', async (t) => {
     'ui token ann': /name is taken/,
     'ui token a/b': /a name has up to 48/,
     'ui token ls': /use --list or --revoke/,
+    'ui token delete': /use --list or --revoke/,
+    'ui token full': /use --role full/,
     'ui token revoke ann': /use --list or --revoke/,
     'ui token --role admin': /must be one of read-only, full/,
     'ui token --revoke': /requires the name/,

@@ -12,15 +12,7 @@ import { runForEach } from '../run-for-each.ts'
 const PATH = '/skein/ui/tokens'
 
 /** Someone who types one of these expects a subcommand, and must not get a token by accident. */
-const VERBS: ReadonlySet<string> = new Set([
-  'create',
-  'help',
-  'list',
-  'ls',
-  'remove',
-  'revoke',
-  'rm',
-])
+const VERBS = /^(?:add|create|delete|help|inspect|list|ls|new|remove|revoke|rm|show)$/
 
 export const token: Command = {
   usage: '[OPTIONS] [NAME...]',
@@ -51,8 +43,11 @@ export const token: Command = {
 
 async function create({ client, console }: CommandContext, args: Arguments): Promise<number> {
   const [name = '', ...others] = args.positionals
-  if (others.length > 0 || VERBS.has(name)) {
+  if (others.length > 0 || VERBS.test(name)) {
     throw misuse('to create a token, give only its name; to manage tokens, use --list or --revoke')
+  }
+  if (!args.has('role') && ROLES.some((role) => role === name)) {
+    throw misuse(`"${name}" would be the token's name; to choose its role, use --role ${name}`)
   }
   const body = { Name: name, Role: oneOf('role', args.text('role') ?? 'read-only', ROLES) }
   const created = (await client.call('POST', PATH, { body })) as NewTokenJson
