@@ -90,7 +90,8 @@ export class StatsScope {
         }
       }),
     )
-    const isPartial = !this.#isManager && this.#components.context() !== undefined
+    const isMember = this.#components.context() !== undefined
+    const isPartial = isMember && !this.#isManager && this.#nodeIds === undefined
     return {
       responses: results.filter((result) => typeof result !== 'string'),
       warnings: [

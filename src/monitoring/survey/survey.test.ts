@@ -156,7 +156,7 @@ test('a worker reports only on itself, and answers only managers', async (t) => 
   t.is(Links.length, 2)
   t.regex(Warnings.join(), /only this node is included/)
   t.regex((await get('/skein/nodes/a/storage')).text, /only a manager/)
-  t.is((await get('/skein/nodes/goose/storage')).status, 200)
+  t.regex((await get('/skein/nodes/goose/storage')).text, /"Storage".*"Warnings":\[\]/)
   t.is((await get('/skein/nodes/nobody/storage')).status, 404)
   t.deepEqual(responses, [])
 })

@@ -30,16 +30,11 @@ export function Mesh(): JSX.Element {
     refreshMs: Math.max(REFRESH_MS_MIN, nodes.size * REFRESH_PER_NODE_MS),
   })
   const { data, timeMs = 0 } = resource
+  if (nodes.size === 0) return <NoSwarm title="Mesh" />
   const summary = data && `${pluralise(nodes.size, 'node')}, ${linksSummary(data.Links)}`
   return (
     <Page title="Mesh" subtitle={summary}>
-      {nodes.size === 0 ? (
-        <NoSwarm />
-      ) : (
-        <Loaded resource={resource}>
-          {(report) => <Report report={report} timeMs={timeMs} />}
-        </Loaded>
-      )}
+      <Loaded resource={resource}>{(report) => <Report report={report} timeMs={timeMs} />}</Loaded>
     </Page>
   )
 }
@@ -142,7 +137,9 @@ function Warnings({ warnings }: { readonly warnings: readonly string[] }): JSX.E
           {pluralise(warnings.length, 'node')} did not report. Links are still shown if their other
           end did.
         </summary>
-        {warnings.join('\n')}
+        {warnings.map((warning) => (
+          <p class="sentence">{warning}</p>
+        ))}
       </details>
     </Notice>
   )

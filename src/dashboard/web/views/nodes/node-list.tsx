@@ -38,6 +38,7 @@ export function NodeList(): JSX.Element {
       render: (node) => labelTexts(node).map((text) => [<Tag key={text}>{text}</Tag>, ' ']),
     },
   ]
+  if (nodes.size === 0) return <NoSwarm title="Nodes" />
   return (
     <Page title="Nodes" subtitle={status.Nodes || undefined}>
       <ProblemList
@@ -48,7 +49,7 @@ export function NodeList(): JSX.Element {
         columns={columns}
         rows={rows}
         keyOf={({ ID }) => ID}
-        empty={<NoSwarm />}
+        empty={null}
         isMain
       />
     </Page>
@@ -64,12 +65,13 @@ export function NodeBadges({ node }: { readonly node: NodeSummary }): JSX.Elemen
   )
 }
 
-export function NoSwarm(): JSX.Element {
-  const { Name, State } = useSwarm().source
+/** Replaces a page on a node that has no swarm, for example because it is locked or was revoked. */
+export function NoSwarm({ title }: { readonly title: string }): JSX.Element {
+  const { source, status } = useSwarm()
   return (
-    <Empty
-      title={`${Name} is not an active member of a swarm`}
-      command={State === 'inactive' ? 'skein swarm init' : 'skein status'}
-    />
+    <Page title={title}>
+      <ProblemList problems={status.Problems} />
+      <Empty title="No nodes to show">{source.Name} is not an active member of a swarm.</Empty>
+    </Page>
   )
 }

@@ -16,7 +16,7 @@ import { hasEnded, problemsOf, roleText, taskLabel, taskName } from '../../swarm
 import { NodeActions } from './node-actions.tsx'
 import { resourcesText } from './node-facts.ts'
 import { NodeLabels } from './node-labels.tsx'
-import { NodeBadges } from './node-list.tsx'
+import { NoSwarm, NodeBadges } from './node-list.tsx'
 import { Storage } from './node-storage.tsx'
 import './nodes.css'
 
@@ -25,6 +25,7 @@ const PARENT = { text: 'Nodes', href: '/nodes' }
 /** `name` is the node's ID or its name. */
 export function NodePage({ name }: { readonly name: string }): JSX.Element {
   const { nodes, source, status } = useSwarm()
+  if (nodes.size === 0) return <NoSwarm title={name} />
   const named = [...nodes.values()].filter(({ Name }) => Name === name)
   const node = nodes.get(name) ?? (named.length === 1 ? named[0] : undefined)
   if (node === undefined) return <NoSuchNode name={name} isAmbiguous={named.length > 1} />
@@ -51,7 +52,7 @@ export function NodePage({ name }: { readonly name: string }): JSX.Element {
           <Tasks node={node} />
           <NodeLabels node={node} />
         </div>
-        <Storage node={node} />
+        <Storage key={node.ID} node={node} />
       </div>
     </Page>
   )

@@ -1,5 +1,6 @@
 /** A node's disk space, its image transfers and its images. */
 import type { JSX } from 'preact'
+import { useRef } from 'preact/hooks'
 import type { NodeSummary } from '../../../../api/changes/change-json.ts'
 import type { NodeStorage, StorageReport } from '../../../../api/nodes/survey-json.ts'
 import { nameList } from '../../../../base/wording.ts'
@@ -28,19 +29,27 @@ export function Storage({ node }: { readonly node: NodeSummary }): JSX.Element {
   const path = canAsk ? pathOf('skein', 'nodes', node.ID, 'storage') : undefined
   const resource = useResource<StorageReport>(path, { refreshMs: REFRESH_MS })
   const { data, timeMs = 0 } = resource
-  const age = data?.Storage && (
+  // The last reading stays on screen while the node is unreachable: its disk may be the cause.
+  const last = useRef<{ readonly storage: NodeStorage; readonly timeMs: number }>(undefined)
+  if (data?.Storage) last.current = { storage: data.Storage, timeMs: timeMs - data.Storage.AgeMs }
+  const reading = canAsk ? last.current : undefined
+  const age = reading && (
     <span>
-      Measured <Ago time={timeMs - data.Storage.AgeMs} />
+      Measured <Ago time={reading.timeMs} />
     </span>
   )
   return (
     <Card title="Disk and images" aside={age}>
       {canAsk ? (
         <Loaded resource={resource}>
-          {({ Storage: storage, Warnings }) => (
+          {({ Warnings }) => (
             <>
-              {Warnings.length > 0 && <Notice tone="warning">{Warnings.join('\n')}</Notice>}
-              {storage && <Contents storage={storage} isLow={node.IsLowOnDisk} />}
+              {Warnings.map((warning) => (
+                <Notice tone="warning">
+                  <p class="sentence">{warning}</p>
+                </Notice>
+              ))}
+              {reading && <Contents storage={reading.storage} isLow={node.IsLowOnDisk} />}
             </>
           )}
         </Loaded>
