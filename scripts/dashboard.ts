@@ -108,6 +108,6 @@ parseCommandLine(USAGE, { options: { help: HELP } })
 const archive = await buildArchive()
 const target = join(ROOT, ARCHIVE_PATH)
 mkdirSync(dirname(target), { recursive: true })
-// Several daemons may start at once, and none of them may read a partial file.
+// Several daemons may start concurrently, and none of them may read a partial file.
 writeFileSync(`${target}.${process.pid}`, JSON.stringify(archive))
 renameSync(`${target}.${process.pid}`, target)

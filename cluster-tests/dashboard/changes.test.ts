@@ -65,18 +65,21 @@ test.serial('a worker shows tasks, events and problems, but no environment', asy
   t.notRegex(JSON.stringify([mirror.frames, await firstFrame(manager)]), /hunter/)
 })
 
-test.serial('a worker that has lost its leader keeps its replica and tells its age', async (t) => {
-  manager.signal('SIGSTOP')
-  await untilShown('the loss', () => !isCurrent() && mirror.problemKinds.includes('no-leader'))
-  t.false(mirror.problemKinds.includes('quorum-lost'))
-  t.false(mirror.nodes.values().some(({ IsLeader }) => IsLeader))
-  const firstAgeMs = mirror.latest('Freshness')?.AgeMs ?? Number.NaN
-  const later = await until('a new client to see a greater age', async () => {
-    const frame = await firstFrame(worker)
-    return (frame.Freshness.AgeMs ?? 0) > firstAgeMs && frame
-  })
-  t.is(later.Services?.Put?.length, 2)
-})
+test.serial(
+  'a worker that has lost its leader keeps its replica and reports its age',
+  async (t) => {
+    manager.signal('SIGSTOP')
+    await untilShown('the loss', () => !isCurrent() && mirror.problemKinds.includes('no-leader'))
+    t.false(mirror.problemKinds.includes('quorum-lost'))
+    t.false(mirror.nodes.values().some(({ IsLeader }) => IsLeader))
+    const firstAgeMs = mirror.latest('Freshness')?.AgeMs ?? Number.NaN
+    const later = await until('a new client to see a greater age', async () => {
+      const frame = await firstFrame(worker)
+      return (frame.Freshness.AgeMs ?? 0) > firstAgeMs && frame
+    })
+    t.is(later.Services?.Put?.length, 2)
+  },
+)
 
 test.serial('the age is unknown after a restart, until the leader is back', async (t) => {
   await worker.restart()

@@ -20,7 +20,7 @@ export const PHONE = {
 
 /** Markup, an escape sequence and a right-to-left override, all of which must stay text. */
 export const HOSTILE_TEXT = '<img src=x onerror=alert(1)>"\'\u001B[2J\u202Egnp'
-/** How {@link HOSTILE_TEXT} must appear on a page. */
+/** {@link HOSTILE_TEXT} as it must appear on a page. */
 export const HOSTILE_TEXT_SHOWN = String.raw`<img src=x onerror=alert(1)>"'\u001b[2J\u202egnp`
 
 /** A running `skein ui`. */
@@ -102,25 +102,25 @@ export class TestBrowser {
 export class Tab {
   readonly page: Page
   /** Uncaught errors, policy violations, alerts and requests to other hosts. */
-  readonly #faults: string[] = []
+  readonly #errors: string[] = []
   readonly #received: Promise<string>[] = []
 
   constructor(page: Page) {
     this.page = page
-    page.on('pageerror', (error) => this.#faults.push(`uncaught: ${error.stack}`))
+    page.on('pageerror', (error) => this.#errors.push(`uncaught: ${error.stack}`))
     page.on('dialog', (dialog) => {
-      this.#faults.push(`dialog: ${dialog.message()}`)
+      this.#errors.push(`dialog: ${dialog.message()}`)
       void dialog.dismiss()
     })
     page.on('console', (message) => {
       // Tests cause failed requests on purpose, and check how the page reports them.
       const isRequest = /^(Failed to load resource|WebSocket connection)/.test(message.text())
-      if (message.type() === 'error' && !isRequest) this.#faults.push(`console: ${message.text()}`)
+      if (message.type() === 'error' && !isRequest) this.#errors.push(`console: ${message.text()}`)
     })
     page.on('request', (request) => {
       const { host } = new URL(request.url())
       if (request.isNavigationRequest() || host === '' || host === new URL(page.url()).host) return
-      this.#faults.push(`request to another host: ${request.url()}`)
+      this.#errors.push(`request to another host: ${request.url()}`)
     })
     page.on('response', (response) => {
       // The body is gone if the page has cancelled the request.
@@ -148,7 +148,7 @@ export class Tab {
 
   /**
    * Returns what axe finds on the page as it is now, whether the page is wider than the screen,
-   * and the faults since the last call. Tests expect an empty list.
+   * and the errors since the last call. Tests expect an empty list.
    */
   async findings(): Promise<string[]> {
     const { page } = this
@@ -163,7 +163,7 @@ export class Tab {
         nodes.map(({ html, failureSummary }) => `${id}: ${html}: ${failureSummary}`),
       ),
       ...(isTooWide ? [`the page scrolls sideways: it is ${width} px wide`] : []),
-      ...this.#faults.splice(0),
+      ...this.#errors.splice(0),
     ]
   }
 

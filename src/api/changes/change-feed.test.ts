@@ -22,7 +22,7 @@ import type { FeedComponents } from './change-feed.ts'
 import { HEARTBEAT_MS } from './change-json.ts'
 import type { ChangeFrame } from './change-json.ts'
 import { shortImage } from './summaries.ts'
-import { EVENTS_MAX, MISSED_REMOVALS_MAX } from './subscriber.ts'
+import { EVENTS_MAX, MISSED_REMOVALS_MAX, RESET_HISTORY_MAX } from './subscriber.ts'
 
 const CONTAINER = { id: 'container', pid: 1 }
 
@@ -446,4 +446,29 @@ test('an image keeps its digest only if it has no tag', (t) => {
   t.is(shortImage('host:5000/web:1@sha256:ab'), 'host:5000/web:1')
   t.is(shortImage('host:5000/web@sha256:ab'), 'host:5000/web@sha256:ab')
   t.is(shortImage('sha256:ab'), 'sha256:ab')
+})
+
+test('a long task history follows the first frame', async (t) => {
+  const node = await TestNode.start(1)
+  const web = await node.create(serviceSpec('web', 1))
+  const { meta: _meta, ...task } = defined(node.swarm.running(web)[0], 'running task')
+  const ended = {
+    ...task,
+    desiredState: 'shutdown',
+    status: { ...task.status, state: 'shutdown' },
+  } as const
+  const ids = Array.from({ length: RESET_HISTORY_MAX + 1 }, (_, index) =>
+    `${index}`.padStart(25, '0'),
+  )
+  for (const id of ids)
+    node.swarm.write([{ type: 'create', table: 'tasks', object: { ...ended, id } }])
+  const { frames, tasks } = await node.follow(t)
+  t.deepEqual(
+    frames.map(({ HistoryFollows, Tasks }) => [HistoryFollows, Tasks?.Put?.length]),
+    [
+      [true, 1],
+      [undefined, ids.length],
+    ],
+  )
+  t.is(tasks.size, ids.length + 1)
 })

@@ -18,7 +18,7 @@ import { ReplicaSummaries } from './replica-summaries.ts'
 import { EVENTS_MAX, Subscriber } from './subscriber.ts'
 import type { FeedState } from './subscriber.ts'
 
-/** Commits within this time share one frame. */
+/** The minimum time between frames for commits. Commits within this time share one frame. */
 export const COALESCE_MS = 20
 
 /** Interval of the check for changes that are not commits, such as a new leader. */
@@ -66,6 +66,8 @@ class ChangeFeed implements Disposable {
   #failure: { readonly error: unknown } | undefined
   #pollTimer: Timer
   #refreshTimer: Timer | undefined
+  /** The monotonic time for which the last refresh after a commit was scheduled. */
+  #scheduledMs = Number.NEGATIVE_INFINITY
 
   constructor(components: FeedComponents) {
     this.#components = components
@@ -135,7 +137,11 @@ class ChangeFeed implements Disposable {
   }
 
   #scheduleRefresh(): void {
-    this.#refreshTimer ??= this.#components.clock.after(COALESCE_MS, () => this.#refresh())
+    const { clock } = this.#components
+    if (this.#refreshTimer !== undefined) return
+    const nowMs = clock.monotonicMs()
+    this.#scheduledMs = Math.max(nowMs, Math.min(nowMs, this.#scheduledMs) + COALESCE_MS)
+    this.#refreshTimer = clock.after(this.#scheduledMs - nowMs, () => this.#refresh())
   }
 
   #poll(): void {

@@ -5,7 +5,7 @@
 import type { TaskState } from '../../store/tables/tasks.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 
-/** A frame is sent at least this often, so that a client can tell that the stream is alive. */
+/** A frame is sent at least this often, so that a client can detect a dead connection. */
 export const HEARTBEAT_MS = 5_000
 
 export interface ChangeFrame {
@@ -14,6 +14,8 @@ export interface ChangeFrame {
   readonly Freshness: Freshness
   /** If set, the client must discard its nodes, services and tasks before it applies the frame. */
   readonly Reset?: true
+  /** Set on a reset of a large swarm if the tasks that have been replaced follow in the next frame. */
+  readonly HistoryFollows?: true
   readonly Source?: SourceSummary
   readonly Status?: StatusReport
   readonly Nodes?: Delta<NodeSummary>

@@ -14,7 +14,7 @@ export function changeRoutes(components: ApiComponents): readonly Route[] {
     const isStream = !query.has('stream') || flag(request, 'stream')
     for await (const frame of frames({ isReadOnly: caller?.access === 'read', signal })) {
       yield `${JSON.stringify(frame)}\n`
-      if (!isStream) return
+      if (!isStream && frame.HistoryFollows !== true) return
     }
   }
 

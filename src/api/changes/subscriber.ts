@@ -2,6 +2,7 @@
  * Tracks what one client has not received yet. It holds IDs instead of frames, and a frame is built
  * only when the client is ready for it, so a slow client skips intermediate states.
  */
+import { isTerminal } from '../../store/tables/tasks.ts'
 import { redactError } from '../access/reader-view.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ChangeFrame, Delta, EventSummary, SourceSummary, TaskSummary } from './change-json.ts'
@@ -14,6 +15,9 @@ export const EVENTS_MAX = 50
 /** A client that has missed this many more objects than a table holds gets a reset instead. */
 export const MISSED_REMOVALS_MAX = 1_000
 
+/** A longer task history is sent after a reset, so that a client can show the present sooner. */
+export const RESET_HISTORY_MAX = 500
+
 /** The state that all clients share. Each member keeps its identity until it changes. */
 export interface FeedState {
   readonly source: SourceSummary
@@ -24,6 +28,8 @@ export interface FeedState {
 }
 
 type FrameContent = Omit<ChangeFrame, 'Time' | 'Freshness'>
+
+type ObjectIds = Readonly<Record<keyof ChangedIds, Iterable<string>>>
 
 export class Subscriber {
   readonly #isReadOnly: boolean
@@ -65,21 +71,24 @@ export class Subscriber {
   take(state: FeedState): FrameContent {
     const { source, status, replica } = state
     const isReset = this.#sent?.source !== source || this.#sent.replica !== replica
+    const deferred = isReset && replica ? deferredHistory(replica) : new Set<string>()
     const content: FrameContent = {
       ...(isReset && { Reset: true, Source: source }),
+      ...(deferred.size > 0 && { HistoryFollows: true }),
       ...((isReset || this.#sent?.status !== status) && { Status: this.#maskStatus(status) }),
-      ...(replica && this.#takeObjects(replica, isReset)),
+      ...(replica &&
+        this.#takeObjects(replica, isReset ? allBut(replica, deferred) : this.#pending)),
     }
     for (const table of SUMMARY_TABLES) this.#pending[table].clear()
+    this.#pending.tasks = deferred
     this.#sent = state
     return content
   }
 
-  #takeObjects({ nodes, services, tasks }: ReplicaSummaries, isReset: boolean): FrameContent {
-    const pending = isReset ? undefined : this.#pending
-    const Nodes = delta(nodes.byId, pending?.nodes)
-    const Services = delta(services.byId, pending?.services)
-    const Tasks = delta(tasks.byId, pending?.tasks, (task) => this.#maskTask(task))
+  #takeObjects({ nodes, services, tasks }: ReplicaSummaries, ids: ObjectIds): FrameContent {
+    const Nodes = delta(nodes.byId, ids.nodes)
+    const Services = delta(services.byId, ids.services)
+    const Tasks = delta(tasks.byId, ids.tasks, (task) => this.#maskTask(task))
     const Events = this.#events
     this.#events = []
     return {
@@ -105,10 +114,26 @@ export class Subscriber {
   }
 }
 
-/** Returns the delta for `ids`, or for the whole table. The result is undefined if it is empty. */
+function deferredHistory({ tasks }: ReplicaSummaries): Set<string> {
+  const history = tasks.byId
+    .values()
+    .filter((task) => isTerminal(task.State) && task.DesiredState === 'shutdown')
+  const ids = new Set(history.map(({ ID }) => ID))
+  return ids.size > RESET_HISTORY_MAX ? ids : new Set()
+}
+
+function allBut(
+  { nodes, services, tasks }: ReplicaSummaries,
+  taskIds: ReadonlySet<string>,
+): ObjectIds {
+  const rest = tasks.byId.keys().filter((id) => !taskIds.has(id))
+  return { nodes: nodes.byId.keys(), services: services.byId.keys(), tasks: rest }
+}
+
+/** Returns the delta for `ids`, or undefined if it is empty. */
 function delta<T>(
   summaries: ReadonlyMap<string, T>,
-  ids: Iterable<string> = summaries.keys(),
+  ids: Iterable<string>,
   mask = (summary: T): T => summary,
 ): Delta<T> | undefined {
   const Put: T[] = []

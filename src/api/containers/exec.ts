@@ -154,7 +154,7 @@ class ExecSessions {
       writeMessage(connection, client, stream, errorText(error))
       return
     }
-    // A Skein extension. On a Unix socket, a client that has gone looks like one that has only
+    // A Skein extension. On a Unix socket, a client that has exited looks like one that has only
     // closed its input, so a silent process would never get its hang-up.
     if (flag(client.request, 'hangUpOnEof')) connection.once('end', () => connection.destroy())
     const onDetach = (): void => this.#emit(session, 'exec_detach')

@@ -11,7 +11,7 @@ export interface CatalogueImage {
     readonly NodeID: string
     readonly Hostname: string
     readonly NodeState: string
-    /** `wanted` means that the node is fetching the image, and `full` that it has no room. */
+    /** `wanted` means that the node is fetching the image, and `full` that its disk is full. */
     readonly State: 'wanted' | 'present' | 'full'
     readonly Message: string
   }[]

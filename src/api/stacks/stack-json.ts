@@ -9,7 +9,7 @@ export const POSTED_FILE = 'stack.yml'
 export interface StackRequestJson {
   /** The text of the stack file. */
   readonly Content: string
-  /** Takes the place of the shell's environment and of `.env`. */
+  /** Replaces the shell's environment and `.env`. */
   readonly Variables?: Readonly<Record<string, string>>
   /** Whether to remove the stack's services that are not in the file. */
   readonly Prune?: boolean

@@ -34,7 +34,8 @@ export class WebSockets {
     // Browsers send no pings, and the answers to a client that does not read would pile up.
     autoPong: false,
     maxPayload: MESSAGE_BYTES_MAX,
-    perMessageDeflate: true,
+    // The fastest level, because the node's CPU may be slower than its network.
+    perMessageDeflate: { zlibDeflateOptions: { level: 1 } },
     handleProtocols: (offers) => offers.has(PROTOCOL) && PROTOCOL,
   })
 

@@ -40,7 +40,7 @@ interface Components {
   readonly clock: Clock
 }
 
-interface Question<T> {
+interface Query<T> {
   readonly askedMs: number
   readonly response: Promise<T>
 }
@@ -48,8 +48,8 @@ interface Question<T> {
 export class MeshSurvey implements NodeSurvey {
   readonly #components: Components
   readonly #localLinks: LocalLinks
-  readonly #links = new BoundedMap<string, Question<readonly LinkReading[]>>(LINK_RESPONSES_MAX)
-  readonly #storage = new BoundedMap<string, Question<StorageReading>>(STORAGE_RESPONSES_MAX)
+  readonly #links = new BoundedMap<string, Query<readonly LinkReading[]>>(LINK_RESPONSES_MAX)
+  readonly #storage = new BoundedMap<string, Query<StorageReading>>(STORAGE_RESPONSES_MAX)
   readonly #images = new BoundedMap<string, StorageReading['images']>(STORAGE_RESPONSES_MAX)
 
   constructor(components: Components) {
@@ -93,25 +93,25 @@ export class MeshSurvey implements NodeSurvey {
   }
 
   async #reuse<T>(
-    questions: BoundedMap<string, Question<T>>,
+    queries: BoundedMap<string, Query<T>>,
     { nodeId, reuseMs }: { readonly nodeId: string; readonly reuseMs: number },
     ask: () => Promise<T>,
   ): Promise<Aged<T>> {
     const { nodeId: ownId, store, mesh, clock } = this.#components
     if (mesh.peer(nodeId)?.link !== 'up') {
-      questions.delete(nodeId)
+      queries.delete(nodeId)
       throw new SwarmError('UNAVAILABLE', 'this node has no link to it')
     }
     const nowMs = clock.monotonicMs()
     const ends = [ownId, nodeId].flatMap((id) => store.get('nodes', id) ?? [])
     const ageMsMax = ends.some(isMetered) ? reuseMs * METERED_FACTOR : reuseMs
-    let question = questions.get(nodeId)
-    if (question === undefined || nowMs - question.askedMs >= ageMsMax) {
-      question = { askedMs: nowMs, response: ask() }
-      questions.set(nodeId, question)
+    let query = queries.get(nodeId)
+    if (query === undefined || nowMs - query.askedMs >= ageMsMax) {
+      query = { askedMs: nowMs, response: ask() }
+      queries.set(nodeId, query)
     }
-    const reading = await question.response
-    return { reading, ageMs: Math.ceil(clock.monotonicMs() - question.askedMs) }
+    const reading = await query.response
+    return { reading, ageMs: Math.ceil(clock.monotonicMs() - query.askedMs) }
   }
 
   /** Other clients may share the response, so no client's signal can cancel the request. */

@@ -19,7 +19,7 @@ export interface DialogProps {
   /** If this rejects, the dialog stays open and shows the error. */
   readonly onSubmit: () => Promise<void>
   readonly onClose: () => void
-  /** What will happen, and the form's fields. */
+  /** A description of the effects, and the form's fields. */
   readonly children?: ComponentChildren
 }
 

@@ -10,7 +10,7 @@ interface PageProps {
   readonly title: string
   /** The list or object that this page belongs to. */
   readonly parent?: { readonly text: string; readonly href: string } | undefined
-  /** Shown beside the title. */
+  /** Shown next to the title. */
   readonly badges?: ComponentChildren
   readonly subtitle?: ComponentChildren
   readonly actions?: ComponentChildren

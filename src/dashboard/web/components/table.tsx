@@ -22,7 +22,7 @@ interface TableProps<T> {
   /** The accessible name, as a plural noun: `Services`. */
   readonly label: string
   readonly columns: readonly Column<T>[]
-  /** In their default order. */
+  /** The rows, in their default order. */
   readonly rows: readonly T[]
   readonly keyOf: (row: T) => string
   /** Shown instead of the table if there are no rows. */

@@ -81,10 +81,11 @@ function ConnectionBadge(): JSX.Element {
   const type = useSelection(swarm.connection, (connection) => connection.type)
   const hasLeader = useSelection(swarm.currency, (currency) => currency?.hasLeader)
   const isMember = useSelection(swarm.state, ({ source }) => source.State === 'active')
-  const isStale = isMember && hasLeader === false
+  const membership: StateLabel =
+    hasLeader === false ? { tone: 'warning', text: 'stale' } : { tone: 'good', text: 'live' }
   const labels: Readonly<Record<typeof type, StateLabel>> = {
     connecting: { tone: 'busy', text: 'connecting' },
-    connected: isStale ? { tone: 'warning', text: 'stale' } : { tone: 'good', text: 'live' },
+    connected: isMember ? membership : { tone: 'idle', text: 'inactive' },
     lost: { tone: 'bad', text: 'offline' },
   }
   return <Badge {...labels[type]} />

@@ -34,7 +34,11 @@ export function SignIn({ reason, onSignedIn }: SignInProps): JSX.Element {
       <form class="card sign-in" onSubmit={submit}>
         <Logo />
         <h1>Sign in</h1>
-        {message !== undefined && <Notice tone="bad">{message}</Notice>}
+        {message !== undefined && (
+          <Notice tone="bad">
+            <p class="sentence">{message}</p>
+          </Notice>
+        )}
         <p class="muted">
           {usesTokens
             ? 'To get a token, run this command on the node:'

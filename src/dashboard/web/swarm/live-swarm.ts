@@ -18,7 +18,7 @@ export type Connection =
   | { readonly type: 'connected' }
   | { readonly type: 'lost'; readonly reason: string }
 
-/** How recent the swarm's state is. */
+/** The age of the swarm's state. */
 export interface Currency {
   /** Whether the node had contact with a leader when it sent its last frame. */
   readonly hasLeader: boolean

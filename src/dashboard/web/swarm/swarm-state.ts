@@ -20,6 +20,8 @@ export interface SwarmState {
   readonly services: ReadonlyMap<string, ServiceSummary>
   /** Includes the tasks that have ended but are kept as history. */
   readonly tasks: ReadonlyMap<string, TaskSummary>
+  /** Whether the ended tasks of a large swarm are still on their way. */
+  readonly isAwaitingHistory: boolean
   /** Oldest first. */
   readonly events: readonly EventSummary[]
 }
@@ -30,6 +32,7 @@ export const EMPTY_STATE: SwarmState = {
   nodes: new Map(),
   services: new Map(),
   tasks: new Map(),
+  isAwaitingHistory: false,
   events: [],
 }
 
@@ -42,6 +45,7 @@ export function applyFrame(state: SwarmState, frame: ChangeFrame): SwarmState {
     nodes: applyDelta(before.nodes, frame.Nodes),
     services: applyDelta(before.services, frame.Services),
     tasks: applyDelta(before.tasks, frame.Tasks),
+    isAwaitingHistory: frame.HistoryFollows === true,
     events: frame.Events ? [...state.events, ...frame.Events].slice(-EVENTS_MAX) : state.events,
   }
   const names = Object.keys(next) as (keyof SwarmState)[]

@@ -1,4 +1,4 @@
-/** One node of the graph, as a toggle button with its name beside it. */
+/** One node of the graph, as a toggle button with its name next to it. */
 import type { JSX } from 'preact'
 import type { NodeSummary } from '../../../../api/changes/change-json.ts'
 import { nodeLabel, roleText } from '../../swarm/states.ts'

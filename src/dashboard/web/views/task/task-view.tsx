@@ -5,7 +5,7 @@ import type { TaskSummary } from '../../../../api/changes/change-json.ts'
 import { commandLine } from '../../../actions.ts'
 import { Badge, Tag } from '../../components/badge.tsx'
 import { Page, Tabs } from '../../components/layout.tsx'
-import { Empty, Notice, OnManager } from '../../components/notices.tsx'
+import { Empty, Loading, Notice, OnManager } from '../../components/notices.tsx'
 import { useCanChange, useIsConnected, useSwarm } from '../../dashboard-context.ts'
 import { Logs } from '../../logs/logs.tsx'
 import { Link, pathOf } from '../../router.tsx'
@@ -36,7 +36,14 @@ export function TaskView({ name: id }: { readonly name: string }): JSX.Element {
     const seen = withObservation(memory.current?.seen ?? [], current)
     memory.current = { task: current, title, seen }
   }
-  if (memory.current !== undefined) return <TaskPage {...memory.current} isRemoved={!current} />
+  const isRemoved = current === undefined && !swarm.isAwaitingHistory
+  if (memory.current !== undefined) return <TaskPage {...memory.current} isRemoved={isRemoved} />
+  if (!isRemoved)
+    return (
+      <Page title="Task" parent={SERVICES}>
+        <Loading />
+      </Page>
+    )
   return (
     <Page title="Task not found" parent={SERVICES}>
       <Empty title="There is no such task">
