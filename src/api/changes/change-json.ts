@@ -14,7 +14,7 @@ export interface ChangeFrame {
   readonly Freshness: Freshness
   /** If set, the client must discard its nodes, services and tasks before it applies the frame. */
   readonly Reset?: true
-  /** Set on a reset of a large swarm if the tasks that have been replaced follow in the next frame. */
+  /** Set on a reset if the tasks that have been replaced follow in the next frame. */
   readonly HistoryFollows?: true
   readonly Source?: SourceSummary
   readonly Status?: StatusReport
