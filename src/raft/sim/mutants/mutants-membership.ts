@@ -31,8 +31,8 @@ export const membershipMutants: readonly Mutant[] = [
       },
       {
         file: 'runtime/raft.ts',
-        find: 'if (isOpen || this.configuration.joint)',
-        replace: 'if (isOpen && this.configuration.joint)',
+        find: 'this.appliedIndex) || this.configuration.joint',
+        replace: 'this.appliedIndex) && this.configuration.joint',
       },
     ],
   },
