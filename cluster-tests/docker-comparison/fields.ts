@@ -6,8 +6,8 @@ import type { Engine } from './engine.ts'
 /** Maps whose keys are data. Each is recorded as a whole. */
 const MAPS = /\.(?:Labels|Options|Ports|PortBindings|ExposedPorts|Volumes|Tmpfs)$/
 
-/** Lists whose order has no meaning. */
-const SETS = /\.(?:Mounts|Ports|Env)$/
+/** Lists whose order has no meaning. The docker CLI sends `Binds` in random order. */
+const SETS = /\.(?:Mounts|Ports|Env|Binds)$/
 
 /** Fields whose values depend on the machine or on chance, with a function that describes them. */
 const DESCRIBERS: readonly (readonly [RegExp, (value: unknown) => unknown])[] = [
