@@ -92,6 +92,8 @@ const FIRST_FORMATS = {
   rebalancing: 3,
   /** A restored service can wait for its volumes. Older leaders would start it immediately. */
   restoreHold: 3,
+  /** Tasks can have a runtime, devices or a user namespace. Older nodes would ignore them. */
+  runOptions: 3,
   /** The store records which node has each slot's volumes, and tasks can be pinned to that node. */
   slotVolumes: 3,
   /** A snapshot holds each distinct task template only once. */

@@ -1,6 +1,7 @@
 /** The `/services*` routes, except for logs. */
 import { features, requiredFormat } from '../../store/features.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import { withRunOptions } from '../../store/specs/run-options.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -97,7 +98,8 @@ function specWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
 
 async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
-  const requested = decodeServiceSpec(await jsonBody(request))
+  const decoded = decodeServiceSpec(await jsonBody(request))
+  const requested = withRunOptions(decoded, features(store).runOptions)
   const named =
     requested.Name === ''
       ? { ...requested, Name: generateServiceName(store, request.requestId) }
@@ -124,7 +126,10 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const defaultReplicas = isAutoscaled(store, service.spec) ? replicasOf(service.spec) : 1
   const decoded = decodeServiceSpec(await jsonBody(request), defaultReplicas)
   const completed = request.isSkeinClient ? decoded : withSwapSettings(decoded, service.spec)
-  const submitted = toStoredForm(completed, service.spec)
+  const submitted = toStoredForm(
+    withRunOptions(completed, features(store).runOptions),
+    service.spec,
+  )
   const rollback = request.query.get('rollback') === 'previous'
   const requested = rollback
     ? submitted

@@ -37,7 +37,8 @@ function jobJson(spec: ServiceSpec): object {
 
 /** Formats the task template of a service or a task. */
 export function templateJson(template: TaskSpec): object {
-  const { ImagePlatforms: _platforms, ImageLookup: _lookup, ...visible } = template
+  const { ImagePlatforms: _platforms, ImageLookup: _lookup, ...withOptions } = template
+  const { RunOptions: _options, ...visible } = withOptions
   const { ForceUpdate: count = 0, RestartPolicy, ...rest } = visible
   return {
     ...rest,

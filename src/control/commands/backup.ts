@@ -20,6 +20,7 @@ import { CONTENT } from '../../store/tables/secrets.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { withRunOptions } from '../../store/specs/run-options.ts'
 import { invalidLabels } from '../../store/specs/service-labels.ts'
 import { createService } from './commands.ts'
 import { createFile } from './secret-commands.ts'
@@ -154,7 +155,8 @@ export function restoreDefinition(
   }
   // An older release may have stored any value in a label that it did not know.
   const invalid = invalidLabels(saved.spec.Labels)
-  const supported = withSupportedLookup(store, withoutLabels(saved.spec, invalid))
+  const valid = withRunOptions(withoutLabels(saved.spec, invalid), features(store).runOptions)
+  const supported = withSupportedLookup(store, valid)
   const spec = withMappedIds(supported, saved.account, ids)
   const { completed = 0, lastExecution = at } = saved.job ?? {}
   const state = withoutUndefined({

@@ -4,6 +4,7 @@ import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import { AUTOSCALE_LABEL, parseAutoscalePolicy } from './autoscale-policy.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
+import { RUNTIME_LABEL, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
 /**
@@ -96,6 +97,13 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
   [REBALANCE_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('rebalancing') }],
+  [
+    RUNTIME_LABEL,
+    {
+      ...accepting(isRuntimeName, 'the name of a runtime in lower case, such as "containerd"'),
+      since: requiredFormat('runOptions'),
+    },
+  ],
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
   [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])

@@ -246,6 +246,12 @@ export interface NetworkAttachment {
   readonly DriverOpts?: Labels
 }
 
+/** Settings of a task that Docker's service API has no fields for; see `run-options.ts`. */
+export interface RunOptions {
+  /** Defaults to the node's default runtime. */
+  readonly runtime?: string
+}
+
 /** The template of a service's tasks. */
 export interface TaskSpec {
   readonly ContainerSpec: ContainerSpec
@@ -274,6 +280,11 @@ export interface TaskSpec {
    * which case only mirrors are asked. Users neither write nor see it.
    */
   readonly ImageLookup?: 'hub' | 'swarm'
+  /**
+   * Parsed from the service's labels. Requires the `runOptions` feature. Users neither write nor
+   * see it.
+   */
+  readonly RunOptions?: RunOptions
   /** These fields are ignored, because tasks are always containers. */
   readonly Runtime?: string
   readonly PluginSpec?: object

@@ -1,0 +1,31 @@
+/**
+ * Settings of a task that Docker's service API has no fields for. Users write them as service
+ * labels. The API parses the labels into the task template, so a change rolls out and rolls back
+ * like any other, and a node can restart a task without its service.
+ */
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
+
+/** Names the runtime that runs the service's tasks, such as `containerd`. */
+export const RUNTIME_LABEL = 'skein.runtime'
+
+/** Whether `name` can be the name of a runtime. */
+export function isRuntimeName(name: string): boolean {
+  return /^[a-z0-9][a-z0-9_.-]{0,62}$/.test(name)
+}
+
+/** Sets `RunOptions` from the spec's labels, replacing any value that a client has sent. */
+export function withRunOptions(spec: ServiceSpec, isSupported: boolean): ServiceSpec {
+  const { RunOptions: _sent, ...template } = spec.TaskTemplate
+  const options = isSupported ? parseRunOptions(spec.Labels ?? {}) : {}
+  const isEmpty = Object.keys(options).length === 0
+  return { ...spec, TaskTemplate: isEmpty ? template : { ...template, RunOptions: options } }
+}
+
+/** Skips invalid values, which only a release that did not know the label can have stored. */
+function parseRunOptions(labels: Labels): RunOptions {
+  const runtime = labels[RUNTIME_LABEL]
+  return withoutUndefined({
+    runtime: runtime !== undefined && isRuntimeName(runtime) ? runtime : undefined,
+  })
+}
