@@ -136,6 +136,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'dashboard',
   ],
   cli: [
+    'runtime/classes/runtime-definition.ts',
     'base',
     'formats',
     'host',
@@ -288,6 +289,17 @@ test('no top-level folder imports from one above it', (t) => {
     )
   })
   t.deepEqual(upwards, [])
+})
+
+test('only the executors know the files in a task directory', (t) => {
+  const internals = /^src\/runtime\/(?:shared\/(?:task|memory)-files|oci\/bundle|process\/)/
+  const paths = globSync('src/**/*.ts').filter((path) => !/^src\/runtime\/|test/.test(path))
+  const leaks = paths.flatMap((path) =>
+    importedFiles(path, readFileSync(path, 'utf8'))
+      .filter((target) => internals.test(target))
+      .map((target) => `${path} may not import ${target}`),
+  )
+  t.deepEqual(leaks, [])
 })
 
 test('the import rules cover static, side-effect and dynamic imports', (t) => {

@@ -22,6 +22,7 @@ import { probeRuntimes } from '../../src/runtime/oci/probe.ts'
 import { makeRootfs } from '../../src/runtime/testing/rootfs.ts'
 import { testPlan } from '../../src/runtime/testing/test-plans.ts'
 import { PRINT_LIMITS } from '../harness/cgroup-limits.ts'
+import { requireCapability } from '../../src/runtime/classes/runtimes.ts'
 
 const MIB = 2 ** 20
 const Path = '/dev/loop0'
@@ -77,7 +78,7 @@ const print = async (): Promise<void> => {
   })
   const read = (name: string): string =>
     readFileSync(`/proc/${pid}/root/sys/fs/cgroup/${name}`, 'utf8')
-  const usage = await executor.operations.usage(plan.directory)
+  const usage = await requireCapability(executor, 'stats').usage(plan.directory)
   const { quotaUs = 'max', periodUs = 100_000 } = usage.cpuLimit ?? {}
   assert.equal(`${quotaUs} ${periodUs}\n`, read('cpu.max'))
   assert.equal(usage.memoryLimitBytes, Number(read('memory.max')))
@@ -88,7 +89,7 @@ await print()
 for (const change of CHANGES) {
   request = applyChanges(request, decodeContainerChanges(change))
   const limits = { resources: request.spec.Resources, kernel: request.local.limits }
-  await executor.updateLimits(plan.directory, limits)
+  await requireCapability(executor, 'update').updateLimits(plan.directory, limits)
   await print()
 }
 await executor.remove(plan.directory)

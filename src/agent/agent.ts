@@ -37,15 +37,14 @@ import {
 } from './local-restarts.ts'
 import { cannotEncryptError } from '../runtime/encryption-error.ts'
 import { hostNameservers } from './nameservers.ts'
-import type { Executor, TaskPlan } from '../runtime/executor.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import type { TaskPlan } from '../runtime/executor.ts'
 import { PartitionContracts } from './partition/partition-contracts.ts'
 import type { ContractSupport } from './partition/partition-contracts.ts'
 import type { Balancers } from './quiesce.ts'
 import { StatusReporter, pause } from './status-reporter.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
-import { TaskFiles } from '../runtime/shared/task-files.ts'
-import { readTaskLog } from '../runtime/output/task-log.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
 import { buildTaskFiles, buildPlan, taskNetworking } from './task-plan.ts'
 import type { TaskContext } from './task-plan.ts'
@@ -63,7 +62,7 @@ interface AgentComponents {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly images: Images
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   /** Omit this if no load balancer routes connections to tasks. */
   readonly balancers?: Balancers
   readonly volumes?: TaskVolumes | undefined
@@ -132,7 +131,7 @@ export class Agent {
 
   constructor(components: AgentComponents, options: AgentOptions) {
     const { nodeId, dataDirectory } = options
-    const { executor, clock, log, openPorts, store, balancers, volumes } = components
+    const { runtimes, clock, log, openPorts, store, balancers, volumes } = components
     this.#components = components
     this.#options = options
     this.#directories = new TaskDirectories(dataDirectory)
@@ -153,7 +152,7 @@ export class Agent {
     })
     this.#runnerComponents = {
       contracts: this.#contracts,
-      executor,
+      runtimes,
       clock,
       log,
       store,
@@ -209,7 +208,7 @@ export class Agent {
     const timeout = pause(this.#components.clock, FINAL_REPORT_TIMEOUT_MS, this.#stopping.signal)
     await Promise.race([this.#reporter.settled(), timeout])
     await this.stop()
-    await this.#components.executor.dispose()
+    await this.#components.runtimes.builtin.dispose()
   }
 
   /** Returns this node's tasks with their latest status, including those not yet in the store. */
@@ -238,7 +237,7 @@ export class Agent {
     if (runner === undefined) throw taskNotFoundError(taskId)
     const onSignal = runner.observer?.onStopSignal
     const options = { ...stopOptions(runner.record), ...withoutUndefined(overrides), onSignal }
-    await this.#components.executor.stop(this.#directories.path(taskId), options)
+    await this.#components.runtimes.stop(this.#directories.path(taskId), options)
   }
 
   /**
@@ -250,13 +249,9 @@ export class Agent {
     if (!/^[0-9a-z]+$/.test(taskId) || !existsSync(directory)) {
       throw taskNotFoundError(taskId)
     }
-    return readTaskLog(new TaskFiles(directory), query, {
-      clock: this.#components.clock,
-      readers: this.#components.executor.operations.logReaders,
-      isFinished: () => {
-        const status = this.#runners.get(taskId)?.runner.status
-        return Promise.resolve(status === undefined || isTerminal(status.state))
-      },
+    return this.#components.runtimes.logs.read(directory, query, () => {
+      const status = this.#runners.get(taskId)?.runner.status
+      return Promise.resolve(status === undefined || isTerminal(status.state))
     })
   }
 
@@ -424,8 +419,9 @@ export class Agent {
   }
 
   async #plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
-    const { store, images, executor } = this.#components
+    const { store, images, runtimes } = this.#components
     const { task } = record
+    const { hasNetwork } = await runtimes.select(task.spec)
     const credentials = this.#components.credentialsOf?.(task)
     const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
     const options = { signal, credentials, lookup, isRepeated: true } as const
@@ -441,8 +437,8 @@ export class Agent {
         networkOf: (id) => store.get('networks', id),
         ingress: store.list('networks').find(({ spec }) => spec.Ingress === true),
       }) ?? record.networking
-    if (attachment?.isEncrypted === true && !executor.hasNetwork) throw cannotEncryptError(task.id)
-    const networking = executor.hasNetwork ? attachment : undefined
+    if (attachment?.isEncrypted === true && !hasNetwork) throw cannotEncryptError(task.id)
+    const networking = hasNetwork ? attachment : undefined
     const directory = this.#directories.path(task.id)
     const context = this.taskContext(task)
     return buildPlan({
@@ -488,7 +484,7 @@ export class Agent {
     // If the store has the task, it is adopted using the store's record.
     if (this.#components.store.get('tasks', id) !== undefined) return
     try {
-      await this.#components.executor.remove(this.#directories.path(id))
+      await this.#components.runtimes.remove(this.#directories.path(id))
     } catch (error) {
       this.#components.log.error(
         { task: id, err: errorText(error) },

@@ -2,30 +2,21 @@
  * Reloads the configs of a running container (`Task.reload`): replaces its files, then sends the
  * service's reload signal to its process. On failure, the container is left as it is and the error
  * is reported.
- *
- * A program that has just started may have read the old files but not yet installed a handler, so
- * the signal is delayed until the program has a handler for it.
  */
-import type { Clock } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { signalNumber } from '../formats/signals.ts'
 import { truncateReportText } from '../store/report-limits.ts'
 import type { Task, TaskReload, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { readTextFile } from '../base/json-file.ts'
-import { replaceMemoryFiles, markNotified } from '../runtime/shared/memory-files.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { InjectedFile } from '../runtime/executor.ts'
-import { signalProcess } from '../host/process-identity.ts'
-import { pause } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
-import { TaskFiles } from '../runtime/shared/task-files.ts'
 
 /** How long after a program starts we wait for its handler before sending the signal anyway. */
 const HANDLER_TIMEOUT_MS = 10_000
-const POLL_MS = 100
 
 export interface ReloadComponents {
-  readonly clock: Clock
+  readonly runtimes: Runtimes
   readonly log: Logger
   /**
    * Returns the task's desired files.
@@ -92,29 +83,17 @@ async function tryReload(
 }
 
 async function reloadFiles(
-  { clock, files }: ReloadComponents,
+  { runtimes, files }: ReloadComponents,
   task: ReloadableTask,
   { reload, signal }: { readonly reload: TaskReload; readonly signal: AbortSignal },
 ): Promise<void> {
   const { directory, startedMs } = task
-  const identity = await new TaskFiles(directory).readProcess()
-  if (identity === undefined) return
-  const { pid } = identity
-  if (!(await replaceMemoryFiles(directory, { pid, files: files(task.record().task) }))) return
-  const number = signalNumber(reload.signal)
-  while (!(await handlesSignal(pid, number))) {
-    if (clock.monotonicMs() - startedMs >= HANDLER_TIMEOUT_MS) break
-    if (!(await pause(clock, POLL_MS, signal))) return
-  }
-  signalProcess(identity, number)
-  await markNotified(directory)
-}
-
-/** Whether the process has a handler for the signal, or blocks it to receive it synchronously. */
-async function handlesSignal(pid: number, number: number): Promise<boolean> {
-  const text = (await readTextFile(`/proc/${pid}/status`)) ?? ''
-  return [...text.matchAll(/^Sig(?:Cgt|Blk):\s*([\da-f]+)$/gm)].some(([, mask]) => {
-    return ((BigInt(`0x${mask}`) >> BigInt(number - 1)) & 1n) === 1n
+  const capability = await runtimes.require(directory, 'reload')
+  await capability.reload(directory, {
+    files: files(task.record().task),
+    signalNumber: signalNumber(reload.signal),
+    handlerDeadlineMs: startedMs + HANDLER_TIMEOUT_MS,
+    signal,
   })
 }
 

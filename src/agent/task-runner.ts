@@ -26,18 +26,15 @@ import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Semaphore } from '../base/semaphore.ts'
-import { logDriverOf } from '../store/specs/log-driver.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { classifyUnwatchedExit } from '../runtime/shared/exit-watch.ts'
-import { logLimits } from '../runtime/output/log-limits.ts'
-import { LogRotation } from '../runtime/output/log-rotation.ts'
+import { classifyUnwatchedExit } from '../runtime/task-runs.ts'
+import type { LogRotation } from '../runtime/output/log-rotation.ts'
 import { observe, observeExit } from './observations.ts'
 import type { ContractGuard } from './partition/contract-guard.ts'
 import type { PartitionContracts } from './partition/partition-contracts.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
-import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { watchTask } from './task-watch.ts'
 import type { TaskProcess, WatchComponents } from './task-watch.ts'
 import type { RunObserver } from './run-observer.ts'
@@ -211,7 +208,7 @@ export class TaskRunner {
 
   /** Runs the task's loop. Resolves when its directory has been deleted or the agent stops. */
   async run(): Promise<void> {
-    const { signal, executor, directories, log } = this.#components
+    const { signal, runtimes, directories, log } = this.#components
     try {
       for (
         let next = await this.#runAttempt();
@@ -221,7 +218,7 @@ export class TaskRunner {
         await this.#restart(next)
       }
       await this.#until(() => this.#removed)
-      await executor.remove(directories.path(this.id))
+      await runtimes.remove(directories.path(this.id))
       await directories.delete(this.id)
       this.observer?.onRemove?.()
     } catch (error) {
@@ -260,14 +257,14 @@ export class TaskRunner {
     if (contract === undefined) return undefined
     return contracts?.guard({
       contract,
-      files: new TaskFiles(directories.path(this.id)),
+      directory: directories.path(this.id),
       record: () => this.#record,
       onStopSignal: this.observer?.onStopSignal,
     })
   }
 
   async #restart(next: RestartState): Promise<void> {
-    await this.#components.executor.remove(this.#components.directories.path(this.id))
+    await this.#components.runtimes.remove(this.#components.directories.path(this.id))
     this.observer?.onRemove?.()
     const { status, delayNs = 0, isDelayedFirst = false } = next
     const { restarts } = next.task
@@ -281,16 +278,14 @@ export class TaskRunner {
 
   /** Advances through the states and returns the final status. */
   async #runToExit(): Promise<TaskStatus> {
-    const { executor, directories, signal } = this.#components
+    const { runtimes, directories, signal } = this.#components
     const directory = directories.path(this.id)
-    const presence = await executor.inspect(directory)
+    const presence = await runtimes.inspect(directory)
     await this.#guard?.adopt(presence.state)
     signal.throwIfAborted()
     switch (presence.state) {
       case 'exited':
-        return this.#exitStatus(
-          await classifyUnwatchedExit(new TaskFiles(directory), presence.exit, this.task),
-        )
+        return this.#exitStatus(await classifyUnwatchedExit(directory, presence.exit, this.task))
       case 'running':
         return this.#createLogRotation().rotateWhile(() => this.#watch(presence))
       case 'created':
@@ -307,7 +302,7 @@ export class TaskRunner {
   async #prepareAndRun(): Promise<TaskStatus> {
     const stopping = this.#stopping.signal
     const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
-    const rejection = this.#guard?.admit()
+    const rejection = await this.#guard?.admit()
     if (rejection !== undefined) return this.#buildStatus('rejected', rejection)
     await this.#transition('accepted')
     await this.#components.predecessorReleased(this.task, combinedSignal)
@@ -319,9 +314,9 @@ export class TaskRunner {
     await this.#transition('preparing')
     const plan = await this.#planWithRetries(combinedSignal)
     this.#recordPlan(plan)
-    const { executor, slots, volumes } = this.#components
+    const { runtimes, slots, volumes } = this.#components
     if (volumes !== undefined) await rejectOnAbort(combinedSignal, volumes.prepare(plan))
-    await slots.run(combinedSignal, () => executor.prepare(plan, { signal: combinedSignal }))
+    await slots.run(combinedSignal, () => runtimes.prepare(plan, { signal: combinedSignal }))
     await this.#transition('ready')
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
@@ -333,10 +328,8 @@ export class TaskRunner {
   }
 
   #createLogRotation(): LogRotation {
-    const { clock, log, executor, directories } = this.#components
-    const components = { clock, log, readers: executor.operations.logReaders }
-    const files = new TaskFiles(directories.path(this.id))
-    return new LogRotation(components, files, logLimits(logDriverOf(this.task)))
+    const { log, runtimes, directories } = this.#components
+    return runtimes.logs.rotation(directories.path(this.id), this.task, log)
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
@@ -372,7 +365,7 @@ export class TaskRunner {
   async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
     await this.#components.checkHostPorts?.(this.task)
     await this.#transition('starting')
-    const start = (): Promise<TaskProcess> => this.#components.executor.start(plan)
+    const start = (): Promise<TaskProcess> => this.#components.runtimes.start(plan)
     const process = await (this.#guard?.start(start, signal) ?? start())
     this.#startedMs = this.#components.clock.monotonicMs()
     return process
@@ -415,7 +408,7 @@ export class TaskRunner {
   async #failureStatus(error: unknown): Promise<TaskStatus> {
     this.#failedBeforeStart = !this.#wasStarted()
     const directory = this.#components.directories.path(this.id)
-    await this.#components.executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+    await this.#components.runtimes.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     if (this.#stopping.signal.aborted) return this.#buildStatus('shutdown')
     const expiry = this.#guard?.explain(undefined)
     if (expiry !== undefined) return this.#buildStatus('shutdown', { err: expiry })
@@ -464,7 +457,7 @@ export class TaskRunner {
   async #release(): Promise<void> {
     await this.#createLogRotation().finish()
     try {
-      await this.#components.executor.release(this.#components.directories.path(this.id))
+      await this.#components.runtimes.release(this.#components.directories.path(this.id))
       const volumes = await this.#components.volumes?.release(this.id)
       this.observer?.onRelease?.(volumes ?? [])
     } catch (error) {

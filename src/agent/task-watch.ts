@@ -16,16 +16,16 @@ import type { MonitorComponents } from './health/health-monitor.ts'
 import { watchTargetPorts } from './health/target-ports.ts'
 import { watchConfigReloads } from './config-reload.ts'
 import type { ReloadComponents, ReloadableTask } from './config-reload.ts'
-import type { Executor, TaskExit } from '../runtime/executor.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import type { TaskExit } from '../runtime/executor.ts'
 import { quiesce } from './quiesce.ts'
 import type { QuiesceComponents } from './quiesce.ts'
 import type { RunObserver } from './run-observer.ts'
 import { stopGraceMs } from '../runtime/shared/stop-process.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
-export interface WatchComponents
-  extends Omit<MonitorComponents, 'executor'>, QuiesceComponents, ReloadComponents {
-  readonly executor: Executor
+export interface WatchComponents extends MonitorComponents, QuiesceComponents, ReloadComponents {
+  readonly runtimes: Runtimes
   /** Aborts when the agent stops. Containers keep running. */
   readonly signal: AbortSignal
   /** Whether unhealthy tasks keep running. */
@@ -50,7 +50,7 @@ interface WatchedTask extends ReloadableTask {
  * @throws the reason of `components.signal`
  */
 export async function watchTask(components: WatchComponents, task: WatchedTask): Promise<TaskExit> {
-  const { executor, signal } = components
+  const { runtimes, signal } = components
   const done = new AbortController()
   const unhealthy = new AbortController()
   const ready = Promise.withResolvers<void>()
@@ -70,7 +70,7 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   const interruptSignal = AbortSignal.any([signal, task.stopping, unhealthy.signal])
   try {
     const onOutOfMemory = task.observer?.onOutOfMemory
-    return await executor.wait(task.directory, { signal: interruptSignal, onOutOfMemory })
+    return await runtimes.wait(task.directory, { signal: interruptSignal, onOutOfMemory })
   } catch (error) {
     signal.throwIfAborted()
     if (!interruptSignal.aborted) throw error
@@ -83,8 +83,8 @@ export async function watchTask(components: WatchComponents, task: WatchedTask):
   await monitoring
   await quiesce(components, () => task.record())
   const onSignal = task.observer?.onStopSignal
-  await executor.stop(task.directory, { ...stopOptions(task.record()), onSignal })
-  return executor.wait(task.directory, { signal })
+  await runtimes.stop(task.directory, { ...stopOptions(task.record()), onSignal })
+  return runtimes.wait(task.directory, { signal })
 }
 
 /** Reports closed target ports. A failure is only logged, because the task may be fine. */

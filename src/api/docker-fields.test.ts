@@ -164,10 +164,11 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     (field) => `${MOUNT}.VolumeOptions.${field}`,
   ),
   'control/commands/mounts.ts': [`${MOUNT}.VolumeOptions.DriverConfig.Name`],
+  'runtime/oci/container-bundles.ts': ['Dir', 'Init', 'User', 'Groups'].map(
+    (field) => `${CONTAINER}.${field}`,
+  ),
   'runtime/oci/oci-executor.ts': [
-    ...['Dir', 'Init', 'TTY', 'OpenStdin', 'User', 'Groups'].map(
-      (field) => `${CONTAINER}.${field}`,
-    ),
+    ...['TTY', 'OpenStdin'].map((field) => `${CONTAINER}.${field}`),
     `${TASK}.LogDriver.Name`,
   ],
   'runtime/oci/resources.ts': [`${TASK}.Resources.Limits`],

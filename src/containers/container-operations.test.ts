@@ -9,7 +9,7 @@ import { buffer } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { startTask, untilOutput } from '../runtime/testing/executor-conformance.ts'
-import { chooseTestExecutor } from '../runtime/testing/executors.ts'
+import { runtimesOf, chooseTestExecutor } from '../runtime/testing/executors.ts'
 import { buildTestImage, makeRootfs, singleImageStore } from '../runtime/testing/rootfs.ts'
 import type { PlanOptions } from '../runtime/testing/test-plans.ts'
 import type { NodeContainer } from '../api/containers/container-ports.ts'
@@ -30,7 +30,8 @@ import { ContainerPauses } from './pauses.ts'
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-operations-'))
 const rootfs = join(dataDirectory, 'rootfs')
 const executor = await chooseTestExecutor({ dataDirectory })
-const pauses = await ContainerPauses.open({ executor, log: silentLogger }, dataDirectory)
+const runtimes = runtimesOf(executor, dataDirectory)
+const pauses = await ContainerPauses.open({ runtimes, log: silentLogger }, dataDirectory)
 const noExecutor = { need: 'executor', reason: executor.reason }
 const prerequisite = firstMissing('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
 if (prerequisite === undefined) await makeRootfs(rootfs)
@@ -48,7 +49,7 @@ function operationsFor(
   lifecycle: Partial<Lifecycle> = {},
 ): NodeContainerOperations {
   const components = {
-    executor,
+    runtimes,
     pauses,
     clock: systemClock,
     events: new EventLog(systemClock),

@@ -6,11 +6,9 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import type { OpenRoot } from './standalone/stopped-rootfs.ts'
-import type { Executor } from '../runtime/executor.ts'
-import { INIT_PATH } from '../runtime/oci/init.ts'
-import { readBundle } from '../runtime/oci/bundle.ts'
-import { TaskFiles } from '../runtime/shared/task-files.ts'
-import { readTaskLog } from '../runtime/output/task-log.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import type { Capabilities, WritableLayer } from '../runtime/capabilities.ts'
+import { requireCapability } from '../runtime/classes/runtimes.ts'
 import { isUp } from '../api/containers/container-filters.ts'
 import type {
   ContainerFile,
@@ -47,7 +45,7 @@ import { unpackInRoot } from './tar-in.ts'
 import { containerEvent } from '../api/system/local-events.ts'
 
 export interface ContainerOperationsComponents {
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly clock: Clock
   readonly containers: NodeContainers
   readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onSignal'>
@@ -65,22 +63,24 @@ export class NodeContainerOperations implements ContainerOperations {
     this.#dataDirectory = dataDirectory
   }
 
-  run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess> {
-    return this.#operations.exec(this.#directory(container), request)
+  async run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess> {
+    const capability = await this.#require(container, 'exec')
+    return capability.exec(this.#directory(container), request)
   }
 
-  attach(
+  async attach(
     container: NodeContainer,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<ProcessSession> {
     const directory = this.#directory(container)
-    return isUp(container)
-      ? this.#operations.attach(directory)
-      : this.#operations.attachAtStart(directory, signal)
+    if (isUp(container)) return (await this.#require(container, 'attach')).attach(directory)
+    const executor = await this.#components.runtimes.select(container.task.spec)
+    return requireCapability(executor, 'attach').attachAtStart(directory, signal)
   }
 
   async resize(container: NodeContainer, size: TerminalSize): Promise<void> {
-    await this.#operations.resize(this.#directory(container), size)
+    const attach = await this.#require(container, 'attach')
+    await attach.resize(this.#directory(container), size)
     this.#emit(container, 'resize', { height: String(size.rows), width: String(size.columns) })
   }
 
@@ -88,25 +88,25 @@ export class NodeContainerOperations implements ContainerOperations {
     container: NodeContainer,
     options: Parameters<ContainerOperations['waitForExit']>[1],
   ): Promise<number> {
-    const { containers, lifecycle, events, executor, clock } = this.#components
+    const { containers, lifecycle, events, runtimes, clock } = this.#components
     if (container.local !== undefined) {
       return waitForStandalone({ containers, lifecycle, events }, container, options)
     }
-    const exit = () => executor.wait(this.#directory(container), options)
+    const exit = () => runtimes.wait(this.#directory(container), options)
     return waitForTask({ containers, clock, exit }, container, options)
   }
 
   async kill(container: NodeContainer, signalName: string): Promise<void> {
-    const { lifecycle } = this.#components
+    const { lifecycle, runtimes } = this.#components
     const signal = signalNumber(signalName)
     const directory = this.#directory(container)
     if (container.local !== undefined) lifecycle.onSignal(container.id, signalName)
-    await this.#operations.signal(directory, signal)
+    await runtimes.signal(directory, signal)
     this.#emit(container, 'kill', { signal: String(signal) })
     // A frozen process only handles signals once it is thawed, so thaw it to make KILL take effect
     // immediately.
-    if (signal === signalNumber('KILL') && (await this.#operations.isFrozen(directory))) {
-      await this.#operations.setFrozen(directory, false)
+    if (signal === signalNumber('KILL') && (await runtimes.isFrozen(directory))) {
+      await (await this.#require(container, 'pause')).setFrozen(directory, false)
     }
   }
 
@@ -131,23 +131,24 @@ export class NodeContainerOperations implements ContainerOperations {
 
   isFrozen(container: NodeContainer): Promise<boolean> {
     return isUp(container)
-      ? this.#operations.isFrozen(this.#directory(container))
+      ? this.#components.runtimes.isFrozen(this.#directory(container))
       : Promise.resolve(false)
   }
 
   async processes(container: NodeContainer, psArguments: string): Promise<ProcessTable> {
-    const pids = await this.#operations.processes(this.#directory(container))
+    const stats = await this.#require(container, 'stats')
+    const pids = await stats.processes(this.#directory(container))
     const table = await readProcessTable(pids, psArguments)
     this.#emit(container, 'top')
     return table
   }
 
-  usage(container: NodeContainer): Promise<ContainerUsage> {
-    return this.#operations.usage(this.#directory(container))
+  async usage(container: NodeContainer): Promise<ContainerUsage> {
+    return (await this.#require(container, 'stats')).usage(this.#directory(container))
   }
 
   async *logs(container: NodeContainer, options: LogOptions): AsyncGenerator<LogRecord> {
-    const { clock, containers } = this.#components
+    const { runtimes, containers } = this.#components
     const { follow, tail, sinceMs, signal, ...streams } = options
     const since = sinceMs === undefined ? undefined : wallTimeText(sinceMs)
     const isFinished = (): Promise<boolean> => {
@@ -155,9 +156,7 @@ export class NodeContainerOperations implements ContainerOperations {
       return Promise.resolve(current === undefined || !isUp(current))
     }
     const query = withoutUndefined({ follow, tail, since, signal })
-    const files = new TaskFiles(this.#directory(container))
-    const readers = this.#operations.logReaders
-    for await (const line of readTaskLog(files, query, { clock, isFinished, readers })) {
+    for await (const line of runtimes.logs.read(this.#directory(container), query, isFinished)) {
       if (streams[line.stream]) yield toLogRecord(container.task, line)
     }
   }
@@ -167,27 +166,26 @@ export class NodeContainerOperations implements ContainerOperations {
     const signal = AbortSignal.timeout(IMAGE_TIMEOUT_MS)
     const name = container.local?.imageId ?? container.task.spec.ContainerSpec.Image
     const image = await ensure.call(this.#components.images, name, { signal })
-    return listFileChanges(join(this.#directory(container), 'upper'), image.layerDirectories)
+    const { upper } = await this.#writableLayer(container)
+    return listFileChanges(upper, image.layerDirectories)
   }
 
   async openLayer(
     container: NodeContainer,
     { pause }: { readonly pause: boolean },
   ): Promise<ContainerLayer> {
-    if (this.#components.executor.isolation !== 'container') {
+    if (!(await this.#components.runtimes.of(this.#directory(container))).hasNetwork) {
       throw cannotCommitError(container, 'this node runs tasks as plain processes')
     }
     await using opened = new AsyncDisposableStack()
     const root = opened.use(await this.#openRoot(container, false))
-    const directory = this.#directory(container)
-    const upper = join(directory, 'upper')
+    const { upper, imageDigest, mountPoints } = await this.#writableLayer(container)
     if (!existsSync(upper)) {
       throw cannotCommitError(container, 'this node cannot use overlayfs to track its changes')
     }
     const { Image: name, Mounts: mounts = [] } = container.task.spec.ContainerSpec
-    const { imageDigest, mountPoints = [] } = (await readBundle(directory)) ?? {}
     // A stopped container is opened without its own mounts, so its bundle does not list them.
-    const ownMountPoints = [INIT_PATH, ...mounts.map(({ Target: target }) => target)]
+    const ownMountPoints = mounts.map(({ Target: target }) => target)
     const files = { root: root.path, upper, mountPoints: [...mountPoints, ...ownMountPoints] }
     const { packChanges } = await import('./changed-layer.ts')
     const resources = opened.move()
@@ -236,8 +234,15 @@ export class NodeContainerOperations implements ContainerOperations {
     await syncRoot(root.path)
   }
 
-  get #operations(): Executor['operations'] {
-    return this.#components.executor.operations
+  #require<Name extends keyof Capabilities>(
+    container: NodeContainer,
+    name: Name,
+  ): Promise<Capabilities[Name]> {
+    return this.#components.runtimes.require(this.#directory(container), name)
+  }
+
+  async #writableLayer(container: NodeContainer): Promise<WritableLayer> {
+    return (await this.#require(container, 'diff')).writableLayer(this.#directory(container))
   }
 
   #emit(container: NodeContainer, action: string, extra?: EventAttributes): void {
@@ -252,7 +257,8 @@ export class NodeContainerOperations implements ContainerOperations {
     const stoppedRoot =
       container.local && (await this.#components.lifecycle.openRoot(container.id, withMounts))
     if (stoppedRoot !== undefined) return stoppedRoot
-    const path = await this.#operations.root(this.#directory(container), { withMounts })
+    const copy = await this.#require(container, 'copy')
+    const path = await copy.root(this.#directory(container), { withMounts })
     return { path, [Symbol.asyncDispose]: () => Promise.resolve() }
   }
 

@@ -10,7 +10,7 @@
 import { existsSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import type { Executor } from '../runtime/executor.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
@@ -18,7 +18,7 @@ import { SerialQueues } from '../base/serial-queue.ts'
 const MARKER_FILE = 'paused-for-backup'
 
 interface Components {
-  readonly executor: { readonly operations: Pick<Executor['operations'], 'setFrozen' | 'isFrozen'> }
+  readonly runtimes: Pick<Runtimes, 'require' | 'isFrozen'>
   readonly log: Logger
 }
 
@@ -60,7 +60,7 @@ export class ContainerPauses {
   pause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
-      await this.#operations.setFrozen(directory, true)
+      await this.#setFrozen(directory, true)
       if (!this.#backupCounts.has(directory)) onChange?.(true)
       await rm(markerPath(directory), { force: true })
       return true
@@ -74,7 +74,7 @@ export class ContainerPauses {
    */
   unpause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
-      if (!(await this.#operations.isFrozen(directory))) return false
+      if (!(await this.#components.runtimes.isFrozen(directory))) return false
       if (!this.#backupCounts.has(directory)) await this.#thaw(directory, onChange)
       else if (existsSync(markerPath(directory))) throw pausedForBackupError(directory)
       else await writeFile(markerPath(directory), '')
@@ -93,9 +93,9 @@ export class ContainerPauses {
     try {
       await this.#queues.run(directory, async () => {
         this.#backupCounts.set(directory, (this.#backupCounts.get(directory) ?? 0) + 1)
-        if (await this.#operations.isFrozen(directory)) return
+        if (await this.#components.runtimes.isFrozen(directory)) return
         await writeFile(markerPath(directory), '')
-        await this.#operations.setFrozen(directory, true)
+        await this.#setFrozen(directory, true)
         onChange?.(true)
       })
     } catch (error) {
@@ -105,8 +105,9 @@ export class ContainerPauses {
     return { [Symbol.asyncDispose]: release }
   }
 
-  get #operations(): Components['executor']['operations'] {
-    return this.#components.executor.operations
+  async #setFrozen(directory: string, isFrozen: boolean): Promise<void> {
+    const pause = await this.#components.runtimes.require(directory, 'pause')
+    await pause.setFrozen(directory, isFrozen)
   }
 
   async #release(directory: string, onChange?: PauseListener): Promise<void> {
@@ -120,7 +121,9 @@ export class ContainerPauses {
   }
 
   async #isPausedByUser(directory: string): Promise<boolean> {
-    return (await this.#operations.isFrozen(directory)) && !existsSync(markerPath(directory))
+    return (
+      (await this.#components.runtimes.isFrozen(directory)) && !existsSync(markerPath(directory))
+    )
   }
 
   async #thawIfMarked(directory: string, onChange?: PauseListener): Promise<void> {
@@ -129,7 +132,7 @@ export class ContainerPauses {
 
   async #thaw(directory: string, onChange?: PauseListener): Promise<void> {
     try {
-      await this.#operations.setFrozen(directory, false)
+      await this.#setFrozen(directory, false)
       onChange?.(false)
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.

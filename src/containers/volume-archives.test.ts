@@ -5,7 +5,7 @@ import { buffer, text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import { AgentSuite, NEVER } from '../agent/testing/agent-fixture.ts'
-import { COMPONENTS } from '../runtime/testing/executors.ts'
+import { runtimesOf, COMPONENTS } from '../runtime/testing/executors.ts'
 import { buildTestImage, singleImageStore } from '../runtime/testing/rootfs.ts'
 import { TestCluster } from '../agent/testing/test-cluster.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
@@ -35,7 +35,7 @@ async function setUp(t: ExecutionContext) {
   await writeFile(join(directory, 'volumes/db/table'), 'some rows')
   const components = {
     ...COMPONENTS,
-    executor: at(suite.executors, 0),
+    runtimes: runtimesOf(at(suite.executors, 0), directory),
     containers: new AllContainers([taskContainers(() => fixture.agent.tasks())]),
     images: singleImageStore(buildTestImage(suite.rootfs)),
     events: new EventLog(COMPONENTS.clock),

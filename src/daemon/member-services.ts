@@ -9,7 +9,7 @@ import type { Random } from '../base/random.ts'
 import { Agent } from '../agent/agent.ts'
 import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import type { OpenPortReader } from '../agent/health/listening.ts'
-import type { Executor } from '../runtime/executor.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskDeadlines } from '../runtime/task-deadlines.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -57,7 +57,7 @@ const DRAIN_MS = 1_000
 const PACKETS_TIMEOUT_MS = 2_000
 
 export interface MemberServicesComponents {
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly volumes: VolumeStore
   readonly images: Images & NamedImages
   readonly imagePeers: MeshImagePeers
@@ -97,7 +97,7 @@ export class MemberServices implements AttachedServices {
     member: SwarmMember,
     options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
   ) {
-    const { clock, random, log, executor, volumes, images, openPorts, kernel, keeper } = components
+    const { clock, random, log, runtimes, volumes, images, openPorts, kernel, keeper } = components
     const { nodeId, store, proposer, mesh } = member
     const { dataDirectory } = options
     const shared = { store, proposer, clock, random, log }
@@ -107,7 +107,7 @@ export class MemberServices implements AttachedServices {
     this.agent = new Agent(
       {
         ...shared,
-        executor,
+        runtimes,
         volumes,
         images,
         balancers: this.#drainBarrier,

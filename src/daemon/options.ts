@@ -1,5 +1,6 @@
 /** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
+import type { RuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import type { DashboardPortOptions } from '../api/dashboard/ports.ts'
 import type { MetricsPortOptions } from '../monitoring/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
@@ -67,6 +68,8 @@ export interface DaemonOptions {
    * the default.
    */
   readonly isolation?: (typeof ISOLATION_LEVELS)[number] | undefined
+  /** The runtimes besides the built-in one. */
+  readonly runtimes?: RuntimeOptions
   /** Stops container processes from gaining privileges (setuid) unless their service allows it. */
   readonly noNewPrivileges?: boolean
   /** Resources that the node offers besides CPU and memory. */

@@ -7,7 +7,8 @@ import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
 import { hasErrno } from '../base/json-file.ts'
-import type { Executor } from '../runtime/executor.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import { withBuiltin } from '../runtime/open-runtimes.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
@@ -61,17 +62,16 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     // or an earlier purge was interrupted.
     if (nodeId === '') nodeId = (await kernel.claimedNodeId()) ?? ''
     const executorComponents = { ...components, networks: kernel.taskNetworks, copyLayers }
-    const executor = await chooseExecutor(executorComponents, {
-      dataDirectory,
-      swarm,
-      isolation: 'chroot',
-    })
+    const choice = { dataDirectory, swarm, isolation: 'chroot' } as const
+    const executor = await chooseExecutor(executorComponents, choice)
+    await using runtimes = withBuiltin(executorComponents, choice, () => executor)
+    await runtimes.removeProbes()
     // Detach the tasks' networks directly instead of relying on the executor, because the container
     // runtime may have been uninstalled.
     for (const directory of await directoriesIn(dataDirectory, 'tasks')) {
       await kernel.taskNetworks.detach(basename(directory))
     }
-    await removeTasks(executor, dataDirectory, ['containers', 'tasks'])
+    await removeTasks(runtimes, dataDirectory, ['containers', 'tasks'])
     // No volume is in use any more, so opening the volume store unmounts them all.
     const seal = createOptionsCipher(components, dataDirectory)
     await VolumeStore.open({ ...components, seal }, dataDirectory)
@@ -104,16 +104,16 @@ export async function removeDataDirectory(path: string): Promise<void> {
  * @throws RUNTIME_FAILED
  */
 export async function removeTasks(
-  executor: Executor,
+  runtimes: Runtimes,
   dataDirectory: string,
   kinds: readonly ('containers' | 'tasks')[] = ['tasks'],
 ): Promise<void> {
   const directories = await Promise.all(kinds.map((kind) => directoriesIn(dataDirectory, kind)))
   for (const directory of directories.flat()) {
-    await executor.remove(directory)
+    await runtimes.remove(directory)
     await remove(directory)
   }
-  await executor.dispose()
+  await runtimes.builtin.dispose()
 }
 
 function remove(path: string): Promise<void> {

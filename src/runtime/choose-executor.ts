@@ -25,7 +25,7 @@ import { TaskFiles } from './shared/task-files.ts'
 import { probeScopes } from './shared/task-scope.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
 
-interface ExecutorComponents {
+export interface ExecutorComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger

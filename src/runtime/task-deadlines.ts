@@ -6,7 +6,7 @@
  */
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import type { Clock, Timer } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
@@ -54,12 +54,15 @@ export class TaskDeadlines implements Disposable {
     const deadlines = new TaskDeadlines(components)
     const root = join(dataDirectory, 'tasks')
     const ids = existsSync(root) ? await readdir(root) : []
-    await Promise.all(ids.map((id) => deadlines.#resume(new TaskFiles(join(root, id)))))
+    await Promise.all(ids.map((id) => deadlines.#resume(join(root, id))))
     return deadlines
   }
 
   /** Why this node cannot guarantee that a task ends with its lease, or undefined if it can. */
-  leaseProblem({ name, supportsLeases }: Executor): string | undefined {
+  leaseProblem({
+    name,
+    supportsLeases,
+  }: Pick<Executor, 'name' | 'supportsLeases'>): string | undefined {
     const { keeper } = this.#components
     if (keeper === undefined) return 'it has no keeper'
     if (!supportsLeases) return `its executor is ${name}, not crun or runc with conmon`
@@ -67,40 +70,40 @@ export class TaskDeadlines implements Disposable {
   }
 
   /** Returns the deadline that was last saved for a task's current run. */
-  async read(files: TaskFiles): Promise<TaskDeadline | undefined> {
+  async read(directory: string): Promise<TaskDeadline | undefined> {
     // The cast is safe because only this module writes the file.
-    return (await readJsonFile(await deadlinePath(files))) as TaskDeadline | undefined
+    return (await readJsonFile(await deadlinePath(directory))) as TaskDeadline | undefined
   }
 
   /**
    * Sets a deadline that the keeper must enforce, and resolves once it does.
    * @throws UNAVAILABLE if the keeper cannot, or the task has no process
    */
-  async guarantee(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
+  async guarantee(directory: string, deadline: TaskDeadline): Promise<void> {
     const { keeper } = this.#components
-    const process = await files.readProcess()
+    const process = await new TaskFiles(directory).readProcess()
     if (keeper === undefined) throw new SwarmError('UNAVAILABLE', 'this node has no keeper')
     if (process === undefined) throw new SwarmError('UNAVAILABLE', 'the task has no process')
-    await keeper.setDeadline(files.id, { process, killAtMs: deadline.killAtMs })
-    this.#startTimer(files.id, process, deadline.killAtMs)
-    await this.save(files, deadline)
+    await keeper.setDeadline(basename(directory), { process, killAtMs: deadline.killAtMs })
+    this.#startTimer(basename(directory), process, deadline.killAtMs)
+    await this.save(directory, deadline)
   }
 
   /** Sets a deadline that does not depend on the keeper. The task need not have a process yet. */
-  async set(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
-    await this.save(files, deadline)
-    await this.#enforce(files, deadline.killAtMs)
+  async set(directory: string, deadline: TaskDeadline): Promise<void> {
+    await this.save(directory, deadline)
+    await this.#enforce(directory, deadline.killAtMs)
   }
 
   /** Saves a deadline for the next daemon. Without the file, that daemon stops the task early. */
-  async save(files: TaskFiles, deadline: TaskDeadline): Promise<void> {
+  async save(directory: string, deadline: TaskDeadline): Promise<void> {
     try {
-      await this.#writes.run(files.id, async () =>
-        writeJsonFile(await deadlinePath(files), deadline),
+      await this.#writes.run(basename(directory), async () =>
+        writeJsonFile(await deadlinePath(directory), deadline),
       )
     } catch (error) {
       this.#components.log.warn(
-        { err: error, task: files.id },
+        { err: error, task: basename(directory) },
         'cannot save the deadline of a task',
       )
     }
@@ -118,19 +121,22 @@ export class TaskDeadlines implements Disposable {
     for (const timer of this.#timers.values()) timer.cancel()
   }
 
-  async #resume(files: TaskFiles): Promise<void> {
-    const deadline = await this.read(files)
-    if (deadline !== undefined) await this.#enforce(files, deadline.killAtMs)
+  async #resume(directory: string): Promise<void> {
+    const deadline = await this.read(directory)
+    if (deadline !== undefined) await this.#enforce(directory, deadline.killAtMs)
   }
 
-  async #enforce(files: TaskFiles, killAtMs: number): Promise<void> {
+  async #enforce(directory: string, killAtMs: number): Promise<void> {
     const { keeper, log } = this.#components
-    const process = await files.readProcess()
+    const process = await new TaskFiles(directory).readProcess()
     if (process === undefined || !isAlive(process)) return
-    this.#startTimer(files.id, process, killAtMs)
-    keeper?.setDeadline(files.id, { process, killAtMs }).catch((error: unknown) => {
+    this.#startTimer(basename(directory), process, killAtMs)
+    keeper?.setDeadline(basename(directory), { process, killAtMs }).catch((error: unknown) => {
       if (!isAlive(process)) return
-      log.warn({ err: error, task: files.id }, 'only the daemon enforces the deadline of a task')
+      log.warn(
+        { err: error, task: basename(directory) },
+        'only the daemon enforces the deadline of a task',
+      )
     })
   }
 
@@ -145,6 +151,6 @@ export class TaskDeadlines implements Disposable {
 }
 
 /** The file is rewritten at every renewal, so the disk is only a fallback. */
-async function deadlinePath({ directory }: TaskFiles): Promise<string> {
+async function deadlinePath(directory: string): Promise<string> {
   return join((await memoryDirectoryOf(directory)) ?? directory, DEADLINE_FILE)
 }

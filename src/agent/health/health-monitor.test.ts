@@ -62,7 +62,11 @@ function startMonitor(
   const ports = required.map(({ port }) => ({ targetPort: port, hostPort: port }))
   const task = { id: 'x', directory, pid: process.pid, ports, wasReady: false }
   const startedMs = fastClock.monotonicMs()
-  const components = { executor: { check }, clock: fastClock, log: silentLogger }
+  const components = {
+    runtimes: { check, isFrozen: () => Promise.resolve(false) },
+    clock: fastClock,
+    log: silentLogger,
+  }
   const ended = monitorTask(
     { ...components, checkSlots: new Semaphore(1) },
     {

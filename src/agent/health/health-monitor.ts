@@ -12,7 +12,8 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
-import type { CheckResult, Executor } from '../../runtime/executor.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import type { CheckResult } from '../../runtime/executor.ts'
 import { pause } from '../status-reporter.ts'
 import type { RunObserver } from '../run-observer.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
@@ -51,10 +52,7 @@ const PAUSED_POLL_MS = 1_000
 const EXCERPT_LENGTH_MAX = 200
 
 export interface MonitorComponents {
-  readonly executor: Pick<Executor, 'check'> & {
-    /** If omitted, tasks are never considered paused. */
-    readonly operations?: Pick<Executor['operations'], 'isFrozen'>
-  }
+  readonly runtimes: Pick<Runtimes, 'check' | 'isFrozen'>
   readonly clock: Clock
   readonly log: Logger
   /** `CONCURRENT_CHECKS_MAX` slots, shared by all tasks. */
@@ -156,11 +154,11 @@ async function runHealthChecks(
 
 /** Waits while the container is paused, because checks would fail and make it unhealthy. */
 async function untilResumed(
-  { executor, clock }: MonitorComponents,
+  { runtimes, clock }: MonitorComponents,
   { directory }: MonitoredTask,
   signal: AbortSignal,
 ): Promise<void> {
-  while (!signal.aborted && (await executor.operations?.isFrozen(directory)) === true) {
+  while (!signal.aborted && (await runtimes.isFrozen(directory))) {
     await pause(clock, PAUSED_POLL_MS, signal)
   }
 }
@@ -183,7 +181,7 @@ function toLogEntry(clock: Clock, { begunMs, result }: CheckRun): HealthLog['res
 
 /** Runs the next health check. Returns undefined if the check was cancelled before it started. */
 async function runNextCheck(
-  { executor, clock, checkSlots }: MonitorComponents,
+  { runtimes, clock, checkSlots }: MonitorComponents,
   request: {
     readonly task: MonitoredTask
     readonly check: HealthCheck
@@ -201,7 +199,7 @@ async function runNextCheck(
       const begunMs = clock.monotonicMs()
       const { timeoutMs } = check
       const onResult = task.onCheck?.(check.argv)
-      const result = await executor.check(task.directory, { timeoutMs, signal })
+      const result = await runtimes.check(task.directory, { timeoutMs, signal })
       onResult?.(result.exitCode)
       return { begunMs, result }
     })

@@ -11,10 +11,11 @@ import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Executor, ProcessState, StopRequest, TaskExit } from '../../runtime/executor.ts'
-import type { TaskFiles } from '../../runtime/shared/task-files.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import type { ProcessState, StopRequest, TaskExit } from '../../runtime/executor.ts'
 import type { TaskDeadline, TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
+import { readRun } from '../../runtime/task-runs.ts'
 import type { TaskContract } from '../../store/specs/partition-contract.ts'
 import { UNENFORCEABLE_MESSAGE } from '../../store/specs/restart-policy.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
@@ -35,13 +36,13 @@ const KEEPER_WAIT_MS = 15_000
 export interface GuardComponents {
   readonly renewer: LeaseRenewer
   readonly deadlines: TaskDeadlines
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly log: Logger
 }
 
 export interface GuardedTask {
   readonly contract: TaskContract
-  readonly files: TaskFiles
+  readonly directory: string
   readonly record: () => TaskRecord
   readonly onStopSignal: StopRequest['onSignal']
 }
@@ -67,7 +68,10 @@ export class ContractGuard implements LeaseUser {
     this.#extension = new LatestTask<'extend'>(
       () => this.#extend(),
       (error) =>
-        components.log.warn({ err: error, task: task.files.id }, 'cannot extend a deadline'),
+        components.log.warn(
+          { err: error, task: task.record().task.id },
+          'cannot extend a deadline',
+        ),
     )
   }
 
@@ -75,10 +79,12 @@ export class ContractGuard implements LeaseUser {
    * Keeps any lease of the task's predecessor alive while the task is prepared. Returns the details
    * of a rejection if this node cannot enforce the contract.
    */
-  admit(): Pick<TaskStatus, 'message' | 'err'> | undefined {
-    const { deadlines, executor, renewer } = this.#components
-    const { contract } = this.#task
-    const problem = contract.mode === 'single' ? deadlines.leaseProblem(executor) : undefined
+  async admit(): Promise<Pick<TaskStatus, 'message' | 'err'> | undefined> {
+    const { deadlines, runtimes, renewer } = this.#components
+    const { contract, record } = this.#task
+    const executor =
+      contract.mode === 'single' ? await runtimes.select(record().task.spec) : undefined
+    const problem = executor && deadlines.leaseProblem(executor)
     if (problem !== undefined) {
       const err = `this node cannot enforce skein.partition=single: ${problem}`
       return { message: UNENFORCEABLE_MESSAGE, err: `${err}; run "skein doctor" on it` }
@@ -91,8 +97,8 @@ export class ContractGuard implements LeaseUser {
   async adopt(state: ProcessState['state']): Promise<void> {
     if (state !== 'running' && state !== 'exited') return
     const { deadlines, renewer } = this.#components
-    const { contract, files } = this.#task
-    const saved = await deadlines.read(files)
+    const { contract, directory } = this.#task
+    const saved = await deadlines.read(directory)
     this.#deadline = saved ?? this.#deadlineFor(-Infinity)
     this.#hasExitedUnwatched = state === 'exited'
     if (state === 'exited') return
@@ -171,7 +177,7 @@ export class ContractGuard implements LeaseUser {
     this.#phase = 'closed'
     this.#stopTimer?.cancel()
     renewer.leave(this.#task.contract.leaseId, this)
-    if (hasEnded) deadlines.clear(this.#task.files.id)
+    if (hasEnded) deadlines.clear(this.#task.record().task.id)
   }
 
   /**
@@ -205,11 +211,11 @@ export class ContractGuard implements LeaseUser {
 
   async #enforce(next: TaskDeadline): Promise<void> {
     const { deadlines } = this.#components
-    const { contract, files } = this.#task
-    if (contract.mode === 'stop') return deadlines.set(files, next)
+    const { contract, directory } = this.#task
+    if (contract.mode === 'stop') return deadlines.set(directory, next)
     this.#keeperError = 'the keeper is not responding'
     try {
-      await deadlines.guarantee(files, next)
+      await deadlines.guarantee(directory, next)
       this.#keeperError = undefined
     } catch (error) {
       this.#keeperError = errorText(error)
@@ -222,25 +228,28 @@ export class ContractGuard implements LeaseUser {
     this.#stopTimer?.cancel()
     this.#stopTimer = deadlines.clock.after(timeMs - this.#nowMs(), () => {
       this.#stop().catch((error: unknown) => {
-        log.error({ err: error, task: this.#task.files.id }, 'cannot stop a task at its deadline')
+        log.error(
+          { err: error, task: this.#task.record().task.id },
+          'cannot stop a task at its deadline',
+        )
       })
     })
   }
 
   async #stop(): Promise<void> {
-    const { deadlines, executor, log } = this.#components
-    const { files, record, onStopSignal: onSignal } = this.#task
+    const { deadlines, runtimes, log } = this.#components
+    const { directory, record, onStopSignal: onSignal } = this.#task
     // A daemon that was frozen may find that the task has already ended, for whatever reason.
-    if ((await files.readExit()) !== undefined) return
+    if ((await readRun(directory)).exit !== undefined) return
     if (this.#phase !== 'running' || this.#deadline === undefined) return
     this.#deadline = { ...this.#deadline, isStopping: true }
     const graceMs = Math.max(0, this.#deadline.killAtMs - this.#nowMs())
     log.warn(
-      { task: files.id, reason: this.#lease.rejection },
+      { task: record().task.id, reason: this.#lease.rejection },
       'stopping a task whose lease is ending',
     )
-    await deadlines.save(files, this.#deadline)
-    await executor.stop(files.directory, { ...stopOptions(record()), graceMs, onSignal })
+    await deadlines.save(directory, this.#deadline)
+    await runtimes.stop(directory, { ...stopOptions(record()), graceMs, onSignal })
   }
 
   #mayRun(): boolean {

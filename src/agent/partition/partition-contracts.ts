@@ -4,7 +4,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Executor } from '../../runtime/executor.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { Leases } from '../../store/leases.ts'
@@ -23,7 +23,7 @@ export interface ContractSupport {
 interface ContractComponents {
   /** May be omitted if no task has a contract. */
   readonly contracts?: ContractSupport | undefined
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly log: Logger
   readonly reporter: Pick<StatusReporter, 'observe'>
   /** Aborts when the agent stops. */
@@ -44,11 +44,11 @@ export class PartitionContracts {
 
   /** Creates the guard for one run of a task. */
   guard(task: GuardedTask): ContractGuard {
-    const { contracts, executor, log, signal } = this.#components
+    const { contracts, runtimes, log, signal } = this.#components
     assert(contracts !== undefined, 'this agent cannot run tasks that have a partition contract')
     const { leases, deadlines } = contracts
     this.#renewer ??= new LeaseRenewer({ leases, clock: deadlines.clock, log, signal })
-    return new ContractGuard({ renewer: this.#renewer, deadlines, executor, log }, task)
+    return new ContractGuard({ renewer: this.#renewer, deadlines, runtimes, log }, task)
   }
 
   /**

@@ -12,6 +12,7 @@ import { Agent } from '../agent.ts'
 import { chooseExecutor } from '../../runtime/choose-executor.ts'
 import { buildTestImage, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
+import { runtimesOf } from '../../runtime/testing/executors.ts'
 
 /** The program's only argument, as JSON. */
 export interface DaemonArguments {
@@ -39,7 +40,7 @@ const agent = new Agent(
     ...components,
     store: cluster.store,
     proposer: cluster,
-    executor,
+    runtimes: runtimesOf(executor, args.dataDirectory),
     images: singleImageStore(buildTestImage(args.rootfs)),
   },
   args,

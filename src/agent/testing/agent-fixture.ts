@@ -17,6 +17,7 @@ import { Agent } from '../agent.ts'
 import type { ContractSupport } from '../partition/partition-contracts.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import {
+  runtimesOf,
   COMPONENTS,
   chooseTestExecutor,
   missingContainerSupport,
@@ -111,7 +112,13 @@ export class AgentSuite {
   ): Promise<Agent> {
     if (executor === undefined) throw new Error('no executor')
     const images = singleImageStore(buildTestImage(this.rootfs))
-    const components = { ...COMPONENTS, store: cluster.store, proposer: cluster, images, executor }
+    const components = {
+      ...COMPONENTS,
+      store: cluster.store,
+      proposer: cluster,
+      images,
+      runtimes: runtimesOf(executor, dataDirectory),
+    }
     const agent = new Agent({ ...components, contracts }, { nodeId: this.nodeId, dataDirectory })
     await agent.start()
     return agent

@@ -56,7 +56,7 @@ export interface ContainerDetails {
         readonly readonlyPaths: readonly string[]
       }
     | undefined
-  /** `crun`, `runc`, or the name of the executor that runs plain processes. */
+  /** The name of the container's runtime, such as `crun`. */
   readonly runtime?: string | undefined
   /** Whether this node can give containers their own cgroup namespace. */
   readonly hasCgroupNamespaces?: boolean

@@ -2,6 +2,7 @@
  * Converts nodes to Docker's API format. Source: swarmkit `api/objects.proto`; `npm run compare`,
  * 210.
  */
+import { runtimeLabels } from './runtime-labels.ts'
 import { createPublicKey } from 'node:crypto'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -174,6 +175,7 @@ export function driverLabels(description: NodeDescription): Record<string, strin
     'skein.executor': description.executor.name,
     'skein.executor.isolation': description.executor.isolation,
     'skein.executor.reason': description.executor.reason,
+    ...runtimeLabels(description),
     'skein.balancer': description.balancer.name,
     'skein.balancer.reason': description.balancer.reason,
   }

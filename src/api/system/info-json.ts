@@ -16,6 +16,8 @@ import type { StoreView } from '../../store/view.ts'
 import type { PortStatus } from '../http/port-settings.ts'
 import type { ApiComponents } from '../ports.ts'
 import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
+import { builtinRuntimeName, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
+import { runtimeStatus, runtimeWarnings, usableRuntimes } from '../nodes/runtime-labels.ts'
 import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
 import { LOCKED_TEXT } from '../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../http/version.ts'
@@ -38,6 +40,7 @@ export function infoJson(
     DriverStatus: [
       ['Executor', executorText(description.executor)],
       ['Executor Reason', description.executor.reason],
+      ...runtimeStatus(description),
       ['Balancer', description.balancer.name],
       ['Balancer Reason', description.balancer.reason],
       ...keeperStatus(components),
@@ -58,12 +61,23 @@ export function infoJson(
     ),
     ServerVersion: DOCKER_VERSION,
     SkeinVersion: description.engineVersion,
-    Runtimes: { [description.executor.name]: { path: description.executor.name } },
-    DefaultRuntime: description.executor.name,
+    ...runtimesJson(description),
     OSType: description.platform.os,
     Architecture: description.platform.architecture,
     Swarm: swarmInfo(components),
     Warnings: warnings(components),
+  }
+}
+
+/** The built-in runtime is listed under its executor's name, which `run --runtime` accepts too. */
+function runtimesJson(description: NodeDescription): object {
+  const { executor } = description
+  const listedName = (name: string): string =>
+    name === builtinRuntimeName(executor) ? executor.name : name
+  const names = [executor.name, ...usableRuntimes(description).map(listedName)]
+  return {
+    Runtimes: Object.fromEntries(names.map((name) => [name, { path: name }])),
+    DefaultRuntime: listedName(runtimeNameFor({}, description)),
   }
 }
 
@@ -297,7 +311,8 @@ function settingWarnings({
 }
 
 function warnings(components: ApiComponents): string[] | null {
-  const { executor } = components.describe()
+  const description = components.describe()
+  const { executor } = description
   const { controlAvailable } = components.swarm.status()
   const store = controlAvailable ? components.context()?.store : undefined
   const restriction = taskRestriction(executor)
@@ -307,6 +322,7 @@ function warnings(components: ApiComponents): string[] | null {
     ...(usesPlainProcesses
       ? [`tasks run as plain processes on this host: ${executor.reason}`]
       : []),
+    ...runtimeWarnings(description),
     ...linkWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),

@@ -28,6 +28,7 @@ const TEXT_FIELDS = {
   IpcMode: 'ipc',
   PidMode: 'pid',
   UTSMode: 'uts',
+  Runtime: 'runtime',
   UsernsMode: 'userns',
 } as const
 

@@ -139,6 +139,7 @@ const ISOLATION_FLAGS: readonly Flag[] = [
   { name: 'ipc', kind: 'string', help: 'IPC namespace: "host" or "container:NAME"' },
   { name: 'pid', kind: 'string', help: 'PID namespace: "host" or "container:NAME"' },
   { name: 'privileged', kind: 'boolean', help: 'Give the container all privileges of the daemon' },
+  { name: 'runtime', kind: 'string', help: 'Runtime to use for this container' },
   { name: 'security-opt', kind: 'list', help: 'Security options, such as no-new-privileges' },
   { name: 'userns', kind: 'string', help: 'User namespace: "host"' },
   { name: 'uts', kind: 'string', help: 'UTS namespace: "host"' },

@@ -51,9 +51,22 @@ function driverLines(labels: Readonly<Record<string, string>>): string[] {
   return [
     field('Executor', `${labels['skein.executor'] ?? 'unknown'} (${isolation ?? 'unknown'})`),
     field(' Reason', labels['skein.executor.reason'] ?? ''),
+    ...runtimeLines(labels),
     field('Balancer', labels['skein.balancer'] ?? 'unknown'),
     field(' Reason', labels['skein.balancer.reason'] ?? ''),
     ...labelLines('Engine Labels', Object.fromEntries(otherLabels)),
+  ]
+}
+
+function runtimeLines(labels: Readonly<Record<string, string>>): string[] {
+  const names = labels['skein.runtimes']
+  if (names === undefined) return []
+  const prefix = 'skein.runtimes.problem.'
+  const problems = Object.entries(labels).filter(([label]) => label.startsWith(prefix))
+  return [
+    field('Runtimes', names.replaceAll(',', ', ')),
+    field(' Default', labels['skein.runtimes.default'] ?? ''),
+    ...problems.map(([label, text]) => field(' Problem', `${label.slice(prefix.length)}: ${text}`)),
   ]
 }
 

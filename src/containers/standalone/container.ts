@@ -26,10 +26,11 @@ import type {
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import { observe } from '../../agent/observations.ts'
-import type { Executor, TaskPlan } from '../../runtime/executor.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import type { TaskPlan } from '../../runtime/executor.ts'
 import { bootId } from '../../host/process-identity.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
-import { TaskFiles } from '../../runtime/shared/task-files.ts'
+import { clearRun, readRun } from '../../runtime/task-runs.ts'
 import { TaskRunner } from '../../agent/task-runner.ts'
 import type { RunnerComponents } from '../../agent/task-runner.ts'
 import { stopOptions } from '../../agent/task-watch.ts'
@@ -63,7 +64,7 @@ const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
 
 /** The dependencies that the node provides to each container. */
 export interface ContainerComponents extends EventComponents {
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly directories: ContainerDirectories
   readonly networks: LocalNetworks | undefined
   readonly overlays: AttachableNetworks | undefined
@@ -185,9 +186,9 @@ export class StandaloneContainer {
 
   /** Closes the root file system if an earlier daemon left it open after copying files. */
   async closeAbandonedFiles(): Promise<void> {
-    const files = new TaskFiles(this.#components.directories.path(this.id))
-    const isLeftOpen = !files.wasStarted() && (await files.readProcess()) !== undefined
-    if (isLeftOpen) await closeFiles(this.#components.runner, files.directory)
+    const directory = this.#components.directories.path(this.id)
+    const { wasCreated, startedMs } = await readRun(directory)
+    if (wasCreated && startedMs === undefined) await closeFiles(this.#components.runner, directory)
   }
 
   /**
@@ -211,13 +212,13 @@ export class StandaloneContainer {
     const runner = this.#runner
     if (runner?.shouldRun === false && runner.status.container !== undefined) {
       // An earlier stop is waiting for its grace period, which may be longer than this one.
-      const { executor, directories } = this.#components
+      const { runtimes, directories } = this.#components
       const options = {
         ...stopOptions(runner.record),
         onSignal: runner.observer?.onStopSignal,
         ...withoutUndefined({ signalName, graceMs }),
       }
-      if (!isTerminal(runner.status.state)) await executor.stop(directories.path(this.id), options)
+      if (!isTerminal(runner.status.state)) await runtimes.stop(directories.path(this.id), options)
     } else if (runner !== undefined) {
       const { task } = runner
       const { ContainerSpec: container } = task.spec
@@ -280,12 +281,12 @@ export class StandaloneContainer {
   /** Deletes the container's directory. The container must not be running. */
   async discard(): Promise<void> {
     this.#isRemoving = true
-    const { directories, executor } = this.#components
+    const { directories, runtimes } = this.#components
     await this.#fileAccess.settled()
     await this.#changes.run(async () => {
       await directories.removeDefinition(this.id)
       await this.#components.overlays?.release(this.id)
-      await executor.remove(directories.path(this.id))
+      await runtimes.remove(directories.path(this.id))
     })
   }
 
@@ -413,7 +414,7 @@ export class StandaloneContainer {
     const { directories, clock } = this.#components
     await this.#fileAccess.settled()
     await this.closeAbandonedFiles()
-    await new TaskFiles(directories.path(this.id)).clearRun()
+    await clearRun(directories.path(this.id))
     const status = observe(clock, 'accepted')
     const task = { ...containerTask(this.#definition), status }
     return { task, origin: 'store', seenIndex: 0, status, isDelayedFirst: true }
@@ -462,11 +463,10 @@ export class StandaloneContainer {
   ): Promise<number | undefined> {
     const { clock, directories } = this.#components
     const { status } = runner
-    const files = new TaskFiles(directories.path(this.id))
+    const { startedMs, exit } = await readRun(directories.path(this.id))
     const hasRun =
       status.container !== undefined ||
-      (resumedRun !== undefined && (files.wasStarted() || wasInterrupted(resumedRun, status)))
-    const exit = await files.readExit()
+      (resumedRun !== undefined && (startedMs !== undefined || wasInterrupted(resumedRun, status)))
     const { state, err = 'it did not start' } = status
     const failure = describeStartFailure(err)
     // A container that is stopped while it waits to restart keeps the exit code of its last run.

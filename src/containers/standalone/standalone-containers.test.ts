@@ -13,7 +13,7 @@ import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { cleanUpAttempt } from '../../runtime/shared/task-cleanup.ts'
 import { AgentSuite } from '../../agent/testing/agent-fixture.ts'
-import { COMPONENTS } from '../../runtime/testing/executors.ts'
+import { runtimesOf, COMPONENTS } from '../../runtime/testing/executors.ts'
 import { buildTestImage, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { StandaloneContainers } from './standalone-containers.ts'
@@ -45,9 +45,9 @@ async function startNode(t: ExecutionContext) {
     ...singleImageStore(buildTestImage(suite.rootfs)),
     find: (id) => Promise.resolve({ id } as ImageSummary),
   }
-  const executor = at(suite.executors, 0)
+  const runtimes = runtimesOf(at(suite.executors, 0), directory)
   const events = new EventLog(COMPONENTS.clock)
-  const components = { ...COMPONENTS, events, executor, images, volumes, networks: NETWORK_NAMES }
+  const components = { ...COMPONENTS, events, runtimes, images, volumes, networks: NETWORK_NAMES }
   const node = {
     directory,
     events,

@@ -33,7 +33,8 @@ import { START_CONCURRENCY_DEFAULT } from '../../agent/agent.ts'
 import { commandLine } from '../../runtime/shared/command-line.ts'
 import { CONCURRENT_CHECKS_MAX } from '../../agent/health/health-monitor.ts'
 import type { OpenPortReader } from '../../agent/health/listening.ts'
-import type { Executor, TaskPlan } from '../../runtime/executor.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import type { TaskPlan } from '../../runtime/executor.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskVolumes } from '../../agent/task-runner.ts'
 import { applyChanges, changesLimits } from './container-changes.ts'
@@ -52,6 +53,7 @@ import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
 import { buildFileAccessPlan } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
+import { withRuntime } from './container-runtime.ts'
 import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
 
@@ -59,7 +61,7 @@ const ID_BYTES = 32
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/
 
 interface StandaloneContainersComponents {
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
   /** If omitted, containers can only use the network modes `host` and `none`. */
@@ -101,7 +103,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   readonly #containerComponents: ContainerComponents
 
   private constructor(components: StandaloneContainersComponents, dataDirectory: string) {
-    const { executor, clock, log, openPorts, volumes, networks, overlays } = components
+    const { runtimes, clock, log, openPorts, volumes, networks, overlays } = components
     const { signal } = this.#stopping
     this.#components = components
     this.#directories = new ContainerDirectories(dataDirectory)
@@ -110,7 +112,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       (reference) => this.#find(reference),
     )
     this.#containerComponents = {
-      executor,
+      runtimes,
       directories: this.#directories,
       networks,
       overlays,
@@ -118,7 +120,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       log,
       signal,
       runner: {
-        executor,
+        runtimes,
         clock,
         log,
         openPorts,
@@ -203,6 +205,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { clock, images, random, volumes } = this.#components
     const { ContainerSpec: container } = request.spec
     this.#assertCanRunContainers()
+    const runtime = await withRuntime(this.#components.runtimes, request.spec)
     const { id: image, config } = await prepareImage(images, container.Image, options)
     const network = this.#networks.resolve(request.network)
     const inherited = request.volumesFrom.flatMap((reference) => this.#inheritedMounts(reference))
@@ -213,7 +216,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     )
     const id = Buffer.from(random.bytes(ID_BYTES)).toString('hex')
     const Labels = { ...config.labels, ...container.Labels }
-    const spec = { ...request.spec, ContainerSpec: { ...container, Labels, Mounts: mounts } }
+    const spec = { ...runtime, ContainerSpec: { ...container, Labels, Mounts: mounts } }
     const definition: ContainerDefinition = {
       id,
       name: request.name,
@@ -287,7 +290,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   }
 
   get enforcedLimits(): ContainerLifecycle['enforcedLimits'] {
-    return this.#components.executor.enforcedLimits ?? new Set()
+    return this.#components.runtimes.builtin.enforcedLimits ?? new Set()
   }
 
   async update(id: string, changes: ContainerChanges): Promise<void> {
@@ -296,7 +299,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       const request = applyChanges(definition.wish, changes)
       if (container.isAlive && changesLimits(changes)) {
         const limits = { resources: request.spec.Resources, kernel: request.local.limits }
-        await this.#components.executor.updateLimits?.(this.directoryOf(id), limits)
+        const update = await this.#components.runtimes.require(this.directoryOf(id), 'update')
+        await update.updateLimits(this.directoryOf(id), limits)
       }
       return { wish: request }
     })
@@ -341,9 +345,9 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   }
 
   async #removeUnreadable(id: string): Promise<void> {
-    const { executor, log } = this.#components
+    const { runtimes, log } = this.#components
     try {
-      await executor.remove(this.#directories.path(id))
+      await runtimes.remove(this.#directories.path(id))
     } catch (error) {
       log.error(
         { container: id, err: errorText(error) },
@@ -358,7 +362,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
    * @throws UNAVAILABLE
    */
   #assertCanRunContainers(): void {
-    const { isolation, reason } = this.#components.executor
+    const { isolation, reason } = this.#components.runtimes.builtin
     if (isolation === 'container') return
     const advice = 'Services can run here as plain processes (`skein daemon --isolation copy`)'
     throw new SwarmError('UNAVAILABLE', `this node cannot run containers: ${reason}. ${advice}`)

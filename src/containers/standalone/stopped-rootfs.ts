@@ -3,11 +3,12 @@
  * but never starts it. Its volumes therefore appear where its process would see them, and only its
  * root file system is mounted on the host.
  */
-import { join } from 'node:path'
+import { basename } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
-import { TaskFiles } from '../../runtime/shared/task-files.ts'
+import { clearRun } from '../../runtime/task-runs.ts'
+import { builtinRuntimeName } from '../../store/tables/node-runtimes.ts'
 import type { RunnerComponents } from '../../agent/task-runner.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
@@ -17,7 +18,7 @@ import type { ContainerDefinition } from './container-record.ts'
  */
 const PLACEHOLDER_COMMAND = '/proc/self/exe'
 
-type Components = Pick<RunnerComponents, 'executor' | 'volumes' | 'signal'>
+type Components = Pick<RunnerComponents, 'runtimes' | 'volumes' | 'signal'>
 
 /** A container's root directory, which stays accessible until it is disposed of. */
 export interface OpenRoot extends AsyncDisposable {
@@ -63,26 +64,32 @@ export function buildFileAccessPlan(
  * @throws UNAVAILABLE, among others
  */
 export async function openFiles(
-  { executor, volumes, signal }: Components,
+  { runtimes, volumes, signal }: Components,
   plan: TaskPlan,
 ): Promise<string> {
   await volumes?.prepare(plan)
-  await executor.prepare(plan, { signal })
-  if (plan.task.spec.ContainerSpec.Mounts?.length === 0) return join(plan.directory, 'rootfs')
-  const status = await executor.inspect(plan.directory)
-  if (status.state === 'created') return `/proc/${status.pid}/root`
+  // A sandbox would keep the mounts out of the host's reach.
+  const { spec } = plan.task
+  const RunOptions = { ...spec.RunOptions, runtime: builtinRuntimeName(runtimes.builtin) }
+  await runtimes.prepare(
+    { ...plan, task: { ...plan.task, spec: { ...spec, RunOptions } } },
+    { signal },
+  )
+  const withMounts = spec.ContainerSpec.Mounts?.length !== 0
+  if (!withMounts || (await runtimes.inspect(plan.directory)).state === 'created') {
+    return (await runtimes.require(plan.directory, 'copy')).root(plan.directory, { withMounts })
+  }
   const reason = 'its volumes are accessible only while it runs; start it, or install conmon'
   throw new SwarmError('UNAVAILABLE', `container ${plan.task.id}: ${reason}`)
 }
 
 /** Undoes {@link openFiles}. Files that were written are kept. */
 export async function closeFiles(
-  { executor, volumes }: Components,
+  { runtimes, volumes }: Components,
   directory: string,
 ): Promise<void> {
-  const files = new TaskFiles(directory)
-  await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
-  await executor.release(directory)
-  await volumes?.release(files.id)
-  await files.clearRun()
+  await runtimes.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+  await runtimes.release(directory)
+  await volumes?.release(basename(directory))
+  await clearRun(directory)
 }

@@ -12,6 +12,7 @@ import type { Resource } from './resources.ts'
 /** A change to one node, or a new node that resembles it. */
 export type NodeChange = { readonly node: Node } & (
   | { readonly type: 'activate' | 'recover' | 'install-runtime' | 'enable-encryption' | 'add-node' }
+  | { readonly type: 'add-runtime'; readonly name: string; readonly isBroken: boolean }
   | { readonly type: 'label'; readonly key: string; readonly value: string | undefined }
   | { readonly type: 'free'; readonly resource: Resource; readonly amount: number }
   | { readonly type: 'free-port'; readonly port: string }
@@ -48,6 +49,10 @@ function nodeChangeText(change: NodeChange): string {
       return `bring ${hostname} back online`
     case 'install-runtime':
       return `install crun and conmon on ${hostname}`
+    case 'add-runtime':
+      return change.isBroken
+        ? `repair the runtime "${change.name}" on ${hostname}`
+        : `add the runtime "${change.name}" on ${hostname} (see 'skein daemon --help')`
     case 'enable-encryption':
       return `enable encrypted networks on ${hostname} (run 'skein doctor' there to see how)`
     case 'add-node':
@@ -131,6 +136,11 @@ function changedNode(node: Node, change: NodeChange): Node {
     case 'install-runtime': {
       const executor = { name: 'crun+conmon', isolation: 'container', reason: '' }
       return { ...node, description: { ...description, executor } }
+    }
+    case 'add-runtime': {
+      const others = (description.runtimes ?? []).filter(({ name }) => name !== change.name)
+      const runtimes = [...others, { name: change.name, state: 'ready' } as const]
+      return { ...node, description: { ...description, runtimes } }
     }
     case 'enable-encryption':
       return { ...node, description: { ...description, encrypts: true } }

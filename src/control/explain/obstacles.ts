@@ -3,6 +3,7 @@
  * lists the changes that might remove each obstacle. The filters alone decide whether a node is
  * rejected. A filter that has no description here is shown with its own message.
  */
+import { nodeRuntimes, runtimeFor, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -75,6 +76,7 @@ export function findObstacles(requirements: TaskRequirements, load: NodeLoad): O
 const DESCRIPTIONS: Readonly<Record<string, (rejected: Rejected) => readonly Finding[]>> = {
   availability,
   runtime,
+  'runtime-class': runtimeClass,
   isolation,
   resources,
   constraint: constraints,
@@ -103,6 +105,18 @@ function availability({ node }: Rejected): Finding[] {
 
 function runtime({ node }: Rejected): Finding[] {
   return [{ text: `cannot run tasks: ${node.description.executor.reason}`, remedies: [] }]
+}
+
+function runtimeClass({ requirements: { task }, node }: Rejected): Finding[] {
+  const name = runtimeNameFor(task.spec, node.description)
+  const problem = runtimeFor(task.spec, node.description)?.problem
+  const offered = nodeRuntimes(node.description).map((other) => other.name)
+  const text =
+    problem === undefined
+      ? `has no runtime "${name}" (it has ${offered.join(', ') || 'none'})`
+      : `runtime "${name}" does not work: ${problem}`
+  const change = { type: 'add-runtime', node, name, isBroken: problem !== undefined } as const
+  return [finding(text, change, EFFORT.manual)]
 }
 
 function isolation({ node }: Rejected): Finding[] {

@@ -12,6 +12,7 @@ import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
+import { runtimeFor } from '../../store/tables/node-runtimes.ts'
 import { hasSameContract } from './task-contract.ts'
 import { isSameTemplate } from './task-template.ts'
 
@@ -25,7 +26,8 @@ export function canReload(plan: Plan, service: Service, task: Task): boolean {
   if (configSignal(labels) === undefined || task.desiredState !== 'running') return false
   if (state !== 'starting' && state !== 'running') return false
   const node = plan.get('nodes', task.nodeId)
-  if (node?.description.executor.canReload !== true) return false
+  if (node === undefined || runtimeFor(task.spec, node.description)?.canReload !== true)
+    return false
   if (!hasSameContract(task, service.spec)) return false
   return isSameTemplate(withoutSources(task.spec), withoutSources(template))
 }

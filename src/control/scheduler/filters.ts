@@ -10,6 +10,11 @@ import type { Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
+import {
+  runtimeFor,
+  usesAddedRuntime,
+  usesBuiltinByDefault,
+} from '../../store/tables/node-runtimes.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -85,9 +90,24 @@ const ready: Filter = {
 /** Rejects a node that cannot give tasks their own filesystem. */
 const executor: Filter = {
   name: 'runtime',
-  accepts: (_requirements, { node: { description } }) =>
-    description.executor.name !== 'none' || description.executor.needs !== undefined,
+  accepts: ({ task }, { node: { description } }) =>
+    !usesBuiltinByDefault(task.spec, description) ||
+    description.executor.name !== 'none' ||
+    description.executor.needs !== undefined,
   explain: (nodes) => `${nodeCount(nodes)} cannot run tasks (run 'skein info' there to see why)`,
+}
+
+/** Rejects a node that lacks the runtime that the service or the node's operator has chosen. */
+const runtimeClass: Filter = {
+  name: 'runtime-class',
+  accepts: ({ task }, { node: { description } }) =>
+    usesBuiltinByDefault(task.spec, description) ||
+    (runtimeFor(task.spec, description)?.state ?? 'failed') !== 'failed',
+  explain(nodes, { requirements: { task } }) {
+    const name = task.spec.RunOptions?.runtime
+    const subject = name === undefined ? 'the default runtime' : `runtime "${name}"`
+    return `${subject} is not available on ${nodeCount(nodes)}`
+  },
 }
 
 /**
@@ -96,8 +116,9 @@ const executor: Filter = {
  */
 const [allowsChroot, allowsCopy] = (['chroot', 'copy'] as const).map((level): Filter => ({
   name: 'isolation',
-  accepts({ predatesUpgrade }, { node }) {
+  accepts({ task, predatesUpgrade }, { node }) {
     const { name, needs } = node.description.executor
+    if (needs === level && usesAddedRuntime(task.spec, node.description)) return true
     return needs !== level || (predatesUpgrade && name !== 'none')
   },
   explain: (nodes) =>
@@ -216,6 +237,7 @@ const address: Filter = {
 export const STATIC_FILTERS: readonly Filter[] = [
   ready,
   executor,
+  runtimeClass,
   allowsChroot,
   allowsCopy,
   constraints,
@@ -230,6 +252,7 @@ export const LOAD_FILTERS: readonly Filter[] = [resources, hostPort, maxReplicas
 const ALL_FILTERS: readonly Filter[] = [
   ready,
   executor,
+  runtimeClass,
   allowsChroot,
   allowsCopy,
   resources,

@@ -133,13 +133,13 @@ function buildContainerComponents(
   ApiComponents,
   'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'inspector' | 'volumeFiles'
 > {
-  const { executor, images, volumes, pauses, standaloneContainers } = engine
+  const { runtimes, images, volumes, pauses, standaloneContainers } = engine
   const containers = new AllContainers([
     taskContainers(() => swarm.attachment?.agent.tasks() ?? []),
     () => standaloneContainers.list(),
   ])
   const operations = new NodeContainerOperations(
-    { ...base, executor, images, pauses, containers, lifecycle: standaloneContainers },
+    { ...base, runtimes, images, pauses, containers, lifecycle: standaloneContainers },
     options.dataDirectory,
   )
   return {
@@ -153,7 +153,7 @@ function buildContainerComponents(
     operations,
     inspector: new NodeContainerInspector(
       {
-        executor,
+        runtimes,
         taskContext: (task) => swarm.attachment?.agent.taskContext(task),
         subnet: () => swarm.member?.store.get('nodes', swarm.member.nodeId)?.subnet,
       },

@@ -9,9 +9,9 @@ import type { RegistryTraffic } from '../../image/registry/transport/fetcher.ts'
 import { ImageStore } from '../../image/image-store.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
-import { chooseExecutor } from '../../runtime/choose-executor.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { Executor } from '../../runtime/executor.ts'
-import { openExecutor } from '../../runtime/retrying-executor.ts'
+import { openRuntimes } from '../../runtime/open-runtimes.ts'
 import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { SwarmImageNames } from '../adapters/image/image-names.ts'
@@ -39,13 +39,13 @@ export interface Engine extends ImageComponents {
   readonly volumes: VolumeStore
   readonly overlays: NodeAttachableNetworks
   readonly localNetworks: NodeLocalNetworks
-  readonly executor: Executor
+  readonly runtimes: Runtimes
   readonly openPorts: OpenPortReader | undefined
   readonly pauses: ContainerPauses
   readonly standaloneContainers: StandaloneContainers
 }
 
-/** Opens volumes, node-local networks, the executor, images and standalone containers. */
+/** Opens volumes, node-local networks, the runtimes, images and standalone containers. */
 export async function openEngine(startup: Startup, host: Host): Promise<Engine> {
   const { options, base, started, refs } = startup
   const { dataDirectory, addressPools } = options
@@ -64,22 +64,20 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   refs.localNetworks.set(localNetworks)
 
   const apiSocket = new ApiSocket(options.socketPath)
-  const [executor, { images, ...imageAdapters }] = await Promise.all([
-    openExecutor(base, () =>
-      chooseExecutor(
-        { ...base, networks: kernel.taskNetworks, copyLayers },
-        { ...options, swarm: membership, apiSocket: apiSocket.whenListening },
-      ),
+  const [runtimes, { images, ...imageAdapters }] = await Promise.all([
+    openRuntimes(
+      { ...base, networks: kernel.taskNetworks, copyLayers },
+      { ...options, swarm: membership, apiSocket: apiSocket.whenListening },
+      started,
     ),
     openImages(startup),
   ])
-  started.use(executor)
   started.defer(() => images.close())
-  logChoices(base.log, host, executor)
+  logChoices(base.log, host, runtimes.builtin)
 
   const { openPorts } = openPortReader(native)
-  const pauses = await ContainerPauses.open({ executor, log: base.log }, dataDirectory)
-  const shared = { executor, images, volumes, overlays, openPorts }
+  const pauses = await ContainerPauses.open({ runtimes, log: base.log }, dataDirectory)
+  const shared = { runtimes, images, volumes, overlays, openPorts }
   const standaloneContainers = started.use(
     await StandaloneContainers.open({ ...base, ...shared, networks: localNetworks }, dataDirectory),
   )

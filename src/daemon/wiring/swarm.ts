@@ -36,7 +36,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
     {
       ...base,
       describe: nodeDescriber(options, host, engine),
-      onHostChange: (listener) => onHostChange(host, listener),
+      onHostChange: (listener) => onHostChange(host, engine, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
       attach: (member, addresses) => {
         membership.onAttach(member)
@@ -45,7 +45,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
       abandonTasks: async (nodeId) => {
         membership.onAbandon(nodeId)
         engine.imageNames.onNotInSwarm()
-        await removeTasks(engine.executor, dataDirectory)
+        await removeTasks(engine.runtimes, dataDirectory)
         await engine.localNetworks.leaveSwarm()
         await engine.volumes.unmountUnused()
         await kernel.leaveOrWarn()
@@ -65,8 +65,16 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
 }
 
 /** Subscribes to the changes that affect the node's description. The result unsubscribes. */
-function onHostChange({ addressWatch, keeper }: Host, listener: () => void): () => void {
-  const subscriptions = [addressWatch.onChange(listener), keeper?.onDeadlineProblem(listener)]
+function onHostChange(
+  { addressWatch, keeper }: Host,
+  { runtimes }: Engine,
+  listener: () => void,
+): () => void {
+  const subscriptions = [
+    addressWatch.onChange(listener),
+    keeper?.onDeadlineProblem(listener),
+    runtimes.onChange(listener),
+  ]
   return () => {
     for (const unsubscribe of subscriptions) unsubscribe?.()
   }
@@ -90,7 +98,7 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
 export function nodeDescriber(
   { hostname, genericResources, dataDirectory }: DaemonOptions,
   { kernel, deadlines }: Host,
-  { executor }: Engine,
+  { runtimes }: Engine,
 ): (stored?: NodeDescription) => NodeDescription {
   const { driver, reason } = kernel.choice
   const balancer = { name: driver, reason }
@@ -98,9 +106,10 @@ export function nodeDescriber(
   return (stored) => ({
     ...description,
     ...(isLowOnDisk(dataDirectory, stored?.isLowOnDisk === true) ? { isLowOnDisk: true } : {}),
-    ...(kernel.encrypts && executor.hasNetwork ? { encrypts: true } : {}),
-    ...(deadlines.leaseProblem(executor) === undefined ? { enforcesLeases: true } : {}),
-    executor: describeExecutor(executor),
+    ...(kernel.encrypts && runtimes.builtin.hasNetwork ? { encrypts: true } : {}),
+    ...(deadlines.leaseProblem(runtimes.builtin) === undefined ? { enforcesLeases: true } : {}),
+    executor: describeExecutor(runtimes.builtin),
+    ...runtimes.describe(),
     // Listing the interfaces is slow on a host with many containers, and few callers need them.
     get addresses() {
       return hostAddresses()
@@ -109,6 +118,7 @@ export function nodeDescriber(
 }
 
 function describeExecutor(executor: Executor): NodeDescription['executor'] {
-  const { name, isolation, reason, needs, canReload } = executor
+  const { name, isolation, reason, needs, capabilities } = executor
+  const canReload = capabilities.reload !== undefined
   return { name, isolation, reason, canReload, ...(needs === undefined ? {} : { needs }) }
 }

@@ -2,6 +2,8 @@
 import { join } from 'node:path'
 import * as z from 'zod'
 import { readJsonFile } from '../../base/json-file.ts'
+import type { WritableLayer } from '../capabilities.ts'
+import { INIT_PATH } from './init.ts'
 import { IMAGE_ANNOTATION } from './spec.ts'
 
 const bundleSchema = z.object({
@@ -27,4 +29,11 @@ export async function readBundle(directory: string): Promise<Bundle | undefined>
   const mountPoints = data.mounts.map(({ destination }) => destination)
   const networkNamespace = data.linux.namespaces.find(({ type }) => type === 'network')?.path
   return { imageDigest: data.annotations[IMAGE_ANNOTATION], mountPoints, networkNamespace }
+}
+
+/** Implements the `diff` capability for any executor whose root is an overlay. */
+export async function writableLayer(directory: string): Promise<WritableLayer> {
+  const { imageDigest, mountPoints = [] } = (await readBundle(directory)) ?? {}
+  // A stopped container is opened without its init program, so its bundle does not list it.
+  return { upper: join(directory, 'upper'), imageDigest, mountPoints: [...mountPoints, INIT_PATH] }
 }

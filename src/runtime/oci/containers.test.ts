@@ -40,6 +40,7 @@ import { initMount } from './init.ts'
 import type { RuntimeCandidate } from './probe.ts'
 import { containerState, liveState } from './runtime.ts'
 import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
+import { requireCapability } from '../classes/runtimes.ts'
 
 const SUBNET = '10.213.41'
 const nodeId = newIdentifier(systemRandom)
@@ -567,7 +568,10 @@ withContainers(
     const plan = await startTask(t, fixture(), { script: 'sleep 600', check: 'true' })
     const { executor } = fixture()
     const checks = join(RUNTIME_STATE_ROOT, `${runtimeName}-checks`)
-    await executor.check(plan.directory, { timeoutMs: 9_000, signal: AbortSignal.timeout(9_000) })
+    await requireCapability(executor, 'exec').check(plan.directory, {
+      timeoutMs: 9_000,
+      signal: AbortSignal.timeout(9_000),
+    })
     t.false(readdirSync(checks).includes(plan.task.id))
     // The runtime writes this file when a check starts.
     await writeFile(join(checks, plan.task.id), '4711')

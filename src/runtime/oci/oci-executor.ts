@@ -10,88 +10,51 @@
  * SIGKILL may interrupt any step, so `prepare` first cleans up after any earlier attempt.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
-import { isAbsolute, join } from 'node:path'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { readTextInRoot } from '../../host/files/rooted-files.ts'
-import { SerialQueues } from '../../base/serial-queue.ts'
-import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
-import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
-import { logLimits } from '../output/log-limits.ts'
-import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
-import type {
-  CheckResult,
-  Executor,
-  TaskExit,
-  TaskLimits,
-  TaskNetworks,
-  TaskPlan,
-  TaskSecurity,
-  ProcessState,
-  WaitOptions,
-} from '../executor.ts'
-import { canReplaceMounts } from '../shared/replace-mount.ts'
 import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
+import type {
+  Executor,
+  ProcessState,
+  StopRequest,
+  TaskExit,
+  TaskPlan,
+  WaitOptions,
+} from '../executor.ts'
+import { signalTask } from '../operations/running-process.ts'
+import { logLimits } from '../output/log-limits.ts'
+import type { TaskLogs } from '../output/task-logs.ts'
+import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
+import { isSharedBind } from '../shared/propagation.ts'
+import { reloadCapability } from '../shared/reload-files.ts'
 import { stopTask } from '../shared/stop-process.ts'
+import { cleanUpAttempt } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { stopScope, buildTaskScope, isSlice } from '../shared/task-scope.ts'
+import { writableLayer } from './bundle.ts'
 import { containerCgroup, recordParents, removeParents } from './cgroup-parent.ts'
-import { checkContainer, removeCheckFile, writeCheckProcess } from './check-container.ts'
-import { OciOperations } from './oci-operations.ts'
-import { writeContainerFiles } from './container-files.ts'
-import { resolveDevices } from './devices.ts'
-import { initMount } from './init.ts'
-import { runtimeJson } from './host-limits.ts'
-import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
-import type { HostLimits } from './host-limits.ts'
+import { removeCheckFile } from './check-container.ts'
+import type { ContainerBundles } from './container-bundles.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
-import { resolveSpecMounts, withImageVolumes } from '../shared/mounts.ts'
-import type { MountContext } from '../shared/mounts.ts'
-import { isSharedBind } from '../shared/propagation.ts'
-import { createRoot } from './overlay.ts'
-import type { RootComponents } from './overlay.ts'
-import type { CgroupInfo } from './cgroup-info.ts'
+import { OciOperations } from './oci-operations.ts'
 import { containerState, deleteContainer, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import { CompiledFilters } from './security/compiled-filters.ts'
-import type { SeccompFilter } from './security/seccomp.ts'
-import { containerLabels, relabel } from './security/selinux.ts'
-import type { SelinuxLabels } from './security/selinux.ts'
-import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
-import type { SpecInputs } from './spec.ts'
-import { SubpathMounts } from './subpath-mounts.ts'
-import { updateContainerLimits } from './update-limits.ts'
-import { resolveUser } from '../shared/user.ts'
-import type { ContainerUser } from '../shared/user.ts'
 
 /** The executor's dependencies, as detected by `probe.ts`. */
 export interface OciComponents {
   readonly clock: Clock
   readonly runtime: OciRuntime
   readonly monitor: Monitor
-  readonly roots: RootComponents
-  readonly network: TaskNetworks
-  readonly host: HostLimits
-  readonly cgroups: CgroupInfo
-  readonly seccomp: (capabilities: readonly string[]) => SeccompFilter
-  readonly confinement: Confinement
-}
-
-/** The AppArmor profile and SELinux labels that apply to every container. */
-export interface Confinement {
-  readonly appArmorProfile?: string | undefined
-  readonly labels?: Required<SelinuxLabels> | undefined
+  readonly bundles: ContainerBundles
+  readonly logs: TaskLogs
 }
 
 interface OciOptions {
-  readonly volumesDirectory: string
-  /** This node's API socket; see `shared/mounts.ts`. */
-  readonly apiSocket?: MountContext['apiSocket']
   /** Why this runtime and monitor were chosen. */
   readonly reason: string
-  /** Default for `NoNewPrivileges`, which stops programs from gaining privileges through setuid. */
-  readonly noNewPrivileges: boolean
   /** Whether each task runs in its own systemd scope. */
   readonly hasScopes: boolean
 }
@@ -100,55 +63,57 @@ export class OciExecutor implements Executor {
   readonly name: string
   readonly isolation = 'container'
   readonly hasNetwork = true
-  readonly canReload = canReplaceMounts()
   readonly supportsLeases: boolean
   readonly enforcedLimits: Executor['enforcedLimits']
-  readonly operations: OciOperations
   readonly reason: string
+  readonly logs: TaskLogs
+  readonly capabilities: Executor['capabilities']
+  readonly bundles: ContainerBundles
   readonly #components: OciComponents
   readonly #options: OciOptions
-  readonly #volumes = new SerialQueues()
-  readonly #subpaths: SubpathMounts
+  readonly #operations: OciOperations
   readonly #filters: CompiledFilters
 
   constructor(components: OciComponents, options: OciOptions) {
     this.#components = components
     this.#options = options
-    const { runtime, monitor } = components
+    const { clock, runtime, monitor, bundles, logs } = components
+    const { host, cgroups } = bundles.components
     this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
     this.supportsLeases = monitor.name === 'conmon'
-    this.enforcedLimits = runtime.isNested ? undefined : components.cgroups.limits
-    this.operations = new OciOperations(components)
-    this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
+    this.enforcedLimits = runtime.isNested ? undefined : cgroups.limits
+    this.logs = logs
+    this.bundles = bundles
     this.#filters = new CompiledFilters(runtime)
+    const operations = new OciOperations({ clock, runtime, host, cgroups, logs })
+    this.#operations = operations
+    this.capabilities = {
+      exec: operations,
+      attach: operations,
+      pause: operations,
+      stats: operations,
+      copy: operations,
+      update: operations,
+      diff: { writableLayer },
+      security: bundles,
+      ...reloadCapability(clock),
+    }
   }
 
-  async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
+  async prepare(plan: TaskPlan, { signal }: { readonly signal: AbortSignal }): Promise<void> {
+    const { runtime, monitor } = this.#components
     const files = new TaskFiles(plan.directory)
     await this.#resetAttempt(files, plan)
-    options.signal.throwIfAborted()
-    await mkdir(files.exitDirectory)
-    const labels = this.#labels(plan)
-    await createRoot(this.#components.roots, { plan, label: labels?.files }, options.signal)
-    const [inputs, networkNamespace] = await awaitBoth(
-      this.#buildSpecInputs(plan, labels),
-      this.#attach(plan),
-    )
-    const spec = this.#filters.annotate(
-      buildOciSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace }),
-    )
-    await writeSensitiveFile(plan.directory, 'config.json', runtimeJson(spec))
-    if (plan.readiness?.type === 'check') {
-      await writeCheckProcess(plan.directory, spec, plan.readiness.check)
-    }
-    options.signal.throwIfAborted()
-    if (this.#ownsCgroupParent(plan)) recordParents(plan.directory, inputs.cgroupsPath)
-    const pid = await this.#components.monitor.create(
-      this.#components.runtime,
-      files,
-      this.#monitorOptions(plan),
-    )
+    signal.throwIfAborted()
+    const options = this.#monitorOptions(plan)
+    const cgroupsPath = containerCgroup(plan, this.#options.hasScopes)
+    const settings = { hasTerminal: options.hasTerminal, cgroupsPath }
+    const spec = this.#filters.annotate(await this.bundles.build(plan, settings, signal))
+    await this.bundles.write(plan, spec)
+    signal.throwIfAborted()
+    if (this.#ownsCgroupParent(plan)) recordParents(plan.directory, cgroupsPath)
+    const pid = await monitor.create(runtime, files, options)
     if (pid === undefined) return
     await this.#recordProcess(files, pid)
     await this.#filters.remember(spec, files.id)
@@ -157,7 +122,7 @@ export class OciExecutor implements Executor {
   async start(plan: TaskPlan): Promise<{ readonly pid: number }> {
     const files = new TaskFiles(plan.directory)
     await files.markStarted()
-    await this.operations.onStart(plan.directory)
+    await this.#operations.onStart(plan.directory)
     const pid = await this.#components.monitor.start(
       this.#components.runtime,
       files,
@@ -166,30 +131,6 @@ export class OciExecutor implements Executor {
     // conmon's containers were recorded when they were created, and replacing a file is slow.
     if ((await files.readProcess())?.pid !== pid) await this.#recordProcess(files, pid)
     return { pid }
-  }
-
-  check(
-    directory: string,
-    options: { readonly timeoutMs: number; readonly signal: AbortSignal },
-  ): Promise<CheckResult> {
-    return checkContainer(this.#components, directory, options)
-  }
-
-  async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
-    try {
-      await updateContainerLimits(this.#components, new TaskFiles(directory), limits)
-    } finally {
-      this.operations.meter.forget(directory)
-    }
-  }
-
-  securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity {
-    const { confinement, host } = this.#components
-    return {
-      appArmorProfile: appArmorProfileOf(plan, confinement.appArmorProfile),
-      labels: this.#labels(plan),
-      ...restrictedPathsOf(plan, host),
-    }
   }
 
   async inspect(directory: string): Promise<ProcessState> {
@@ -219,13 +160,17 @@ export class OciExecutor implements Executor {
     return waitForExit(new TaskFiles(directory), this.#components.clock, signal, onOutOfMemory)
   }
 
-  async stop(directory: string, options: Parameters<Executor['stop']>[1]): Promise<void> {
+  signal(directory: string, signalNumber: number): Promise<void> {
+    return signalTask(new TaskFiles(directory), signalNumber)
+  }
+
+  async stop(directory: string, options: StopRequest): Promise<void> {
     const files = new TaskFiles(directory)
     const identity = await files.readProcess()
     if (identity === undefined) return
     // A frozen process cannot receive signals.
-    const wasResumed = await this.operations.isFrozen(directory)
-    if (wasResumed) await this.operations.setFrozen(directory, false)
+    const wasResumed = await this.#operations.isFrozen(directory)
+    if (wasResumed) await this.#operations.setFrozen(directory, false)
     const send = (signal: number): boolean => signalProcess(identity, signal)
     // A container that was created but never started is not running the user's program, so nothing
     // would handle the signal. Skip the grace period.
@@ -234,22 +179,14 @@ export class OciExecutor implements Executor {
   }
 
   async release(directory: string): Promise<void> {
-    this.operations.meter.forget(directory)
-    const files = new TaskFiles(directory)
-    if (!existsSync(join(directory, 'config.json')) && !existsSync(join(directory, 'rootfs'))) {
-      return
-    }
-    await Promise.all([
-      // A standalone container's network namespace is managed elsewhere.
-      isStandaloneDirectory(directory) ? undefined : this.#components.network.detach(files.id),
-      deleteContainer(this.#components.runtime, files.id),
-    ])
-    removeParents(directory)
-    await removeCheckFile(this.#components.runtime, files.id)
-    await this.#components.roots.mounter.unmount(join(directory, 'rootfs'))
-    await this.#subpaths.release(files.id)
-    await removeMemoryFiles(directory)
-    await cleanUpAfterExit(directory)
+    const { runtime } = this.#components
+    const { id } = new TaskFiles(directory)
+    this.#operations.meter.forget(directory)
+    await this.bundles.release(directory, async () => {
+      await deleteContainer(runtime, id)
+      removeParents(directory)
+      await removeCheckFile(runtime, id)
+    })
   }
 
   async remove(directory: string): Promise<void> {
@@ -260,7 +197,7 @@ export class OciExecutor implements Executor {
   }
 
   dispose(): Promise<void> {
-    return this.#components.network.dispose()
+    return this.bundles.components.network.dispose()
   }
 
   /**
@@ -297,76 +234,6 @@ export class OciExecutor implements Executor {
     }
   }
 
-  #labels({ task }: Pick<TaskPlan, 'task'>): SelinuxLabels | undefined {
-    const { labels } = this.#components.confinement
-    const context = task.spec.ContainerSpec.Privileges?.SELinuxContext
-    return labels === undefined ? undefined : containerLabels(task.id, labels, context)
-  }
-
-  async #attach(plan: TaskPlan): Promise<string | undefined> {
-    if (plan.namespaces?.network !== undefined) return plan.namespaces.network
-    if (plan.networking === undefined) return undefined
-    return this.#components.network.attach(plan.task.id, plan.networking)
-  }
-
-  async #buildSpecInputs(plan: TaskPlan, labels: SelinuxLabels | undefined): Promise<SpecInputs> {
-    const container = plan.task.spec.ContainerSpec
-    const config = plan.image.config
-    const mountContext = {
-      volumesDirectory: this.#options.volumesDirectory,
-      apiSocket: this.#options.apiSocket,
-      queues: this.#volumes,
-      taskDirectory: plan.directory,
-      root: join(plan.directory, 'rootfs'),
-      label: this.#components.confinement.labels?.files,
-    }
-    const [user, devices, etcFiles, injected, requested] = await Promise.all([
-      lookUpUser(plan),
-      resolveDevices(plan.local),
-      writeContainerFiles(plan),
-      writeMemoryFiles(plan.directory, plan.files ?? []),
-      resolveSpecMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
-    ])
-    const mounts = await this.#subpaths.pin(plan.task.id, requested)
-    if (labels !== undefined) {
-      const sources = [...etcFiles, ...injected].map(({ source }) => source)
-      await relabel(labels.files, sources)
-    }
-    const cwd = container.Dir ?? config.workingDirectory
-    const usedDestinations = new Set([...mounts, ...injected].map((mount) => mount.destination))
-    const { hasTerminal } = this.#monitorOptions(plan)
-    const init = container.Init === true ? initMount() : undefined
-    const command = commandLine(config, container)
-    return {
-      plan,
-      argv: init === undefined ? command : [init.destination, '--', ...command],
-      env: mergeEnvironment(
-        [`PATH=${CONTAINER_PATH_DEFAULT}`, `HOSTNAME=${plan.hostname}`, `HOME=${user.home}`],
-        hasTerminal ? ['TERM=xterm'] : [],
-        config.env,
-        plan.env,
-      ),
-      cwd: isAbsolute(cwd) ? cwd : `/${cwd}`,
-      user,
-      devices,
-      rootPath: 'rootfs',
-      mounts: [
-        ...etcFiles.filter((mount) => !usedDestinations.has(mount.destination)),
-        ...mounts,
-        ...injected,
-        ...(init === undefined ? [] : [init]),
-      ],
-      hasTerminal,
-      noNewPrivileges: this.#options.noNewPrivileges,
-      cgroupsPath: containerCgroup(plan, this.#options.hasScopes),
-      appArmorProfile: this.#components.confinement.appArmorProfile,
-      labels,
-      host: this.#components.host,
-      cgroups: this.#components.cgroups,
-      seccomp: this.#components.seccomp,
-    }
-  }
-
   async #recordProcess(files: TaskFiles, pid: number): Promise<ProcessIdentity | undefined> {
     const identity = identifyProcess(pid)
     // If the process has already exited, the monitor has written its exit code or soon will.
@@ -378,23 +245,4 @@ export class OciExecutor implements Executor {
     const exit = await readExitIfDead(files, this.#components.clock)
     return { state: 'exited', exit: exit ?? { exitCode: undefined, outOfMemory: false } }
   }
-}
-
-/**
- * Resolves with both results. If one fails, still waits for the other so that both can be undone.
- */
-async function awaitBoth<A, B>(first: Promise<A>, second: Promise<B>): Promise<[A, B]> {
-  await Promise.allSettled([first, second])
-  return [await first, await second]
-}
-
-async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
-  const container = plan.task.spec.ContainerSpec
-  const root = join(plan.directory, 'rootfs')
-  const [passwd, group] = await Promise.all([
-    readTextInRoot(root, '/etc/passwd'),
-    readTextInRoot(root, '/etc/group'),
-  ])
-  const user = container.User ?? plan.image.config.user
-  return resolveUser({ user, groups: container.Groups ?? [], passwd, group })
 }

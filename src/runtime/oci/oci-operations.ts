@@ -1,4 +1,4 @@
-/** Implements {@link TaskOperations} for crun and runc containers. */
+/** The capabilities of containers that run under an OCI runtime on the host's kernel. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
@@ -9,29 +9,52 @@ import type {
   ProcessSession,
   TerminalSize,
 } from '../operations/process-session.ts'
-import { OpenReaders } from '../output/open-readers.ts'
+import type {
+  AttachCapability,
+  CheckOptions,
+  CopyCapability,
+  ExecCapability,
+  PauseCapability,
+  StatsCapability,
+  UpdateCapability,
+} from '../capabilities.ts'
+import type { CheckResult, TaskLimits } from '../executor.ts'
+import type { TaskLogs } from '../output/task-logs.ts'
 import { isAlive } from '../../host/process-identity.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { openAttachSocket } from '../operations/attach-socket.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
-import { followLog } from '../operations/follow-log.ts'
 import { isFrozen, setFrozen } from '../operations/freezer.ts'
 import { ProcessFinder } from '../operations/processes.ts'
-import { runningProcess, signalTask } from '../operations/running-process.ts'
-import type { TaskOperations } from '../operations/task-operations.ts'
+import { runningProcess } from '../operations/running-process.ts'
 import { resizeProcessTerminal } from '../operations/terminal.ts'
 import { UsageMeter } from '../operations/usage.ts'
+import type { CgroupInfo } from './cgroup-info.ts'
+import { checkContainer } from './check-container.ts'
 import { readProcessSection, runInContainer } from './oci-exec.ts'
 import type { ExecComponents } from './oci-exec.ts'
+import { updateContainerLimits } from './update-limits.ts'
 
-export class OciOperations implements TaskOperations {
-  readonly logReaders = new OpenReaders()
+interface OperationsComponents extends ExecComponents {
+  readonly cgroups: CgroupInfo
+  readonly logs: TaskLogs
+}
+
+export class OciOperations
+  implements
+    ExecCapability,
+    AttachCapability,
+    PauseCapability,
+    StatsCapability,
+    CopyCapability,
+    UpdateCapability
+{
   readonly #finder = new ProcessFinder()
   readonly meter = new UsageMeter((pid, id) => this.#finder.inContainer(pid, id))
-  readonly #components: ExecComponents
+  readonly #components: OperationsComponents
   readonly #pendingAttachments = new PendingAttachments()
 
-  constructor(components: ExecComponents) {
+  constructor(components: OperationsComponents) {
     this.#components = components
   }
 
@@ -40,6 +63,10 @@ export class OciOperations implements TaskOperations {
     const { pid } = await runningProcess(files)
     if (await isFrozen(pid, files.id)) throw pausedError(files.id)
     return runInContainer(this.#components, { files, pid }, request)
+  }
+
+  check(directory: string, options: CheckOptions): Promise<CheckResult> {
+    return checkContainer(this.#components, directory, options)
   }
 
   async attach(directory: string): Promise<ProcessSession> {
@@ -69,8 +96,12 @@ export class OciOperations implements TaskOperations {
     if ((await readProcessSection(files))['terminal'] === true) resizeProcessTerminal(pid, size)
   }
 
-  signal(directory: string, signalNumber: number): Promise<void> {
-    return signalTask(new TaskFiles(directory), signalNumber)
+  async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
+    try {
+      await updateContainerLimits(this.#components, new TaskFiles(directory), limits)
+    } finally {
+      this.meter.forget(directory)
+    }
   }
 
   async setFrozen(directory: string, frozen: boolean): Promise<void> {
@@ -101,8 +132,9 @@ export class OciOperations implements TaskOperations {
   async root(directory: string, { withMounts }: { readonly withMounts: boolean }): Promise<string> {
     const rootfs = join(directory, 'rootfs')
     const files = new TaskFiles(directory)
-    if (withMounts && (await files.readExit()) === undefined && files.wasStarted()) {
-      return `/proc/${(await runningProcess(files)).pid}/root`
+    if (withMounts && (await files.readExit()) === undefined) {
+      const created = files.wasStarted() ? await runningProcess(files) : await files.readProcess()
+      if (created !== undefined && isAlive(created)) return `/proc/${created.pid}/root`
     }
     if (existsSync(rootfs)) return rootfs
     const reason = 'it has exited and its files have been removed'
@@ -111,9 +143,7 @@ export class OciOperations implements TaskOperations {
 
   async #attach(files: TaskFiles): Promise<ProcessSession> {
     const path = join(files.directory, 'attach')
-    if (!existsSync(path)) {
-      return followLog({ clock: this.#components.clock, readers: this.logReaders }, files)
-    }
+    if (!existsSync(path)) return this.#components.logs.follow(files.directory)
     const hasTerminal = (await readProcessSection(files))['terminal'] === true
     const identity = await files.readProcess()
     const hasExited = (): boolean => identity === undefined || !isAlive(identity)

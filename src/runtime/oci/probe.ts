@@ -25,7 +25,10 @@ import type { Monitor } from './monitor.ts'
 import type { MountContext } from '../shared/mounts.ts'
 import { canOverlayIn } from './overlay.ts'
 import { OciExecutor } from './oci-executor.ts'
-import type { Confinement, OciComponents } from './oci-executor.ts'
+import type { OciComponents } from './oci-executor.ts'
+import { ContainerBundles } from './container-bundles.ts'
+import type { BundleComponents, BundleOptions, Confinement } from './container-bundles.ts'
+import { TaskLogs } from '../output/task-logs.ts'
 import { formatProbeError, runProbe } from '../shared/probe-run.ts'
 import { readCgroupInfo } from './cgroup-info.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
@@ -41,7 +44,7 @@ export const RUNTIME_STATE_ROOT = '/run/skein'
 /** Label suffix for candidates that run unconfined because confined containers fail to start. */
 const UNCONFINED = ' without AppArmor and SELinux'
 
-interface ProbeComponents {
+export interface ProbeComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -49,11 +52,11 @@ interface ProbeComponents {
   readonly copyLayers: LayerCopier
 }
 
-interface ProbeOptions {
+export interface ProbeOptions {
   readonly dataDirectory: string
-  /** See {@link OciOptions}. */
+  /** See {@link BundleOptions}. */
   readonly apiSocket?: MountContext['apiSocket']
-  /** See {@link OciOptions}. Defaults to false. */
+  /** See {@link BundleOptions}. Defaults to false. */
   readonly noNewPrivileges?: boolean | undefined
   /** See {@link OciOptions}. Defaults to false. */
   readonly hasScopes?: boolean | undefined
@@ -116,25 +119,27 @@ async function probeCandidates(
   components: ProbeComponents,
   options: ProbeOptions,
 ): Promise<ProbeResult> {
+  const { clock } = components
   const rejections = [...(options.limitations ?? [])]
   const shared = await createSharedComponents(components, options.dataDirectory)
   const confinement = await findConfinement(rejections)
   const candidates = options.candidates ?? candidatesFor(shared.cgroups)
   for (const { candidate, isConfined } of attemptOrder(candidates, confinement)) {
     const label = candidateLabel(candidate) + (isConfined ? '' : UNCONFINED)
-    const found = findComponents(candidate, shared)
+    const found = findComponents(candidate, { ...shared, clock })
     if (typeof found === 'string') {
       rejections.push(`${label}: ${found}`)
       continue
     }
-    const confined = { ...found, confinement: isConfined ? confinement : {} }
-    const executor = new OciExecutor(confined, {
-      volumesDirectory: join(options.dataDirectory, 'volumes'),
-      apiSocket: options.apiSocket,
-      noNewPrivileges: options.noNewPrivileges ?? false,
-      hasScopes: options.hasScopes ?? false,
-      reason: [`${label} ran a test container`, ...rejections].join('; '),
-    })
+    const confined = { ...shared, confinement: isConfined ? confinement : {} }
+    const bundles = new ContainerBundles(confined, bundleOptions(options))
+    const executor = new OciExecutor(
+      { ...found, clock, bundles, logs: new TaskLogs(clock) },
+      {
+        hasScopes: options.hasScopes ?? false,
+        reason: [`${label} ran a test container`, ...rejections].join('; '),
+      },
+    )
     try {
       await runProbe(executor, components.random, options.dataDirectory)
       return { executor, rejections }
@@ -144,6 +149,23 @@ async function probeCandidates(
     }
   }
   return { executor: undefined, rejections }
+}
+
+/** Returns bundles for a node on which none of the candidates works, but another runtime may. */
+export async function openBundles(
+  components: ProbeComponents,
+  options: ProbeOptions,
+): Promise<ContainerBundles> {
+  const shared = await createSharedComponents(components, options.dataDirectory)
+  const problems: string[] = []
+  const confinement = await findConfinement(problems)
+  for (const problem of problems) components.log.warn({ problem }, 'containers are not confined')
+  return new ContainerBundles({ ...shared, confinement }, bundleOptions(options))
+}
+
+function bundleOptions(options: ProbeOptions): BundleOptions {
+  const { dataDirectory, apiSocket, noNewPrivileges = false } = options
+  return { volumesDirectory: join(dataDirectory, 'volumes'), apiSocket, noNewPrivileges }
 }
 
 /**
@@ -183,7 +205,7 @@ function probeId(dataDirectory: string): string {
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
 }
 
-type SharedComponents = Omit<OciComponents, 'runtime' | 'monitor' | 'confinement'>
+type SharedComponents = Omit<BundleComponents, 'confinement'>
 
 function candidatesFor(cgroups: CgroupInfo): readonly RuntimeCandidate[] {
   return cgroups.isReadOnly ? [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES] : RUNTIME_CANDIDATES
@@ -195,12 +217,11 @@ export function candidateLabel({ runtime, monitor, isNested }: RuntimeCandidate)
 }
 
 async function createSharedComponents(
-  { clock, network, copyLayers }: ProbeComponents,
+  { network, copyLayers }: ProbeComponents,
   dataDirectory: string,
 ): Promise<SharedComponents> {
   const mounter = await openMounter()
   return {
-    clock,
     network,
     roots: { mounter, copyLayers, canOverlay: await canOverlayIn(dataDirectory, mounter) },
     host: readHostLimits(),
@@ -211,8 +232,8 @@ async function createSharedComponents(
 
 function findComponents(
   candidate: RuntimeCandidate,
-  shared: SharedComponents,
-): Omit<OciComponents, 'confinement'> | string {
+  shared: { readonly clock: Clock; readonly cgroups: CgroupInfo },
+): Pick<OciComponents, 'runtime' | 'monitor'> | string {
   const path = findTool(candidate.runtime)
   if (path === undefined) return `${candidate.runtime} is not installed`
   const monitor = findMonitor(candidate.monitor, shared.clock)
@@ -224,7 +245,7 @@ function findComponents(
     hidesUnifiedTree: candidate.runtime === 'crun' && hasHybridControllers(shared.cgroups),
     isNested: candidate.isNested === true,
   }
-  return { ...shared, runtime, monitor }
+  return { runtime, monitor }
 }
 
 function findMonitor(name: 'conmon' | 'sh', clock: Clock): Monitor | undefined {

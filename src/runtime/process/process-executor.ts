@@ -32,20 +32,23 @@ import { sortMounts, resolveSpecMounts } from '../shared/mounts.ts'
 import type { MountContext, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
-import type { CheckResult, Executor, TaskExit, TaskPlan, ProcessState } from '../executor.ts'
+import type { Executor, TaskExit, TaskPlan, ProcessState } from '../executor.ts'
 import {
   isAlive,
   killOrphans,
   identifyStartedProcess,
   signalProcess,
 } from '../../host/process-identity.ts'
-import { canReplaceMounts } from '../shared/replace-mount.ts'
+import { writableLayer } from '../oci/bundle.ts'
+import { signalTask } from '../operations/running-process.ts'
+import { TaskLogs } from '../output/task-logs.ts'
+import { reloadCapability } from '../shared/reload-files.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { isSharedBind } from '../shared/propagation.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
 import { buildTaskScope } from '../shared/task-scope.ts'
-import { runProcessHealthCheck, writeProcessCheck } from './check-process.ts'
+import { writeProcessCheck } from './check-process.ts'
 import { assertEnvironmentSupported } from './guest-environment.ts'
 import { writeGuestInit } from './guest-init.ts'
 import { canMount, launchScript } from './launch-script.ts'
@@ -110,10 +113,11 @@ export class ProcessExecutor implements Executor {
   readonly isolation: string
   readonly hasNetwork = false
   readonly supportsLeases = false
-  readonly operations: ProcessOperations
   readonly reason: string
   readonly needs: Executor['needs']
-  readonly canReload: boolean
+  readonly logs: TaskLogs
+  readonly capabilities: Executor['capabilities']
+  readonly #operations: ProcessOperations
   readonly #components: ProcessComponents
   readonly #options: ProcessOptions
   readonly #volumeQueues = new SerialQueues()
@@ -124,9 +128,19 @@ export class ProcessExecutor implements Executor {
     this.name = options.mode === 'none' ? 'none' : 'process'
     this.isolation = ISOLATION[options.mode]
     this.reason = options.reason
-    this.operations = new ProcessOperations({ clock: components.clock, tools: options.tools })
     this.needs = options.needs
-    this.canReload = options.mode === 'chroot' && canReplaceMounts()
+    const { clock } = components
+    this.logs = new TaskLogs(clock)
+    const operations = new ProcessOperations({ clock, tools: options.tools, logs: this.logs })
+    this.#operations = operations
+    this.capabilities = {
+      exec: operations,
+      attach: operations,
+      stats: operations,
+      copy: operations,
+      diff: { writableLayer },
+      ...(options.mode === 'chroot' ? reloadCapability(clock) : {}),
+    }
   }
 
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
@@ -172,25 +186,13 @@ export class ProcessExecutor implements Executor {
     assert(mode !== 'none', 'a task cannot be started in mode "none"')
     using root = canMount(mode) ? await this.#openRoot(plan, mode) : undefined
     await files.markStarted()
-    await this.operations.onStart(plan.directory)
+    await this.#operations.onStart(plan.directory)
     const argv = ['setsid', ...(root?.enter ?? []), 'sh', join(plan.directory, 'launch')]
     const scope = this.#options.hasScopes ? buildTaskScope(plan) : undefined
     await spawnShMonitor(files, { argv, cwd: plan.directory, env: toolEnvironment(), scope })
     const pid = await this.#awaitPid(files)
     await files.writeProcess(identifyStartedProcess(pid))
     return { pid, ports: await readPorts(plan.directory) }
-  }
-
-  check(
-    directory: string,
-    options: { readonly timeoutMs: number; readonly signal: AbortSignal },
-  ): Promise<CheckResult> {
-    const { clock } = this.#components
-    return runProcessHealthCheck(
-      { clock, tools: this.#options.tools },
-      new TaskFiles(directory),
-      options,
-    )
   }
 
   async inspect(directory: string): Promise<ProcessState> {
@@ -210,6 +212,10 @@ export class ProcessExecutor implements Executor {
     return waitForExit(new TaskFiles(directory), this.#components.clock, options.signal)
   }
 
+  signal(directory: string, signalNumber: number): Promise<void> {
+    return signalTask(new TaskFiles(directory), signalNumber)
+  }
+
   async stop(
     directory: string,
     options: { readonly signalName: string; readonly graceMs: number },
@@ -224,7 +230,7 @@ export class ProcessExecutor implements Executor {
 
   /** Kills leftover processes. The mounts disappear together with their namespace. */
   async release(directory: string): Promise<void> {
-    this.operations.meter.forget(directory)
+    this.#operations.meter.forget(directory)
     const mainProcess = await new TaskFiles(directory).readProcess()
     if (mainProcess !== undefined) killOrphans(mainProcess)
     await removeMemoryFiles(directory)
@@ -236,7 +242,7 @@ export class ProcessExecutor implements Executor {
   async remove(directory: string): Promise<void> {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
-    this.operations.meter.forget(directory)
+    this.#operations.meter.forget(directory)
     await removeMemoryFiles(directory)
     await unlockWorkDirectory(directory)
     await rm(directory, { recursive: true, force: true })

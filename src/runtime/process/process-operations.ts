@@ -1,6 +1,4 @@
-/**
- * Implements {@link TaskOperations} for supervised processes, except those that need a container.
- */
+/** The capabilities of supervised processes. */
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -12,17 +10,28 @@ import type {
   ProcessSession,
 } from '../operations/process-session.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
-import { OpenReaders } from '../output/open-readers.ts'
+import type {
+  AttachCapability,
+  CheckOptions,
+  CopyCapability,
+  ExecCapability,
+  StatsCapability,
+} from '../capabilities.ts'
+import type { CheckResult } from '../executor.ts'
+import type { TaskLogs } from '../output/task-logs.ts'
 import { resolveUser } from '../shared/user.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
 import { startExecProcess } from '../operations/exec-process.ts'
-import { followLog } from '../operations/follow-log.ts'
 import { ProcessFinder } from '../operations/processes.ts'
-import { runningProcess, signalTask } from '../operations/running-process.ts'
-import type { TaskOperations } from '../operations/task-operations.ts'
+import { runningProcess } from '../operations/running-process.ts'
 import { UsageMeter } from '../operations/usage.ts'
-import { commandInTask, effectiveMode, readProcessCheck } from './check-process.ts'
+import {
+  commandInTask,
+  effectiveMode,
+  readProcessCheck,
+  runProcessHealthCheck,
+} from './check-process.ts'
 import type { ProcessCheck } from './check-process.ts'
 import { canMount } from './launch-script.ts'
 import type { EntryTools } from './launch-script.ts'
@@ -30,10 +39,12 @@ import type { EntryTools } from './launch-script.ts'
 interface ProcessOperationsComponents {
   readonly clock: Clock
   readonly tools: EntryTools
+  readonly logs: TaskLogs
 }
 
-export class ProcessOperations implements TaskOperations {
-  readonly logReaders = new OpenReaders()
+export class ProcessOperations
+  implements ExecCapability, AttachCapability, StatsCapability, CopyCapability
+{
   readonly #finder = new ProcessFinder()
   readonly meter = new UsageMeter((pid) => this.#finder.inSession(pid))
   readonly #components: ProcessOperationsComponents
@@ -54,10 +65,13 @@ export class ProcessOperations implements TaskOperations {
     return startExecProcess(this.#components.clock, { ...command, streams, terminal })
   }
 
+  check(directory: string, options: CheckOptions): Promise<CheckResult> {
+    return runProcessHealthCheck(this.#components, new TaskFiles(directory), options)
+  }
+
   async attach(directory: string): Promise<ProcessSession> {
-    const files = new TaskFiles(directory)
-    await runningProcess(files)
-    return this.#follow(files)
+    await runningProcess(new TaskFiles(directory))
+    return this.#components.logs.follow(directory)
   }
 
   attachAtStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
@@ -70,28 +84,15 @@ export class ProcessOperations implements TaskOperations {
    */
   async onStart(directory: string): Promise<void> {
     this.meter.forget(directory)
-    const files = new TaskFiles(directory)
-    await this.#pendingAttachments.attachAll(directory, () => Promise.resolve(this.#follow(files)))
+    const { logs } = this.#components
+    await this.#pendingAttachments.attachAll(directory, () =>
+      Promise.resolve(logs.follow(directory)),
+    )
   }
 
   /** Does nothing, because supervised processes never have a terminal. */
   resize(): Promise<void> {
     return Promise.resolve()
-  }
-
-  signal(directory: string, signalNumber: number): Promise<void> {
-    return signalTask(new TaskFiles(directory), signalNumber)
-  }
-
-  setFrozen(directory: string): Promise<void> {
-    const { id } = new TaskFiles(directory)
-    const reason = 'this node runs tasks without containers'
-    const message = `cannot pause container ${id}: ${reason}`
-    return Promise.reject(new SwarmError('UNAVAILABLE', message))
-  }
-
-  isFrozen(): Promise<boolean> {
-    return Promise.resolve(false)
   }
 
   async processes(directory: string): Promise<readonly number[]> {
@@ -107,10 +108,6 @@ export class ProcessOperations implements TaskOperations {
     const { pid } = await runningProcess(files)
     const isMounted = canMount(effectiveMode(await readSettings(files)))
     return isMounted ? `/proc/${pid}/root` : join(directory, 'rootfs')
-  }
-
-  #follow(files: TaskFiles): ProcessSession {
-    return followLog({ clock: this.#components.clock, readers: this.logReaders }, files)
   }
 }
 

@@ -34,6 +34,7 @@ import { canMount, launchScript, quote } from './launch-script.ts'
 import type { ProcessMode } from './launch-script.ts'
 import { MountedRoot } from './mounted-root.ts'
 import { ProcessExecutor } from './process-executor.ts'
+import { requireCapability } from '../classes/runtimes.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-process-'))
 const rootfs = join(dataDirectory, 'rootfs')
@@ -113,7 +114,7 @@ for (const [mode, prerequisite] of missingByMode) {
         [[], expected],
         [['LD_PRELOAD'], ' /nowhere'],
       ] as const) {
-        const { operations } = fixture.executor
+        const operations = requireCapability(fixture.executor, 'exec')
         const program = await operations.exec(directory, {
           ...request,
           env: added,
@@ -158,7 +159,10 @@ for (const [mode, prerequisite] of missingByMode) {
       const plan = await startTask(t, fixture, { script, container, check: 'pwd; ls' })
       await writeFile(join(dataDirectory, 'secret'), 'host')
       const signal = timeoutSignal()
-      const { output } = await fixture.executor.check(plan.directory, { timeoutMs: 10_000, signal })
+      const { output } = await requireCapability(fixture.executor, 'exec').check(plan.directory, {
+        timeoutMs: 10_000,
+        signal,
+      })
       t.is(output, '/etc/made\n')
       t.false(existsSync('/etc/made'))
     },

@@ -12,12 +12,12 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { hasErrno } from '../../base/json-file.ts'
-import type { TaskExit } from '../executor.ts'
+import type { TaskExit } from '../task-plan.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
 import { isAlive, predatesNodeRestart } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { findMonitor } from './find-monitor.ts'
-import type { TaskFiles } from './task-files.ts'
+import { TaskFiles } from './task-files.ts'
 
 const RESCAN_MS = 5_000
 
@@ -91,12 +91,12 @@ export async function readExitIfDead(
  * reported that its work is done, and doing that work again could be harmful.
  */
 export async function classifyUnwatchedExit(
-  files: TaskFiles,
+  directory: string,
   exit: TaskExit,
   { jobIteration }: Pick<Task, 'jobIteration'>,
 ): Promise<TaskExit> {
   if (jobIteration !== undefined && exit.exitCode === 0) return exit
-  const identity = await files.readProcess()
+  const identity = await new TaskFiles(directory).readProcess()
   const isNodeShutdown =
     identity === undefined ? exit.exitCode === undefined : predatesNodeRestart(identity)
   return { ...exit, isNodeShutdown }

@@ -23,7 +23,7 @@ import { hasErrno, readTextFile } from '../../base/json-file.ts'
 import { copyLabel } from '../oci/security/selinux.ts'
 import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
-import type { InjectedFile } from '../executor.ts'
+import type { InjectedFile } from '../task-plan.ts'
 
 /** Candidate in-memory directories. Only root can write to the first. */
 const MEMORY_ROOTS = ['/run/skein', '/dev/shm'] as const

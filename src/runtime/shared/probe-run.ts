@@ -11,7 +11,7 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Executor, TaskPlan } from '../executor.ts'
+import type { TaskLifecycle, TaskPlan } from '../executor.ts'
 
 const PROBE_EXIT_CODE = 7
 const PROBE_TIMEOUT_MS = 30_000
@@ -25,19 +25,21 @@ const EXIT_PROGRAMS: Readonly<Record<string, { readonly machine: number; readonl
     arm64: { machine: 183, code: 'e00080d2c80b80d2010000d4' },
   }
 
+type ProbedExecutor = Pick<TaskLifecycle, 'prepare' | 'start' | 'wait' | 'remove'>
+
 /**
- * Runs the test container to completion.
+ * Runs the test container to completion. `program` must exit with 7, and defaults to a native one.
  * @throws RUNTIME_FAILED if it does not behave as expected
  */
 export async function runProbe(
-  executor: Executor,
+  executor: ProbedExecutor,
   random: Random,
   dataDirectory: string,
+  program?: Uint8Array,
 ): Promise<void> {
-  const probesDirectory = join(dataDirectory, 'probe')
-  await removeProbes(executor, probesDirectory)
+  await removeProbes(executor, dataDirectory)
   const id = newIdentifier(random)
-  const probeDirectory = join(probesDirectory, id)
+  const probeDirectory = join(dataDirectory, 'probe', id)
   const directory = join(probeDirectory, id)
   const layer = join(probeDirectory, 'layer')
   const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
@@ -46,7 +48,9 @@ export async function runProbe(
     for (const name of ['dev', 'proc', 'sys', 'etc']) {
       await mkdir(join(layer, name), { recursive: true })
     }
-    await writeFile(join(layer, 'probe'), buildExitProgram(process.arch), { mode: 0o755 })
+    await writeFile(join(layer, 'probe'), program ?? buildExitProgram(process.arch), {
+      mode: 0o755,
+    })
     const plan = probePlan(id, directory, layer)
     await executor.prepare(plan, { signal })
     await executor.start(plan)
@@ -55,7 +59,7 @@ export async function runProbe(
       throw new SwarmError('RUNTIME_FAILED', `the test container exited with code ${exitCode}`)
     }
   } finally {
-    await removeProbes(executor, probesDirectory)
+    await removeProbes(executor, dataDirectory)
   }
 }
 
@@ -66,7 +70,12 @@ export function formatProbeError(error: unknown): string {
   return trimmed.join('; ').replaceAll(/\b(?:process|container) [0-9a-z]{25}: /g, '')
 }
 
-async function removeProbes(executor: Executor, probesDirectory: string): Promise<void> {
+/** Removes the test containers that an interrupted probe left in `dataDirectory`. */
+export async function removeProbes(
+  executor: Pick<TaskLifecycle, 'remove'>,
+  dataDirectory: string,
+): Promise<void> {
+  const probesDirectory = join(dataDirectory, 'probe')
   await mkdir(probesDirectory, { recursive: true, mode: 0o700 })
   for (const id of await readdir(probesDirectory))
     await executor.remove(join(probesDirectory, id, id))

@@ -14,11 +14,20 @@ export const CONTAINER_FILE = 'container.json'
 /** The latest results of the health check; see `health/health-log.ts`. */
 export const HEALTH_LOG_FILE = 'health.json'
 
+/** Names the runtime of a task that does not use the built-in one; see `classes/runtimes.ts`. */
+export const RUNTIME_FILE = 'runtime.json'
+
 /**
  * The record files, which are always kept. The list includes the temporary file, because renaming
  * or updating the container may write a new record at any time.
  */
-const RECORD_FILES = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
+const RECORD_FILES = [
+  CONTAINER_FILE,
+  `.${CONTAINER_FILE}.new`,
+  'state.json',
+  'task.json',
+  RUNTIME_FILE,
+]
 const STANDALONE_FILES = [
   'upper',
   'root',

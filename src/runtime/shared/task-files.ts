@@ -20,7 +20,7 @@ import { existsSync } from 'node:fs'
 import { rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { hasErrno, readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
-import type { TaskExit } from '../executor.ts'
+import type { TaskExit } from '../task-plan.ts'
 import { decodeProcessIdentity } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 

@@ -13,7 +13,7 @@ import { existsSync } from 'node:fs'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { runCommand, runTool, toolEnvironment } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
-import type { TaskPlan } from '../executor.ts'
+import type { TaskPlan } from '../task-plan.ts'
 import { stopGraceMs } from './stop-process.ts'
 
 /** The default parent slice of tasks. Limits on this unit apply to all of them together. */

@@ -11,6 +11,7 @@ import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
 import type { PlanOptions } from './test-plans.ts'
 import { testPlan } from './test-plans.ts'
+import { requireCapability } from '../classes/runtimes.ts'
 
 /** An executor under test, with its directories. */
 export interface ExecutorFixture {
@@ -205,7 +206,10 @@ async function checkOnce(
   const plan = await startTask(t, fixture, { script: 'echo up; sleep 600', ...planOptions })
   await untilOutput(plan.directory, 'up')
   const limits = { timeoutMs, signal: signal ?? timeoutSignal() }
-  return { plan, result: await fixture.executor.check(plan.directory, limits) }
+  return {
+    plan,
+    result: await requireCapability(fixture.executor, 'exec').check(plan.directory, limits),
+  }
 }
 
 /**
@@ -287,7 +291,7 @@ function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixt
     await untilProcessesExit(seconds)
     const { executor } = fixture()
     await executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
-    const afterExit = await executor.check(plan.directory, {
+    const afterExit = await requireCapability(executor, 'exec').check(plan.directory, {
       timeoutMs: 5_000,
       signal: timeoutSignal(),
     })

@@ -9,7 +9,10 @@ import type { MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { chooseExecutor } from '../choose-executor.ts'
 import type { ChooseOptions } from '../choose-executor.ts'
+import type { RuntimeOptions } from '../classes/runtime-definition.ts'
+import type { Runtimes } from '../classes/runtimes.ts'
 import type { Executor } from '../executor.ts'
+import { withBuiltin } from '../open-runtimes.ts'
 
 export const COMPONENTS = {
   clock: systemClock,
@@ -25,6 +28,16 @@ export function chooseTestExecutor(
 ): Promise<Executor> {
   const swarm = { nodeId: () => nodeId, addressPools: () => [] }
   return chooseExecutor(COMPONENTS, { ...options, swarm, isolation: 'copy' })
+}
+
+/** Returns the runtimes of a node whose built-in executor is `executor`. */
+export function runtimesOf(
+  executor: Executor,
+  dataDirectory: string,
+  runtimes?: RuntimeOptions,
+): Runtimes {
+  const swarm = { nodeId: () => '', addressPools: () => [] }
+  return withBuiltin(COMPONENTS, { dataDirectory, swarm, runtimes }, () => executor)
 }
 
 /**

@@ -7,6 +7,7 @@ import type { DeclareTest } from '../../base/testing/needs.ts'
 import { startTask, untilOutput } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { outputConformance } from './output-conformance.ts'
+import { requireCapability } from '../classes/runtimes.ts'
 
 const DEFAULT_REQUEST = { env: [], isPrivileged: false, streams: 'all' } as const
 const SIZE = { rows: 31, columns: 97 }
@@ -37,7 +38,7 @@ export function operationsConformance(
   terminalConformance(test, name, fixture)
 
   test(`${name}: an exec process has the task’s files, streams and an exit code`, async (t) => {
-    const { operations } = fixture().executor
+    const operations = requireCapability(fixture().executor, 'exec')
     const script = 'echo here >/tmp/note; echo up; sleep 600'
     const { directory } = await startTask(t, fixture(), { script, env: ['FROM_SPEC=spec'] })
     await untilOutput(directory, 'up')
@@ -61,20 +62,24 @@ export function operationsConformance(
     t.is(await missingCode, 127)
     t.is(
       (
-        await readTextInRoot(await operations.root(directory, { withMounts: true }), '/tmp/note')
+        await readTextInRoot(
+          await requireCapability(fixture().executor, 'copy').root(directory, { withMounts: true }),
+          '/tmp/note',
+        )
       ).trim(),
       'here',
     )
-    t.true((await operations.processes(directory)).length > 0)
-    const usage = await operations.usage(directory)
+    const stats = requireCapability(fixture().executor, 'stats')
+    t.true((await stats.processes(directory)).length > 0)
+    const usage = await stats.usage(directory)
     t.true(usage.memoryBytes > 0 && usage.processes > 0)
-    await operations.signal(directory, 9)
+    await fixture().executor.signal(directory, 9)
     await fixture().executor.wait(directory, { signal: AbortSignal.timeout(60_000) })
     await t.throwsAsync(operations.exec(directory, shell('true')), { code: 'FAILED_PRECONDITION' })
   })
 
   test(`${name}: an exec process can open its streams by path`, async (t) => {
-    const { operations } = fixture().executor
+    const operations = requireCapability(fixture().executor, 'exec')
     const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     await untilOutput(directory, 'up')
     // The streams' paths lead through /proc, which a task in a copied root does not have.
@@ -92,7 +97,7 @@ function terminalConformance(
   fixture: () => ExecutorFixture,
 ): void {
   test(`${name}: an exec process’s terminal supports resizing and Ctrl-C`, async (t) => {
-    const { operations } = fixture().executor
+    const operations = requireCapability(fixture().executor, 'exec')
     const { directory } = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     await untilOutput(directory, 'up')
     const exec = await operations.exec(directory, shell('stty size; exec sh', { terminal: SIZE }))
@@ -112,7 +117,7 @@ function terminalConformance(
   })
 
   test(`${name}: a terminal delivers the output of commands that exit immediately`, async (t) => {
-    const { operations } = fixture().executor
+    const operations = requireCapability(fixture().executor, 'exec')
     const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
     const outputs = Array.from({ length: QUICK_COMMANDS }, async () => {
       const { output } = await operations.exec(directory, shell('echo hi', { terminal: SIZE }))
@@ -122,7 +127,7 @@ function terminalConformance(
   })
 
   test(`${name}: a terminal session follows its process, not its descriptors`, async (t) => {
-    const { operations } = fixture().executor
+    const operations = requireCapability(fixture().executor, 'exec')
     const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
     const closesStreams = 'exec <&- >&- 2>&-; sleep 0.2'
     const leavesReader = 'trap "" HUP; cat <&1 & true'

@@ -18,6 +18,7 @@ import { readOutput, startTask } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
 import type { PlanOptions } from './test-plans.ts'
+import { requireCapability } from '../classes/runtimes.ts'
 
 const KILL = { signalName: 'SIGKILL', graceMs: 0 }
 const TERMINAL = {
@@ -67,10 +68,13 @@ function terminalTests(test: DeclareTest, name: string, fixture: () => ExecutorF
     const { executor } = fixture()
     const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
     const finite = ['head', '-c', '500000', '/dev/zero']
-    const { output } = await executor.operations.exec(directory, { ...TERMINAL, argv: finite })
+    const { output } = await requireCapability(executor, 'exec').exec(directory, {
+      ...TERMINAL,
+      argv: finite,
+    })
     await untilFull(output)
     t.is((await buffer(output)).length, 500_000)
-    const endless = await executor.operations.exec(directory, {
+    const endless = await requireCapability(executor, 'exec').exec(directory, {
       ...TERMINAL,
       argv: ['cat', '/dev/zero'],
     })
@@ -92,7 +96,7 @@ function rotationTests(test: DeclareTest, name: string, fixture: () => ExecutorF
     const components = {
       clock: systemClock,
       log: silentLogger,
-      readers: executor.operations.logReaders,
+      readers: executor.logs.readers,
     }
     const limits = logLimits({ Options: { 'max-size': '4k', 'max-file': '3' } })
     const rotation = new LogRotation(components, files, limits)
@@ -126,7 +130,10 @@ async function startAttached(
   const plan = await testPlan(fixture, options)
   t.teardown(() => executor.remove(plan.directory))
   await executor.prepare(plan, { signal: timeoutSignal() })
-  const attached = executor.operations.attachAtStart(plan.directory, timeoutSignal())
+  const attached = requireCapability(executor, 'attach').attachAtStart(
+    plan.directory,
+    timeoutSignal(),
+  )
   await executor.start(plan)
   const session = await attached
   t.teardown(() => session.hangUp())

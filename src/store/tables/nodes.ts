@@ -19,6 +19,17 @@ import type { StoredObject, TableDefinition, TableWrites } from '../table-defini
 /** The status message of a node that is down because it announced that it is leaving. */
 export const LEFT_MESSAGE = 'left the swarm'
 
+/** A runtime that a node offers. Tasks are scheduled on it unless its test task has failed. */
+export interface RuntimeReport {
+  readonly name: string
+  readonly state: 'untried' | 'ready' | 'failed'
+  /** Why the test task failed. */
+  readonly problem?: string
+  /** `container` or `sandbox`. Known once the runtime is ready. */
+  readonly isolation?: string
+  readonly canReload?: boolean
+}
+
 /** A node's description of itself. The node proposes an update whenever these details change. */
 export interface NodeDescription {
   readonly hostname: string
@@ -48,6 +59,10 @@ export interface NodeDescription {
     /** Whether the configs of a running task can be replaced. */
     readonly canReload?: boolean | undefined
   }
+  /** The runtimes besides the built-in one in `executor`. Older daemons have none. */
+  readonly runtimes?: readonly RuntimeReport[]
+  /** The runtime of tasks that name none, if the operator has chosen one. */
+  readonly defaultRuntime?: string
   /** The node's load balancer (`ipvs`, `nftables`, `userspace`), and the reason for that choice. */
   readonly balancer: { readonly name: string; readonly reason: string }
   /**
@@ -106,6 +121,8 @@ export const nodeDescription = fields({
   resources: fields({ nanoCpus: natural, memoryBytes: natural, generic: genericResources }),
   engineLabels: record,
   addresses: maybe(listOf(text)),
+  runtimes: maybe(listOf(fields({ name: text, state: text, problem: maybe(text) }))),
+  defaultRuntime: maybe(text),
 })
 
 export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {

@@ -41,6 +41,7 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
       ContainerSpec: container,
       Resources: toResources(host),
       ...logDriver(host),
+      ...(host.Runtime ? { RunOptions: { runtime: host.Runtime } } : {}),
     },
     local: {
       ...toStandaloneSettings(host),

@@ -24,7 +24,6 @@ const SUPPORTED_VALUES: readonly (readonly [keyof HostConfig, RegExp])[] = [
   ['IpcMode', /^(?:private|shareable|none|host|container:.+)?$/],
   ['Isolation', /^(?:default)?$/],
   ['PidMode', /^(?:host|container:.+)?$/],
-  ['Runtime', /^(?:runc|crun|io\.containerd\.runc\.v2)?$/],
   ['UTSMode', /^(?:host)?$/],
   ['UsernsMode', /^(?:host)?$/],
   ['VolumeDriver', /^(?:local)?$/],

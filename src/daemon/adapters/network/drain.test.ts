@@ -40,6 +40,7 @@ import { Store } from '../../../store/store.ts'
 import { FIXTURE_TIME, serviceDraft, serviceSpec } from '../../../store/testing/fixtures.ts'
 import type { Action, ProposeOptions } from '../../../store/transactions/transaction.ts'
 import { MeshPeerLinks } from './peer-links.ts'
+import { runtimesOf } from '../../../runtime/testing/executors.ts'
 
 const SUBNET = '10.213.47.0/24'
 const SERVICE = 'published'
@@ -156,7 +157,14 @@ async function startAgent(cluster: TestCluster, nodeId: string, balancers: Drain
   )
   const images = singleImageStore(buildTestImage(rootfs))
   const { store } = cluster
-  const agentComponents = { ...components, store, proposer: cluster, images, executor, balancers }
+  const agentComponents = {
+    ...components,
+    store,
+    proposer: cluster,
+    images,
+    runtimes: runtimesOf(executor, dataDirectory),
+    balancers,
+  }
   const agent = new Agent(agentComponents, { nodeId, dataDirectory })
   await agent.start()
   return agent

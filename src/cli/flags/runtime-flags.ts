@@ -1,0 +1,28 @@
+/** The daemon's flags for the runtimes that a node offers. */
+import { CONTAINERD_SOCKET_DEFAULT } from '../../runtime/classes/runtime-definition.ts'
+import type { Flag } from '../parser/command.ts'
+
+export const RUNTIME_FLAGS: readonly Flag[] = [
+  {
+    name: 'add-runtime',
+    kind: 'list',
+    value: 'name=program',
+    help:
+      'Offer another runtime: an OCI runtime (gvisor=runsc), a containerd shim ' +
+      '(kata=io.containerd.kata.v2), or "containerd"',
+  },
+  {
+    name: 'default-runtime',
+    kind: 'string',
+    value: 'name',
+    help: 'Runtime for tasks and containers that name none (default crun or runc)',
+  },
+  {
+    name: 'containerd',
+    kind: 'string',
+    value: 'path',
+    help:
+      'Offer the runtime "containerd" through this socket, and use it for all shims ' +
+      `(default ${CONTAINERD_SOCKET_DEFAULT}, if a runtime needs one)`,
+  },
+]

@@ -1,0 +1,137 @@
+/**
+ * One runtime besides the built-in one, and whether it works. A runtime that fails its test task is
+ * tried again in the background, since containerd may simply have started after Skein.
+ */
+import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { writeJsonFile } from '../../base/json-file.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import { RetryLoop } from '../../base/retry-loop.ts'
+import type { BackoffOptions } from '../../base/retry-loop.ts'
+import { truncateReportText } from '../../store/report-limits.ts'
+import type { RuntimeReport } from '../../store/tables/nodes.ts'
+import type { Executor, TaskPlan } from '../executor.ts'
+import { formatProbeError, runProbe } from '../shared/probe-run.ts'
+import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
+import type { RuntimeClass } from './runtime-class.ts'
+import type { RuntimeDefinition } from './runtime-definition.ts'
+
+/** The directory in the data directory that holds each runtime's test task. */
+export const PROBES_DIRECTORY = 'runtimes'
+
+const RETRY_BACKOFF: BackoffOptions = { backoffMinMs: 2_000, backoffMaxMs: 120_000 }
+
+export interface AddedRuntimeComponents {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly dataDirectory: string
+  readonly open: (definition: RuntimeDefinition) => Promise<RuntimeClass>
+  /** Removes a task directory, whichever runtime it belongs to. */
+  readonly remove: (directory: string) => Promise<void>
+  /** Called when the report changes. */
+  readonly onChange: () => void
+}
+
+export class AddedRuntime {
+  readonly definition: RuntimeDefinition
+  readonly #components: AddedRuntimeComponents
+  readonly #retries: RetryLoop
+  #report: RuntimeReport
+  #opened: Promise<RuntimeClass> | undefined
+  #class: RuntimeClass | undefined
+  #probing: Promise<void> | undefined
+
+  constructor(components: AddedRuntimeComponents, definition: RuntimeDefinition) {
+    this.#components = components
+    this.definition = definition
+    this.#report = { name: definition.name, state: 'untried' }
+    this.#retries = new RetryLoop(components, RETRY_BACKOFF, {
+      isNeeded: () => this.#report.state === 'failed',
+      attempt: () => this.probe(),
+    })
+  }
+
+  get report(): RuntimeReport {
+    return this.#report
+  }
+
+  /** Returns the executor, whether or not it can start tasks. */
+  async executor(): Promise<Executor> {
+    return (await this.#open()).executor
+  }
+
+  /**
+   * Returns the executor once it has run a test task.
+   * @throws UNAVAILABLE if it cannot
+   */
+  async ready(): Promise<Executor> {
+    if (this.#report.state !== 'ready') await this.probe()
+    const { name, state, problem } = this.#report
+    if (state === 'ready') return this.executor()
+    throw new SwarmError('UNAVAILABLE', `runtime "${name}" does not work on this node: ${problem}`)
+  }
+
+  /** Records this runtime in the task's directory, and prepares the task. */
+  async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
+    await writeJsonFile(join(plan.directory, RUNTIME_FILE), this.definition)
+    await (await this.executor()).prepare(plan, options)
+  }
+
+  /** Runs a test task and updates the report. Concurrent calls share one test. Never throws. */
+  probe(): Promise<void> {
+    this.#probing ??= this.#probe().finally(() => (this.#probing = undefined))
+    return this.#probing
+  }
+
+  async close(): Promise<void> {
+    this.#retries.stop()
+    await this.#probing
+    this.#class?.close?.()
+  }
+
+  #open(): Promise<RuntimeClass> {
+    this.#opened ??= this.#components.open(this.definition).then(
+      (opened) => (this.#class = opened),
+      (error: unknown) => {
+        this.#opened = undefined
+        throw error
+      },
+    )
+    return this.#opened
+  }
+
+  async #probe(): Promise<void> {
+    const { random, dataDirectory, remove } = this.#components
+    const { name } = this.definition
+    try {
+      const { executor, probeProgram } = await this.#open()
+      const probed: Parameters<typeof runProbe>[0] = {
+        prepare: (plan, options) => this.prepare(plan, options),
+        start: (plan) => executor.start(plan),
+        wait: (directory, options) => executor.wait(directory, options),
+        remove,
+      }
+      await runProbe(probed, random, join(dataDirectory, PROBES_DIRECTORY, name), probeProgram)
+      const canReload = executor.capabilities.reload !== undefined
+      this.#setReport({ name, state: 'ready', isolation: executor.isolation, canReload })
+    } catch (error) {
+      // Without the test task's ID, the same failure does not cause another log entry.
+      const problem = truncateReportText(formatProbeError(error).replaceAll(/[\da-z]{25}/g, 'ID'))
+      this.#setReport({ name, state: 'failed', problem })
+      this.#retries.nudge()
+    }
+  }
+
+  #setReport(report: RuntimeReport): void {
+    const { log, onChange } = this.#components
+    const { name: runtime, state, problem } = report
+    if (state === this.#report.state && problem === this.#report.problem) return
+    this.#report = report
+    if (state === 'ready') log.info({ runtime }, 'runtime is available')
+    else log.warn({ runtime, problem }, 'runtime does not work')
+    onChange()
+  }
+}

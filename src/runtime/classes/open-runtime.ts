@@ -1,0 +1,27 @@
+/** Loads the code of a runtime when it is first needed. */
+import { SwarmError } from '../../base/errors.ts'
+import type { RuntimeClass, RuntimeContext } from './runtime-class.ts'
+import type { RuntimeDefinition } from './runtime-definition.ts'
+
+export async function openRuntime(
+  definition: RuntimeDefinition,
+  context: RuntimeContext,
+): Promise<RuntimeClass> {
+  switch (definition.kind) {
+    case 'oci':
+      return unimplemented(definition, context)
+
+    case 'containerd':
+      return unimplemented(definition, context)
+
+    case 'wasm':
+      return unimplemented(definition, context)
+
+    default:
+      return definition satisfies never
+  }
+}
+
+function unimplemented({ kind }: RuntimeDefinition, _context: RuntimeContext): Promise<never> {
+  return Promise.reject(new SwarmError('UNIMPLEMENTED', `${kind} runtimes are not implemented`))
+}

@@ -1,0 +1,272 @@
+/**
+ * All the runtimes of a node. A task is prepared by the runtime that it names, or else by the
+ * default one, and never by any other. Its directory then records that runtime's definition, so the
+ * task can be adopted and removed even after the operator has changed the daemon's options.
+ */
+import { existsSync } from 'node:fs'
+import { readdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { readJsonFile } from '../../base/json-file.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import { isRecord } from '../../store/plain-value.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
+import { builtinRuntimeName } from '../../store/tables/node-runtimes.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
+import type { Capabilities, CheckOptions } from '../capabilities.ts'
+import type {
+  CheckResult,
+  Executor,
+  ProcessState,
+  StopRequest,
+  TaskExit,
+  TaskLifecycle,
+  TaskPlan,
+  WaitOptions,
+} from '../executor.ts'
+import type { TaskLogs } from '../output/task-logs.ts'
+import { removeProbes } from '../shared/probe-run.ts'
+import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
+import { AddedRuntime, PROBES_DIRECTORY } from './added-runtime.ts'
+import type { AddedRuntimeComponents } from './added-runtime.ts'
+import { WASM } from './runtime-definition.ts'
+import type { RuntimeDefinition, RuntimeOptions } from './runtime-definition.ts'
+
+export interface RuntimesComponents {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly dataDirectory: string
+  /** Returns the executor that the node chose for itself, which may change while it is `none`. */
+  readonly builtin: () => Executor
+  readonly open: AddedRuntimeComponents['open']
+}
+
+/** Completes the sentence "the runtime cannot …". */
+const ACTIONS: Readonly<Record<keyof Capabilities, string>> = {
+  exec: 'run further programs in a container',
+  attach: 'attach to a container',
+  pause: 'pause a container',
+  stats: 'report the processes and usage of a container',
+  copy: 'give access to the files of a container',
+  diff: 'track the changes in a container',
+  update: 'change the limits of a running container',
+  reload: 'replace the configs of a running container',
+  security: 'describe its confinement',
+}
+
+type Selection = Pick<TaskSpec, 'RunOptions'>
+
+export class Runtimes implements TaskLifecycle, AsyncDisposable {
+  readonly #components: RuntimesComponents
+  readonly #defaultName: string | undefined
+  readonly #offered: readonly AddedRuntime[]
+  /** Runtimes that are no longer offered, but still have tasks. */
+  readonly #retired: AddedRuntime[] = []
+  readonly #listeners = new Set<() => void>()
+
+  constructor(components: RuntimesComponents, { added, defaultName }: RuntimeOptions) {
+    this.#components = components
+    this.#defaultName = defaultName
+    this.#offered = [...added, WASM].map((definition) => this.#create(definition))
+  }
+
+  get builtin(): Executor {
+    return this.#components.builtin()
+  }
+
+  /** The runtime of tasks that name none. */
+  get defaultName(): string {
+    return this.#defaultName ?? builtinRuntimeName(this.builtin)
+  }
+
+  get logs(): TaskLogs {
+    return this.builtin.logs
+  }
+
+  /** Tries the runtimes that the operator has added. WebAssembly is tried by its first task. */
+  async probe(): Promise<void> {
+    const added = this.#offered.filter(({ definition }) => definition !== WASM)
+    await Promise.all(added.map((runtime) => runtime.probe()))
+  }
+
+  /** Returns the fields of the node's description that list its runtimes. */
+  describe(): Pick<NodeDescription, 'runtimes' | 'defaultRuntime'> {
+    const runtimes = this.#available().map(({ report }) => report)
+    return {
+      ...(runtimes.length === 0 ? {} : { runtimes }),
+      ...(this.#defaultName === undefined ? {} : { defaultRuntime: this.#defaultName }),
+    }
+  }
+
+  /** Calls `listener` when a description may have changed. Returns a function that unsubscribes. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
+  }
+
+  /** Whether the node has a runtime of this name, working or not. */
+  offers(name: string): boolean {
+    const isAdded = this.#available().some(({ definition }) => definition.name === name)
+    return isAdded || name === builtinRuntimeName(this.builtin)
+  }
+
+  /**
+   * Returns the executor that would run a task, after trying it if necessary.
+   * @throws INVALID_ARGUMENT if the node has no such runtime, UNAVAILABLE if it does not work
+   */
+  async select(spec: Selection): Promise<Executor> {
+    return (await this.#find(spec)?.ready()) ?? this.builtin
+  }
+
+  /** Returns the executor that prepared the task in `directory`. */
+  async of(directory: string): Promise<Executor> {
+    return (await (await this.#owner(directory))?.executor()) ?? this.builtin
+  }
+
+  /** Returns the name of the runtime that prepared the task in `directory`. */
+  async nameOf(directory: string): Promise<string> {
+    return (await this.#owner(directory))?.definition.name ?? builtinRuntimeName(this.builtin)
+  }
+
+  /** Returns a capability of the task's runtime. @throws UNAVAILABLE if it lacks it */
+  async require<Name extends keyof Capabilities>(
+    directory: string,
+    name: Name,
+  ): Promise<Capabilities[Name]> {
+    return requireCapability(await this.of(directory), name)
+  }
+
+  /** Returns false if the task is not running, or its runtime cannot pause tasks. */
+  async isFrozen(directory: string): Promise<boolean> {
+    return (await (await this.of(directory)).capabilities.pause?.isFrozen(directory)) ?? false
+  }
+
+  /** Runs a task's health check, which fails if its runtime cannot run further programs. */
+  async check(directory: string, options: CheckOptions): Promise<CheckResult> {
+    const executor = await this.of(directory)
+    const output = missingCapabilityText(executor, 'exec')
+    const result = await executor.capabilities.exec?.check(directory, options)
+    return result ?? { exitCode: undefined, output, hasExited: () => true }
+  }
+
+  async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
+    const { directory } = plan
+    const runtime = this.#find(plan.task.spec)
+    await runtime?.ready()
+    if ((await this.#owner(directory)) !== runtime) {
+      await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+      await this.release(directory)
+      await rm(join(directory, RUNTIME_FILE), { force: true })
+    }
+    try {
+      await (runtime ?? this.builtin).prepare(plan, options)
+    } catch (error) {
+      // The runtime itself may have broken, and then the scheduler should avoid this node.
+      if (!options.signal.aborted) await runtime?.probe()
+      throw error
+    }
+  }
+
+  async start(plan: TaskPlan): ReturnType<TaskLifecycle['start']> {
+    return (await this.of(plan.directory)).start(plan)
+  }
+
+  async inspect(directory: string): Promise<ProcessState> {
+    return (await this.of(directory)).inspect(directory)
+  }
+
+  async wait(directory: string, options: WaitOptions): Promise<TaskExit> {
+    return (await this.of(directory)).wait(directory, options)
+  }
+
+  async signal(directory: string, signalNumber: number): Promise<void> {
+    await (await this.of(directory)).signal(directory, signalNumber)
+  }
+
+  async stop(directory: string, options: StopRequest): Promise<void> {
+    await (await this.of(directory)).stop(directory, options)
+  }
+
+  async release(directory: string): Promise<void> {
+    await (await this.of(directory)).release(directory)
+  }
+
+  async remove(directory: string): Promise<void> {
+    await (await this.of(directory)).remove(directory)
+  }
+
+  /** Removes the test tasks of an earlier daemon. No test may be in progress. */
+  async removeProbes(): Promise<void> {
+    const root = join(this.#components.dataDirectory, PROBES_DIRECTORY)
+    for (const name of existsSync(root) ? await readdir(root) : []) {
+      await removeProbes(this, join(root, name))
+    }
+  }
+
+  /** Stops trying runtimes. Tasks keep running. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all([...this.#offered, ...this.#retired].map((runtime) => runtime.close()))
+  }
+
+  /** WebAssembly modules run in the built-in runtime's containers. */
+  #available(): readonly AddedRuntime[] {
+    const hasContainers = this.builtin.isolation === 'container'
+    return this.#offered.filter(({ definition }) => hasContainers || definition !== WASM)
+  }
+
+  /** Returns undefined for the built-in runtime. @throws INVALID_ARGUMENT */
+  #find({ RunOptions: options }: Selection): AddedRuntime | undefined {
+    const name = options?.runtime ?? this.defaultName
+    const available = this.#available()
+    const added = available.find(({ definition }) => definition.name === name)
+    const builtinName = builtinRuntimeName(this.builtin)
+    if (added !== undefined || name === builtinName) return added
+    const names = [builtinName, ...available.map(({ definition }) => definition.name)].join(', ')
+    const advice = 'to add one, see "skein daemon --help"'
+    const message = `runtime "${name}": this node has no such runtime, only ${names}; ${advice}`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+
+  async #owner(directory: string): Promise<AddedRuntime | undefined> {
+    const path = join(directory, RUNTIME_FILE)
+    const stored = existsSync(path) ? await readJsonFile(path) : undefined
+    if (!isRecord(stored)) return undefined
+    const known = [...this.#offered, ...this.#retired].find(({ definition }) =>
+      isDeepStrictEqual(definition, stored),
+    )
+    if (known !== undefined) return known
+    // The cast is safe because only `AddedRuntime` writes the file.
+    const retired = this.#create(stored as unknown as RuntimeDefinition)
+    this.#retired.push(retired)
+    return retired
+  }
+
+  #create(definition: RuntimeDefinition): AddedRuntime {
+    const onChange = (): void => {
+      for (const listener of this.#listeners) listener()
+    }
+    const remove = (directory: string): Promise<void> => this.remove(directory)
+    return new AddedRuntime({ ...this.#components, remove, onChange }, definition)
+  }
+}
+
+/** @throws UNAVAILABLE if the executor lacks the capability */
+export function requireCapability<Name extends keyof Capabilities>(
+  executor: Executor,
+  name: Name,
+): Capabilities[Name] {
+  const capability: Capabilities[Name] | undefined = executor.capabilities[name]
+  if (capability !== undefined) return capability
+  throw new SwarmError('UNAVAILABLE', missingCapabilityText(executor, name))
+}
+
+function missingCapabilityText(executor: Executor, name: keyof Capabilities): string {
+  const subject = executor.hasNetwork
+    ? `the runtime "${builtinRuntimeName(executor)}"`
+    : 'this node runs tasks without containers, so it'
+  return `${subject} cannot ${ACTIONS[name]}`
+}

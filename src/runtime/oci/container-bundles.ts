@@ -1,0 +1,216 @@
+/**
+ * Builds and removes what any OCI runtime needs to run a task: its root file system, its files in
+ * /etc, its mounts, its network namespace and `config.json`.
+ */
+import { existsSync } from 'node:fs'
+import { mkdir } from 'node:fs/promises'
+import { isAbsolute, join } from 'node:path'
+import { SerialQueues } from '../../base/serial-queue.ts'
+import { readTextInRoot } from '../../host/files/rooted-files.ts'
+import type { SecurityCapability } from '../capabilities.ts'
+import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
+import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
+import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
+import { resolveSpecMounts, withImageVolumes } from '../shared/mounts.ts'
+import type { MountContext } from '../shared/mounts.ts'
+import { cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
+import { TaskFiles } from '../shared/task-files.ts'
+import { resolveUser } from '../shared/user.ts'
+import type { ContainerUser } from '../shared/user.ts'
+import type { CgroupInfo } from './cgroup-info.ts'
+import { writeCheckProcess } from './check-container.ts'
+import { writeContainerFiles } from './container-files.ts'
+import { resolveDevices } from './devices.ts'
+import { runtimeJson } from './host-limits.ts'
+import type { HostLimits } from './host-limits.ts'
+import { initMount } from './init.ts'
+import { createRoot } from './overlay.ts'
+import type { RootComponents } from './overlay.ts'
+import type { SeccompFilter } from './security/seccomp.ts'
+import { containerLabels, relabel } from './security/selinux.ts'
+import type { SelinuxLabels } from './security/selinux.ts'
+import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
+import type { OciSpec, SpecInputs } from './spec.ts'
+import { SubpathMounts } from './subpath-mounts.ts'
+
+/** The host's facilities, as detected by `probe.ts`. */
+export interface BundleComponents {
+  readonly roots: RootComponents
+  readonly network: TaskNetworks
+  readonly host: HostLimits
+  readonly cgroups: CgroupInfo
+  readonly seccomp: (capabilities: readonly string[]) => SeccompFilter
+  readonly confinement: Confinement
+}
+
+/** The AppArmor profile and SELinux labels that apply to every container. */
+export interface Confinement {
+  readonly appArmorProfile?: string | undefined
+  readonly labels?: Required<SelinuxLabels> | undefined
+}
+
+export interface BundleOptions {
+  readonly volumesDirectory: string
+  /** This node's API socket; see `shared/mounts.ts`. */
+  readonly apiSocket?: MountContext['apiSocket']
+  /** Default for `NoNewPrivileges`, which stops programs from gaining privileges through setuid. */
+  readonly noNewPrivileges: boolean
+}
+
+/** The parts of the configuration that depend on the runtime. */
+export type RuntimeSettings = Pick<SpecInputs, 'hasTerminal' | 'cgroupsPath'>
+
+/** One instance serves all runtimes, because it serialises the first use of each volume. */
+export class ContainerBundles implements SecurityCapability {
+  readonly components: BundleComponents
+  readonly #options: BundleOptions
+  readonly #volumes = new SerialQueues()
+  readonly #subpaths: SubpathMounts
+
+  constructor(components: BundleComponents, options: BundleOptions) {
+    this.components = components
+    this.#options = options
+    this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
+  }
+
+  /**
+   * Mounts and connects everything that the container needs, and returns its configuration for
+   * {@link write}. Call {@link release} afterwards, even if this throws.
+   */
+  async build(plan: TaskPlan, settings: RuntimeSettings, signal: AbortSignal): Promise<OciSpec> {
+    await mkdir(new TaskFiles(plan.directory).exitDirectory)
+    const labels = this.#labels(plan)
+    await createRoot(this.components.roots, { plan, label: labels?.files }, signal)
+    const [inputs, networkNamespace] = await awaitBoth(
+      this.#buildSpecInputs(plan, labels, settings),
+      this.#attach(plan),
+    )
+    return buildOciSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace })
+  }
+
+  /** Writes `config.json`, and the process of the health check. */
+  async write(plan: TaskPlan, spec: OciSpec): Promise<void> {
+    await writeSensitiveFile(plan.directory, 'config.json', runtimeJson(spec))
+    if (plan.readiness?.type === 'check') {
+      await writeCheckProcess(plan.directory, spec, plan.readiness.check)
+    }
+  }
+
+  /** Undoes {@link build}, once `deleteContainer` has removed the runtime's own state. */
+  async release(directory: string, deleteContainer: () => Promise<void>): Promise<void> {
+    const { id } = new TaskFiles(directory)
+    if (!existsSync(join(directory, 'config.json')) && !existsSync(join(directory, 'rootfs'))) {
+      return
+    }
+    await Promise.all([
+      // A standalone container's network namespace is managed elsewhere.
+      isStandaloneDirectory(directory) ? undefined : this.components.network.detach(id),
+      deleteContainer(),
+    ])
+    await this.components.roots.mounter.unmount(join(directory, 'rootfs'))
+    await this.#subpaths.release(id)
+    await removeMemoryFiles(directory)
+    await cleanUpAfterExit(directory)
+  }
+
+  securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity {
+    const { confinement, host } = this.components
+    return {
+      appArmorProfile: appArmorProfileOf(plan, confinement.appArmorProfile),
+      labels: this.#labels(plan),
+      ...restrictedPathsOf(plan, host),
+    }
+  }
+
+  #labels({ task }: Pick<TaskPlan, 'task'>): SelinuxLabels | undefined {
+    const { labels } = this.components.confinement
+    const context = task.spec.ContainerSpec.Privileges?.SELinuxContext
+    return labels === undefined ? undefined : containerLabels(task.id, labels, context)
+  }
+
+  async #attach(plan: TaskPlan): Promise<string | undefined> {
+    if (plan.namespaces?.network !== undefined) return plan.namespaces.network
+    if (plan.networking === undefined) return undefined
+    return this.components.network.attach(plan.task.id, plan.networking)
+  }
+
+  async #buildSpecInputs(
+    plan: TaskPlan,
+    labels: SelinuxLabels | undefined,
+    { hasTerminal, cgroupsPath }: RuntimeSettings,
+  ): Promise<SpecInputs> {
+    const container = plan.task.spec.ContainerSpec
+    const config = plan.image.config
+    const mountContext = {
+      volumesDirectory: this.#options.volumesDirectory,
+      apiSocket: this.#options.apiSocket,
+      queues: this.#volumes,
+      taskDirectory: plan.directory,
+      root: join(plan.directory, 'rootfs'),
+      label: this.components.confinement.labels?.files,
+    }
+    const [user, devices, etcFiles, injected, requested] = await Promise.all([
+      lookUpUser(plan),
+      resolveDevices(plan.local),
+      writeContainerFiles(plan),
+      writeMemoryFiles(plan.directory, plan.files ?? []),
+      resolveSpecMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
+    ])
+    const mounts = await this.#subpaths.pin(plan.task.id, requested)
+    if (labels !== undefined) {
+      const sources = [...etcFiles, ...injected].map(({ source }) => source)
+      await relabel(labels.files, sources)
+    }
+    const cwd = container.Dir ?? config.workingDirectory
+    const usedDestinations = new Set([...mounts, ...injected].map((mount) => mount.destination))
+    const init = container.Init === true ? initMount() : undefined
+    const command = commandLine(config, container)
+    return {
+      plan,
+      argv: init === undefined ? command : [init.destination, '--', ...command],
+      env: mergeEnvironment(
+        [`PATH=${CONTAINER_PATH_DEFAULT}`, `HOSTNAME=${plan.hostname}`, `HOME=${user.home}`],
+        hasTerminal ? ['TERM=xterm'] : [],
+        config.env,
+        plan.env,
+      ),
+      cwd: isAbsolute(cwd) ? cwd : `/${cwd}`,
+      user,
+      devices,
+      rootPath: 'rootfs',
+      mounts: [
+        ...etcFiles.filter((mount) => !usedDestinations.has(mount.destination)),
+        ...mounts,
+        ...injected,
+        ...(init === undefined ? [] : [init]),
+      ],
+      hasTerminal,
+      noNewPrivileges: this.#options.noNewPrivileges,
+      cgroupsPath,
+      appArmorProfile: this.components.confinement.appArmorProfile,
+      labels,
+      host: this.components.host,
+      cgroups: this.components.cgroups,
+      seccomp: this.components.seccomp,
+    }
+  }
+}
+
+/**
+ * Resolves with both results. If one fails, still waits for the other so that both can be undone.
+ */
+async function awaitBoth<A, B>(first: Promise<A>, second: Promise<B>): Promise<[A, B]> {
+  await Promise.allSettled([first, second])
+  return [await first, await second]
+}
+
+async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
+  const container = plan.task.spec.ContainerSpec
+  const root = join(plan.directory, 'rootfs')
+  const [passwd, group] = await Promise.all([
+    readTextInRoot(root, '/etc/passwd'),
+    readTextInRoot(root, '/etc/group'),
+  ])
+  const user = container.User ?? plan.image.config.user
+  return resolveUser({ user, groups: container.Groups ?? [], passwd, group })
+}
