@@ -93,7 +93,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
         'Labels StopTimeout Healthcheck',
     ),
     ...hostConfigFields(
-      'OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ConsoleSize ' +
+      'Runtime OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ConsoleSize ' +
         'DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
         'MaskedPaths ReadonlyPaths Sysctls Annotations Devices Ulimits LogConfig CgroupParent',
     ),
@@ -114,7 +114,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   // For these fields, the file accepts only the values that Skein implements.
   'api/containers/schemas/container-validation.ts': [
     ...hostConfigFields(
-      'VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Runtime Isolation ' +
+      'VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Isolation ' +
         'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP SecurityOpt StorageOpt ' +
         'DeviceRequests RestartPolicy',
     ),

@@ -6,6 +6,7 @@
 import { printableLine } from '../../base/printable.ts'
 import type { Reply } from '../http/reply.ts'
 import { taskRestriction } from '../nodes/node-json.ts'
+import { usableRuntimes } from '../nodes/runtime-labels.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /** From best to worst. */
@@ -62,10 +63,10 @@ function checkLeader({ swarm }: ApiComponents): Result {
 }
 
 function checkRuntime(components: ApiComponents): Result {
-  const { executor } = components.describe()
-  const reason = taskRestriction(executor)
+  const description = components.describe()
+  const reason = taskRestriction(description)
   if (reason === undefined) return OK
-  return { state: executor.name === 'none' ? 'failing' : 'degraded', reason }
+  return { state: usableRuntimes(description).length === 0 ? 'failing' : 'degraded', reason }
 }
 
 function checkNetwork(components: ApiComponents): Result {

@@ -2,7 +2,8 @@
  * Converts nodes to Docker's API format. Source: swarmkit `api/objects.proto`; `npm run compare`,
  * 210.
  */
-import { runtimeLabels } from './runtime-labels.ts'
+import { usesAddedRuntime } from '../../store/tables/node-runtimes.ts'
+import { runtimeLabels, runtimeRestriction } from './runtime-labels.ts'
 import { createPublicKey } from 'node:crypto'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -44,7 +45,7 @@ interface NodeStatusJson {
 
 export function nodeStatusJson(node: Node, link: LinkState | undefined): NodeStatusJson {
   const foreignVersion = link?.foreignVersion
-  const restriction = taskRestriction(node.description.executor)
+  const restriction = taskRestriction(node.description)
   const message = linkProblem(link) ?? (node.status.message || (restriction ?? ''))
   return {
     State: node.status.state,
@@ -75,7 +76,12 @@ function protocolMismatchText(version: number): string {
 }
 
 /** Explains which tasks a node rejects, why, and what to do. Undefined if it accepts all tasks. */
-export function taskRestriction({
+export function taskRestriction(description: NodeDescription): string | undefined {
+  const builtin = usesAddedRuntime({}, description) ? undefined : description.executor
+  return (builtin && builtinRestriction(builtin)) ?? runtimeRestriction(description)
+}
+
+function builtinRestriction({
   name,
   needs,
   reason,

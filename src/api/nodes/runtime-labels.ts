@@ -35,15 +35,15 @@ export function runtimeStatus(description: NodeDescription): [string, string][] 
   return [['Runtimes', items.join(', ')]]
 }
 
-export function runtimeWarnings(description: NodeDescription): string[] {
+/** Explains which runtimes do not work. Undefined if all of them do. */
+export function runtimeRestriction(description: NodeDescription): string | undefined {
   const runtimes = nodeRuntimes(description)
   const { defaultRuntime } = description
-  const isMissing =
-    defaultRuntime !== undefined && !runtimes.some(({ name }) => name === defaultRuntime)
-  return [
-    ...(isMissing ? [`this node does not have its default runtime, "${defaultRuntime}"`] : []),
-    ...runtimes.flatMap(({ name, problem }) =>
-      problem === undefined ? [] : [`runtime "${name}" does not work: ${problem}`],
-    ),
-  ]
+  if (defaultRuntime !== undefined && !runtimes.some(({ name }) => name === defaultRuntime)) {
+    return `does not have its default runtime, "${defaultRuntime}"`
+  }
+  const failures = runtimes.flatMap(({ name, problem }) =>
+    problem === undefined ? [] : [`cannot run tasks with the runtime "${name}": ${problem}`],
+  )
+  return failures.length === 0 ? undefined : failures.join('; ')
 }

@@ -17,7 +17,7 @@ import type { PortStatus } from '../http/port-settings.ts'
 import type { ApiComponents } from '../ports.ts'
 import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
 import { builtinRuntimeName, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
-import { runtimeStatus, runtimeWarnings, usableRuntimes } from '../nodes/runtime-labels.ts'
+import { runtimeStatus, usableRuntimes } from '../nodes/runtime-labels.ts'
 import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
 import { LOCKED_TEXT } from '../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../http/version.ts'
@@ -315,14 +315,13 @@ function warnings(components: ApiComponents): string[] | null {
   const { executor } = description
   const { controlAvailable } = components.swarm.status()
   const store = controlAvailable ? components.context()?.store : undefined
-  const restriction = taskRestriction(executor)
+  const restriction = taskRestriction(description)
   const usesPlainProcesses = restriction === undefined && executor.name === 'process'
   const nodeWarnings = [
     ...(restriction === undefined ? [] : [`this node ${restriction}`]),
     ...(usesPlainProcesses
       ? [`tasks run as plain processes on this host: ${executor.reason}`]
       : []),
-    ...runtimeWarnings(description),
     ...linkWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),

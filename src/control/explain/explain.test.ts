@@ -212,6 +212,18 @@ test('ports, platforms, CPUs, generic resources and runtimes are described', asy
   t.is(advice(explanation)[0], '1: remove the gpu reservation and free port 80/tcp on pi-0')
 })
 
+test('a missing runtime is told apart from a broken one', async (t) => {
+  const runtimes = [{ name: 'gvisor', state: 'failed', problem: 'runsc is not installed' }] as const
+  const swarm = await swarmOf({}, { description: { runtimes } })
+  const id = await deploy(swarm, web(1, { RunOptions: { runtime: 'gvisor' } }))
+  const explanation = await explainNow(swarm, id)
+  t.deepEqual(rejections(explanation), {
+    'pi-0': ['has no runtime "gvisor" (it has process)'],
+    'pi-1': ['runtime "gvisor" does not work: runsc is not installed'],
+  })
+  t.is(advice(explanation)[0], '1: repair the runtime "gvisor" on pi-1')
+})
+
 test('advice warns of evictions and of services that could take the room', async (t) => {
   const swarm = await swarmOf({ labels: { zone: 'cellar' } })
   await deploy(swarm, { ...web(1, constraints('node.labels.zone==cellar')), Name: 'pump' })

@@ -116,7 +116,7 @@ function runtimeClass({ requirements: { task }, node }: Rejected): Finding[] {
       ? `has no runtime "${name}" (it has ${offered.join(', ') || 'none'})`
       : `runtime "${name}" does not work: ${problem}`
   const change = { type: 'add-runtime', node, name, isBroken: problem !== undefined } as const
-  return [finding(text, change, EFFORT.manual)]
+  return [finding(text, change, change.isBroken ? EFFORT.rule : EFFORT.manual)]
 }
 
 function isolation({ node }: Rejected): Finding[] {

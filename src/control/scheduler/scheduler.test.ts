@@ -115,6 +115,33 @@ test('a node that cannot run tasks is not assigned any, and a pending task repor
   t.deepEqual(perNode(swarm.running(id)), { n1: 2 })
 })
 
+test('a task goes only to a node whose runtime works, and never to another runtime', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(2)
+  const report = (state: 'ready' | 'failed'): void =>
+    swarm.updateNode('n1', ({ description }) => ({
+      description: {
+        ...description,
+        runtimes: [{ name: 'gvisor', state }],
+        defaultRuntime: 'gvisor',
+      },
+    }))
+  report('failed')
+  const RunOptions = { runtime: 'gvisor' }
+  const sandboxed = swarm.createService(withTemplate(serviceSpec('sandboxed', 2), { RunOptions }))
+  const plain = swarm.createService(serviceSpec('plain', 2))
+  await swarm.settle()
+  const reason = 'no suitable node (runtime "gvisor" is not available on 2 nodes)'
+  t.is(swarm.tasks(sandboxed)[0]?.status.err, reason)
+  t.deepEqual(perNode(swarm.running(plain)), { n0: 2 })
+  report('ready')
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(sandboxed)), { n1: 2 })
+  report('failed')
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(sandboxed)), { n1: 2 }, 'running tasks are left alone')
+})
+
 test('a node without a runtime or an opt-in runs only services that predate the upgrade', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(2)

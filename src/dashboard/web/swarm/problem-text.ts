@@ -10,7 +10,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'quorum-at-risk': () => 'The swarm cannot afford to lose a manager',
   'no-leader': () => 'The swarm has no leader',
   'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
-  'node-refuses-tasks': (node) => `Node ${node} cannot run tasks`,
+  'node-refuses-tasks': (node) => `Node ${node} refuses tasks`,
   'node-unavailable': (node, state) =>
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
