@@ -10,17 +10,7 @@ import type {
   HostPortRequest,
 } from '../network/local/local-network.ts'
 import type { PlainRecord } from '../store/plain-value.ts'
-import type { TaskSpec } from '../store/specs/spec.ts'
-
-/** A host device that a container may use. */
-export interface DeviceMapping {
-  /** Path on the host. A directory selects all the devices in it. */
-  readonly source: string
-  /** Path in the container. */
-  readonly target: string
-  /** Any combination of `r` (read), `w` (write) and `m` (mknod). */
-  readonly access: string
-}
+import type { DeviceMapping, TaskSpec } from '../store/specs/spec.ts'
 
 /** Kernel limits that services do not support. Unset limits keep the kernel's default. */
 export interface KernelLimits {

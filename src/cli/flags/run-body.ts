@@ -7,6 +7,7 @@ import type { ContainerBody, HostConfig } from '../../api/containers/schemas/con
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { readSource } from '../../compose/source-text.ts'
 import { readEnvFile } from '../../compose/local-files.ts'
+import { DEVICE_FORM, parseDevice } from '../../store/specs/device-options.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, invalidFlag } from '../parser/command.ts'
 import { applyLogDriverFlags, parseOomScore } from './container-flags.ts'
@@ -135,7 +136,7 @@ function buildHostConfig(args: Arguments): HostConfig {
     RestartPolicy: parseRestart(args),
     Privileged: args.flag('privileged'),
     ReadonlyRootfs: args.flag('read-only'),
-    Devices: args.list('device').map(parseDevice),
+    Devices: args.list('device').map(parseDeviceFlag),
     SecurityOpt: args.list('security-opt').map(inlineSeccompProfile),
     Sysctls: parsePairs(args.list('sysctl')),
     Annotations: parsePairs(args.list('annotation')),
@@ -168,10 +169,10 @@ function parseRestart(args: Arguments): NonNullable<HostConfig['RestartPolicy']>
   return { Name, MaximumRetryCount: Number(count) }
 }
 
-function parseDevice(text: string): NonNullable<HostConfig['Devices']>[number] {
-  const [, source = '', target = source, access = 'rwm'] =
-    /^(\/[^:]*)(?::(\/[^:]*))?(?::([rwm]{1,3}))?$/.exec(text) ?? []
-  if (source === '') throw invalidFlag('device', text, 'must have the form /dev/NAME[:/path][:rwm]')
+function parseDeviceFlag(text: string): NonNullable<HostConfig['Devices']>[number] {
+  const device = parseDevice(text)
+  if (device === undefined) throw invalidFlag('device', text, `must have the form ${DEVICE_FORM}`)
+  const { source, target, access } = device
   return { PathOnHost: source, PathInContainer: target, CgroupPermissions: access }
 }
 

@@ -31,6 +31,7 @@ import { containerLabels, relabel } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
 import type { OciSpec, SpecInputs } from './spec.ts'
+import { settingsOf } from './standalone-spec.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
 
 /** The host's facilities, as detected by `probe.ts`. */
@@ -151,7 +152,7 @@ export class ContainerBundles implements SecurityCapability {
     }
     const [user, devices, etcFiles, injected, requested] = await Promise.all([
       lookUpUser(plan),
-      resolveDevices(plan.local),
+      resolveDevices(settingsOf(plan)),
       writeContainerFiles(plan),
       writeMemoryFiles(plan.directory, plan.files ?? []),
       resolveSpecMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),

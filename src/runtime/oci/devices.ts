@@ -2,16 +2,15 @@
  * Converts the host devices that a container may use to their OCI form. Follows the behaviour of
  * moby's `oci/devices_linux.go`.
  */
-import { readdir, stat } from 'node:fs/promises'
+import { readdir, realpath, stat } from 'node:fs/promises'
 import { existsSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import type {
-  BlockDeviceLimit,
-  DeviceMapping,
-  StandaloneSettings,
-} from '../standalone-container.ts'
+import { DEVICE_RULE } from '../../store/specs/device-options.ts'
+import type { DeviceMapping } from '../../store/specs/spec.ts'
+import type { OciMount } from '../shared/mounts.ts'
+import type { BlockDeviceLimit, StandaloneSettings } from '../standalone-container.ts'
 import { hasErrno } from '../../base/json-file.ts'
 
 /** A device node in a container's /dev. */
@@ -25,9 +24,18 @@ interface DeviceNode {
   readonly gid: number
 }
 
+/** A device on the host, and the node that a container gets for it. */
+export interface HostDevice {
+  readonly source: string
+  readonly stats: Stats
+  readonly node: DeviceNode
+}
+
 /** The devices that a container may use in addition to the default ones. */
 export interface ContainerDevices {
   readonly nodes: readonly DeviceNode[]
+  /** Pseudo-terminals, which are mounted because a copy of their node cannot be opened. */
+  readonly mounts?: readonly OciMount[]
   readonly rules: readonly DeviceRule[]
   readonly limits?: BlockDeviceLimits
 }
@@ -65,22 +73,25 @@ export async function resolveDevices(settings: StandaloneSettings = {}): Promise
   const { isPrivileged = false, devices = [], deviceRules = [] } = settings
   const allDevices = { source: '/dev', target: '/dev', access: 'rwm' }
   const nodes: DeviceNode[] = []
+  const mounts: OciMount[] = []
   const rules: DeviceRule[] = []
   if (isPrivileged) {
-    nodes.push(...(await listDeviceNodes(allDevices)))
+    nodes.push(...(await listDevices(allDevices)).map(({ node }) => node))
     rules.push({ allow: true, access: 'rwm' })
   }
   for (const mapping of devices) {
-    const found = await resolveNodes(mapping)
-    const isNew = ({ path }: DeviceNode): boolean => nodes.every((node) => node.path !== path)
-    nodes.push(...found.filter(isNew))
-    const { access } = mapping
-    rules.push(
-      ...found.map(({ type, major, minor }) => ({ allow: true, type, major, minor, access })),
-    )
+    for (const device of await requireDevices(mapping)) {
+      const { path, type, major, minor } = device.node
+      // A requested device replaces the one that a privileged container would have at its path.
+      const replaced = nodes.findIndex((node) => node.path === path)
+      if (replaced >= 0) nodes.splice(replaced, 1)
+      if (isPseudoTerminal(device)) mounts.push(await terminalMount(device))
+      else nodes.push(device.node)
+      rules.push({ allow: true, type, major, minor, access: mapping.access })
+    }
   }
   const limits = await resolveBlockLimits(settings.limits?.blockDevices ?? [])
-  return { nodes, rules: [...rules, ...deviceRules.map(parseRule)], limits }
+  return { nodes, mounts, rules: [...rules, ...deviceRules.map(parseRule)], limits }
 }
 
 /** Device numbers can change when the machine boots, so they are looked up at every start. */
@@ -109,34 +120,53 @@ async function findDisk(path: string): Promise<DeviceNode> {
   return node
 }
 
-async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {
+/** Returns the devices at a mapping's source, following links, or the reason why there are none. */
+export async function findDevices(mapping: DeviceMapping): Promise<HostDevice[] | string> {
   const { source, target } = mapping
-  let problem = 'not a device node'
   try {
-    const found = await stat(source)
-    if (found.isDirectory()) return await listDeviceNodes(mapping)
-    const node = toDeviceNode(resolve('/', target), found)
-    if (node !== undefined) return [node]
+    const stats = await stat(source)
+    if (stats.isDirectory()) return await listDevices(mapping)
+    const node = toDeviceNode(resolve('/', target), stats)
+    return node === undefined ? 'not a device node' : [{ source, stats, node }]
   } catch (error) {
-    if (!hasErrno(error, 'ENOENT', 'ENOTDIR')) throw error
-    problem = 'no such file or directory'
+    if (!hasErrno(error, 'ENOENT', 'ENOTDIR', 'ELOOP')) throw error
+    return 'no such file or directory'
   }
-  const message = `error gathering device information while adding custom device "${source}"`
-  throw new SwarmError('INVALID_ARGUMENT', `${message}: ${problem}`)
 }
 
-async function listDeviceNodes({ source, target, access }: DeviceMapping): Promise<DeviceNode[]> {
-  const nodes: DeviceNode[] = []
+async function requireDevices(mapping: DeviceMapping): Promise<HostDevice[]> {
+  const found = await findDevices(mapping)
+  if (typeof found !== 'string') return found
+  const subject = `custom device "${mapping.source}"`
+  const message = `error gathering device information while adding ${subject}: ${found}`
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+async function listDevices({ source, target, access }: DeviceMapping): Promise<HostDevice[]> {
+  const devices: HostDevice[] = []
   for (const entry of await readdir(source, { withFileTypes: true })) {
+    const isCandidate = entry.isDirectory() || entry.isCharacterDevice() || entry.isBlockDevice()
+    if (!isCandidate || PRIVATE_ENTRIES.has(entry.name)) continue
     const child = { source: join(source, entry.name), target: join(target, entry.name), access }
-    if (entry.isDirectory()) {
-      if (!PRIVATE_ENTRIES.has(entry.name)) nodes.push(...(await listDeviceNodes(child)))
-    } else if (entry.isCharacterDevice() || entry.isBlockDevice()) {
-      const node = toDeviceNode(child.target, await stat(child.source))
-      if (node !== undefined && !PRIVATE_ENTRIES.has(entry.name)) nodes.push(node)
-    }
+    const found = await findDevices(child)
+    // A device may be unplugged while its directory is being read.
+    if (typeof found !== 'string') devices.push(...found)
   }
-  return nodes
+  return devices
+}
+
+/** Source: the kernel's `Documentation/admin-guide/devices.txt`, "Unix98 PTY slaves". */
+export function isPseudoTerminal({ node: { type, major } }: HostDevice): boolean {
+  return type === 'c' && major >= 136 && major <= 143
+}
+
+async function terminalMount({ source, node: { path } }: HostDevice): Promise<OciMount> {
+  if (path.startsWith('/dev/pts/')) {
+    const advice = `choose another path in the container, as in ${source}:/dev/ttyS0`
+    throw new SwarmError('INVALID_ARGUMENT', `device ${source}: /dev/pts is private; ${advice}`)
+  }
+  const options = ['bind', 'rprivate', 'nosuid', 'noexec']
+  return { destination: path, type: 'bind', source: await realpath(source), options }
 }
 
 /** Returns undefined if the file is not a device. See makedev(3) for the device numbers. */
@@ -156,7 +186,7 @@ function toDeviceNode(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode
 
 /** Parses a rule such as `c 1:3 rwm`, where `*` matches any number. */
 function parseRule(text: string): DeviceRule {
-  const match = /^([abc]) (\d+|\*):(\d+|\*) ([rwm]{1,3})$/.exec(text)
+  const match = DEVICE_RULE.exec(text)
   if (match === null) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid device cgroup rule format: '${text}'`)
   }

@@ -9,7 +9,12 @@ import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
 import { clampLimits } from './host-limits.ts'
 import type { HostLimits } from './host-limits.ts'
-import { restrictedPaths, namespaceEntries, applyMountSettings } from './standalone-spec.ts'
+import {
+  restrictedPaths,
+  namespaceEntries,
+  applyMountSettings,
+  settingsOf,
+} from './standalone-spec.ts'
 import { sortMounts, systemMounts, withoutReplaced } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { rootPropagation } from '../shared/propagation.ts'
@@ -103,19 +108,20 @@ export interface OciSpec {
 export function buildOciSpec(inputs: SpecInputs): OciSpec {
   const { plan, host } = inputs
   const container = plan.task.spec.ContainerSpec
-  const { isPrivileged = false, annotations } = plan.local ?? {}
+  const { isPrivileged = false, annotations } = settingsOf(plan)
   const capabilities = containerCapabilities(
     isPrivileged ? ['ALL'] : (container.CapabilityAdd ?? []),
     isPrivileged ? [] : (container.CapabilityDrop ?? []),
     host.capabilities,
   )
   const mounts = applyMountSettings(systemMounts(inputs.cgroups), plan)
+  const added = [...inputs.mounts, ...(inputs.devices.mounts ?? [])]
   return {
     ociVersion: '1.0.2',
     process: processSection(inputs, capabilities),
     root: { path: inputs.rootPath, readonly: container.ReadOnly === true },
     ...(plan.namespaces?.uts === undefined ? { hostname: plan.hostname } : {}),
-    mounts: sortMounts([...withoutReplaced(mounts, inputs.mounts), ...inputs.mounts]),
+    mounts: sortMounts([...withoutReplaced(mounts, added), ...added]),
     annotations: {
       ...annotations,
       'skein.task.id': plan.task.id,
@@ -159,20 +165,21 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
 
 /** Returns the host's profile, unless the container is exempt from it. */
 export function appArmorProfileOf(
-  { task, local }: Pick<TaskPlan, 'task' | 'local'>,
+  plan: Pick<TaskPlan, 'task' | 'local'>,
   profile: string | undefined,
 ): string | undefined {
   const isExempt =
-    isDisabled(task.spec.ContainerSpec.Privileges?.AppArmor) || local?.isPrivileged === true
+    isDisabled(plan.task.spec.ContainerSpec.Privileges?.AppArmor) ||
+    settingsOf(plan).isPrivileged === true
   return isExempt ? undefined : profile
 }
 
 export function restrictedPathsOf(
-  { local }: Pick<TaskPlan, 'local'>,
+  plan: Pick<TaskPlan, 'task' | 'local'>,
   host: HostLimits,
 ): ReturnType<typeof restrictedPaths> {
   const masked = [...MASKED_PATHS, ...host.thermalPaths]
-  return restrictedPaths(local, { masked, readonly: READONLY_PATHS })
+  return restrictedPaths(settingsOf(plan), { masked, readonly: READONLY_PATHS })
 }
 
 /** Whether the service disables a security module. */
@@ -225,7 +232,7 @@ function seccompSection(
   capabilities: readonly string[],
 ): SeccompFilter | undefined {
   const requested = plan.task.spec.ContainerSpec.Privileges?.Seccomp
-  if (isDisabled(requested) || (plan.local?.isPrivileged === true && requested === undefined))
+  if (isDisabled(requested) || (settingsOf(plan).isPrivileged === true && requested === undefined))
     return undefined
   if (requested?.Mode?.toLowerCase() !== 'custom') return seccomp(capabilities)
   return customSeccompFilter(requested.Profile ?? '', { capabilities, architecture: process.arch })

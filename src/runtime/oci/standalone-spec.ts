@@ -1,7 +1,12 @@
-/** The parts of `config.json` that only standalone containers can configure. */
+/** The parts of `config.json` that Docker's service API has no fields for. */
 import type { StandaloneSettings } from '../standalone-container.ts'
 import type { SharedNamespaces, TaskPlan } from '../executor.ts'
 import type { OciMount } from '../shared/mounts.ts'
+
+/** Returns a standalone container's settings, or those of them that a service can have too. */
+export function settingsOf({ task, local }: Pick<TaskPlan, 'task' | 'local'>): StandaloneSettings {
+  return local ?? task.spec.RunOptions ?? {}
+}
 
 /**
  * Returns the entries for one namespace type: one entry for a new or shared namespace, or none to
@@ -19,9 +24,10 @@ export function namespaceEntries(
 /** Applies the container's settings to the system mounts. */
 export function applyMountSettings(
   mounts: readonly OciMount[],
-  { local = {}, namespaces = {} }: Pick<TaskPlan, 'local' | 'namespaces'>,
+  plan: Pick<TaskPlan, 'task' | 'local' | 'namespaces'>,
 ): OciMount[] {
-  const { isPrivileged = false, shmBytes = 0 } = local
+  const { namespaces = {} } = plan
+  const { isPrivileged = false, shmBytes = 0 } = settingsOf(plan)
   return mounts.map((mount) => {
     if (mount.destination === '/dev/shm') return buildShmMount(mount, namespaces.ipc, shmBytes)
     if (!isPrivileged || !mount.destination.startsWith('/sys')) return mount
@@ -45,10 +51,10 @@ function buildShmMount(base: OciMount, ipc: string | undefined, sizeBytes: numbe
 
 /** Returns the masked and read-only paths: the defaults, unless the container overrides them. */
 export function restrictedPaths(
-  local: StandaloneSettings = {},
+  settings: StandaloneSettings,
   defaults: { readonly masked: readonly string[]; readonly readonly: readonly string[] },
 ): { readonly maskedPaths: readonly string[]; readonly readonlyPaths: readonly string[] } {
-  const { isPrivileged = false, maskedPaths, readonlyPaths } = local
+  const { isPrivileged = false, maskedPaths, readonlyPaths } = settings
   return {
     maskedPaths: maskedPaths ?? (isPrivileged ? [] : defaults.masked),
     readonlyPaths: readonlyPaths ?? (isPrivileged ? [] : defaults.readonly),

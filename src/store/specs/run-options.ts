@@ -4,6 +4,7 @@
  * like any other, and a node can restart a task without its service.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { deviceOptions } from './device-options.ts'
 import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
 
 /** Names the runtime that runs the service's tasks, such as `containerd`. */
@@ -27,5 +28,6 @@ function parseRunOptions(labels: Labels): RunOptions {
   const runtime = labels[RUNTIME_LABEL]
   return withoutUndefined({
     runtime: runtime !== undefined && isRuntimeName(runtime) ? runtime : undefined,
+    ...deviceOptions(labels),
   })
 }

@@ -3,6 +3,14 @@ import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import { AUTOSCALE_LABEL, parseAutoscalePolicy } from './autoscale-policy.ts'
+import {
+  DEVICES_LABEL,
+  DEVICE_RULES_LABEL,
+  PRIVILEGED_LABEL,
+  parseDeviceRules,
+  parseDevices,
+  parsePrivileged,
+} from './device-options.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { RUNTIME_LABEL, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
@@ -66,9 +74,14 @@ function accepting(accepts: (value: string) => boolean, expected: string): Label
   return { problem: (value) => (accepts(value) ? undefined : `is not ${expected}`) }
 }
 
-function autoscaleValueProblem(value: string): string | undefined {
-  const policy = parseAutoscalePolicy(value)
-  return typeof policy === 'string' ? `is invalid: ${policy}` : undefined
+/** `parse` returns a string if the value has a problem. */
+function parsedBy(parse: (value: string) => object | string): LabelRule {
+  return {
+    problem(value) {
+      const parsed = parse(value)
+      return typeof parsed === 'string' ? `is invalid: ${parsed}` : undefined
+    },
+  }
 }
 
 function oneOf(values: readonly string[]): LabelRule {
@@ -80,7 +93,7 @@ function oneOf(values: readonly string[]): LabelRule {
 /** Every service label that Skein interprets. */
 export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [AFFINITY_LABEL, oneOf(['client-ip'])],
-  [AUTOSCALE_LABEL, { problem: autoscaleValueProblem, since: requiredFormat('autoscaling') }],
+  [AUTOSCALE_LABEL, { ...parsedBy(parseAutoscalePolicy), since: requiredFormat('autoscaling') }],
   [
     CONFIG_UPDATE_LABEL,
     accepting(
@@ -88,11 +101,20 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
       '"signal:" followed by a signal name, such as "signal:HUP"',
     ),
   ],
+  [DEVICE_RULES_LABEL, { ...parsedBy(parseDeviceRules), since: requiredFormat('runOptions') }],
+  [DEVICES_LABEL, { ...parsedBy(parseDevices), since: requiredFormat('runOptions') }],
   [
     PARTITION_LABEL,
     {
       ...accepting(isPartitionValue, PARTITION_VALUES),
       since: requiredFormat('partitionContracts'),
+    },
+  ],
+  [
+    PRIVILEGED_LABEL,
+    {
+      ...accepting((value) => parsePrivileged(value) !== undefined, '"true" or "false"'),
+      since: requiredFormat('runOptions'),
     },
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
