@@ -9,16 +9,19 @@ import type { DeclareTest } from '../../base/testing/needs.ts'
 import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
-import type { PlanOptions } from './test-plans.ts'
+import type { PlanFixture, PlanOptions } from './test-plans.ts'
 import { testPlan } from './test-plans.ts'
+import { STAYS_UP } from './test-programs.ts'
+import type { Program, Step } from './test-programs.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 
 /** An executor under test, with its directories. */
-export interface ExecutorFixture {
+export interface ExecutorFixture extends PlanFixture {
   readonly executor: Executor
-  readonly dataDirectory: string
-  readonly rootfs: string
 }
+
+/** What the tasks of a runtime cannot do. The tests that depend on it are left out. */
+export type Limitations = readonly ('exec' | 'signal handlers')[]
 
 /** Returns all of a task's output lines as `stream:text`. */
 export async function readOutput(directory: string): Promise<string[]> {
@@ -72,24 +75,33 @@ export function executorConformance(
   test: DeclareTest,
   name: string,
   fixture: () => ExecutorFixture,
+  lacks: Limitations = [],
 ): void {
   lifecycleTests(test, name, fixture)
-  stopTests(test, name, fixture)
+  waitTests(test, name, fixture)
   fileTests(test, name, fixture)
+  if (!lacks.includes('signal handlers')) stopTests(test, name, fixture)
+  if (lacks.includes('exec')) return
   checkTests(test, name, fixture)
+  checkEndTests(test, name, fixture)
 }
 
 function lifecycleTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: the environment, output streams and exit code are passed through`, async (t) => {
-    const script = 'echo "$FROM_IMAGE $FROM_SPEC"; echo problem >&2; exit 42'
-    const { output, exitCode } = await runTask(t, fixture(), { script, env: ['FROM_SPEC=it is'] })
-    t.deepEqual(output.toSorted(), ['stderr:problem', 'stdout:yes it is'])
+    const program: Program = [
+      ['print-variable', 'FROM_IMAGE'],
+      ['print-variable', 'FROM_SPEC'],
+      ['print-error', 'problem'],
+      ['exit', 42],
+    ]
+    const { output, exitCode } = await runTask(t, fixture(), { program, env: ['FROM_SPEC=it is'] })
+    t.deepEqual(output.toSorted(), ['stderr:problem', 'stdout:it is', 'stdout:yes'])
     t.is(exitCode, 42)
   })
 
   test(`${name}: inspect reports a task as absent, then running, then exited`, async (t) => {
     const { executor } = fixture()
-    const plan = await testPlan(fixture(), { script: 'echo up; sleep 600' })
+    const plan = await testPlan(fixture(), { program: STAYS_UP })
     t.teardown(() => executor.remove(plan.directory))
     t.is((await executor.inspect(plan.directory)).state, 'absent')
     await executor.prepare(plan, { signal: timeoutSignal() })
@@ -107,7 +119,7 @@ function lifecycleTests(test: DeclareTest, name: string, fixture: () => Executor
 
   test(`${name}: output outlives release; release and remove are idempotent`, async (t) => {
     const { executor } = fixture()
-    const plan = await startTask(t, fixture(), { script: 'echo kept' })
+    const plan = await startTask(t, fixture(), { program: [['print', 'kept']] })
     await executor.wait(plan.directory, { signal: timeoutSignal() })
     await executor.release(plan.directory)
     await executor.release(plan.directory)
@@ -120,7 +132,7 @@ function lifecycleTests(test: DeclareTest, name: string, fixture: () => Executor
 
   test(`${name}: prepare can be repeated after an interruption`, async (t) => {
     const { executor } = fixture()
-    const plan = await testPlan(fixture(), { script: 'exit 5' })
+    const plan = await testPlan(fixture(), { program: [['exit', 5]] })
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: timeoutSignal() })
     await executor.prepare(plan, { signal: timeoutSignal() })
@@ -129,26 +141,42 @@ function lifecycleTests(test: DeclareTest, name: string, fixture: () => Executor
   })
 }
 
+function waitTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
+  test(`${name}: aborting a wait rejects all waiters and leaves the task running`, async (t) => {
+    const plan = await startTask(t, fixture(), { program: STAYS_UP })
+    await untilOutput(plan.directory, 'up')
+    const controller = new AbortController()
+    const waits = [1, 2].map(() =>
+      fixture().executor.wait(plan.directory, { signal: controller.signal }),
+    )
+    controller.abort(new Error('enough'))
+    for (const wait of waits) await t.throwsAsync(wait)
+    t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
+  })
+}
+
+function buildFile(path: string, text: string, isSecret = false): InjectedFile {
+  return { path, uid: 0, gid: 0, mode: 0o440, content: new TextEncoder().encode(text), isSecret }
+}
+
 function fileTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: configs and secrets are files, and secrets stay off disk`, async (t) => {
     const marker = `secret-${systemRandom.integer(1e9)}`
-    const buildFile = (path: string, text: string): InjectedFile => {
-      const content = new TextEncoder().encode(text)
-      return { path, uid: 0, gid: 0, mode: 0o440, content, isSecret: text === marker }
-    }
-    const config = buildFile('/link/new/app.conf', 'port 1')
-    const files = [config, buildFile('/run/secrets/db', marker)]
-    const script = 'echo up; sleep 600'
-    const check = 'cat /etc/new/app.conf; stat -c " %a" /etc/new/app.conf; wc -c </run/secrets/db'
+    const config = buildFile('/link/new/app.conf', 'port 1\n')
+    const files = [config, buildFile('/run/secrets/db', marker, true)]
+    const printConfig: Step = ['print-file', '/etc/new/app.conf']
     if (name.endsWith('copy')) {
       const message = /^secrets: this node cannot mount/
       await t.throwsAsync(startTask(t, fixture(), { files }), { code: 'INVALID_ARGUMENT', message })
-      const { result } = await checkOnce(t, fixture(), { script, files: [config], check })
-      t.regex(result.output, /port 1 440/)
+      const { output } = await runTask(t, fixture(), { program: [printConfig], files: [config] })
+      t.deepEqual(output, ['stdout:port 1'])
       return
     }
-    const { plan, result } = await checkOnce(t, fixture(), { script, files, check })
-    t.is(result.output.trim(), `port 1 440\n${marker.length}`)
+    const program: Program = [printConfig, ['print-size', '/run/secrets/db'], ...STAYS_UP]
+    const plan = await startTask(t, fixture(), { program, files })
+    await untilOutput(plan.directory, 'up')
+    const expected = ['stdout:port 1', `stdout:${marker.length}`, 'stdout:up']
+    t.deepEqual(await readOutput(plan.directory), expected)
     const onDisk = readdirSync(plan.directory, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())
       .filter((entry) => readFileSync(join(entry.parentPath, entry.name)).includes(marker))
@@ -181,18 +209,6 @@ function stopTests(test: DeclareTest, name: string, fixture: () => ExecutorFixtu
     t.true(systemClock.monotonicMs() - before >= 290)
     const exit = await fixture().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.is(exit.exitCode, 137)
-  })
-
-  test(`${name}: aborting a wait rejects all waiters and leaves the task running`, async (t) => {
-    const plan = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
-    await untilOutput(plan.directory, 'up')
-    const controller = new AbortController()
-    const waits = [1, 2].map(() =>
-      fixture().executor.wait(plan.directory, { signal: controller.signal }),
-    )
-    controller.abort(new Error('enough'))
-    for (const wait of waits) await t.throwsAsync(wait)
-    t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
   })
 }
 
@@ -232,18 +248,22 @@ function untilProcessesExit(marker: string): Promise<void> {
 }
 
 function checkTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
-  test(`${name}: a check sees the task’s environment, directory and user`, async (t) => {
+  test(`${name}: a check sees the task’s environment, directory, user and files`, async (t) => {
     const script = 'echo "$(pwd) $(id -u) $FROM_SPEC"; echo up; sleep 600'
-    const check = 'echo "$(pwd) $(id -u) $FROM_SPEC"; echo $FROM_IMAGE >&2; exit 7'
-    const options = { script, check, env: ['FROM_SPEC=it is'] }
+    const printMode = 'stat -c "mode %a" /etc/app.conf'
+    const check = `echo "$(pwd) $(id -u) $FROM_SPEC"; echo $FROM_IMAGE >&2; ${printMode}; exit 7`
+    const files = [buildFile('/etc/app.conf', '')]
+    const options = { script, check, files, env: ['FROM_SPEC=it is'] }
     const { plan, result } = await checkOnce(t, fixture(), options)
     t.is(result.exitCode, 7)
     const [taskLine = ''] = await readOutput(plan.directory)
     const lines = result.output.trim().split('\n')
-    t.deepEqual(lines.toSorted(), [taskLine.replace('stdout:', ''), 'yes'])
+    t.deepEqual(lines.toSorted(), [taskLine.replace('stdout:', ''), 'mode 440', 'yes'])
     t.true(result.hasExited())
   })
+}
 
+function checkEndTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a check that times out is killed together with its children`, async (t) => {
     const seconds = String(1e6 + systemRandom.integer(1e6))
     const check = `echo begun; sleep ${seconds} & sleep ${seconds}`

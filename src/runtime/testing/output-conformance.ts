@@ -15,9 +15,11 @@ import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
 import type { LogLine } from '../output/task-log.ts'
 import { readOutput, startTask } from './executor-conformance.ts'
-import type { ExecutorFixture } from './executor-conformance.ts'
+import type { ExecutorFixture, Limitations } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
 import type { PlanOptions } from './test-plans.ts'
+import { IDLE } from './test-programs.ts'
+import type { Program } from './test-programs.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 
 const KILL = { signalName: 'SIGKILL', graceMs: 0 }
@@ -33,27 +35,31 @@ export function outputConformance(
   test: DeclareTest,
   name: string,
   fixture: () => ExecutorFixture,
+  lacks: Limitations = [],
 ): void {
   attachTests(test, name, fixture)
-  terminalTests(test, name, fixture)
+  if (!lacks.includes('exec')) terminalTests(test, name, fixture)
   rotationTests(test, name, fixture)
 }
 
 function attachTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a slow client gets every byte, even if the task ignores its input`, async (t) => {
-    const script = String.raw`head -c 9000000 /dev/zero; printf '\377no newline'`
-    const session = await startAttached(t, fixture(), { script, container: { OpenStdin: true } })
+    const program: Program = [
+      ['write-zeros', 9_000_000],
+      ['write-byte', 255],
+    ]
+    const session = await startAttached(t, fixture(), { program, container: { OpenStdin: true } })
     session.input.on('error', () => {}).write(Buffer.alloc(1_000_000))
     await untilFull(session.output)
     const bytes = await readAll(session.output)
-    t.is(bytes.length, 9_000_011)
-    t.is(bytes.toString('latin1', 9_000_000), '\u00FFno newline')
+    t.is(bytes.length, 9_000_001)
+    t.is(bytes.toString('latin1', 9_000_000), '\u00FF')
   })
 
   test(`${name}: a task can be killed and removed while its client is not reading`, async (t) => {
     const { executor } = fixture()
-    const script = 'head -c 9000000 /dev/zero; sleep 600'
-    const { directory, output } = await startAttached(t, fixture(), { script })
+    const program: Program = [['write-zeros', 9_000_000], IDLE]
+    const { directory, output } = await startAttached(t, fixture(), { program })
     await untilFull(output)
     await executor.stop(directory, KILL)
     t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
@@ -88,8 +94,11 @@ function terminalTests(test: DeclareTest, name: string, fixture: () => ExecutorF
 function rotationTests(test: DeclareTest, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a log keeps its newest lines, and a follower sees each line once`, async (t) => {
     const { executor } = fixture()
-    const script = 'for i in 0 1 2 3 4; do seq -w ${i}0000 ${i}9999; usleep 30000; done'
-    const plan = await testPlan(fixture(), { script })
+    const program = [0, 10_000, 20_000, 30_000, 40_000].flatMap((first): Program => [
+      ['print-numbers', first, first + 9999],
+      ['sleep', 30],
+    ])
+    const plan = await testPlan(fixture(), { program })
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: timeoutSignal() })
     const files = new TaskFiles(plan.directory)

@@ -10,6 +10,7 @@ import { mountsIn } from '../../volumes/volume-mount.ts'
 import { readOutput, runTask } from './executor-conformance.ts'
 import type { ExecutorFixture } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
+import type { Program } from './test-programs.ts'
 
 /** Creates a volume with the file `part/word`, and a mount of `part` at `/data`. */
 async function makeVolume(fixture: ExecutorFixture): Promise<{ volume: string; mount: MountSpec }> {
@@ -30,9 +31,13 @@ export function subpathConformance(
   test(`${name}: a subpath can be mounted read-only and outlives its task`, async (t) => {
     const { volume, mount } = await makeVolume(fixture())
     const Mounts = [mount, { ...mount, Target: '/kept', ReadOnly: true }]
-    const script = 'echo more >>/data/word; cat /kept/word; touch /kept/x 2>/dev/null; echo $?'
-    const { output } = await runTask(t, fixture(), { script, container: { Mounts } })
-    t.deepEqual(output, ['stdout:volume', 'stdout:more', 'stdout:1'])
+    const program: Program = [
+      ['append', '/data/word', 'more'],
+      ['print-file', '/kept/word'],
+      ['append', '/kept/x', 'more'],
+    ]
+    const { output } = await runTask(t, fixture(), { program, container: { Mounts } })
+    t.deepEqual(output, ['stdout:volume', 'stdout:more', 'stdout:cannot write'])
     t.is(await readFile(join(volume, 'part/word'), 'utf8'), 'volume\nmore\n')
   })
 
@@ -42,7 +47,8 @@ export function subpathConformance(
     const host = join(dataDirectory, newIdentifier(systemRandom))
     await mkdir(host)
     await writeFile(join(host, 'word'), 'host\n')
-    const options = { script: 'cat /data/word', container: { Mounts: [mount] } }
+    const program: Program = [['print-file', '/data/word']]
+    const options = { program, container: { Mounts: [mount] } }
     const plan = await testPlan(fixture(), options)
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: timeoutSignal() })

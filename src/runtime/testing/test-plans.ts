@@ -9,8 +9,19 @@ import { FIXTURE_TIME, taskDraft } from '../../store/testing/fixtures.ts'
 import type { Readiness } from '../health/readiness.ts'
 import type { InjectedFile, TaskNetworking, TaskPlan } from '../executor.ts'
 import { buildTestImage } from './rootfs.ts'
+import { shellCommand } from './test-programs.ts'
+import type { Program } from './test-programs.ts'
+
+export interface PlanFixture {
+  readonly dataDirectory: string
+  readonly rootfs: string
+  /** Returns the command that runs a program in `rootfs`. Defaults to a shell script. */
+  readonly commandFor?: (program: Program) => string[]
+}
 
 export interface PlanOptions {
+  readonly program?: Program
+  /** A shell script, for tests that need more than a program can express. */
   readonly script?: string
   readonly container?: Partial<TaskSpec['ContainerSpec']>
   readonly resources?: TaskSpec['Resources']
@@ -27,15 +38,17 @@ export interface PlanOptions {
   readonly local?: NonNullable<TaskPlan['local']>
 }
 
-/** Builds a plan that runs `script` with `sh -c`, and creates its directory. */
-export async function testPlan(
-  fixture: { readonly dataDirectory: string; readonly rootfs: string },
-  options: PlanOptions,
-): Promise<TaskPlan> {
+/** Builds a plan that runs `program` or `script`, and creates its directory. */
+export async function testPlan(fixture: PlanFixture, options: PlanOptions): Promise<TaskPlan> {
   const id = newIdentifier(systemRandom)
   const directory = join(fixture.dataDirectory, 'tasks', id)
   await mkdir(directory, { recursive: true })
-  const command = options.script === undefined ? {} : { Command: ['sh', '-c', options.script] }
+  const { program, script } = options
+  const { commandFor = shellCommand } = fixture
+  const command = {
+    ...(program === undefined ? {} : { Command: commandFor(program) }),
+    ...(script === undefined ? {} : { Command: ['sh', '-c', script] }),
+  }
   const spec: TaskSpec = {
     ContainerSpec: { Image: 'busybox:1', ...command, ...options.container },
     ...(options.resources === undefined ? {} : { Resources: options.resources }),
