@@ -7,6 +7,7 @@ import { TestSwarm } from '../harness/swarm.ts'
 /** Paths, or their beginnings, relative to the repository. */
 const LOADED_ON_DEMAND = [
   'node_modules/@prometheus-io/',
+  'node_modules/croner/',
   'node_modules/ws/',
   'node_modules/yaml/',
   'src/api/alerts/',
@@ -39,6 +40,7 @@ const LOADED_ON_DEMAND = [
   'src/control/autoscaling/',
   'src/control/explain/',
   'src/control/prediction/',
+  'src/control/schedules/',
   'src/daemon/doctor/',
   'src/image/registry/transport/http-transport.ts',
   'src/monitoring/alerts/',

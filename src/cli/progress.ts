@@ -9,6 +9,7 @@ import { SwarmApi } from '../client/swarm-api.ts'
 import type { TaskJson } from '../client/swarm-json.ts'
 import { fetchLines } from './fetch-text.ts'
 import { progressBar } from './output/canvas.ts'
+import { scheduleLine } from './output/schedule-text.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { CommandContext } from './parser/command.ts'
 import { Screen } from './progress-screen.ts'
@@ -64,6 +65,10 @@ export function waitForService(
 
 function serviceLines(progress: ServiceProgress, nowMs: number): string[] {
   const { service, slots, tasks, done, desired } = progress
+  const { SkeinSchedule: schedule } = service
+  if (schedule !== undefined && desired === 0) {
+    return progress.isConverged ? [scheduleLine(service.Spec.Name, schedule, nowMs)] : []
+  }
   const prefix = isRollingBack(service) ? 'rolling back update: ' : ''
   const summary = `overall progress: ${prefix}${done} out of ${desired} tasks`
   const { Replicated, ReplicatedJob } = service.Spec.Mode ?? {}

@@ -7,6 +7,7 @@ import type {
   TemplatingSpec,
 } from '../store/specs/spec.ts'
 import type { RebalanceJson } from './rebalance-json.ts'
+import type { ScheduleJson } from '../api/services/schedule-json.ts'
 
 /** Fields common to all swarm objects. */
 interface ObjectJson {
@@ -68,6 +69,7 @@ export interface ServiceJson extends ObjectJson {
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string }
   /** Present if a rebalance has been requested, or one has run since the last update. */
   readonly SkeinRebalance?: RebalanceJson
+  readonly SkeinSchedule?: ScheduleJson
 }
 
 export interface TaskJson extends ObjectJson {

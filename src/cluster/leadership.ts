@@ -11,6 +11,7 @@ import type { AutoscalingStatus, TaskUsage } from '../control/autoscaling/ports.
 import { ControlPlane } from '../control/control-plane.ts'
 import { CopyLoop } from '../control/image-copies/copy-loop.ts'
 import { LazyAutoscaler } from '../control/lazy-autoscaler.ts'
+import { LazySchedules } from '../control/lazy-schedules.ts'
 import type { LeaseGranter } from '../control/leases/lease-granter.ts'
 import type { Reachability } from '../control/node-planner.ts'
 import type { FailureCounts } from '../control/observations.ts'
@@ -53,6 +54,7 @@ interface LeaderLoops {
   readonly resealing: Resealing
   readonly copies: CopyLoop
   readonly autoscaler: LazyAutoscaler
+  readonly schedules: LazySchedules
 }
 
 /** Watches this node's Raft role and runs the leader loops while it is the leader. */
@@ -140,13 +142,15 @@ export class Leadership {
     const resealing = new Resealing(this.#components)
     const copies = new CopyLoop(this.#components)
     const autoscaler = new LazyAutoscaler({ ...this.#components, store: decrypted }, this.#nodeId)
-    this.#loops = { term, control, roles, format, resealing, copies, autoscaler }
+    const schedules = new LazySchedules(this.#components)
+    this.#loops = { term, control, roles, format, resealing, copies, autoscaler, schedules }
     control.start()
     roles.start()
     format.start()
     resealing.start()
     copies.start()
     autoscaler.start()
+    schedules.start()
     log.info({ term }, 'this node is the leader')
   }
 

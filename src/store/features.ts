@@ -94,6 +94,8 @@ const FIRST_FORMATS = {
   restoreHold: 3,
   /** Tasks can have a runtime, devices or a user namespace. Older nodes would ignore them. */
   runOptions: 3,
+  /** Jobs can have a schedule. Older leaders would run them immediately, and only once. */
+  scheduledJobs: 3,
   /** The store records which node has each slot's volumes, and tasks can be pinned to that node. */
   slotVolumes: 3,
   /** A snapshot holds each distinct task template only once. */

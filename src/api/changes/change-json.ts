@@ -81,6 +81,8 @@ export interface ServiceSummary {
   /** Only for jobs. */
   readonly CompletedTasks?: number
   readonly IsAutoscaled: boolean
+  /** Present for a job that updates do not run. */
+  readonly IsScheduled?: true
   readonly Ports: readonly {
     readonly Published: number
     readonly Target: number

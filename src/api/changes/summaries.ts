@@ -56,6 +56,7 @@ export function serviceSummary(service: Service, store: StoreView): ServiceSumma
     RunningTasks: runningTasks,
     DesiredTasks: desiredTasks,
     ...(isJob(spec) && { CompletedTasks: completedTasks }),
+    ...(service.scheduleStatus && { IsScheduled: true }),
     IsAutoscaled: spec.Labels?.[AUTOSCALE_LABEL] !== undefined,
     Ports: (service.endpoint?.ports ?? []).map((port) => ({
       Published: port.publishedPort,

@@ -4,6 +4,7 @@
  * The daemon builds the facts from its store, and adds the fields that are marked "daemon only".
  */
 import type { NodeSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { ScheduleJson } from '../services/schedule-json.ts'
 
 /** The node that answers the request. */
 export interface LocalFacts {
@@ -45,6 +46,7 @@ export interface ServiceFacts {
   readonly JobStatus?: { readonly JobIteration: { readonly Index?: number } } | undefined
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string } | undefined
   readonly SkeinRebalance?: { readonly State: string; readonly Message: string } | undefined
+  readonly SkeinSchedule?: ScheduleJson | undefined
   /** Daemon only: whether the swarm, and not a user, started the latest rollback. */
   readonly wasRolledBack?: boolean
 }

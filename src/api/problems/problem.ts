@@ -19,6 +19,7 @@ export const PROBLEM_KINDS = [
   'replicas-missing',
   'task-problem',
   'rebalance-paused',
+  'schedule-blocked',
 ] as const
 
 export type ProblemKind = (typeof PROBLEM_KINDS)[number]

@@ -4,6 +4,7 @@ import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since } from './problem.ts'
 import type { Problem } from './problem.ts'
 import { awaitedTask, pauseReason } from './rollouts.ts'
+import { blockedSchedule, failedRun, isRunInProgress } from './schedule-problems.ts'
 import {
   crashLoop,
   crashLoopReason,
@@ -56,7 +57,15 @@ export function serviceHealth(service: ServiceFacts, state: ServiceState): Servi
 /** A paused rollout and missing tasks are separate problems, so neither hides the other. */
 function findObstacles(service: ServiceFacts, state: ServiceState): Finding[] {
   if (service.SkeinHold !== undefined) return [{ Kind: 'service-held', ...service.SkeinHold }]
-  const findings = [pausedUpdate, taskFinding, pausedRebalance].map((find) => find(service, state))
+  const { SkeinSchedule: schedule, Spec } = service
+  const findings =
+    schedule === undefined
+      ? [pausedUpdate, taskFinding, pausedRebalance].map((find) => find(service, state))
+      : [
+          failedRun(Spec.Name, schedule, state.nowMs) ??
+            (isRunInProgress(schedule) ? taskFinding(service, state) : undefined),
+          blockedSchedule(Spec.Name, schedule, state.nowMs),
+        ]
   return findings.filter((finding) => finding !== undefined)
 }
 

@@ -10,6 +10,7 @@ import type { StoreView } from '../../store/view.ts'
 import { LOCKED_TEXT } from '../http/status.ts'
 import { nodeStatusJson } from '../nodes/node-json.ts'
 import type { ApiComponents, SwarmControl } from '../ports.ts'
+import { scheduleJson } from '../services/schedule-json.ts'
 import { holdJson } from '../services/service-json.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
@@ -70,6 +71,7 @@ export function serviceFacts(store: StoreView, service: Service): ServiceFacts {
     JobStatus: isJob(service.spec) ? { JobIteration: { Index: iterationOf(service) } } : undefined,
     SkeinHold: holdJson(service),
     SkeinRebalance: rebalance && { State: rebalance.state, Message: rebalance.message },
+    SkeinSchedule: scheduleJson(service),
     wasRolledBack: wasRolledBack(service),
   }
 }

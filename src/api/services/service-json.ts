@@ -11,9 +11,11 @@ import { toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../store/ipv6
 import type { Network } from '../../store/tables/networks.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
+import { effectiveTemplate } from '../../store/specs/job-schedule.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { StoreView } from '../../store/view.ts'
 import { rebalanceJson } from './rebalance-routes.ts'
+import { scheduleJson } from './schedule-json.ts'
 import { specJson } from './service-spec-json.ts'
 
 const IPV4_BITS = 32
@@ -43,6 +45,7 @@ export function serviceJson(
     ServiceStatus: countsJson(options.counts),
     SkeinHold: holdJson(service),
     SkeinRebalance: rebalanceJson(service),
+    SkeinSchedule: scheduleJson(service),
   }
 }
 
@@ -166,7 +169,7 @@ const UPDATE_DEFAULTS: UpdateConfig = {
 function withServiceDefaults(spec: ServiceSpec): ServiceSpec {
   return {
     ...spec,
-    TaskTemplate: withTemplateDefaults(spec.TaskTemplate),
+    TaskTemplate: withTemplateDefaults(isJob(spec) ? effectiveTemplate(spec) : spec.TaskTemplate),
     UpdateConfig: { ...UPDATE_DEFAULTS, ...spec.UpdateConfig },
     RollbackConfig: { ...UPDATE_DEFAULTS, ...spec.RollbackConfig },
     EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },

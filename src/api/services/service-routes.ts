@@ -8,6 +8,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { assertCountApplies, autoscaleWarnings } from '../../control/commands/autoscale-rules.ts'
+import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { acceptMoves, pinAdvice } from '../../control/volumes/volume-notices.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
@@ -22,6 +23,7 @@ import { serviceJson } from './service-json.ts'
 import { Filters } from '../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
 import { pinImage } from './image-pin.ts'
+import { assertValidCron, runRoute } from './job-routes.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -60,6 +62,7 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
       acceptVolumes(components, request),
     ),
     ...rebalanceRoutes(components),
+    runRoute(components),
   ]
 }
 
@@ -104,6 +107,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     requested.Name === ''
       ? { ...requested, Name: generateServiceName(store, request.requestId) }
       : requested
+  await assertValidCron(named)
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
   const pinned = await pinImage(components, withAuth, request)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
@@ -112,6 +116,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...specWarnings(store, spec),
     ...pinAdvice(store, spec),
     ...autoscaleWarnings(store, { next: spec }),
+    ...scheduleWarnings(spec, request),
   ]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
   const minimumFormat = formatForLabels(spec.Labels)
@@ -134,6 +139,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const requested = rollback
     ? submitted
     : withUpdateCredentials(service, withImageLookup(components, submitted, service), request)
+  if (!rollback) await assertValidCron(requested, service.spec)
   const pinned = rollback
     ? { spec: requested, warnings: [] }
     : await pinChangedImage(components, request, { service, requested })
@@ -151,6 +157,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
     ...(rollback ? [] : autoscaleWarnings(store, specs)),
+    ...scheduleWarnings(spec, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
   if (!rollback) assertValidSpecStrings(spec, service.spec)
   const at = wallTimeText(components.clock.wallMs())

@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { withNetworkIds } from '../../control/allocator/networks.ts'
 import { jobSize } from '../../control/orchestrator/jobs.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -13,7 +14,7 @@ import { specJson } from './service-spec-json.ts'
 
 /** Whether `service` is a job that already has this spec, and is complete or still running. */
 export function isUnchangedJob(store: StoreView, service: Service, next: ServiceSpec): boolean {
-  if (!isJob(service.spec) || hasFailures(store, service)) return false
+  if (!isJob(service.spec) || hasSchedule(next.Labels) || hasFailures(store, service)) return false
   const before = service.spec.TaskTemplate.ContainerSpec.Image
   const image = next.TaskTemplate.ContainerSpec.Image
   // A tag that cannot be resolved at the moment does not count as a new image.

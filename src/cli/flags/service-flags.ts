@@ -2,6 +2,7 @@
 import type { Flag } from '../parser/command.ts'
 import { CONTAINER_FLAGS, CONTAINER_LISTS } from './container-flags.ts'
 import { TIMEOUT_FLAG } from '../progress-timeout.ts'
+import { SCHEDULE_FLAGS } from './schedule-flags.ts'
 
 /** Builds the `--update-*` or `--rollback-*` flags, which have the same form. */
 function updateConfigFlags(kind: 'update' | 'rollback'): readonly Flag[] {
@@ -56,6 +57,7 @@ export const SERVICE_FLAGS: readonly Flag[] = [
     kind: 'uint',
     help: 'Number of job tasks to run concurrently (default equal to --replicas)',
   },
+  ...SCHEDULE_FLAGS,
   {
     name: 'publish',
     short: 'p',

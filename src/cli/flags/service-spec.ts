@@ -3,6 +3,7 @@
  * sends.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
@@ -107,7 +108,8 @@ function buildNetworks(args: Arguments): Pick<TaskSpec, 'Networks'> {
 /** @throws CommandError if the mode is unknown, or if `--replicas` is set for a global service */
 function buildMode(args: Arguments): NonNullable<ServiceSpec['Mode']> {
   const replicas = args.number('replicas', 'uint')
-  const mode = args.text('mode') ?? 'replicated'
+  const isScheduled = args.has('schedule') || hasSchedule(parsePairs(args.list('label')))
+  const mode = args.text('mode') ?? (isScheduled ? 'replicated-job' : 'replicated')
   const concurrency = maxConcurrent(args, { isReplicatedJob: mode === 'replicated-job' })
   if (replicas !== undefined && mode.startsWith('global')) {
     throw new CommandError('replicas can only be used with replicated or replicated-job mode')

@@ -6,6 +6,7 @@
 import { hostAddressError } from '../../formats/published-address.ts'
 import { parseCpus } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import { buildContainerSpec } from './container-spec.ts'
 import type { StackContext } from '../file-references.ts'
@@ -166,7 +167,8 @@ function buildNetworks(
 }
 
 function buildMode({ deploy = {}, scale }: Service, path: Path): NonNullable<ServiceSpec['Mode']> {
-  const { mode = 'replicated', replicas = scale } = deploy
+  const defaultMode = hasSchedule(deploy.labels) ? 'replicated-job' : 'replicated'
+  const { mode = defaultMode, replicas = scale } = deploy
   if (replicas !== undefined && mode.startsWith('global')) {
     const message = `a service of mode ${mode} runs once on each node: remove this line`
     throw new PathError([...path, 'deploy', 'replicas'], message)

@@ -32,6 +32,7 @@ import { awaitedVolumes, holdAdvice, holdReason, saveVolumes } from '../volumes/
 import { isJob } from '../orchestrator/service-mode.ts'
 import { webhookUrl } from './webhook-commands.ts'
 import type { WebhookDefinition } from './webhook-commands.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
 
 const VERSION = 1
 
@@ -184,7 +185,8 @@ function withSupportedLookup(store: StoreView, spec: ServiceSpec): ServiceSpec {
   return features(store).hubNames ? spec : { ...spec, TaskTemplate }
 }
 
-function jobNote({ Name: name }: ServiceSpec, completed: number | undefined): string {
+function jobNote({ Name: name, Labels }: ServiceSpec, completed: number | undefined): string {
+  if (hasSchedule(Labels)) return 'this job continues with its next scheduled run'
   const count = completed === undefined ? '' : ` (completed tasks in the backup: ${completed})`
   return `this job is not run again${count}; to run it: skein service update --force ${name}`
 }

@@ -28,11 +28,13 @@ import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
-import { isJob, iterationOf, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { rollbackSpec, withAutoscaledCount } from '../orchestrator/autoscaled-count.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { completedCount, jobSize } from '../orchestrator/jobs.ts'
 import { contractProblem } from '../orchestrator/task-contract.ts'
+import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
+import { initialJobState, jobStateAfterUpdate, scheduleProblem } from './job-commands.ts'
 
 /**
  * Creates a service.
@@ -59,7 +61,8 @@ export function createService(
   assertValidMounts(store, spec)
   assertSwapSupported(store, spec)
   assertPortsFree(store, spec)
-  return [{ type: 'create', table: 'services', object: { ...request, spec, specVersion: 0 } }]
+  const object = { ...request, ...initialJobState(spec), spec, specVersion: 0 }
+  return [{ type: 'create', table: 'services', object }]
 }
 
 /** A `service update` request. */
@@ -112,6 +115,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   const {
     meta: _meta,
     updateStatus: _updateStatus,
+    scheduleStatus: _scheduleStatus,
     // The state machine sets `previousSpec`. Including it here could make a large service exceed
     // the size limit of a transaction.
     previousSpec: _previousSpec,
@@ -122,14 +126,11 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     startedAt: request.at,
     message: 'manually requested rollback',
   } as const
-  const jobStatus = { iteration: iterationOf(service) + 1, lastExecution: request.at }
   const object: Draft<Service> = {
     ...rest,
     spec,
     updatedFrom: service.specVersion,
-    // Correcting the constraints of a restored job that is waiting for its volumes must not trigger
-    // another run.
-    ...(isJob(spec) && service.awaitedVolumes === undefined ? { jobStatus } : {}),
+    ...jobStateAfterUpdate(store, service, { spec, at: request.at }),
     ...(request.rollback === true ? { updateStatus: rollbackStatus } : {}),
   }
   return [{ type: 'update', table: 'services', object, version: service.meta.version }]
@@ -266,6 +267,7 @@ function jobCounts(
   tasks: readonly Task[],
 ): Pick<ServiceCounts, 'desiredTasks' | 'completedTasks'> {
   const completedTasks = completedCount(service, tasks)
+  if (isBetweenRuns(service)) return { desiredTasks: 0, completedTasks }
   if (serviceMode(service.spec) === 'replicated-job') {
     return { desiredTasks: jobSize(service.spec).concurrent, completedTasks }
   }
@@ -329,6 +331,7 @@ function assertValidLabels(spec: ServiceSpec, current?: ServiceSpec): void {
   const problem =
     labelProblem(spec.Labels ?? {}, current?.Labels) ??
     contractProblem(spec) ??
+    scheduleProblem(spec, current) ??
     (isParsed ? autoscaleProblem(spec) : undefined)
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)

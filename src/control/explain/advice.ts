@@ -87,7 +87,11 @@ function nodeNotes({ plan, service, loads }: Situation, change: NodeChange): str
 
 function serviceNotes(situation: Situation, changes: readonly Change[]): string[] {
   const { replaced } = applyChanges(situation, changes)
-  const rerunsJob = isJob(situation.service.spec) && changes.some(isServiceChange)
+  const { spec, scheduleStatus } = situation.service
+  const rerunsJob = isJob(spec) && changes.some(isServiceChange)
+  if (scheduleStatus !== undefined && changes.some(isServiceChange)) {
+    return [`applies from the next run: skein service run --replace ${spec.Name}`]
+  }
   return [
     rerunsJob && 'runs the job again from the start',
     !rerunsJob && replaced > 0 && `replaces ${pluralise(replaced, 'running task')}`,

@@ -29,6 +29,7 @@ import { suggest } from './suggestions.ts'
 import { countPlaced, type Situation } from './trial.ts'
 import { judgeNodes, type Verdict } from './verdicts.ts'
 import { addressWait, allocationWait, serviceWaits, taskWait, type Wait } from './waits.ts'
+import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 
 /** The subject of an explanation: a whole service, or one of its tasks. */
 export interface Subject {
@@ -135,6 +136,7 @@ function chooseTasks(
 function wantsAdvice(service: Service, kind: Placement['kind'], current: readonly Task[]): boolean {
   if (service.awaitedVolumes !== undefined || kind === 'assigned') return false
   if (kind === 'pending') return true
+  if (isBetweenRuns(service)) return false
   return isGlobal(service.spec) ? current.length === 0 : !isJob(service.spec)
 }
 
@@ -186,6 +188,7 @@ function serviceSummary(plan: Plan, service: Service, tasks: readonly Task[]): s
   const serving = tasks.filter((task) => isServing(plan, task))
   const running = new Set(serving.map(({ slot, nodeId }) => slot || nodeId)).size
   const completed = completedCount(service, tasks)
+  if (isBetweenRuns(service)) return 'scheduled job, not running'
   const mode = serviceMode(spec)
   switch (mode) {
     case 'replicated':

@@ -15,6 +15,8 @@ import { hasStopped } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { byAge, shouldRun } from '../task-state.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
+import { wallTimeText } from '../../base/clock.ts'
+import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 
 export interface Wait {
   readonly reason: string
@@ -95,6 +97,11 @@ function rebalanceWait({ spec, rebalanceStatus: status }: Service): Wait | undef
 }
 
 function jobWait(service: Service, tasks: readonly Task[]): Wait | undefined {
+  if (isBetweenRuns(service)) {
+    const { nextMs, obstacle = 'its schedule is off' } = service.scheduleStatus ?? {}
+    const next = nextMs === undefined ? obstacle : `the next one is at ${wallTimeText(nextMs)}`
+    return { reason: `the job is between runs, and ${next}`, advice: forceUpdate(service) }
+  }
   if (service.jobStatus?.restored !== undefined) {
     const reason = 'the job was restored from a backup, and does not run again by itself'
     return { reason, advice: forceUpdate(service) }
@@ -107,7 +114,8 @@ function jobWait(service: Service, tasks: readonly Task[]): Wait | undefined {
   return { reason: `${pluralise(unstarted, 'more task')} will start later, because ${limit}` }
 }
 
-function forceUpdate({ spec }: Service): string {
+function forceUpdate({ spec, scheduleStatus }: Service): string {
+  if (scheduleStatus) return `to run it now: skein service run ${shellWord(spec.Name)}`
   return `to run it again: skein service update --force ${shellWord(spec.Name)}`
 }
 

@@ -3,7 +3,7 @@
  * numbered from 1. Each slot completes once, and the spec limits how many run at a time. A global
  * job completes once on each eligible node, including nodes that join later. Every update starts a
  * new iteration, which runs everything again and stops the remaining tasks of the previous
- * iteration.
+ * iteration. A scheduled job has tasks only during a run, which `control/schedules/` starts and ends.
  *
  * A job's task has the desired state `running` until it completes, although clients see `complete`,
  * as in Docker. A task on a lost node is replaced, so a slot may do its work twice but counts once.
@@ -18,17 +18,20 @@ import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts
 import { buildSlot, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { reconcileGlobalSlot, startOnNode } from './global.ts'
+import { removeSlot } from './replicated.ts'
 import { restartInSlot } from './restarts.ts'
 import { isGlobal, iterationOf } from './service-mode.ts'
 import type { Orchestrator, ServiceWork } from './service-work.ts'
 import { createReplicas } from './slots.ts'
+import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 
 export const jobOrchestrator: Orchestrator = {
   planSlots(work) {
-    for (const key of work.slotKeys) planSlot(work, key)
+    const step = isBetweenRuns(work.service) ? stopSlot : planSlot
+    for (const key of work.slotKeys) step(work, key)
   },
   planService(work) {
-    if (!isGlobal(work.service.spec)) fillSlots(work)
+    if (!isGlobal(work.service.spec) && !isBetweenRuns(work.service)) fillSlots(work)
   },
 }
 
@@ -45,6 +48,14 @@ function planSlot(work: ServiceWork, key: SlotKey): void {
   if (slot === undefined && isGlobal(service.spec)) startOnNode(work, String(key))
   summary.occupied.set(key, slot !== undefined)
   setMember(summary.active, key, slot !== undefined && !isCompleted(slot) && slot.live.length > 0)
+}
+
+/** Stops what is left of a run that has ended. The tasks stay in the history, with their logs. */
+function stopSlot({ plan, service }: ServiceWork, key: SlotKey): void {
+  const slot = plan.slots.get(service.id, key)
+  if (slot === undefined) return
+  if (slot.nodeId !== '' && plan.get('nodes', slot.nodeId) === undefined) removeSlot(plan, slot)
+  else stopDuplicates(plan, slot)
 }
 
 /** Returns a replicated job's concurrency and total number of completions. */

@@ -10,6 +10,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
+import { effectiveTemplate } from '../../store/specs/job-schedule.ts'
 import {
   initialRestarts,
   successorRestarts,
@@ -131,7 +132,7 @@ function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {
     serviceId: service.id,
     slot: seed.number,
     nodeId: seed.nodeId,
-    spec: service.spec.TaskTemplate,
+    spec: service.scheduleStatus ? effectiveTemplate(service.spec) : service.spec.TaskTemplate,
     specVersion: service.specVersion,
     serviceName: service.spec.Name,
     desiredState: seed.desiredState,

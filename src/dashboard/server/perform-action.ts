@@ -52,6 +52,10 @@ async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> 
         ContainerSpec: { ...container, Image: action.image },
       }))
     case 'restart':
+      if ((await api.service(action.service)).SkeinSchedule !== undefined) {
+        await api.runJob(action.service, true)
+        return []
+      }
       return updateTemplate(api, action.service, ({ ForceUpdate: count = 0 }) => ({
         ForceUpdate: nextForceUpdate(count),
       }))

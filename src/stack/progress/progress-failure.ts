@@ -19,8 +19,9 @@ const LOG_TIMEOUT_MS = 5000
 export async function describeFailedTask(
   api: SwarmApi,
   service: ServiceJson,
-  { taskId }: Failure,
+  { taskId, hasNoTask }: Failure,
 ): Promise<string[]> {
+  if (hasNoTask === true) return []
   const [tasks, nodes] = await Promise.all([
     api.tasks(filterQuery({ service: [service.ID] })),
     api.nodes(),

@@ -11,6 +11,7 @@ import {
   slotKey,
   taskReason,
 } from '../../api/problems/task-history.ts'
+import { runProgress } from './run-progress.ts'
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000
@@ -22,6 +23,8 @@ export interface Failure {
   readonly taskId: string | undefined
   /** False while the service is still being rolled back. */
   readonly isSettled: boolean
+  /** Set if no task can explain the failure. */
+  readonly hasNoTask?: boolean
 }
 
 /** A snapshot of one service's progress. */
@@ -47,6 +50,8 @@ export interface ProgressSnapshot {
 export interface ProgressOptions {
   /** Whether the user asked for a rollback, which is otherwise a failure. */
   readonly isRollback?: boolean
+  /** The run of a scheduled job to wait for. By default, none is awaited. */
+  readonly iteration?: number
 }
 
 /** @throws ApiError, or CommandError if a service has been removed */
@@ -67,7 +72,8 @@ export async function fetchProgress(
   const byService = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
   const progress = services.map((service) => {
     const state = { tasks: byService.get(service.ID) ?? [], final, nodes }
-    return serviceProgress(service, state, options)
+    const own = serviceProgress(service, state, options)
+    return service.SkeinSchedule ? runProgress(own, service.SkeinSchedule, options.iteration) : own
   })
   return { services: progress, tasks, nodes }
 }
@@ -207,6 +213,7 @@ export function progressLine(progress: ServiceProgress, nowMs: number): string {
   const { service, slots, tasks, done, desired, isConverged } = progress
   const reasons = isConverged ? [] : slots.map((task) => taskReason(task, tasks, nowMs))
   const reason = reasons.find((text) => text !== '')
+  if (service.SkeinSchedule !== undefined && desired === 0) return `${service.Spec.Name}: scheduled`
   const counts = `${service.Spec.Name}: ${done} out of ${desired} tasks`
   return reason === undefined ? counts : `${counts}: ${reason}`
 }

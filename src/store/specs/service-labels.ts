@@ -11,6 +11,7 @@ import {
   parseDevices,
   parsePrivileged,
 } from './device-options.ts'
+import { SCHEDULE_LABELS } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { RUNTIME_LABEL, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
@@ -126,6 +127,9 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
       since: requiredFormat('runOptions'),
     },
   ],
+  ...SCHEDULE_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
+    return [label, { ...accepting(accepts, expected), since: requiredFormat('scheduledJobs') }]
+  }),
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
   [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])

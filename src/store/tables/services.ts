@@ -17,6 +17,8 @@ import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment, VirtualAddress } from './networks.ts'
 import { rebalanceStatus } from './rebalance-status.ts'
 import type { RebalanceStatus } from './rebalance-status.ts'
+import { scheduleStatus } from './schedule-status.ts'
+import type { ScheduleStatus } from './schedule-status.ts'
 
 /** A port as the allocator assigned it. */
 export interface AllocatedPort {
@@ -74,6 +76,11 @@ export interface Service extends StoredObject {
      */
     readonly restored?: { readonly completed: number }
   }
+  /**
+   * Present if the job has a schedule, or had one before its last update. It then gets tasks only
+   * while a run is in progress. Requires the `scheduledJobs` feature.
+   */
+  readonly scheduleStatus?: ScheduleStatus
   /**
    * Present while a restored service waits for its data (`control/volumes/restored-volumes.ts`).
    */
@@ -137,6 +144,7 @@ export const services: TableDefinition<Service, 'name' | 'port'> = {
       }),
     ),
     jobStatus: maybe(fields({ iteration: natural, lastExecution: text })),
+    scheduleStatus,
     awaitedVolumes: maybe(listOf(fields({ slot: natural, hostname: text, volumes: listOf(text) }))),
     rebalanceRequest: maybe(text),
     rebalanceStatus,

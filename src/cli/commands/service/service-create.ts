@@ -4,6 +4,7 @@ import type { Command } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { waitForService } from '../../progress.ts'
+import { withScheduleFlags } from '../../flags/schedule-flags.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
 import { buildServiceSpec } from '../../flags/service-spec.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
@@ -18,7 +19,10 @@ export const create: Command = withDryRun({
   async run(context, args) {
     const api = new SwarmApi(context.client)
     const secretsAndConfigs = await resolveSecretAndConfigFlags(api, args)
-    const spec = buildServiceSpec(args, context.environment, secretsAndConfigs)
+    const spec = withScheduleFlags(
+      args,
+      buildServiceSpec(args, context.environment, secretsAndConfigs),
+    )
     const { ContainerSpec: container } = spec.TaskTemplate
     const headers = serviceAuthHeader(args, container, context.environment)
     const created = await api.createService(spec, headers)

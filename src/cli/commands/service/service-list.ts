@@ -5,9 +5,11 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { byName, imageText, shortId } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
+import { nextRunText } from '../../output/schedule-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { ServiceJson } from '../../../client/swarm-json.ts'
 import { printRows } from '../../output/table.ts'
+import { isRunInProgress } from '../../../api/problems/schedule-problems.ts'
 import type { Row } from '../../output/table.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
 
@@ -33,7 +35,13 @@ export async function printServices(
   const services = await new SwarmApi(context.client).services(query)
   const sorted = services.toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))
   const full = args.flag('no-trunc')
-  const rows = sorted.map((service) => serviceRow(service, { full }))
+  const rows = sorted.map((service) => {
+    const { SkeinSchedule: schedule } = service
+    const row = serviceRow(service, { full })
+    // Scripts use `--format`, and may expect nothing but counts.
+    if (schedule === undefined || isRunInProgress(schedule) || args.has('format')) return row
+    return { ...row, Replicas: `0/0 (${nextRunText(schedule, context.now())})` }
+  })
   await printRows(context, rows, {
     args,
     identifier: 'ID',

@@ -12,6 +12,7 @@ import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { parseNetworkAttachment } from '../../flags/network-attachment.ts'
 import { waitForService } from '../../progress.ts'
+import { withScheduleFlags } from '../../flags/schedule-flags.ts'
 import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { ServiceJson } from '../../../client/swarm-json.ts'
@@ -74,7 +75,8 @@ async function applyUpdate(
   const { api, args, service } = options
   const networkNames = await resolveNetworks(api, args)
   const files = await resolveSecretAndConfigFlags(api, args, '-add')
-  const spec = applyUpdateFlags(args, service.Spec, { environment, networkNames, files })
+  const updated = applyUpdateFlags(args, service.Spec, { environment, networkNames, files })
+  const spec = withScheduleFlags(args, updated)
   const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
   const query = args.has('replicas') ? { requireReplicas: '1' } : {}
   const { Warnings } = await api.updateService(service, spec, headers, query)

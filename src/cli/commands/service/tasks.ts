@@ -16,6 +16,7 @@ import { fetchText } from '../../fetch-text.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, imageText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
+import { runLines, scheduleLine } from '../../output/schedule-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 import { createNameResolver, unresolvedNames } from '../../../stack/progress/task-names.ts'
@@ -53,10 +54,20 @@ export const serviceTasks: Command = {
     if (selected.length > 0) {
       const filters = { ...parseFilters(args), service: selected.map((service) => service.ID) }
       await printTasks(context, args, { filters, services, fullIds: true })
+      if (isTable(args) && !args.flag('quiet')) printRuns(context, selected)
     }
     if (missing.length > 0) throw new CommandError(missing.join('\n'))
     return 0
   },
+}
+
+/** Lists the runs of scheduled jobs on standard error, so that scripts still read only tasks. */
+function printRuns(context: CommandContext, services: readonly ServiceJson[]): void {
+  for (const { Spec, SkeinSchedule: schedule } of services) {
+    if (schedule === undefined) continue
+    const lines = ['', scheduleLine(Spec.Name, schedule, context.now()), ...runLines(schedule)]
+    context.console.writeError(`${lines.map(printableLine).join('\n')}\n`)
+  }
 }
 
 export const nodeTasks: Command = {

@@ -19,6 +19,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,
   'job-failed': (job) => `Job ${job} has failed`,
+  'schedule-blocked': (job) => `Job ${job} is not running on schedule`,
   'crash-loop': (service) => `Service ${service} keeps crashing`,
   'replicas-missing': (service, state) =>
     `Service ${service} has ${state.replace('/', ' of ')} ${state.endsWith('/1') ? 'replica' : 'replicas'} running`,

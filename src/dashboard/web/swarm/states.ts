@@ -68,6 +68,10 @@ export function roleText({ Role, IsLeader }: NodeSummary): string {
   return IsLeader ? 'leader' : Role
 }
 
+export function isRunByUpdates(service: ServiceSummary): boolean {
+  return isJob(service) && service.IsScheduled !== true
+}
+
 export function isJob({ Mode }: ServiceSummary): boolean {
   return Mode.endsWith('-job')
 }
@@ -101,6 +105,7 @@ function labelWithoutRunningTasks(service: ServiceSummary, tasks: SwarmState['ta
   const own = [...tasks.values()].filter(({ ServiceID }) => ServiceID === ID)
   if (own.some((task) => isWanted(task) && !hasEnded(task)))
     return { tone: 'busy', text: 'starting' }
+  if (service.IsScheduled === true) return { tone: 'idle', text: 'scheduled' }
   if (desired === 0 && completed === 0) {
     return { tone: 'idle', text: Mode.startsWith('global') ? 'no eligible node' : 'stopped' }
   }

@@ -6,7 +6,7 @@ import { pluralise } from '../../../../base/wording.ts'
 import { ActionButton } from '../../components/action-button.tsx'
 import { Notice } from '../../components/notices.tsx'
 import { useIsManager } from '../../dashboard-context.ts'
-import { isJob } from '../../swarm/states.ts'
+import { isJob, isRunByUpdates } from '../../swarm/states.ts'
 import { Changes, wasRollback } from './last-update.tsx'
 
 interface Props {
@@ -61,7 +61,7 @@ function Scale({ service }: Props): JSX.Element {
           />
         </label>
       )}
-      {obstacle === undefined && isJob(service) && <p>The job will run again.</p>}
+      {obstacle === undefined && isRunByUpdates(service) && <p>The job will run again.</p>}
       {text !== '' && obstacle === undefined && replicas === undefined && (
         <Notice tone="warning">Enter a whole number that is 0 or more.</Notice>
       )}
@@ -85,7 +85,7 @@ function ChangeImage({ service }: Props): JSX.Element {
     >
       <p>
         {isJob(service)
-          ? 'The job will run again with this image.'
+          ? `The job will run ${isRunByUpdates(service) ? 'again' : 'on schedule'} with this image.`
           : 'If the image differs, the tasks are replaced according to the update settings.'}
       </p>
       <label>
@@ -141,7 +141,7 @@ function RollBack({ service }: Props): JSX.Element {
       {canRollBack && (
         <p>
           The service returns to its settings from before the last update.
-          {isJob(service) && ' The job will run again.'}
+          {isRunByUpdates(service) && ' The job will run again.'}
         </p>
       )}
       {canRollBack && wasRollback(service) && (

@@ -1,0 +1,45 @@
+/** The route that runs a job, and the check of a job's cron expression. */
+import { SwarmError } from '../../base/errors.ts'
+import { runJob } from '../../control/commands/job-commands.ts'
+import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { SCHEDULE_LABEL, SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
+import { invalidLabels } from '../../store/specs/service-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { requireWriter } from '../access/manager.ts'
+import { json } from '../http/reply.ts'
+import { flag, parameter } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { findService } from '../lookup.ts'
+import type { ApiComponents } from '../ports.ts'
+
+export function runRoute(components: ApiComponents): Route {
+  return route('POST', '/skein/services/{id}/run', 'change', async (request) => {
+    const { store, change } = requireWriter(components, request)
+    const { id } = findService(store, parameter(request, 'id'))
+    const options = { nowMs: components.clock.wallMs(), replace: flag(request, 'replace') }
+    let iteration = 0
+    await change(() => {
+      const service = findService(store, id)
+      iteration = iterationOf(service) + 1
+      return runJob(store, service, options)
+    })
+    return json({ ID: id, Iteration: iteration })
+  })
+}
+
+/**
+ * Checks what the table of labels cannot: the fields of a new cron expression.
+ * @throws INVALID_ARGUMENT
+ */
+export async function assertValidCron(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+  const schedule = jobSchedule(spec.Labels)
+  const { expression } = schedule
+  if (expression === SCHEDULE_OFF || expression === jobSchedule(current?.Labels).expression) return
+  if (!isJob(spec) || invalidLabels(spec.Labels).has(SCHEDULE_LABEL)) return
+  const { parseCron } = await import('../../control/schedules/cron.ts')
+  const parsed = parseCron({ expression, timezone: 'UTC' })
+  if (typeof parsed !== 'string') return
+  const problem = `label ${SCHEDULE_LABEL} "${expression}" is invalid: ${parsed}`
+  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+}

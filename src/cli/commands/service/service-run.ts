@@ -1,0 +1,30 @@
+/** `skein service run` */
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { Command } from '../../parser/command.ts'
+import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
+import { waitForService } from '../../progress.ts'
+
+export const run: Command = {
+  usage: '[OPTIONS] JOB',
+  short: 'Run a job now',
+  minimum: 1,
+  maximum: 1,
+  flags: [
+    {
+      name: 'detach',
+      short: 'd',
+      kind: 'boolean',
+      help: 'Exit immediately instead of waiting for the run to end',
+    },
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
+    { name: 'replace', kind: 'boolean', help: 'Stop a run that is in progress' },
+    TIMEOUT_FLAG,
+  ],
+  async run(context, args) {
+    const [job = ''] = args.positionals
+    const started = await new SwarmApi(context.client).runJob(job, args.flag('replace'))
+    context.console.write(`${job}\n`)
+    if (args.flag('detach')) return 0
+    return await waitForService(context, started.ID, args, { iteration: started.Iteration })
+  },
+}

@@ -1,0 +1,46 @@
+/** Computes the times of a cron expression. Croner only parses and calculates; it sets no timers. */
+import { Cron } from 'croner'
+import { errorText } from '../../base/errors.ts'
+import type { JobSchedule } from '../../store/specs/job-schedule.ts'
+
+/** Any time will do to test whether an expression ever matches. */
+const PROBE_MS = Date.UTC(2026, 0, 1)
+const SECOND_MS = 1000
+
+/** Returns the first scheduled time after `afterMs`, or infinity if there is none. */
+export type NextTime = (afterMs: number) => number
+
+/** Returns the reason as a string if the expression or its time zone cannot be used. */
+export function parseCron({
+  expression,
+  timezone,
+}: Pick<JobSchedule, 'expression' | 'timezone'>): NextTime | string {
+  // Named zones load the time zone database, which costs memory.
+  const zone = timezone.toUpperCase() === 'UTC' ? { utcOffset: 0 } : { timezone }
+  try {
+    const cron = new Cron(expression, {
+      ...zone,
+      mode: '5-or-6-parts',
+      sloppyRanges: true,
+      // As in Vixie cron, a job with fixed times of day runs once when daylight saving time changes.
+      fixedTimeRule: 'no-wildcard',
+    })
+    const next: NextTime = (afterMs) => cron.nextRun(new Date(afterMs))?.getTime() ?? Infinity
+    return next(PROBE_MS) === Infinity ? 'no date matches it' : next
+  } catch (error) {
+    return errorText(error).replace(/^.*?Cron\w+: /, '')
+  }
+}
+
+/** Returns the last scheduled time up to `untilMs`. `firstMs` is one that is not after it. */
+export function latestTime(next: NextTime, firstMs: number, untilMs: number): number {
+  // Bisect, because a clock may have jumped over millions of scheduled times.
+  let [latestMs, limitMs] = [firstMs, untilMs]
+  while (next(latestMs) <= untilMs) {
+    const middleMs = latestMs + Math.floor((limitMs - latestMs) / 2 / SECOND_MS) * SECOND_MS
+    const foundMs = next(middleMs)
+    if (foundMs <= untilMs) latestMs = foundMs
+    else limitMs = middleMs
+  }
+  return latestMs
+}

@@ -1,0 +1,302 @@
+/** Tests scheduled jobs against the real store and control loop, with a wall clock that jumps. */
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { at } from '../../base/assert.ts'
+import { wallTimeText } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { invalidLabels } from '../../store/specs/service-labels.ts'
+import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
+import type { JobRun, TimeSpan } from '../../store/tables/schedule-status.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import type { Proposer } from '../../store/transactions/transaction.ts'
+import { runJob } from '../commands/job-commands.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { parseCron } from './cron.ts'
+import { SPANS_MAX, withSpan } from './handled-times.ts'
+import { ScheduleLoop } from './schedule-loop.ts'
+
+const MINUTE_MS = 60_000
+const START = '2026-06-01T00:00:30Z'
+const EVERY_MINUTE = { 'skein.schedule': '* * * * *' }
+const NIGHTLY = { 'skein.schedule': '0 3 * * *' }
+
+/** A swarm with one job. */
+class World {
+  readonly swarm = new FakeSwarm(1, 24, 3)
+  /** The scheduled time of every run that has started. */
+  readonly started: string[] = []
+  id = ''
+  #offsetMs = 0
+  #loop: ScheduleLoop | undefined
+
+  static async create(t: ExecutionContext, labels: Labels, fields: Partial<ServiceSpec> = {}) {
+    const world = new World()
+    const { swarm } = world
+    await swarm.start(2)
+    t.teardown(() => Promise.all([world.depose(), swarm.depose()]))
+    swarm.store.onCommit((commit) => {
+      for (const { table, before, after } of commit.type === 'changes' ? commit.changes : []) {
+        if (table !== 'services' || after?.jobStatus?.iteration === before?.jobStatus?.iteration)
+          continue
+        const { scheduledMs } = after?.scheduleStatus?.runs.at(-1) ?? {}
+        world.started.push(scheduledMs ? wallTimeText(scheduledMs).slice(0, 16) : 'manual')
+      }
+    })
+    const spec = { ...serviceSpec('job'), Mode: { ReplicatedJob: {} }, Labels: labels, ...fields }
+    world.id = swarm.createService(spec)
+    world.tasksWill('complete')
+    await world.elect(START)
+    return world
+  }
+
+  get wallMs(): number {
+    return this.swarm.clock.wallMs() + this.#offsetMs
+  }
+
+  get status() {
+    return this.swarm.service(this.id).scheduleStatus
+  }
+
+  get states(): JobRun['state'][] {
+    return this.status?.runs.map(({ state }) => state) ?? []
+  }
+
+  tasksWill(behaviour: 'complete' | 'run' | 'fail' | 'hang'): void {
+    const { Image } = this.swarm.service(this.id).spec.TaskTemplate.ContainerSpec
+    this.swarm.behaviours.set(Image, behaviour)
+  }
+
+  startLoop(skewMs = 0, proposer: Proposer = this.swarm): ScheduleLoop {
+    const { store, clock: manual } = this.swarm
+    const clock = {
+      monotonicMs: () => manual.monotonicMs(),
+      after: manual.after.bind(manual),
+      wallMs: () => this.wallMs + skewMs,
+    }
+    return new ScheduleLoop({ store, proposer, clock, log: silentLogger })
+  }
+
+  setClock(time: string | number): void {
+    this.#offsetMs = new Date(time).getTime() - this.swarm.clock.wallMs()
+  }
+
+  async depose(): Promise<void> {
+    await this.#loop?.stop()
+  }
+
+  /** Replaces the leader with one whose clock shows `time`. */
+  async elect(time: string | number): Promise<void> {
+    await this.depose()
+    this.setClock(time)
+    this.#loop = this.startLoop()
+    await this.swarm.settle(150)
+  }
+
+  /** Lets time pass in steps of 30 s, after each of which the nodes act. */
+  async pass(minutes: number): Promise<void> {
+    for (let step = 0; step < 2 * minutes; step++) {
+      await this.swarm.clock.advance(MINUTE_MS / 2 - 150)
+      await this.swarm.settle(150)
+    }
+  }
+
+  runNow(replace = false): void {
+    const { swarm, id, wallMs: nowMs } = this
+    swarm.write(runJob(swarm.store, swarm.service(id), { nowMs, replace }))
+  }
+
+  async relabel(Labels: Labels): Promise<void> {
+    this.swarm.updateService(this.id, (spec) => ({ ...spec, Labels }))
+    await this.swarm.settle()
+  }
+}
+
+test('a job runs at its times, and not when it is created, updated or unscheduled', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE)
+  await world.relabel({ ...EVERY_MINUTE, owner: 'ops' })
+  t.deepEqual(world.swarm.tasks(world.id), [])
+  t.is(world.status?.nextMs, Date.parse('2026-06-01T00:01Z'))
+  await world.pass(2)
+  t.deepEqual(world.states, ['completed', 'completed'])
+  // The new schedule has times in the past, which do not count as missed.
+  await world.relabel({ 'skein.schedule': '15 * * * * *' })
+  await world.relabel({})
+  await world.pass(1)
+  t.deepEqual(world.started, ['2026-06-01T00:01', '2026-06-01T00:02'])
+  t.is(world.swarm.tasks(world.id).length, 2)
+})
+
+test('the policy for missed runs decides whether one late run makes up for them', async (t) => {
+  for (const [missed, expected] of [
+    ['run', 'completed'],
+    ['3h', 'completed'],
+    ['1h', 'missed'],
+    ['skip', 'missed'],
+  ] as const) {
+    const world = await World.create(t, { ...NIGHTLY, 'skein.schedule.missed': missed })
+    await world.elect('2026-06-05T05:00Z')
+    t.like(world.status?.runs, [{ state: expected, scheduledMs: Date.parse('2026-06-05T03:00Z') }])
+    t.is(world.states.length, 1)
+  }
+})
+
+test('a clock that goes back does not repeat a run', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE)
+  await world.pass(2)
+  world.setClock(START)
+  await world.pass(3)
+  t.deepEqual(world.started, ['2026-06-01T00:01', '2026-06-01T00:02', '2026-06-01T00:03'])
+})
+
+test('the schedule resumes after a leader in 1970 or 2090 is corrected', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  await world.elect('2026-06-01T03:00Z')
+  await world.elect('1970-01-01T03:00Z')
+  t.regex(world.status?.obstacle ?? '', /clock is not set: it shows the year 1970/)
+  await world.elect('2090-01-01T12:00Z')
+  await world.elect('2090-01-02T03:00Z')
+  world.setClock('2026-06-01T03:00:10Z')
+  await world.pass(1)
+  t.like(world.status, { obstacle: undefined, nextMs: Date.parse('2026-06-02T03:00Z') })
+  world.setClock('2026-06-02T02:59Z')
+  await world.pass(2)
+  t.deepEqual(world.started, ['2026-06-01T03:00', '2090-01-02T03:00', '2026-06-02T03:00'])
+})
+
+test('a schedule that was set under a wrong clock starts once the clock is right', async (t) => {
+  const world = await World.create(t, NIGHTLY)
+  await world.elect('2090-01-01T12:00Z')
+  await world.relabel(EVERY_MINUTE)
+  await world.elect(START)
+  await world.pass(1)
+  t.deepEqual(world.started, ['2026-06-01T00:01'])
+})
+
+test('no time runs twice with rival leaders, random jumps and lost responses', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE)
+  const random = seededRandom(7)
+  const pick = <T>(values: readonly T[]): T => at(values, random.integer(values.length))
+  const rival = world.startLoop(20_000, {
+    async propose(actions) {
+      await world.swarm.propose(actions)
+      throw new SwarmError('TIMED_OUT', 'the response was lost')
+    },
+  })
+  let trueMs = Date.parse(START)
+  for (let round = 0; round < 60; round++) {
+    trueMs += pick([0, 1, 1, 20]) * MINUTE_MS
+    await world.elect(trueMs + pick([0, 0, -1, 2, -30, 45, 600, -2.9e7, 3e7]) * MINUTE_MS)
+  }
+  await rival.stop()
+  t.true(world.started.length > 20)
+  t.deepEqual(world.started, [...new Set(world.started)])
+  await world.elect('2026-06-09T00:00:30Z')
+  await world.pass(1)
+  t.is(world.started.at(-1), '2026-06-09T00:01')
+})
+
+test('joining spans never closes the gap that follows the present', (t) => {
+  let spans: readonly TimeSpan[] = []
+  for (let number = 20; number > 0; number--)
+    spans = withSpan(spans, { fromMs: number * number, toMs: number * number })
+  t.is(spans.length, SPANS_MAX)
+  t.deepEqual(spans[0], { fromMs: 1, toMs: 1 })
+})
+
+test('an overlapping run is skipped, queued or replaces the previous one', async (t) => {
+  for (const [overlap, during, after] of [
+    ['skip', ['running', 'skipped'], ['completed', 'skipped']],
+    ['queue', ['running', 'skipped'], ['completed', 'skipped', 'completed']],
+    ['replace', ['replaced', 'replaced', 'running'], ['replaced', 'replaced', 'completed']],
+  ] as const) {
+    const world = await World.create(t, { ...EVERY_MINUTE, 'skein.schedule.overlap': overlap })
+    world.swarm.afterEachStep.push(() => {
+      const running = world.swarm.tasks(world.id).filter(({ status }) => status.state === 'running')
+      if (running.length > 1) t.fail(`two runs overlap with ${overlap}`)
+    })
+    world.tasksWill('run')
+    await world.pass(3)
+    t.deepEqual(world.states, [...during])
+    world.tasksWill('complete')
+    await world.swarm.settle(300)
+    t.deepEqual(world.states, [...after])
+  }
+})
+
+test('the time limit stops a run whatever the wall clock does, and keeps its task', async (t) => {
+  const world = await World.create(t, { 'skein.schedule': 'off', 'skein.schedule.timeout': '90s' })
+  world.tasksWill('run')
+  world.runNow()
+  t.throws(() => world.runNow(), { message: /already running/ })
+  await world.elect('2090-01-01T00:00Z')
+  await world.relabel({ 'skein.schedule': 'OFF', 'skein.schedule.timeout': '90s' })
+  await world.pass(1)
+  t.deepEqual(world.states, ['running'])
+  await world.pass(1)
+  t.deepEqual(world.states, ['timed-out'])
+  t.like(world.swarm.tasks(world.id), [{ status: { state: 'shutdown' } }])
+})
+
+test('a failed task is retried only if the job has a restart policy', async (t) => {
+  const { TaskTemplate: template } = serviceSpec('job')
+  for (const [RestartPolicy, tasks] of [
+    [{}, 1],
+    [{ MaxAttempts: 2 }, 3],
+  ] as const) {
+    const world = await World.create(t, NIGHTLY, { TaskTemplate: { ...template, RestartPolicy } })
+    world.tasksWill('fail')
+    world.runNow()
+    await world.swarm.settle(400)
+    t.deepEqual(world.states, ['failed'])
+    t.is(world.swarm.tasks(world.id).length, tasks)
+  }
+})
+
+test('a global job skips a node that joins between runs, and survives a lost one', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE, { Mode: { GlobalJob: {} } })
+  await world.pass(1)
+  world.swarm.addNode('n2')
+  await world.swarm.settle()
+  t.is(world.swarm.tasks(world.id).length, 2)
+  world.tasksWill('run')
+  await world.pass(0.5)
+  world.swarm.unreachable.add('n2')
+  world.tasksWill('complete')
+  await world.pass(1.5)
+  t.deepEqual(world.states, ['completed', 'failed', 'completed'])
+  t.regex(world.status?.runs[1]?.message ?? '', /^1 of 3 tasks failed; .* lost with its node$/)
+})
+
+test('fixed times run once when daylight saving time changes, and intervals continue', (t) => {
+  const times = (expression: string, from: string): string[] => {
+    const next = parseCron({ expression, timezone: 'Europe/Berlin' })
+    if (typeof next === 'string') throw new Error(next)
+    let timeMs = Date.parse(from)
+    return [1, 2, 3].map(() => wallTimeText((timeMs = next(timeMs))).slice(8, 16))
+  }
+  t.deepEqual(times('30 2 * * *', '2026-03-28T00:00Z'), ['28T01:30', '29T01:00', '30T00:30'])
+  t.deepEqual(times('30 2 * * *', '2026-10-24T00:00Z'), ['24T00:30', '25T00:30', '26T01:30'])
+  t.deepEqual(times('30 * * * *', '2026-10-25T00:00Z'), ['25T00:30', '25T01:30', '25T02:30'])
+  t.deepEqual(times('30 * * * *', '2026-03-29T00:00Z'), ['29T00:30', '29T01:30', '29T02:30'])
+})
+
+test('labels are accepted as people type them, and bad values are refused', (t) => {
+  const valid = {
+    'skein.schedule': ' "0  3 * * Mon-FRI" ',
+    'skein.schedule.timezone': 'europe/berlin',
+    'skein.schedule.overlap': 'Queue',
+  }
+  t.is(invalidLabels(valid).size, 0)
+  const invalid = {
+    'skein.schedule': '2026-06-01T03:00:00',
+    'skein.schedule.timezone': 'Mars/Olympus',
+    'skein.schedule.timeout': '10',
+    'skein.schedule.overlap': 'allow',
+    'skein.schedule.missed': '5s',
+  }
+  t.deepEqual([...invalidLabels(invalid).keys()], Object.keys(invalid))
+  t.is(parseCron({ expression: '0 0 30 2 *', timezone: 'UTC' }), 'no date matches it')
+  t.is(parseCron({ expression: '0 25 * * *', timezone: 'UTC' }), 'Invalid value for hour: 25')
+})

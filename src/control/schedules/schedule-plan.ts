@@ -1,0 +1,123 @@
+/**
+ * Computes the next state of a scheduled job. The caller writes the result in one conditional
+ * transaction, so a run and the record that its scheduled time is handled exist together or not at
+ * all.
+ */
+import { wallTimeText } from '../../base/clock.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import { formatGoDuration } from '../../formats/quantity.ts'
+import { ON_TIME_MS } from '../../store/specs/job-schedule.ts'
+import type { JobSchedule } from '../../store/specs/job-schedule.ts'
+import { activeRun, withRun, withRunEnded } from '../../store/tables/schedule-status.ts'
+import type { ScheduleStatus } from '../../store/tables/schedule-status.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { StoreView } from '../../store/view.ts'
+import { startedRun } from '../commands/job-commands.ts'
+import type { JobState } from '../commands/job-commands.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
+import { latestTime } from './cron.ts'
+import type { NextTime } from './cron.ts'
+import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
+import { runOutcome } from './run-outcome.ts'
+
+/** An earlier time predates this release, so it comes from a clock that has not been set. */
+const PLAUSIBLE_FROM_MS = Date.UTC(2025, 0, 1)
+
+/** A longer gap is more likely a wrong clock than an outage, so no run makes up for it. */
+const OUTAGE_MS_MAX = 366 * 24 * 3_600_000
+
+/**
+ * A new span reaches back this far, so that the next leader does not find itself in the gap before
+ * it only because its clock is slightly behind.
+ */
+const CLOCK_SKEW_MS = 5 * ON_TIME_MS
+
+export interface ScheduleInput {
+  readonly store: StoreView
+  readonly service: Service
+  readonly schedule: JobSchedule
+  /** Undefined if the schedule is off, and the reason if it is invalid. */
+  readonly next: NextTime | string | undefined
+  readonly wallMs: number
+  /** How long this leader has seen the current run in progress, on its monotonic clock. */
+  readonly runningMs: number
+}
+
+export function planSchedule(input: ScheduleInput, stored: ScheduleStatus): JobState {
+  const { store, service, wallMs } = input
+  const status = followSchedule(input, endRun(input, stored))
+  const { queuedMs, ...dequeued } = status
+  const canStart =
+    queuedMs !== undefined &&
+    activeRun(status) === undefined &&
+    store.find('tasks', 'serviceId', service.id).every((task) => hasStopped(store, task))
+  if (!canStart) return { scheduleStatus: status }
+  return startedRun(service, dequeued, { scheduledMs: queuedMs, startedMs: wallMs })
+}
+
+function endRun(input: ScheduleInput, status: ScheduleStatus): ScheduleStatus {
+  if (activeRun(status) === undefined) return status
+  const { store, service, schedule, runningMs, wallMs: endedMs } = input
+  const outcome = runOutcome(store, service)
+  if (outcome !== undefined) return withRunEnded(status, { ...outcome, endedMs })
+  if (runningMs < schedule.timeoutMs) return status
+  const message = `stopped at its time limit of ${formatGoDuration(schedule.timeoutMs * 1e6)}`
+  return withRunEnded(status, { state: 'timed-out', message, endedMs })
+}
+
+function followSchedule(input: ScheduleInput, stored: ScheduleStatus): ScheduleStatus {
+  const { next, wallMs } = input
+  const { nextMs: _nextMs, obstacle: _obstacle, ...rest } = stored
+  if (next === undefined) return rest
+  if (typeof next === 'string') return { ...rest, obstacle: `the schedule is invalid: ${next}` }
+  if (wallMs < PLAUSIBLE_FROM_MS) {
+    const year = wallTimeText(wallMs).slice(0, 4)
+    return { ...rest, obstacle: `the leader's clock is not set: it shows the year ${year}` }
+  }
+  const status = handleDueTime(input, rest, next)
+  const nextMs = nextUnhandled(status.handled, next, wallMs)
+  return { ...status, ...withoutUndefined({ nextMs: nextMs < Infinity ? nextMs : undefined }) }
+}
+
+/** Handles the latest time that is due. One run makes up for any number of earlier ones. */
+function handleDueTime(
+  input: ScheduleInput,
+  status: ScheduleStatus,
+  next: NextTime,
+): ScheduleStatus {
+  const { schedule, wallMs } = input
+  const span = spanBefore(status.handled, wallMs)
+  if (span === undefined) {
+    return { ...status, handled: withSpan(status.handled, { fromMs: wallMs, toMs: wallMs }) }
+  }
+  const firstMs = next(span.toMs)
+  if (firstMs > wallMs) return status
+  const dueMs = latestTime(next, firstMs, wallMs)
+  const fromMs = dueMs === firstMs ? span.toMs : dueMs - CLOCK_SKEW_MS
+  const handled = { ...status, handled: withSpan(status.handled, { fromMs, toMs: dueMs }) }
+  const latenessMsMax = wallMs - firstMs > OUTAGE_MS_MAX ? ON_TIME_MS : schedule.latenessMsMax
+  if (wallMs - dueMs <= latenessMsMax) return enqueue(input, handled, dueMs)
+  const message = 'there was no leader at that time, or its clock jumped'
+  return withRun(handled, { state: 'missed', scheduledMs: dueMs, message })
+}
+
+function enqueue(input: ScheduleInput, status: ScheduleStatus, dueMs: number): ScheduleStatus {
+  const { overlap } = input.schedule
+  const isOverlapping = activeRun(status) !== undefined
+  if (status.queuedMs !== undefined || (isOverlapping && overlap === 'skip'))
+    return withSkippedRun(status, dueMs)
+  const queued = { ...status, queuedMs: dueMs }
+  if (overlap !== 'replace') return queued
+  const message = 'stopped for the next run'
+  return withRunEnded(queued, { state: 'replaced', message, endedMs: input.wallMs })
+}
+
+function withSkippedRun(status: ScheduleStatus, scheduledMs: number): ScheduleStatus {
+  const last = status.runs.at(-1)
+  if (last?.state === 'skipped') {
+    const counted = { ...last, count: (last.count ?? 1) + 1 }
+    return { ...status, runs: [...status.runs.slice(0, -1), counted] }
+  }
+  const message = 'the previous run had not ended'
+  return withRun(status, { state: 'skipped', scheduledMs, message, count: 1 })
+}
