@@ -1,4 +1,4 @@
-/** Computes the times of a cron expression. Croner only parses and calculates; it sets no timers. */
+/** Computes the times of a cron expression. Croner is not allowed to set any timers. */
 import { Cron } from 'croner'
 import { errorText } from '../../base/errors.ts'
 import type { JobSchedule } from '../../store/specs/job-schedule.ts'
@@ -22,7 +22,7 @@ export function parseCron({
       ...zone,
       mode: '5-or-6-parts',
       sloppyRanges: true,
-      // As in Vixie cron, a job with fixed times of day runs once when daylight saving time changes.
+      // As in Vixie cron, a fixed time of day occurs once when daylight saving time changes.
       fixedTimeRule: 'no-wildcard',
     })
     const next: NextTime = (afterMs) => cron.nextRun(new Date(afterMs))?.getTime() ?? Infinity

@@ -282,7 +282,7 @@ test('fixed times run once when daylight saving time changes, and intervals cont
   t.deepEqual(times('30 * * * *', '2026-03-29T00:00Z'), ['29T00:30', '29T01:30', '29T02:30'])
 })
 
-test('labels are accepted as people type them, and bad values are refused', (t) => {
+test('labels are accepted with any case, spacing or quotes, and bad values are refused', (t) => {
   const valid = {
     'skein.schedule': ' "0  3 * * Mon-FRI" ',
     'skein.schedule.timezone': 'europe/berlin',

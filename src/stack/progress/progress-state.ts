@@ -11,7 +11,8 @@ import {
   slotKey,
   taskReason,
 } from '../../api/problems/task-history.ts'
-import { runProgress } from './run-progress.ts'
+import type { ScheduleJson } from '../../api/services/schedule-json.ts'
+import { SCHEDULE_OFF } from '../../store/specs/job-schedule.ts'
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000
@@ -115,6 +116,32 @@ function serviceProgress(
   const isConverged = service.SkeinHold !== undefined || (done === desired && !isUpdating(service))
   const failure = updateFailure(service, options) ?? taskFailure(service, final)
   return { service, tasks: state.tasks, slots, done, desired, isConverged, failure }
+}
+
+/** A scheduled job converges with the run `iteration`, or else once its next run is known. */
+function runProgress(
+  progress: ServiceProgress,
+  schedule: ScheduleJson,
+  iteration: number | undefined,
+): ServiceProgress {
+  const { service, tasks } = progress
+  if (iteration === undefined) {
+    const isConverged =
+      schedule.Expression === SCHEDULE_OFF ||
+      (schedule.NextRun ?? schedule.Obstacle ?? service.SkeinHold) !== undefined
+    return { service, tasks: [], slots: [], done: 0, desired: 0, isConverged, failure: undefined }
+  }
+  const run = schedule.Runs.find(({ Iteration }) => Iteration === iteration)
+  const { State: state, Message: message = 'its result is no longer known' } = run ?? {}
+  if (state === 'running' || state === 'completed') {
+    return { ...progress, isConverged: state === 'completed', failure: undefined }
+  }
+  const summary = `job ${service.Spec.Name} did not complete: ${message}`
+  // Name a task of this run, so that the error of an earlier run is not shown in its place.
+  const own = tasks.filter(({ JobIteration }) => JobIteration?.Index === iteration)
+  const task = own.findLast(hasFailed) ?? own.findLast(({ Status }) => Status.State !== 'complete')
+  const failure = { summary, taskId: task?.ID, isSettled: true, hasNoTask: task === undefined }
+  return { ...progress, isConverged: false, failure }
 }
 
 function latestSlots(service: ServiceJson, { tasks, final, nodes }: SwarmState): TaskJson[] {
