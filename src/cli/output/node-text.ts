@@ -52,10 +52,16 @@ function driverLines(labels: Readonly<Record<string, string>>): string[] {
     field('Executor', `${labels['skein.executor'] ?? 'unknown'} (${isolation ?? 'unknown'})`),
     field(' Reason', labels['skein.executor.reason'] ?? ''),
     ...runtimeLines(labels),
+    ...confidentialLines(labels),
     field('Balancer', labels['skein.balancer'] ?? 'unknown'),
     field(' Reason', labels['skein.balancer.reason'] ?? ''),
     ...labelLines('Engine Labels', Object.fromEntries(otherLabels)),
   ]
+}
+
+function confidentialLines(labels: Readonly<Record<string, string>>): string[] {
+  const names = ['sev-snp', 'tdx'].filter((name) => labels[`skein.${name}`] === 'true')
+  return names.length === 0 ? [] : [field('Confidential VMs', names.join(', ').toUpperCase())]
 }
 
 function runtimeLines(labels: Readonly<Record<string, string>>): string[] {

@@ -3,6 +3,7 @@
  * runs, so it is read once at start-up.
  */
 import { arch, availableParallelism, hostname, totalmem } from 'node:os'
+import { confidentialLabels } from '../../host/confidential-computing.ts'
 import { globalAddresses } from '../../host/host-addresses.ts'
 import type { Interfaces } from '../../host/host-addresses.ts'
 import { packageVersion } from '../../host/program-files.ts'
@@ -34,7 +35,7 @@ export function describeNode(
       ...(generic.length === 0 ? {} : { generic }),
     },
     engineVersion: packageVersion(),
-    engineLabels: {},
+    engineLabels: confidentialLabels(),
     ...fields,
     hostname: fields.hostname === '' ? hostname() : fields.hostname,
   }
