@@ -102,7 +102,8 @@ async function watchPorts(
     report: (details: Partial<TaskStatus>) => task.enter('running', details),
   }
   try {
-    await watchTargetPorts(components, running, signal)
+    const sandboxAddress = await findSandboxAddress(components, task)
+    await watchTargetPorts(components, { ...running, sandboxAddress }, signal)
   } catch (error) {
     components.log.warn({ err: error, task: id }, 'cannot check the target ports of a task')
   }
@@ -139,6 +140,7 @@ async function monitorHealth(
     directory: task.directory,
     startedMs: task.startedMs,
     pid,
+    sandboxAddress: await findSandboxAddress(components, task),
     ports,
     readiness,
     wasReady,
@@ -160,6 +162,15 @@ async function monitorHealth(
   const state = wasReady || isRunning(task.record().status) ? 'running' : 'starting'
   await enter(state)({ health: 'unhealthy', err: healthError })
   return false
+}
+
+/** Returns the task's address if it runs in a sandbox, whose sockets the host cannot list. */
+async function findSandboxAddress(
+  { runtimes }: WatchComponents,
+  task: WatchedTask,
+): Promise<string | undefined> {
+  const { isolation } = await runtimes.of(task.directory)
+  return isolation === 'sandbox' ? task.record().networking?.cidr.split('/')[0] : undefined
 }
 
 function isRunning(status: TaskStatus): boolean {

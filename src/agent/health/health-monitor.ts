@@ -66,6 +66,8 @@ interface MonitoredTask {
   readonly id: string
   readonly directory: string
   readonly pid: number
+  /** The task's address, if it runs in a sandbox. */
+  readonly sandboxAddress?: string | undefined
   readonly ports: TaskStatus['ports']
   readonly readiness: Readiness
   /** Monotonic time at which the process started. */
@@ -228,6 +230,7 @@ async function untilListening(
 ): Promise<Partial<TaskStatus>> {
   const query = {
     pid: task.pid,
+    sandboxAddress: task.sandboxAddress,
     condition: toHostPorts(condition, task.ports),
     viaLoopback: hasMappedPorts(task),
   }

@@ -19,6 +19,8 @@ const OPEN_STATES: Readonly<Record<ServedPort['protocol'], string>> = { tcp: '0A
 
 interface ListenQuery {
   readonly pid: number
+  /** The task's address, if it has a kernel of its own; see `sandbox-ports.ts`. */
+  readonly sandboxAddress?: string | undefined
   readonly condition: ListenCondition
   /** Whether clients connect through loopback. */
   readonly viaLoopback: boolean
@@ -45,6 +47,10 @@ export async function findMissingPorts(
   query: ListenQuery,
   reader?: OpenPortReader,
 ): Promise<ServedPort[]> {
+  if (query.sandboxAddress !== undefined) {
+    const { findRefusedPorts } = await import('./sandbox-ports.ts')
+    return findRefusedPorts(query.sandboxAddress, query.condition)
+  }
   const open = new Map<ServedPort['protocol'], ReadonlySet<number>>()
   for (const protocol of new Set(query.condition.ports.map((entry) => entry.protocol))) {
     const reported = await reader?.(query.pid, protocol)

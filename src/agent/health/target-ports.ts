@@ -26,6 +26,8 @@ interface PortComponents {
 /** A task that has reached the running state. */
 export interface RunningTask {
   readonly pid: number
+  /** The task's address, if it runs in a sandbox. */
+  readonly sandboxAddress?: string | undefined
   readonly ports: Task['ports']
   status(): TaskStatus
   report(details: Partial<TaskStatus>): Promise<void>
@@ -60,8 +62,12 @@ async function describeClosedPorts(
   for (const { protocol, targetPort: port } of task.ports) {
     if (protocol !== 'sctp') targets.set(`${port}/${protocol}`, { protocol, port })
   }
+  const { pid, sandboxAddress } = task
   const find = (ports: readonly ServedPort[], viaLoopback: boolean): Promise<ServedPort[]> =>
-    findMissingPorts({ pid: task.pid, condition: { ports, enough: 'all' }, viaLoopback }, openPorts)
+    findMissingPorts(
+      { pid, sandboxAddress, condition: { ports, enough: 'all' }, viaLoopback },
+      openPorts,
+    )
   const closed = await find([...targets.values()], false)
   // A healthy program that serves one port may open the others on demand, as FTP servers do.
   if (closed.length === 0 || (hasCheck && closed.length < targets.size)) return undefined

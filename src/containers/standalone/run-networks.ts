@@ -23,7 +23,10 @@ import { describeNetwork } from './event-networks.ts'
 import { linkEnvironment, linkHostsLine, updateLinkAddress } from './legacy-links.ts'
 import type { ResolvedLink } from './legacy-links.ts'
 
-type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directories'>
+type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directories' | 'runtimes'>
+
+/** A sandbox copies the configuration of its network devices once, when it starts. */
+const CHANGE_NETWORKS = 'its networks can be changed only while it is stopped'
 
 /** Validates, connects and disconnects the networks of standalone containers. */
 export class RunNetworks {
@@ -88,13 +91,13 @@ export class RunNetworks {
   }> {
     const { network, local } = definition.wish
     const shared = {
-      ...this.#sharedNamespace('pid', local.processes),
-      ...this.#sharedNamespace('ipc', local.ipc),
+      ...(await this.#sharedNamespace('pid', local.processes)),
+      ...(await this.#sharedNamespace('ipc', local.ipc)),
       ...(local.hasHostName === true ? { uts: '' } : {}),
       ...(local.hasHostCgroups === true ? { cgroup: '' } : {}),
     }
     if (network.type === 'container') {
-      const other = this.#sharedNamespace('net', { container: network.reference })
+      const other = await this.#sharedNamespace('net', { container: network.reference })
       return { networking: undefined, namespaces: { ...shared, network: other['net'] ?? '' } }
     }
     if (network.type !== 'networks') return { networking: undefined, namespaces: shared }
@@ -186,6 +189,7 @@ export class RunNetworks {
         ({ network }) => network !== endpoint.network,
       )
       if (this.#isAttached(container)) {
+        await this.#assertNotSandboxed(id, CHANGE_NETWORKS)
         await this.#attachEndpoint(definition, endpoint)
         connectedId = endpoint.network
       }
@@ -207,7 +211,10 @@ export class RunNetworks {
         const message = `container ${id} is not connected to the network ${networkId}`
         throw new SwarmError('NOT_FOUND', message)
       }
-      if (this.#isAttached(container)) await this.#detachEndpoint(definition, networkId)
+      if (this.#isAttached(container)) {
+        await this.#assertNotSandboxed(id, CHANGE_NETWORKS)
+        await this.#detachEndpoint(definition, networkId)
+      }
       return { wish: { ...requested, network: { ...requested.network, endpoints: others } } }
     })
     container.events.emitNetwork('disconnect', describeNetwork(this.#components, networkId))
@@ -299,6 +306,14 @@ export class RunNetworks {
       : connect()
   }
 
+  /** @throws FAILED_PRECONDITION */
+  async #assertNotSandboxed(id: string, consequence: string): Promise<void> {
+    const { runtimes, directories } = this.#components
+    if ((await runtimes.of(directories.path(id))).isolation !== 'sandbox') return
+    const message = `container ${id} runs in a sandbox, so ${consequence}`
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+
   #localNetworks(): LocalNetworks {
     if (this.#components.networks !== undefined) return this.#components.networks
     const message = 'this node cannot create networks for containers: use --network host or none'
@@ -310,13 +325,16 @@ export class RunNetworks {
    * namespace.
    * @throws FAILED_PRECONDITION if the other container is not running
    */
-  #sharedNamespace(
+  async #sharedNamespace(
     kind: string,
     requested: SharedNamespace | undefined,
-  ): Readonly<Record<string, string>> {
+  ): Promise<Readonly<Record<string, string>>> {
     if (requested === undefined) return {}
     if (requested === 'host') return { [kind]: '' }
-    const { status } = this.#findContainer(requested.container).task
+    const { id, task } = this.#findContainer(requested.container)
+    // The process on the host is only the sandbox's kernel, which may use the host's namespaces.
+    await this.#assertNotSandboxed(id, 'other containers cannot join its namespaces')
+    const { status } = task
     const pid = status.container?.pid ?? 0
     if (pid > 0 && !isTerminal(status.state)) return { [kind]: `/proc/${pid}/ns/${kind}` }
     const message = `cannot join the namespaces of stopped container ${requested.container}`

@@ -108,7 +108,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#components = components
     this.#directories = new ContainerDirectories(dataDirectory)
     this.#networks = new RunNetworks(
-      { networks, overlays, directories: this.#directories },
+      { networks, overlays, runtimes, directories: this.#directories },
       (reference) => this.#find(reference),
     )
     this.#containerComponents = {
