@@ -55,6 +55,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'api/ports.ts',
   ],
   logs: ['base', 'store', 'mesh', 'runtime', 'agent', 'api/ports.ts', 'api/services/log-ports.ts'],
+  trace: ['base', 'store', 'mesh', 'agent', 'api/services/trace-ports.ts', 'logs'],
   containers: [
     'base',
     'formats',
@@ -128,6 +129,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'api',
     'cluster',
     'logs',
+    'trace',
     'containers',
     'builder',
     'monitoring',

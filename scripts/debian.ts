@@ -122,6 +122,7 @@ export async function makeDebianPackage(
     write(
       'usr/share/doc/skein/copyright',
       'Apache-2.0, see /usr/share/common-licenses/Apache-2.0\n' +
+        'The eBPF programs of skein trace are under MIT or GPL-2.0, at your option.\n' +
         'The dashboard serves the licences of its libraries at /assets/licenses.txt.\n',
     )
     mkdirSync(join(root, 'usr/bin'))
@@ -136,7 +137,7 @@ Section: admin
 Priority: optional
 Depends: libc6 (>= 2.28), libstdc++6, passwd, crun, conmon, iproute2, nftables, mount
 Recommends: apparmor
-Suggests: buildah (>= 1.28), qemu-user-static
+Suggests: buildah (>= 1.28), libbpf1, qemu-user-static
 Description: container orchestrator for unattended machines
  Skein runs containers as replicated services on a cluster of Linux machines,
  such as those at edge sites or on offline networks. Every machine runs the

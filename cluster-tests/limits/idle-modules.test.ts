@@ -26,6 +26,7 @@ const LOADED_ON_DEMAND = [
   'src/api/registry/manifests.ts',
   'src/api/secrets/',
   'src/api/services/service-schema.ts',
+  'src/api/services/trace-routes.ts',
   'src/api/stacks/',
   'src/api/stats/stats-routes.ts',
   'src/api/swarm/',
@@ -48,6 +49,7 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/serving/',
   'src/monitoring/survey/',
   'src/stack/posted/',
+  'src/trace/',
 ]
 
 /** Makes the daemon log the URL of every module that it loads. */

@@ -29,6 +29,7 @@ import type { SwarmUsage } from './stats/ports.ts'
 import type { Caller, Callers } from './access/callers.ts'
 import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
+import type { Tracer } from './services/trace-ports.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
 import type { ContainerInspector } from './containers/inspector-ports.ts'
 
@@ -339,6 +340,7 @@ export interface ApiComponents {
   readonly alerts?: Alerts
   /** If omitted, the log endpoints return 501. */
   readonly logs?: LogReader
+  readonly tracer?: Tracer
   /** Describes this node. Works outside a swarm too. */
   describe(): NodeDescription
   readonly containers: NodeContainers

@@ -96,6 +96,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./services/log-routes.ts')).logRoutes,
   },
   {
+    areas: ['skein/trace'],
+    load: async () => (await import('./services/trace-routes.ts')).traceRoutes,
+  },
+  {
     areas: ['images', 'distribution'],
     load: async () => (await import('./images/image-routes.ts')).imageRoutes,
   },

@@ -166,6 +166,10 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE',
     load: async () => (await import('./commands/image/image-inspect.ts')).tag,
   },
+  trace: {
+    short: 'Stream the programs, connections and OOM kills of a service or task',
+    load: async () => (await import('./commands/service/trace.ts')).trace,
+  },
   ui: {
     short: 'Serve the web dashboard and print a link to it',
     load: async () => (await import('./commands/system/ui.ts')).ui,

@@ -45,6 +45,7 @@ import { MembershipNetwork } from './adapters/network/membership-network.ts'
 import type { MembershipNetworkComponents } from './adapters/network/membership-network.ts'
 import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
+import { LazyTracer } from './adapters/lazy-tracer.ts'
 import type { MemberHooks } from './member-hooks.ts'
 
 /**
@@ -84,6 +85,7 @@ export interface MemberServicesComponents {
 export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
+  readonly tracer: LazyTracer
   readonly #logServer: LogServer
   readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
@@ -125,6 +127,7 @@ export class MemberServices implements AttachedServices {
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
+    this.tracer = new LazyTracer({ ...components, agent: this.agent, dataDirectory }, member)
     this.#imageReplicator = new ImageReplicator(
       { ...shared, images, freeBytes: () => freeBytes(dataDirectory) },
       nodeId,
@@ -224,6 +227,7 @@ export class MemberServices implements AttachedServices {
     await this.#components.hooks.stop()
     this.#logServer.close()
     this.logs.close()
+    await this.tracer.close()
     // Stop the agent first, so that no task starts without its network.
     if (!options.purge) await this.agent.stop()
     await overlays.stop()

@@ -269,7 +269,8 @@ export class SwarmLogReader implements LogReader {
   }
 }
 
-function affectsTarget(commit: Commit, target: LogTarget): boolean {
+/** Whether a commit changes the target or any of its tasks. */
+export function affectsTarget(commit: Commit, target: LogTarget): boolean {
   if (commit.type === 'restored') return true
   return commit.changes.some((change) => {
     if ('taskId' in target) return change.table === 'tasks' && change.id === target.taskId

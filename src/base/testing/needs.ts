@@ -27,6 +27,8 @@ const PROBES = {
   nobody: probeNobody,
   busybox: probeBusybox,
   ptrace: probePtrace,
+  bpf: probeBpf,
+  bpftrace: () => commandError('bpftrace', '--version'),
   docker: () => commandError('docker', '--version'),
   'docker-28': () =>
     commandError('sh', '-c', 'docker --version | grep -q " 28\\." || ! docker --version >&2'),
@@ -139,6 +141,14 @@ function probePtrace(): string | undefined {
     /^CapEff:\s*(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0'
   const isAllowed = (BigInt(`0x${capabilities}`) & CAP_SYS_PTRACE) !== 0n
   return isAllowed ? undefined : 'this process lacks CAP_SYS_PTRACE'
+}
+
+function probeBpf(): string | undefined {
+  if (!existsSync('/sys/kernel/btf/vmlinux')) return 'the kernel has no BTF'
+  const hasLibrary = commandError('sh', '-c', 'ldconfig -p | grep -qF libbpf.so.1') === undefined
+  if (!hasLibrary) return 'libbpf1 is not installed'
+  // Only a process that may load programs can mount this file system.
+  return commandError('unshare', '--mount', 'mount', '-t', 'bpf', 'bpf', tmpdir())
 }
 
 function probeBusybox(): string | undefined {

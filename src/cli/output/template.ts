@@ -52,6 +52,17 @@ export function objectText(source: string, object: unknown): string {
   return expand(unescapeTemplate(source), scope, {})
 }
 
+/** Reports a syntax error before a stream starts, since its first object may be hours away. */
+export function checkTemplate(format: string): void {
+  try {
+    // Parses the template without running it.
+    objectText(`{{if false}}${format}{{end}}`, {})
+  } catch {
+    // Fails again, with an error that quotes only the user's text.
+    objectText(format, {})
+  }
+}
+
 /** Expands `\t` and `\n`, which shells pass through literally. */
 function unescapeTemplate(source: string): string {
   return toByteString(

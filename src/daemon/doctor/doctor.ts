@@ -14,6 +14,7 @@ import { keeperCheck } from './keeper-check.ts'
 import { networkChecks } from './network-checks.ts'
 import type { NetworkOptions } from './network-checks.ts'
 import { storageChecks } from './storage-checks.ts'
+import { traceCheck } from './trace-check.ts'
 
 interface DoctorOptions extends NetworkOptions {
   readonly dataDirectory: string
@@ -33,6 +34,7 @@ export async function runDoctorChecks(
     ...networkChecks(options),
     keeperCheck(options.dataDirectory),
     buildCheck,
+    traceCheck(clock),
   ]
   const findings: Finding[] = []
   // Run the checks one at a time, so that none of them skews the disk latency measurement.

@@ -1,5 +1,6 @@
 /** The last start-up step: monitoring, the registry endpoint and the Docker-compatible API. */
 import type { ApiComponents, LogReader } from '../../api/ports.ts'
+import type { Tracer } from '../../api/services/trace-ports.ts'
 import { startRegistryServer } from '../../api/registry/registry-server.ts'
 import type { RegistryServer } from '../../api/registry/registry-server.ts'
 import { ContainerApiServer, createApiServer } from '../../api/server.ts'
@@ -109,6 +110,7 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     dataDirectory: options.dataDirectory,
     describe: nodeDescriber(options, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },
+    tracer: { trace: (...request) => memberTracer(node).trace(...request) },
     context: () => swarm.member?.context,
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),
@@ -161,6 +163,11 @@ function buildContainerComponents(
     ),
     volumeFiles: new NodeVolumeFiles({ volumes, containers, operations }, options.dataDirectory),
   }
+}
+
+function memberTracer({ swarm }: Cluster): Tracer {
+  if (swarm.attachment !== undefined) return swarm.attachment.tracer
+  throw new SwarmError('NOT_SWARM_MEMBER', 'trace: this node is not part of a swarm')
 }
 
 function memberLogs({ swarm }: Cluster): LogReader {

@@ -6,7 +6,7 @@ import { readJsonLines } from '../../../client/connection.ts'
 import { filterQuery } from '../../../client/swarm-api.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
-import { objectText } from '../../output/template.ts'
+import { checkTemplate } from '../../output/template.ts'
 import { CommandError, FILTER_FLAG, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { printObject } from '../inspect.ts'
@@ -41,17 +41,6 @@ export const events: Command = {
     }
     throw new CommandError('the event stream ended: the daemon stopped or the connection was lost')
   },
-}
-
-/** Reports a syntax error immediately, because the first event may be hours away. */
-function checkTemplate(format: string): void {
-  try {
-    // Parses the template without running it.
-    objectText(`{{if false}}${format}{{end}}`, {})
-  } catch {
-    // Fails again, with an error that quotes only the user's text.
-    objectText(format, {})
-  }
 }
 
 /** Formats an event as Docker does: `TIME container start ID (image=web:1, name=web)`. */
