@@ -57,6 +57,8 @@ function buildRules({ mark, packets }: PacketMark, family: string): string[] {
   if ((packets.family === 'ipv6') !== isIpv6) return []
   const newLocal = '-m addrtype --dst-type LOCAL -m conntrack ! --ctstate ESTABLISHED,RELATED'
   const notLoopback = isIpv6 ? '' : '! -d 127.0.0.0/8'
+  const destinations = packets.addresses?.map((address) => `-d ${address}`) ?? [notLoopback]
   // A mark that was already set by an address rule takes precedence.
-  return [`${notLoopback} -p ${protocol} --dport ${port} ${newLocal} -m mark --mark 0 ${set}`]
+  const match = `-p ${protocol} --dport ${port} ${newLocal} -m mark --mark 0`
+  return destinations.map((destination) => `${destination} ${match} ${set}`)
 }

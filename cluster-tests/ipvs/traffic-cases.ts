@@ -344,6 +344,40 @@ async function layeredBalancer(context: CaseContext): Promise<void> {
   })
 }
 
+async function boundAddresses(context: CaseContext): Promise<void> {
+  await withBalancer(context, async (node, balancer) => {
+    // The client reaches the node's address on the bridge through its default route.
+    const addresses = [NODE_ADDRESS, '10.32.0.1', v6(NODE_ADDRESS), v6('10.32.0.1')]
+    const publishOn = async (bound: readonly string[]): Promise<void> => {
+      const servers = bound.flatMap((address) => {
+        const backends = address.includes(':')
+          ? ALL_BACKENDS.map((each) => ({ ...each, address: v6(each.address) }))
+          : ALL_BACKENDS
+        return (['tcp', 'udp'] as const).map((protocol) =>
+          publishedServer(backends, protocol, { id: `s/${protocol}/${address}`, address }),
+        )
+      })
+      assert.deepEqual(await balancer.apply(servers), [])
+    }
+    const assertServedOn = async (expected: readonly string[]): Promise<void> => {
+      for (const host of addresses) {
+        const response = await node.client.request({ type: 'get', host, port: PUBLISHED_PORT })
+        assert.match(response, expected.includes(host) ? /^[abc] / : /^error ECONNREFUSED/, host)
+      }
+    }
+    await publishOn(['0.0.0.0'])
+    await assertServedOn(addresses.slice(0, 2))
+    for (const bound of [[NODE_ADDRESS], addresses.slice(0, 3), ['10.32.0.1']]) {
+      await publishOn(bound)
+      await assertServedOn(bound)
+    }
+    const send = (host: string): Promise<string> =>
+      node.client.request({ type: 'datagram', host, port: PUBLISHED_PORT, connection: host })
+    assert.match(await send('10.32.0.1'), /^[abc] /)
+    assert.equal(await send(NODE_ADDRESS), 'silence')
+  })
+}
+
 export const TRAFFIC_CASES: readonly Case[] = [
   {
     title: 'external and local connections are spread evenly and keep their source address',
@@ -363,6 +397,7 @@ export const TRAFFIC_CASES: readonly Case[] = [
     run: affinity,
   },
   { title: 'virtual addresses and published ports work over IPv6', run: ipv6 },
+  { title: 'a port on certain addresses answers only on those', run: boundAddresses },
   {
     title: 'userspace serves loopback and whatever the kernel rejects, and keeps its connections',
     run: layeredBalancer,

@@ -90,29 +90,21 @@ test('sizes use binary units, and CPU counts are parsed to nano-CPUs', (t) => {
 
 test('--publish accepts the short and the long syntax', (t) => {
   const base = { Protocol: 'tcp', PublishMode: 'ingress' } as const
-  t.deepEqual(parsePublish('80'), [{ ...base, TargetPort: 80 }])
-  t.deepEqual(parsePublish('8080:80/udp'), [
+  const portsOf = (text: string): unknown => parsePublish(text).map(({ port }) => port)
+  t.deepEqual(portsOf('80'), [{ ...base, TargetPort: 80 }])
+  t.deepEqual(portsOf('8080:80/udp'), [
     { ...base, Protocol: 'udp', TargetPort: 80, PublishedPort: 8080 },
   ])
-  t.deepEqual(parsePublish('8000-8001:80-81'), [
+  t.deepEqual(portsOf('8000-8001:80-81'), [
     { ...base, TargetPort: 80, PublishedPort: 8000 },
     { ...base, TargetPort: 81, PublishedPort: 8001 },
   ])
-  t.deepEqual(parsePublish('target=80,published=8080,mode=host'), [
+  t.deepEqual(portsOf('target=80,published=8080,mode=host'), [
     { Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080, PublishMode: 'host' },
   ])
   const bad = ['', '0:80', '80:70000', '1-2:3', '80/xyz', 'published=1', 'a=b']
   for (const text of [...bad, '80-81-82', 'target=80=81', 'target=80,target=81']) {
     t.throws(() => parsePublish(text), { instanceOf: CommandError }, text)
-  }
-})
-
-test('--publish accepts a host address only if it is a wildcard', (t) => {
-  for (const text of ['127.0.0.1:8080:80', '[::1]:8080:80', '::1::80', 'target=80,host_ip=::1']) {
-    t.throws(() => parsePublish(text), { message: /one host address.*Remove the address/ }, text)
-  }
-  for (const text of ['0.0.0.0:8080:80', '[::]:8080:80', 'target=80,published=8080,host_ip=::']) {
-    t.deepEqual(parsePublish(text), parsePublish('8080:80'), text)
   }
 })
 

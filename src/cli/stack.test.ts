@@ -254,7 +254,13 @@ test('ports can move between the services of a stack in any direction', async (t
   const { run, write, fixture } = await setUp(t)
   const deployPorts = async (ports: Readonly<Record<string, number[]>>): Promise<string> => {
     const entries = Object.entries(ports).map(([name, numbers]) => {
-      return [name, { image: 'web:1', ports: numbers.map((port) => `${port}:80`) }] as const
+      return [
+        name,
+        {
+          image: 'web:1',
+          ports: numbers.map((port) => `${port === 83 ? '127.0.0.1:' : ''}${port}:80`),
+        },
+      ] as const
     })
     const path = await write(JSON.stringify({ services: Object.fromEntries(entries) }))
     const output = await run(deploy, '-d', '--prune', '-c', path, 'shop')

@@ -3,6 +3,7 @@
  * format, so its JSON is cast to the types in `swarm-json.ts`.
  */
 import type { StatusReport } from '../api/problems/status-report.ts'
+import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
@@ -122,32 +123,49 @@ export class SwarmApi {
     return (response as { readonly Warnings: readonly string[] } | undefined)?.Warnings ?? []
   }
 
-  createService(
+  async createService(
     spec: ServiceSpec,
     headers: CallOptions['headers'] = {},
     query: CallOptions['query'] = {},
   ): Promise<{ readonly ID: string; readonly Warnings?: string[] }> {
+    await this.#assertAddressesSupported(spec)
     return castResponse(
       this.client.call('POST', '/services/create', { query, body: spec, headers }),
     )
   }
 
-  updateService(
+  async updateService(
     service: ServiceJson,
     spec: ServiceSpec,
     headers: CallOptions['headers'] = {},
     extraQuery: CallOptions['query'] = {},
   ): Promise<{ readonly Warnings: readonly string[] | null }> {
+    await this.#assertAddressesSupported(spec, service.Spec)
     const query = { ...extraQuery, version: String(service.Version.Index) }
     const path = `/services/${service.ID}/update`
     return castResponse(this.client.call('POST', path, { query, body: spec, headers }))
   }
 
+  /** An older daemon would store the label, and open the ports on all addresses. */
+  async #assertAddressesSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+    const value = spec.Labels?.[PUBLISH_LABEL]
+    if (value === undefined || value === current?.Labels?.[PUBLISH_LABEL]) return
+    const { SkeinVersion } = await castResponse<Pick<InfoJson, 'SkeinVersion'>>(
+      this.client.get('/version'),
+    )
+    if (SkeinVersion !== undefined && !SkeinVersion.startsWith('0.2.')) return
+    const problem = 'this daemon would open the ports on all addresses'
+    throw new ApiError(
+      501,
+      `cannot publish ${value}: ${problem}; upgrade it to Skein 0.3.0 or later`,
+    )
+  }
+
   /** Reverts a service to the spec that it had before its last update. */
-  async rollBackService(service: ServiceJson): Promise<void> {
+  rollBackService(service: ServiceJson): ReturnType<SwarmApi['updateService']> {
     const query = { version: String(service.Version.Index), rollback: 'previous' }
     const path = `/services/${service.ID}/update`
-    await this.client.call('POST', path, { query, body: service.Spec })
+    return castResponse(this.client.call('POST', path, { query, body: service.Spec }))
   }
 
   /** Starts a run. With `replace`, a run that is in progress is stopped. */

@@ -53,6 +53,11 @@ export interface PortJson {
   readonly TargetPort: number
   readonly PublishedPort: number
   readonly PublishMode: string
+  /**
+   * Absent for all addresses. A service lists the addresses and subnets that it asks for, and a
+   * task lists the matching addresses of its node.
+   */
+  readonly SkeinAddresses?: readonly string[]
 }
 
 export interface ServiceJson extends ObjectJson {

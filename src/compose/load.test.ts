@@ -188,33 +188,36 @@ networks: {outer: {external: true, internal: true}}`
   for (const [index, pattern] of patterns.entries()) t.regex(loaded.notices[index] ?? '', pattern)
 })
 
-test('a port bound to one host address is rejected instead of being published on all addresses', (t) => {
-  const published = (port: string): unknown => {
-    const { stack, withLocation } = load({ stack: `${WEB}    ports: [${port}]\n` })
-    const context = { stack, name: 'shop', secrets: new Map(), configs: new Map() }
-    const spec = withLocation(() => buildServiceSpec('web', context))
-    return spec.EndpointSpec?.Ports?.map((config) => config.PublishedPort)
+/** Returns the published ports and the label with their addresses. Each list is in its own file. */
+function publishedPorts(...lists: readonly string[]): unknown {
+  const files = lists.map(
+    (list, index) => [`stack${index}`, `${WEB}    ports: [${list}]\n`] as const,
+  )
+  const { stack, withLocation } = load(Object.fromEntries(files))
+  const context = { stack, name: 'shop', secrets: new Map(), configs: new Map() }
+  const { EndpointSpec, Labels } = withLocation(() => buildServiceSpec('web', context))
+  return [EndpointSpec?.Ports?.map((port) => port.PublishedPort), Labels?.['skein.publish']]
+}
+
+test('the host addresses of ports become a label', (t) => {
+  for (const [list, expected] of Object.entries({
+    '"127.0.0.1:81:80", "::1:81:80"': [[81], '127.0.0.1:81:80,[::1]:81:80'],
+    '"192.0.2.0/24::80/udp"': [[undefined], '192.0.2.0/24::80/udp'],
+    '"[fd00::/64]:81-82:80"': [[81, 82], '[fd00::/64]:81:80,[fd00::/64]:82:80'],
+    '{host_ip: 10.0.0.0/8, published: 81, target: 80, mode: host}': [[81], '10.0.0.0/8:81:80'],
+    '"0.0.0.0:81:80", "[::]:82:80", ":83:80"': [[81, 82, 83], undefined],
+  })) {
+    t.deepEqual(publishedPorts(list), expected, list)
   }
-  for (const port of [
-    '"127.0.0.1:8091:80"',
-    '"192.0.2.1::80/udp"',
-    '"[::1]:8091-8092:80-81"',
-    '"::1:8091:80"',
-    '"localhost:8091:80"',
-    '{host_ip: 127.0.0.1, published: 8091, target: 80, mode: host}',
-    '{host_ip: "fe80::1", target: 80}',
-  ]) {
-    const message = /stack:4: services\.web\.ports: .*on one host address.*Remove the address/
-    t.throws(() => published(port), { message }, port)
-  }
-  for (const port of [
-    '"0.0.0.0:8091:80"',
-    '"[::]:8091:80"',
-    '":8091:80"',
-    '{host_ip: "::", published: 8091, target: 80}',
-  ]) {
-    t.deepEqual(published(port), [8091], port)
-  }
+  const message = /stack0:4: services\.web\.ports: port 80: "localhost" is not an IP address/
+  t.throws(() => publishedPorts('"localhost:81:80"'), { message })
+})
+
+test("a later file replaces all of a port's addresses, and keeps those of other ports", (t) => {
+  t.deepEqual(publishedPorts('"127.0.0.1:81:80", "[::1]:81:80", "82:80"', '"10.0.0.1:82:80"'), [
+    [81, 82],
+    '127.0.0.1:81:80,[::1]:81:80,10.0.0.1:82:80',
+  ])
 })
 
 test('a file loads identically in every common editor encoding', (t) => {

@@ -23,10 +23,19 @@ interface KeyedList {
    * would replace the service's tasks.
    */
   readonly order?: (entry: unknown) => string | number
+  /** Tells apart one file's entries with the same key. They are kept or replaced together. */
+  readonly variant?: (entry: unknown) => string | undefined
 }
 
 const KEYED_LISTS: ReadonlyMap<string, KeyedList> = new Map<string, KeyedList>([
-  ['ports', { key: portKey, order: (entry) => (entry as Port).published ?? 0 }],
+  [
+    'ports',
+    {
+      key: portKey,
+      order: (entry) => (entry as Port).published ?? 0,
+      variant: (entry) => (entry as Port).host_ip,
+    },
+  ],
   ['volumes', { key: mountTarget, order: mountTarget }],
   ['secrets', fileList('secret')],
   ['configs', fileList('config')],
@@ -101,9 +110,12 @@ function mergeLists(earlier: readonly unknown[], later: readonly unknown[], name
     const isNew = (entry: unknown): boolean => !earlier.some((old) => isDeepStrictEqual(old, entry))
     return [...earlier, ...later.filter(isNew)]
   }
-  const { key, order = () => 0 } = list
-  const merged = new Map([...earlier, ...later].map((entry) => [key(entry), entry]))
-  return [...merged.values()].toSorted((a, b) => {
+  const { key, order = () => 0, variant = () => '' } = list
+  const groups = new Map([...Map.groupBy(earlier, key), ...Map.groupBy(later, key)])
+  const merged = [...groups.values()].flatMap((group) => [
+    ...new Map(group.map((entry) => [variant(entry), entry])).values(),
+  ])
+  return merged.toSorted((a, b) => {
     const [first, second] = [order(a), order(b)]
     return first < second ? -1 : Number(first > second)
   })

@@ -20,12 +20,15 @@ export const RECURSION_MODES = ['enabled', 'disabled', 'writable', 'readonly'] a
 const PROPAGATIONS = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave']
 
 /**
- * Parses `[[HOST-ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where the ports may be ranges.
+ * Parses `[[HOST-ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where the ports may be ranges and the
+ * address may be a subnet.
  * @throws ParseError
  */
 export function parsePorts(text: string): Port[] {
   const [, address, publishedText, targetText = '', protocolText = 'tcp'] =
-    /^(?:(?:(\[[^\]]*\]|[\w.:%-]*):)?([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(text.trim()) ?? []
+    /^(?:(?:((?:\[[^\]]*\]|[\w.:%-]*)(?:\/\d+)?):)?([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(
+      text.trim(),
+    ) ?? []
   const protocol = PROTOCOLS.find((item) => item === protocolText.toLowerCase())
   if (targetText === '' || protocol === undefined) {
     throw new ParseError(`invalid port "${text}": use 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)

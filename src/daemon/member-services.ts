@@ -64,6 +64,7 @@ export interface MemberServicesComponents {
   readonly imagePeers: MeshImagePeers
   readonly imageNames: SwarmImageNames
   readonly kernel: HostKernel
+  readonly addressWatch: MembershipNetworkComponents['addressWatch']
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -145,6 +146,7 @@ export class MemberServices implements AttachedServices {
       kernel,
       keeper,
       dialer,
+      addressWatch: components.addressWatch,
       ownTasks: this.agent,
       links,
     }

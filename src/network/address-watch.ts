@@ -1,6 +1,7 @@
 /**
  * Reports changes to this host's addresses, so that other nodes learn of a new address immediately
- * rather than at this node's next periodic report (`cluster/self-report.ts`).
+ * rather than at this node's next periodic report (`cluster/self-report.ts`). Ports that are
+ * published on a subnet also follow these changes.
  *
  * An rtnetlink event only triggers a check, which always reads the full address list. Lost events
  * (ENOBUFS) and events from container interfaces therefore cost at most one check. Events within
@@ -76,6 +77,11 @@ export class AddressWatch implements Disposable {
       )
     }
     return watch
+  }
+
+  /** Returns the current addresses. */
+  read(): readonly string[] {
+    return this.#components.read()
   }
 
   /** Calls `listener` after each change. Returns a function that unsubscribes. */

@@ -15,7 +15,8 @@
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { RESOLVER_PORT } from '../base/resolver-port.ts'
-import { ANY_ADDRESS, addressFamily, isLoopbackAddress } from './ports.ts'
+import { isLoopbackAddress } from '../store/port-addresses.ts'
+import { ANY_ADDRESS, addressFamily } from './ports.ts'
 import type {
   Backend,
   BalancerFailure,
@@ -157,7 +158,7 @@ function applyUpdates(
 
 /** Returns the part of a server that the kernel should handle, or undefined if there is none. */
 export function kernelPart(server: VirtualServer): VirtualServer | undefined {
-  if (server.proxyProtocol !== undefined) return undefined
+  if (server.proxyProtocol !== undefined || isLoopbackAddress(server.address)) return undefined
   const family = addressFamily(server.address)
   const backends = server.backends.filter(
     (backend) => isForKernel(backend) && addressFamily(backend.address) === family,

@@ -12,7 +12,7 @@ import {
   freePort,
   pause,
 } from './conformance/conformance-peers.ts'
-import { NetworkReconciler } from './network.ts'
+import { ADDRESS_POLL_MS, NetworkReconciler } from './network.ts'
 import { FAILURE_RETRY_MS } from './store-follower.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
 import { diffServers, applyChange } from './servers/server-change.ts'
@@ -133,4 +133,42 @@ test('a failure is reported and retried until it clears', async (t) => {
   await until(() => reconciler.status().failures.length === 0, 'the failure has cleared')
   t.deepEqual(timers, [])
   await reconciler.stop()
+})
+
+test('a port on a subnet follows address changes that no event announces', async (t) => {
+  const fixture = new ServiceFixture()
+  const polls = new Set<() => void>()
+  const clock = {
+    ...systemClock,
+    after(delayMs: number, callback: () => void) {
+      if (delayMs !== ADDRESS_POLL_MS) return systemClock.after(delayMs, callback)
+      polls.add(callback)
+      return { cancel: () => void polls.delete(callback) }
+    },
+  }
+  let addresses = ['192.0.2.1', '198.51.100.1']
+  const addressWatch = { read: () => addresses, onChange: () => () => {} }
+  const balancer = new RecordingBalancer()
+  const components = { store: fixture.store, balancer, log: silentLogger, clock, addressWatch }
+  const reconciler = new NetworkReconciler(components, OPTIONS)
+  t.teardown(() => reconciler.stop())
+  const untilServing = (expected: string): Promise<void> =>
+    until(
+      () =>
+        reconciler
+          .servers()
+          .map(({ address }) => address)
+          .join(' ') === expected,
+      expected,
+    )
+  reconciler.start()
+  await until(() => balancer.applied.length === 1, 'the first apply')
+  t.is(polls.size, 0, 'no timer runs until a port needs one')
+  fixture.service([port(8080, { addresses: ['192.0.2.0/24'] })])
+  await untilServing('192.0.2.1')
+  addresses = ['192.0.2.2', '192.0.2.3']
+  for (const poll of polls) poll()
+  await untilServing('192.0.2.2 192.0.2.3')
+  await reconciler.stop()
+  t.is(polls.size, 0)
 })

@@ -1,11 +1,13 @@
 /**
  * Reconciles the load balancer with the store. It applies the full desired state once, then the
- * incremental changes caused by commits, local tasks and links (`server-derivation.ts`).
+ * incremental changes caused by commits, local tasks, links and the host's addresses
+ * (`server-derivation.ts`).
  */
-import type { Clock } from '../base/clock.ts'
+import type { Clock, Timer } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { StoreView } from '../store/view.ts'
+import type { AddressWatch } from './address-watch.ts'
 import type { AppliedProgress } from './drain/progress.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
 import type { OwnTasks } from './own-tasks.ts'
@@ -14,6 +16,15 @@ import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from '../base/time-slices.ts'
 import type { TunnelReachability } from './paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
+
+/**
+ * Interval between readings of the host's addresses while a port depends on them. Without the
+ * addon, no event announces a change.
+ */
+export const ADDRESS_POLL_MS = 60_000
+
+/** This host's addresses other than loopback. */
+export type HostAddresses = Pick<AddressWatch, 'read' | 'onChange'>
 
 /** Reports the reachability of other nodes. */
 export interface PeerLinks {
@@ -33,6 +44,8 @@ interface NetworkComponents {
   readonly ownTasks?: OwnTasks
   /** If omitted, every node is assumed to be reachable. */
   readonly links?: PeerLinks
+  /** If omitted, the host has only loopback addresses. */
+  readonly addressWatch?: HostAddresses
 }
 
 /** {@link NetworkOptions} plus the kernel's capabilities. */
@@ -57,10 +70,12 @@ export class NetworkReconciler {
   /** Whether the full desired state has been applied once. */
   #hasApplied = false
   #failures: readonly BalancerFailure[] = []
+  #unsubscribe: (() => void) | undefined
+  #addressPoll: Timer | undefined
 
   constructor(components: NetworkComponents, options: ReconcilerOptions) {
     this.#components = components
-    const { store, ownTasks, links, clock, balancer } = components
+    const { store, ownTasks, links, clock, balancer, addressWatch } = components
     const { hasVirtualAddresses } = balancer
     const derivation = new ServerDerivation(
       {
@@ -69,6 +84,7 @@ export class NetworkReconciler {
         ownTasks: ownTasks && (() => ownTasks.tasks()),
         linkTo: links && ((id) => links.linkTo(id)),
         reachabilityOf: links && ((id) => links.reachabilityOf?.(id) ?? 'all'),
+        hostAddresses: addressWatch && (() => addressWatch.read()),
       },
       { ...options, hasVirtualAddresses },
     )
@@ -84,12 +100,15 @@ export class NetworkReconciler {
 
   /** Applies the store's current state and starts following changes. */
   start(): void {
+    this.#unsubscribe ??= this.#components.addressWatch?.onChange(() => this.#checkAddresses())
     this.#follower.start()
   }
 
   /** Stops following changes. The balancer keeps its state until its owner closes it. */
-  stop(): Promise<void> {
-    return this.#follower.stop()
+  async stop(): Promise<void> {
+    this.#unsubscribe?.()
+    await this.#follower.stop()
+    this.#addressPoll?.cancel()
   }
 
   /** Returns the desired servers. */
@@ -108,9 +127,21 @@ export class NetworkReconciler {
     }
   }
 
+  #checkAddresses(): void {
+    this.#addressPoll?.cancel()
+    this.#addressPoll = undefined
+    if (!this.#derivation.usesHostAddresses) return
+    this.#derivation.onHostAddressesChanged()
+    this.#follower.markDirty()
+  }
+
   /** Runs one pass and returns whether it ended without failures. */
   async #apply(): Promise<boolean> {
     const change = await this.#derivation.refresh()
+    if (this.#derivation.usesHostAddresses) {
+      const { clock } = this.#components
+      this.#addressPoll ??= clock.after(ADDRESS_POLL_MS, () => this.#checkAddresses())
+    }
     const isEmpty = change.set.length + change.removed.length === 0
     if (isEmpty && this.#hasApplied && this.#failures.length === 0) return true
     this.#logFailureChanges(await this.#applyToBalancer(change))

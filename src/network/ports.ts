@@ -18,11 +18,6 @@ export function addressFamily(address: string): AddressFamily {
   return isIPv6(address) ? 'ipv6' : 'ipv4'
 }
 
-/** Whether this is a loopback address, which the kernel does not forward packets to. */
-export function isLoopbackAddress(address: string): boolean {
-  return address.startsWith('127.') || address === '::1'
-}
-
 /** One of the endpoints that a virtual server distributes connections to. */
 export interface Backend {
   readonly taskId: string
@@ -61,7 +56,7 @@ export type Scheduler = (typeof SCHEDULERS)[number]
 export interface VirtualServer {
   /**
    * `<service id>/<protocol>/<published port>` or `<service id>/<network id>`, with the suffix
-   * `/ipv6` for IPv6.
+   * `/ipv6` for IPv6. A port that is not on all addresses has the suffix `/<address>` instead.
    */
   readonly id: string
   /** `any` is for virtual addresses, which accept TCP, UDP and SCTP on every port. */

@@ -2,6 +2,7 @@
  * Moves published ports between the services of a stack. The daemon rejects a port that is in use,
  * so the service that has the port must give it up first, whatever the order of deployment.
  */
+import { withoutPublications } from '../store/specs/published-addresses.ts'
 import type { PortConfig, ServiceSpec } from '../store/specs/spec.ts'
 
 /** The fields that decide whether two ports conflict. */
@@ -32,6 +33,5 @@ export function conflictsWith(port: PublishedPort, others: readonly PublishedPor
 
 /** Returns the spec without the ports that conflict with `ports`. */
 export function withoutPorts(spec: ServiceSpec, ports: readonly PortConfig[]): ServiceSpec {
-  const Ports = portsOf(spec).filter((port) => !conflictsWith(port, ports))
-  return { ...spec, EndpointSpec: { ...spec.EndpointSpec, Ports } }
+  return withoutPublications(spec, ({ port }) => conflictsWith(port, ports))
 }

@@ -88,6 +88,8 @@ export interface ServiceSummary {
     readonly Target: number
     readonly Protocol: string
     readonly Mode: 'ingress' | 'host'
+    /** The addresses and subnets that the port is published on. Absent for all addresses. */
+    readonly Addresses?: readonly string[]
   }[]
   /** Changes whenever a user changes the spec. */
   readonly SpecVersion: number

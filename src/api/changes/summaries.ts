@@ -63,6 +63,7 @@ export function serviceSummary(service: Service, store: StoreView): ServiceSumma
       Target: port.targetPort,
       Protocol: port.protocol,
       Mode: port.publishMode,
+      ...(port.addresses && { Addresses: port.addresses }),
     })),
     SpecVersion: service.specVersion,
     HasPreviousSpec: service.previousSpec !== undefined,

@@ -7,7 +7,7 @@ import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
 import type { ContainerDetails } from './inspector-ports.ts'
-import { groupBindings } from './port-json.ts'
+import { groupBindings, taskBindings } from './port-json.ts'
 import { withoutDiscardedLimits } from './schemas/container-limits.ts'
 import { parseLink } from './schemas/container-network.ts'
 
@@ -138,13 +138,8 @@ function taskHostConfig(task: Task, { settings }: ContainerDetails): HostConfig 
   const { MemoryBytes = 0, NanoCPUs = 0, Pids } = resources.Limits ?? {}
   const { Nameservers = null, Options = null, Search = null } = container.DNSConfig ?? {}
   const mounts = settings?.mounts ?? container.Mounts ?? []
-  const published = task.ports
-    .filter(({ publishMode }) => publishMode === 'host')
-    .map(({ targetPort: containerPort, publishedPort: hostPort, protocol }) => {
-      return { containerPort, hostPort, protocol, hostAddress: '' }
-    })
   return {
-    PortBindings: groupBindings(published, ({ hostPort }) => String(hostPort)),
+    PortBindings: groupBindings(taskBindings(task), ({ hostPort }) => String(hostPort)),
     // The service restarts its tasks, not the engine.
     RestartPolicy: { Name: '', MaximumRetryCount: 0 },
     Isolation: container.Isolation || 'default',

@@ -2,6 +2,7 @@
 import type { ImageDetails } from '../../image/ports.ts'
 import type { HostPortRequest } from '../../network/local/local-network.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
 
 /** A port in `GET /containers/json`. Only published ports have an address and a public port. */
@@ -35,16 +36,23 @@ export function portsOf(
   ]
 }
 
-/** A task's ingress ports are left out, because they belong to its service. */
+/**
+ * Returns a task's host-mode ports. Its ingress ports belong to its service. Subnets are left out,
+ * because clients parse the host address as an IP address.
+ */
+export function taskBindings({ ports }: Task): readonly HostPortRequest[] {
+  return ports
+    .filter(({ publishMode }) => publishMode === 'host')
+    .flatMap(({ targetPort: containerPort, publishedPort: hostPort, protocol, addresses = [''] }) =>
+      addresses
+        .filter((address) => !address.includes('/'))
+        .map((hostAddress) => ({ containerPort, hostPort, protocol, hostAddress })),
+    )
+}
+
 function publishedPorts({ task, local }: NodeContainer): readonly PortJson[] {
-  if (local === undefined) {
-    return task.ports
-      .filter(({ publishMode }) => publishMode === 'host')
-      .map(({ targetPort: PrivatePort, publishedPort: PublicPort, protocol: Type }) => {
-        return { IP: '0.0.0.0', PrivatePort, PublicPort, Type }
-      })
-  }
-  return (local.attachment?.ports ?? []).map((port) => ({
+  const bindings = local === undefined ? taskBindings(task) : (local.attachment?.ports ?? [])
+  return bindings.map((port) => ({
     IP: port.hostAddress || '0.0.0.0',
     PrivatePort: port.containerPort,
     PublicPort: port.hostPort,

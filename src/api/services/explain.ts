@@ -2,6 +2,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
+import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { explain, type Subject } from '../../control/explain/explain.ts'
 import { Observations } from '../../control/observations.ts'
 import { Plan } from '../../control/plan.ts'
@@ -40,7 +41,10 @@ export async function explainRequest(
   const plan = new Plan(store, { nowMs, at: wallTimeText(clock.wallMs()), random })
   const explanation = await explain(plan, subject, observations)
   const warning = swarm.leaderId() === undefined ? NO_LEADER_WARNING : NO_FAILURES_WARNING
-  const Warnings = failures === undefined ? [warning] : []
+  const Warnings = [
+    ...(failures === undefined ? [warning] : []),
+    ...portAddressWarnings(store, subject.service.spec),
+  ]
   const Autoscaling =
     subject.task === undefined
       ? await explainAutoscaling(context, subject.service, signal)

@@ -3,6 +3,7 @@
  * Source: `npm run compare`: 254, 258, 356.
  */
 import type { ServiceCounts } from '../../control/commands/commands.ts'
+import { unservedNodes } from '../../control/commands/port-addresses.ts'
 import { customIngress } from '../../control/allocator/ingress.ts'
 import { holdAdvice, holdReason } from '../../control/volumes/restored-volumes.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
@@ -57,12 +58,19 @@ export function portJson(port: AllocatedPort): object {
     TargetPort: port.targetPort,
     PublishedPort: port.publishedPort,
     PublishMode: port.publishMode,
+    SkeinAddresses: port.addresses,
   }
+}
+
+function servicePortJson(port: AllocatedPort, { spec }: Service, store: StoreView): object {
+  if (port.addresses === undefined) return portJson(port)
+  const names = unservedNodes(store, spec, port).map(({ description }) => description.hostname)
+  return { ...portJson(port), SkeinUnservedNodes: names.toSorted() }
 }
 
 function endpointJson(service: Service, store: StoreView): object {
   if (service.endpoint === undefined) return { Spec: {} }
-  const ports = service.endpoint.ports.map(portJson)
+  const ports = service.endpoint.ports.map((port) => servicePortJson(port, service, store))
   const addresses = virtualAddresses(service, store)
   if (ports.length === 0 && addresses.length === 0) return { Spec: {} }
   return {
@@ -75,9 +83,12 @@ function endpointJson(service: Service, store: StoreView): object {
 /**
  * Returns an address for the service's published ports. Clients such as Prometheus look for one on
  * the ingress network. The ports are open on every node, so one ready manager's address is used.
+ * That address may not serve a port that has its own addresses.
  */
 function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
-  const isPublished = endpoint?.ports.some(({ publishMode }) => publishMode === 'ingress')
+  const isPublished = endpoint?.ports.some(
+    ({ publishMode, addresses }) => publishMode === 'ingress' && addresses === undefined,
+  )
   const node = store.list('nodes').find(({ spec, status }) => {
     return spec.Role === 'manager' && status.state === 'ready'
   })

@@ -12,6 +12,7 @@ import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { acceptMoves, pinAdvice } from '../../control/volumes/volume-notices.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
+import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
@@ -114,6 +115,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const warnings = [
     ...pinned.warnings,
     ...specWarnings(store, spec),
+    ...portAddressWarnings(store, spec),
     ...pinAdvice(store, spec),
     ...autoscaleWarnings(store, { next: spec }),
     ...scheduleWarnings(spec, request),
@@ -156,6 +158,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...pinned.warnings,
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
+    ...portAddressWarnings(store, resultingSpec(service, { spec, rollback }), service.spec),
     ...(rollback ? [] : autoscaleWarnings(store, specs)),
     ...scheduleWarnings(spec, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
@@ -165,6 +168,14 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { change } = requireWriter(components, request, { minimumFormat })
   await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
   return json({ Warnings: warnings.length === 0 ? null : warnings })
+}
+
+/** A rollback ignores the spec that the client has sent. */
+function resultingSpec(
+  { previousSpec }: Service,
+  { spec, rollback }: { readonly spec: ServiceSpec; readonly rollback: boolean },
+): ServiceSpec {
+  return rollback ? (previousSpec ?? spec) : spec
 }
 
 /**

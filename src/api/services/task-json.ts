@@ -5,6 +5,9 @@ import { driverOf } from '../../control/allocator/networks.ts'
 import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
+import { addressesOnNode } from '../../store/port-addresses.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { genericJson } from '../nodes/node-json.ts'
 import { templateJson } from './service-spec-json.ts'
@@ -37,7 +40,7 @@ export function taskJson(task: Task, store: StoreView, view: TaskView = {}): obj
     ServiceID: task.serviceId,
     ...(slot > 0 ? { Slot: slot } : {}),
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
-    Status: statusJson(task, [
+    Status: statusJson(task, store, [
       isNotice && fetch ? fetchNotice(fetch) : undefined,
       task.status.err,
       move?.message,
@@ -64,10 +67,16 @@ export function reportedDesiredState({ desiredState, jobIteration }: Task): Task
  * Formats a task's status. Notices go in `Err`, because it is the only text that the docker CLI
  * shows for a running task.
  */
-function statusJson(task: Task, messages: readonly (string | undefined)[]): object {
+function statusJson(
+  task: Task,
+  store: StoreView,
+  messages: readonly (string | undefined)[],
+): object {
   const { status } = task
   const errors = messages.filter((text) => text !== undefined)
-  const hostPorts = task.ports.filter((port) => port.publishMode === 'host')
+  const hostPorts = task.ports
+    .filter((port) => port.publishMode === 'host')
+    .map((port) => withNodeAddresses(port, store.get('nodes', task.nodeId)))
   return {
     Timestamp: status.timestamp,
     State: status.state,
@@ -84,6 +93,12 @@ function statusJson(task: Task, messages: readonly (string | undefined)[]): obje
         }),
     PortStatus: hostPorts.length === 0 ? {} : { Ports: hostPorts.map(portJson) },
   }
+}
+
+/** Replaces the addresses and subnets that a port asks for with the node's matching addresses. */
+function withNodeAddresses(port: AllocatedPort, node: Node | undefined): AllocatedPort {
+  if (port.addresses === undefined || node === undefined) return port
+  return { ...port, addresses: addressesOnNode(port, node) }
 }
 
 /** A network to which a task is attached. */

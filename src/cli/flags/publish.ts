@@ -1,18 +1,23 @@
 /**
- * Parses `--publish`: `80`, `8080:80`, `8080:80/udp`, `8000-8002:80-82`, or
- * `published=8080,target=80,protocol=tcp,mode=host`. The behaviour follows Docker's `opts.PortOpt`.
+ * Parses `--publish`: `80`, `8080:80`, `8080:80/udp`, `8000-8002:80-82`, `127.0.0.1:8080:80`, or
+ * `published=8080,target=80,protocol=tcp,mode=host,host_ip=::1`. The behaviour follows Docker's
+ * `opts.PortOpt`, which has no addresses.
  */
 import { isIP } from 'node:net'
-import { hostAddressError } from '../../formats/published-address.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { parseHostAddress } from '../../store/specs/published-addresses.ts'
+import type { Publication } from '../../store/specs/published-addresses.ts'
 import type { PortConfig } from '../../store/specs/spec.ts'
 import { CommandError } from '../parser/command.ts'
 
 const PORT_MAX = 65_535
 
 /** @throws CommandError */
-export function parsePublish(text: string): readonly PortConfig[] {
-  return text.includes('=') ? [parseLongForm(text)] : parseShortForm(text)
+export function parsePublish(text: string): readonly Publication[] {
+  const { ports, address } = text.includes('=') ? parseLongForm(text) : parseShortForm(text)
+  const parsed = parseHostAddress(address)
+  if (typeof parsed === 'string') throw invalidPublish(text, parsed)
+  return ports.map((port) => ({ port, ...parsed }))
 }
 
 /** A port that a standalone container publishes on its own host. */
@@ -26,19 +31,21 @@ export interface PortBinding {
 }
 
 /**
- * Parses `--publish` for a standalone container. Unlike a service, it may name a host address
- * (`127.0.0.1:8080:80`, `127.0.0.1::80`) or a range of host ports to pick from (`8000-8010:80`).
+ * Parses `--publish` for a standalone container. Unlike a service, it may name a range of host
+ * ports to pick from (`8000-8010:80`), but not a subnet.
  * @throws CommandError
  */
 export function parsePortBindings(text: string): readonly PortBinding[] {
   if (text.includes('=')) {
-    const { TargetPort, Protocol, PublishedPort = '' } = parseLongForm(text)
-    return [{ port: `${TargetPort}/${Protocol}`, HostIp: '', HostPort: String(PublishedPort) }]
+    const { ports, address } = parseLongForm(text)
+    return ports.map(({ TargetPort, Protocol, PublishedPort = '' }) => ({
+      port: `${TargetPort}/${Protocol}`,
+      HostIp: parseHostIp(address, text),
+      HostPort: String(PublishedPort),
+    }))
   }
   const { address, hostPorts = '', targets, protocol } = splitShortForm(text)
-  const HostIp = address.replace(/^\[(.*)\]$/, '$1')
-  if (HostIp !== '' && isIP(HostIp) === 0)
-    throw invalidPublish(text, `invalid address "${address}"`)
+  const HostIp = parseHostIp(address, text)
   const published = hostPorts === '' || hostPorts === '0' ? [] : parsePortRange(hostPorts, text)
   const isPaired = published.length > 0 && targets.length > 1
   if (isPaired) checkRangeLengths(published, targets, text)
@@ -49,7 +56,20 @@ export function parsePortBindings(text: string): readonly PortBinding[] {
   }))
 }
 
-function parseLongForm(text: string): PortConfig {
+function parseHostIp(address: string, argument: string): string {
+  const bare = address.replace(/^\[(.*)\]$/, '$1')
+  if (bare === '' || isIP(bare) !== 0) return bare
+  throw invalidPublish(argument, `invalid address "${address}"`)
+}
+
+/** The ports of one flag, and their address as it was typed. */
+interface ParsedFlag {
+  readonly ports: readonly PortConfig[]
+  readonly address: string
+}
+
+function parseLongForm(text: string): ParsedFlag {
+  let address = ''
   let target: number | undefined
   let published: number | undefined
   let protocol: PortConfig['Protocol'] = 'tcp'
@@ -64,7 +84,7 @@ function parseLongForm(text: string): PortConfig {
     seen.add(field)
     switch (field) {
       case 'host_ip':
-        checkHostAddress(value, text)
+        address = value
         break
       case 'target':
         target = parsePort(value, text)
@@ -85,12 +105,13 @@ function parseLongForm(text: string): PortConfig {
     }
   }
   if (target === undefined) throw invalidPublish(text, '"target" is required')
-  return {
+  const port = {
     Protocol: protocol,
     TargetPort: target,
     ...withoutUndefined({ PublishedPort: published }),
     PublishMode: mode,
   }
+  return { ports: [port], address }
 }
 
 /** The parts of `[[ADDRESS:]HOST_PORTS:]PORTS[/PROTOCOL]`. */
@@ -102,28 +123,29 @@ interface ShortForm {
 }
 
 function splitShortForm(text: string): ShortForm {
-  const [ports = '', protocolText = 'tcp', extra] = text.split('/')
+  const parts = text.split(':')
+  const [targets = '', protocolText = 'tcp', extra] = (parts.at(-1) ?? '').split('/')
   if (extra !== undefined) throw invalidPublish(text, 'more than one protocol')
-  const parts = ports.split(':')
   return {
     protocol: parseProtocol(protocolText.toLowerCase(), text),
     address: parts.slice(0, -2).join(':'),
     hostPorts: parts.at(-2),
-    targets: parsePortRange(parts.at(-1) ?? '', text),
+    targets: parsePortRange(targets, text),
   }
 }
 
-function parseShortForm(text: string): PortConfig[] {
+function parseShortForm(text: string): ParsedFlag {
   const { address, hostPorts, targets, protocol } = splitShortForm(text)
-  checkHostAddress(address, text)
-  const published = hostPorts === undefined ? undefined : parsePortRange(hostPorts, text)
+  const isAssigned = hostPorts === undefined || (hostPorts === '' && address !== '')
+  const published = isAssigned ? undefined : parsePortRange(hostPorts, text)
   if (published !== undefined) checkRangeLengths(published, targets, text)
-  return targets.map((target, index) => ({
+  const ports = targets.map((target, index): PortConfig => ({
     Protocol: protocol,
     TargetPort: target,
     ...withoutUndefined({ PublishedPort: published?.[index] }),
     PublishMode: 'ingress',
   }))
+  return { ports, address }
 }
 
 function checkRangeLengths(
@@ -133,11 +155,6 @@ function checkRangeLengths(
 ): void {
   if (published.length === targets.length) return
   throw invalidPublish(argument, 'the port ranges must have the same length')
-}
-
-function checkHostAddress(address: string, argument: string): void {
-  const reason = hostAddressError(address)
-  if (reason !== undefined) throw invalidPublish(argument, reason)
 }
 
 function parsePortRange(text: string, argument: string): number[] {

@@ -63,7 +63,9 @@ export const SERVICE_FLAGS: readonly Flag[] = [
     short: 'p',
     kind: 'list',
     value: 'port',
-    help: 'Publish a port as a node port: 8080:80[/udp], or published=8080,target=80[,mode=host]',
+    help:
+      'Publish a port as a node port: [IP-OR-SUBNET:]8080:80[/udp], or ' +
+      'published=8080,target=80[,mode=host][,host_ip=IP-OR-SUBNET]',
   },
   { name: 'env', short: 'e', kind: 'list', help: 'Set environment variables' },
   { name: 'env-file', kind: 'list', help: 'Read in a file of environment variables' },

@@ -4,6 +4,7 @@
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import { withPublications } from '../../store/specs/published-addresses.ts'
 import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
@@ -36,7 +37,7 @@ export function buildServiceSpec(
   secretsAndConfigs: SecretAndConfigReferences,
 ): ServiceSpec {
   const ports = args.list('publish').flatMap(parsePublish)
-  return {
+  const spec = {
     Name: args.text('name') ?? '',
     Labels: parsePairs(args.list('label')),
     TaskTemplate: buildTaskTemplate(args, environment, secretsAndConfigs),
@@ -45,11 +46,9 @@ export function buildServiceSpec(
       UpdateConfig: parseUpdateConfig(args, 'update'),
       RollbackConfig: parseUpdateConfig(args, 'rollback'),
     }),
-    EndpointSpec: {
-      Mode: parseEndpointMode(args) ?? 'vip',
-      ...(ports.length === 0 ? {} : { Ports: ports }),
-    },
+    EndpointSpec: { Mode: parseEndpointMode(args) ?? 'vip' },
   }
+  return withPublications(spec, ports)
 }
 
 function buildTaskTemplate(

@@ -10,7 +10,6 @@ import type {
   GenericResourceSpec,
   Labels,
   Placement,
-  PortConfig,
   ResourceSpec,
   ServiceSpec,
   TaskSpec,
@@ -26,7 +25,7 @@ import { parseServiceSwap } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { maxConcurrent } from './service-spec.ts'
-import { parsePublish } from './publish.ts'
+import { applyPublishFlags } from './publish-update.ts'
 import {
   parseContainerSettings,
   parseEndpointMode,
@@ -57,7 +56,7 @@ export function applyUpdateFlags(
 ): ServiceSpec {
   const { TaskTemplate: template } = spec
   const { ForceUpdate: forceUpdate = 0 } = template
-  return {
+  return applyPublishFlags(args, {
     ...spec,
     ...updateLabels(args, 'label', spec.Labels),
     TaskTemplate: {
@@ -74,12 +73,12 @@ export function applyUpdateFlags(
       ForceUpdate: args.flag('force') ? nextForceUpdate(forceUpdate) : forceUpdate,
     },
     ...updateMode(args, spec),
-    ...updateEndpoint(args, spec),
+    ...updateEndpointMode(args, spec),
     ...withoutUndefined({
       UpdateConfig: applyUpdateConfigFlags(args, 'update', spec.UpdateConfig),
       RollbackConfig: applyUpdateConfigFlags(args, 'rollback', spec.RollbackConfig),
     }),
-  }
+  })
 }
 
 /**
@@ -282,45 +281,9 @@ function updateNetworks(
   return { Networks: [...previous.filter(({ Target: target }) => !excluded.has(target)), ...added] }
 }
 
-function updateEndpoint(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
-  const mode = parseEndpointMode(args)
-  const added = args.list('publish-add').flatMap(parsePublish)
-  const removed = args.list('publish-rm').flatMap(parsePublish)
-  if (mode === undefined && added.length + removed.length === 0) return {}
-  const previous = spec.EndpointSpec?.Ports ?? []
-  const remaining = previous.filter(
-    (port) =>
-      !removed.some((other) => hasSameTarget(port, other)) &&
-      !added.some((other) => hasSamePublishedPort(port, other)),
-  )
-  return {
-    EndpointSpec: {
-      ...spec.EndpointSpec,
-      ...withoutUndefined({ Mode: mode }),
-      Ports: [...remaining, ...added],
-    },
-  }
-}
-
-function hasSameTarget(item: PortConfig, other: PortConfig): boolean {
-  return item.TargetPort === other.TargetPort && protocolOf(item) === protocolOf(other)
-}
-
-/**
- * Returns whether two mappings publish the same port. A published port maps to a single target, so
- * the later mapping replaces the earlier one.
- */
-function hasSamePublishedPort(item: PortConfig, other: PortConfig): boolean {
-  return (
-    item.PublishedPort !== undefined &&
-    item.PublishedPort !== 0 &&
-    item.PublishedPort === other.PublishedPort &&
-    protocolOf(item) === protocolOf(other)
-  )
-}
-
-function protocolOf({ Protocol: protocol = 'tcp' }: PortConfig): string {
-  return protocol
+function updateEndpointMode(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
+  const Mode = parseEndpointMode(args)
+  return Mode === undefined ? {} : { EndpointSpec: { ...spec.EndpointSpec, Mode } }
 }
 
 /** @throws CommandError if the service is not replicated */

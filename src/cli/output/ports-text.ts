@@ -3,7 +3,7 @@ import type { PortJson } from '../../client/swarm-json.ts'
 
 /**
  * Formats the ports of one publish mode, sorted by published port: `*:8080->80/tcp,
- * *:8443->443/tcp`.
+ * 127.0.0.1:8443->443/tcp`.
  */
 export function portsText(
   ports: readonly PortJson[] | undefined,
@@ -13,6 +13,15 @@ export function portsText(
   return (ports ?? [])
     .filter((port) => port.PublishMode === mode)
     .toSorted((a, b) => a.PublishedPort - b.PublishedPort)
-    .map((port) => `*:${port.PublishedPort}->${port.TargetPort}/${port.Protocol}`)
+    .flatMap((port) => mappings(port))
     .join(separator)
+}
+
+function mappings(port: PortJson): string[] {
+  const { SkeinAddresses: addresses = ['*'] } = port
+  const mapping = `${port.PublishedPort}->${port.TargetPort}/${port.Protocol}`
+  if (addresses.length === 0) return [`${mapping} (no matching address)`]
+  return addresses.map(
+    (address) => `${address.includes(':') ? `[${address}]` : address}:${mapping}`,
+  )
 }

@@ -3,11 +3,12 @@
  * stack deploy` sends, so that either tool can update the other's services without replacing any
  * tasks. The behaviour follows docker/cli `cli/compose/convert/service.go`.
  */
-import { hostAddressError } from '../../formats/published-address.ts'
 import { parseCpus } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
-import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
+import { parseHostAddress, withPublications } from '../../store/specs/published-addresses.ts'
+import type { Publication } from '../../store/specs/published-addresses.ts'
+import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import { buildContainerSpec } from './container-spec.ts'
 import type { StackContext } from '../file-references.ts'
 import { networkNames } from './object-specs.ts'
@@ -33,7 +34,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   if (image === '') {
     throw new PathError(path, 'no image specified: set "image", or set "build" and pass --build')
   }
-  return {
+  const spec = {
     Name: nameInSwarm(context.name, name),
     Labels: { ...stackLabels(context.name, deploy.labels), [IMAGE_LABEL]: image },
     TaskTemplate: {
@@ -52,8 +53,9 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
       UpdateConfig: buildUpdateConfig(deploy.update_config),
       RollbackConfig: buildUpdateConfig(deploy.rollback_config),
     }),
-    EndpointSpec: buildEndpointSpec(service, path),
+    EndpointSpec: withoutUndefined({ Mode: deploy.endpoint_mode }),
   }
+  return withPublications(spec, buildPorts(service, path))
 }
 
 function buildResources(
@@ -203,26 +205,22 @@ function buildUpdateConfig(config: Deploy['update_config']): UpdateConfig | unde
   }
 }
 
-function buildEndpointSpec(
-  { ports = [], deploy }: Service,
-  path: Path,
-): NonNullable<ServiceSpec['EndpointSpec']> {
-  const portConfigs = ports.map((port, index): PortConfig => {
-    const { target, protocol } = port
+function buildPorts({ ports = [] }: Service, path: Path): readonly Publication[] {
+  const publications = ports.map((entry, index): Publication => {
+    const { target, protocol } = entry
     if (target === undefined) throw new PathError([...path, 'ports', index], 'a target is required')
-    const reason = hostAddressError(port.host_ip ?? '')
+    const parsed = parseHostAddress(entry.host_ip ?? '')
     // Omit the index from the path. After port ranges are expanded and files are merged, it no
     // longer matches the position in the file.
-    if (reason !== undefined) throw new PathError([...path, 'ports'], `port ${target}: ${reason}`)
-    return {
-      ...withoutUndefined({ Name: port.name, Protocol: protocol }),
-      TargetPort: target,
-      ...withoutEmpty({ PublishedPort: port.published, PublishMode: port.mode }),
+    if (typeof parsed === 'string') {
+      throw new PathError([...path, 'ports'], `port ${target}: ${parsed}`)
     }
+    const port = {
+      ...withoutUndefined({ Name: entry.name, Protocol: protocol }),
+      TargetPort: target,
+      ...withoutEmpty({ PublishedPort: entry.published, PublishMode: entry.mode }),
+    }
+    return { port, ...parsed }
   })
-  const sorted = portConfigs.toSorted((a, b) => (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0))
-  return {
-    ...withoutUndefined({ Mode: deploy?.endpoint_mode }),
-    ...(sorted.length === 0 ? {} : { Ports: sorted }),
-  }
+  return publications.toSorted((a, b) => (a.port.PublishedPort ?? 0) - (b.port.PublishedPort ?? 0))
 }

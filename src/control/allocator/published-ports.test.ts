@@ -1,7 +1,10 @@
 /** Tests port allocation against the real store and control plane. */
 import test from 'ava'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { formatForLabels } from '../../store/specs/service-labels.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { portAddressWarnings } from '../commands/port-addresses.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 
 function specWithPorts(name: string, ...Ports: readonly PortConfig[]): ServiceSpec {
@@ -41,4 +44,52 @@ test('ports that nodes use to talk to each other are rejected', async (t) => {
   })
   t.throws(() => create({ PublishedPort: 305 }), { message: /for the containers' DNS resolver/ })
   t.notThrows(() => create({ PublishedPort: 2399, Protocol: 'udp' }))
+})
+
+function withAddresses(spec: ServiceSpec, value: string): ServiceSpec {
+  return { ...spec, Labels: { 'skein.publish': value } }
+}
+
+test('a port keeps its number when it gets an address, and its address until it is gone', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(1)
+  swarm.createService(specWithPorts('first', { TargetPort: 80 }))
+  const id = swarm.createService(specWithPorts('web', { TargetPort: 80 }))
+  await swarm.settle()
+  const [before] = swarm.service(id).endpoint?.ports ?? []
+  swarm.updateService(id, (spec) => withAddresses(spec, ' [::1]::80/TCP,\n127.0.0.1:0:80'))
+  await swarm.settle()
+  const expected = [{ ...before, addresses: ['127.0.0.1', '::1'] }]
+  t.deepEqual(swarm.service(id).endpoint?.ports, expected)
+  swarm.updateService(id, () => specWithPorts('web'))
+  t.deepEqual(swarm.service(id).endpoint?.ports, expected, 'the allocator has not run yet')
+  await swarm.settle()
+  t.deepEqual(swarm.service(id).endpoint?.ports, [])
+})
+
+test('an address does not free a port for other services, and SCTP cannot use loopback', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(1)
+  const create = (name: string, value: string, Protocol: 'tcp' | 'sctp' = 'tcp'): string => {
+    const spec = specWithPorts(name, { TargetPort: 80, PublishedPort: 81, Protocol })
+    return swarm.createService(withAddresses(spec, value))
+  }
+  create('a', '127.0.0.1:81:80')
+  t.throws(() => create('b', '10.0.0.1:81:80'), { message: /even on different addresses$/ })
+  t.throws(() => create('c', '[::1]:81:80/sctp', 'sctp'), { message: /SCTP cannot be published/ })
+})
+
+test('warnings name the nodes without a matching address, and older releases', async (t) => {
+  const port = { TargetPort: 80, PublishedPort: 81 }
+  const spec = withAddresses(specWithPorts('web', port), '192.168.10.0/24:81:80')
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(3)
+  swarm.updateNode('n1', ({ description }) => ({
+    description: { ...description, addresses: ['192.168.10.7'] },
+  }))
+  t.deepEqual(portAddressWarnings(swarm.store, spec), [
+    'port 81:80 is not served on host-n0 and host-n2: no address matches 192.168.10.0/24',
+  ])
+  t.is(formatForLabels(spec.Labels), 3)
+  t.regex(portAddressWarnings(new FakeSwarm().store, spec).join(), /has no effect while a node/)
 })

@@ -1,14 +1,18 @@
 /**
  * Allocates published ports. An ingress port belongs to one service at a time, per protocol. A
- * host-mode port can be shared only with other host-mode ports. Unspecified ports are allocated
- * from 30000–32767 and stay with the service for its lifetime. In Docker, each node picks its own
- * number for an unspecified host-mode port. Skein uses the same number on every node, so that
- * clients know which port to connect to. Source: SwarmKit's `manager/controlapi/service.go` for
- * conflicts and `portallocator.go` for the range.
+ * host-mode port can be shared only with other host-mode ports. Both rules ignore the addresses
+ * that a port is published on. Unspecified ports are allocated from 30000–32767 and stay with the
+ * service for its lifetime. In Docker, each node picks its own number for an unspecified host-mode
+ * port. Skein uses the same number on every node, so that clients know which port to connect to.
+ * Source: SwarmKit's `manager/controlapi/service.go` for conflicts and `portallocator.go` for the
+ * range.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
+import { features } from '../../store/features.ts'
+import { addressesOf, labelEntries } from '../../store/specs/published-addresses.ts'
 import { portKey } from '../../store/tables/services.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
@@ -52,7 +56,12 @@ export function assertPortsFree(store: StoreView, spec: ServiceSpec, serviceId?:
       .find('services', 'port', portKey(port))
       .filter(({ id }) => id !== serviceId)
     const conflict = findConflict([port], others)
-    if (conflict !== undefined) throw new SwarmError('INVALID_ARGUMENT', conflict)
+    if (conflict === undefined) continue
+    const hasAddresses = [spec, ...others.map((other) => other.spec)].some(
+      ({ Labels }) => labelEntries(Labels).length > 0,
+    )
+    const note = hasAddresses ? '; services cannot share a port, even on different addresses' : ''
+    throw new SwarmError('INVALID_ARGUMENT', `${conflict}${note}`)
   }
 }
 
@@ -150,7 +159,18 @@ export function allocatePorts(plan: Plan, service: Service): readonly AllocatedP
     own.add(portKey(allocated))
     allocatedPorts.push(allocated)
   }
-  return allocatedPorts
+  return features(plan.store).portAddresses
+    ? withAddresses(allocatedPorts, service.spec)
+    : allocatedPorts
+}
+
+/** Adds the addresses from the spec's label. `ports` are in the same order as the spec's ports. */
+function withAddresses(ports: readonly AllocatedPort[], spec: ServiceSpec): AllocatedPort[] {
+  const entries = labelEntries(spec.Labels)
+  return ports.map((port, index) => {
+    const addresses = addressesOf(entries, at(spec.EndpointSpec?.Ports ?? [], index))
+    return addresses.length === 0 ? port : { ...port, addresses }
+  })
 }
 
 /** Returns a function that finds the other services that hold or request a port, in the plan. */
@@ -182,7 +202,7 @@ function pickPort(
   isUsed: (port: AllocatedPort) => boolean,
 ): number | undefined {
   if (port.publishedPort !== 0) return port.publishedPort
-  const previous = service.endpoint?.ports.find((held) =>
+  const previous = service.endpoint?.ports.find(({ addresses: _addresses, ...held }) =>
     isDeepStrictEqual({ ...held, publishedPort: 0 }, port),
   )
   if (previous !== undefined && !isUsed(previous)) return previous.publishedPort

@@ -23,6 +23,7 @@ import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
+import { portAddressProblem } from './port-addresses.ts'
 import { assertSwapSupported } from './swap.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
@@ -57,7 +58,7 @@ export function createService(
   }
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
-  assertValidLabels(spec)
+  assertValidLabels(store, spec)
   assertValidMounts(store, spec)
   assertSwapSupported(store, spec)
   assertPortsFree(store, spec)
@@ -103,7 +104,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   }
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
-  assertValidLabels(spec, service.spec)
+  assertValidLabels(store, spec, service.spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertSwapSupported(store, spec)
   assertVolumeOptionsUnchanged(store, service, spec)
@@ -326,12 +327,13 @@ function assertValidJob(store: StoreView, spec: ServiceSpec): void {
 }
 
 /** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
-function assertValidLabels(spec: ServiceSpec, current?: ServiceSpec): void {
+function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: ServiceSpec): void {
   const isParsed = !invalidLabels(spec.Labels).has(AUTOSCALE_LABEL)
   const problem =
     labelProblem(spec.Labels ?? {}, current?.Labels) ??
     contractProblem(spec) ??
     scheduleProblem(spec, current) ??
+    portAddressProblem(store, spec) ??
     (isParsed ? autoscaleProblem(spec) : undefined)
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)

@@ -28,10 +28,19 @@ export interface Cluster {
 export async function openSwarm(startup: Startup, host: Host, engine: Engine): Promise<Cluster> {
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
-  const { membership, kernel, keeper, deadlines } = host
+  const { membership, kernel, keeper, deadlines, addressWatch } = host
   const relayListener = new RelayListener(refs.containerServer.get)
   const hooks = new MemberHooks()
-  const memberComponents = { ...base, ...engine, kernel, keeper, deadlines, relayListener, hooks }
+  const memberComponents = {
+    ...base,
+    ...engine,
+    kernel,
+    keeper,
+    deadlines,
+    addressWatch,
+    relayListener,
+    hooks,
+  }
   const swarm = await Swarm.open<MemberServices>(
     {
       ...base,

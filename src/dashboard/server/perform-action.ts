@@ -60,8 +60,7 @@ async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> 
         ForceUpdate: nextForceUpdate(count),
       }))
     case 'roll-back':
-      await api.rollBackService(await api.service(action.service))
-      return []
+      return (await api.rollBackService(await api.service(action.service))).Warnings ?? []
     case 'set-availability':
       await updateNode(api, action.node, { availability: action.availability })
       return []

@@ -5,6 +5,7 @@
  * exists. The in-memory record of the installed marks is trusted until a change fails. Then, as at
  * start-up, all marks are installed again.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
 import type { DesiredPlacements } from './desired-placements.ts'
@@ -75,8 +76,12 @@ export class AppliedMarks {
   ): Promise<void> {
     const isInstalled = (mark: number): boolean => (installed.get(mark) ?? []).length > 0
     const isDesired = (mark: number): boolean => this.#desiredMarks(mark).length > 0
-    const removed = marks.filter((mark) => isInstalled(mark) && !isDesired(mark))
-    const added = marks.filter((mark) => !isInstalled(mark) && isDesired(mark))
+    // A mark whose addresses have changed is removed and added in the same transaction.
+    const changed = marks.filter(
+      (mark) => !isDeepStrictEqual(installed.get(mark) ?? [], this.#desiredMarks(mark)),
+    )
+    const removed = changed.filter((mark) => isInstalled(mark))
+    const added = changed.filter((mark) => isDesired(mark))
     if (removed.length + added.length === 0) return
     // The record of the installed marks is invalid until the change succeeds.
     this.#installed = undefined

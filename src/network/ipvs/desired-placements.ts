@@ -4,7 +4,8 @@
  *
  * Invariant: no two servers have the same mark. If several servers claim a mark, the one with the
  * lowest ID owns it, regardless of insertion order. The others are reported as failures, and one of
- * them takes over when the owner is removed.
+ * them takes over when the owner is removed. Servers that differ from the owner only in their
+ * address share its mark instead.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -14,7 +15,7 @@ import type { BalancerFailure, Scheduler, ServerChange, VirtualServer } from '..
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import { flowsToFlush } from './dropped-flows.ts'
-import { buildPlacement, samePlacement } from './placement.ts'
+import { buildPlacement, samePlacement, withAddressOf } from './placement.ts'
 import type { IpvsConfig } from './placement.ts'
 import type { TableService } from './table.ts'
 
@@ -154,10 +155,18 @@ export class DesiredPlacements {
   #resolveOwner(mark: number, affected: MutablePlacementChange): void {
     const [first = '', ...others] = [...(this.#claims.get(mark) ?? [])].toSorted()
     this.#failures.delete(first)
-    for (const id of others)
-      this.#failures.set(id, `${id}: its port or address is already used by ${first}`)
     const before = this.#owners.get(mark)
-    const after = this.#requested.get(first)
+    let after = this.#requested.get(first)
+    for (const id of others) {
+      const other = this.#requested.get(id)
+      const shared = after && other && withAddressOf(after, other.server)
+      if (shared === undefined) {
+        this.#failures.set(id, `${id}: its port or address is already used by ${first}`)
+      } else {
+        this.#failures.delete(id)
+        after = shared
+      }
+    }
     if (before === after) return
     if (after === undefined) this.#owners.delete(mark)
     else this.#owners.set(mark, after)

@@ -4,6 +4,7 @@
  */
 import test from 'ava'
 import * as fc from 'fast-check'
+import { systemClock } from '../../base/clock.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { SCHEDULERS } from '../../store/specs/service-labels.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
@@ -301,7 +302,7 @@ const MARKS: readonly PacketMark[] = [
 ]
 
 kernelTest(
-  'marks are stored in four maps and can be changed individually, adopted and removed',
+  'marks are stored in maps and can be changed individually, adopted and removed',
   async (t, sandbox) => {
     const { native, netns, run } = sandbox
     const options = { table: 'skein_test_lb', netns }
@@ -327,6 +328,36 @@ kernelTest(
     await second.remove()
     t.is(run('nft list tables'), '')
     second.close()
+  },
+)
+
+kernelTest(
+  'the addresses of a port share a mark, which follows their changes',
+  async (t, sandbox) => {
+    const marks = await NftMarks.open(sandbox.native, {
+      table: 'skein_test_lb',
+      netns: sandbox.netns,
+    })
+    t.teardown(() => marks.close())
+    const desired = new DesiredPlacements(new TimeSlices(systemClock))
+    const applied = new AppliedMarks({ marks, desired, isRejected: () => false })
+    for (const addresses of [
+      ['0.0.0.0'],
+      ['10.1.0.1', '10.2.0.1'],
+      ['10.2.0.1'],
+      ['0.0.0.0'],
+      [],
+    ]) {
+      const servers = addresses.map((address) => server({ id: address, address }))
+      applied.markDirty((await desired.change(diffServers(desired.servers, servers))).marks)
+      await applied.install()
+      t.deepEqual(desired.failures(), [])
+      const elements = sandbox
+        .run('nft list ruleset')
+        .matchAll(/(?:(\S+) \. )?tcp \. 80 : 0xfe060050/g)
+      t.deepEqual([...elements].map(([, address = '0.0.0.0']) => address).toSorted(), addresses)
+      t.false(await marks.check())
+    }
   },
 )
 

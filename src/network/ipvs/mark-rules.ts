@@ -18,14 +18,16 @@ import { AFTER_IPVS, BEFORE_IPVS, HALF_CLOSE_CHAINS, ON_REPLY } from './half-clo
 import type { PacketMark } from './placement.ts'
 
 /**
- * For each family, one map from address to mark and one from protocol and port to mark. The set
- * `given` holds all marks.
+ * For each family, the marks of virtual addresses, of ports on all addresses, and of ports on one
+ * address. The set `given` holds all marks.
  */
 const MARK_MAPS = {
   vips: { key: ['ipv4_addr'], data: 'mark' },
   vips6: { key: ['ipv6_addr'], data: 'mark' },
   ports: { key: ['inet_proto', 'inet_service'], data: 'mark' },
   ports6: { key: ['inet_proto', 'inet_service'], data: 'mark' },
+  bound: { key: ['ipv4_addr', 'inet_proto', 'inet_service'], data: 'mark' },
+  bound6: { key: ['ipv6_addr', 'inet_proto', 'inet_service'], data: 'mark' },
   given: { key: ['mark'] },
 } as const satisfies Readonly<Record<string, SetType>>
 
@@ -37,15 +39,18 @@ interface MarkElement {
   readonly element: SetElement
 }
 
-const MARK_BY_PORT = 'meta l4proto { tcp, udp, sctp } meta mark set meta l4proto . th dport map'
+const MARK_LOCAL = 'fib daddr type local meta l4proto { tcp, udp, sctp } meta mark set'
+const PORT = 'meta l4proto . th dport'
 const ASSIGN_CHAIN = `  chain assign {
     meta mark set ip daddr map @vips return
     meta mark set ip6 daddr map @vips6 return
     ct state established,related return
     ip daddr 127.0.0.0/8 return
     ip6 daddr ::1 return
-    meta nfproto ipv4 fib daddr type local ${MARK_BY_PORT} @ports
-    meta nfproto ipv6 fib daddr type local ${MARK_BY_PORT} @ports6
+    meta nfproto ipv4 ${MARK_LOCAL} ${PORT} map @ports return
+    meta nfproto ipv6 ${MARK_LOCAL} ${PORT} map @ports6 return
+    meta nfproto ipv4 ${MARK_LOCAL} ip daddr . ${PORT} map @bound
+    meta nfproto ipv6 ${MARK_LOCAL} ip6 daddr . ${PORT} map @bound6
   }`
 
 const UNMARK = 'meta mark @given meta mark set 0'
@@ -84,15 +89,19 @@ export function markRules(name: string, delaysFin: boolean): TypedRules<MarkMap>
 
 /** Returns the map and set elements that install a mark. */
 export function markElements(packetMark: PacketMark): readonly MarkElement[] {
-  return [mapElement(packetMark), { set: 'given', element: { key: [String(packetMark.mark)] } }]
+  return [...mapElements(packetMark), { set: 'given', element: { key: [String(packetMark.mark)] } }]
 }
 
-function mapElement({ mark, packets }: PacketMark): MarkElement {
+function mapElements({ mark, packets }: PacketMark): readonly MarkElement[] {
   const data = String(mark)
   if (packets.type === 'port') {
     const key = [packets.protocol, String(packets.port)]
-    return { set: packets.family === 'ipv6' ? 'ports6' : 'ports', element: { key, data } }
+    const isIpv6 = packets.family === 'ipv6'
+    const bound = packets.addresses?.map((address): MarkElement => {
+      return { set: isIpv6 ? 'bound6' : 'bound', element: { key: [address, ...key], data } }
+    })
+    return bound ?? [{ set: isIpv6 ? 'ports6' : 'ports', element: { key, data } }]
   }
   const set = familyOf(packets.address) === AF_INET6 ? 'vips6' : 'vips'
-  return { set, element: { key: [packets.address], data } }
+  return [{ set, element: { key: [packets.address], data } }]
 }

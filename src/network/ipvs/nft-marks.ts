@@ -62,6 +62,8 @@ export class NftMarks implements PacketMarks {
       vips6: [],
       ports: [],
       ports6: [],
+      bound: [],
+      bound6: [],
       given: [],
     }
     for (const { set, element } of desired.flatMap(markElements)) fullSets[set].push(element)

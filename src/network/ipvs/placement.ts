@@ -5,6 +5,7 @@
  * - The mark of a virtual address is the address as a number. Marks of published ports lie in
  *   254.0.0.0/8, which no network uses. IPv6 has separate marks: a virtual address uses the
  *   corresponding IPv4 address with its top bit flipped, and published ports use 252.0.0.0/8.
+ * - A port that is published on several addresses of one family has one mark and one service.
  * - A firewall-mark service accepts every port of an address, and destinations with port 0 preserve
  *   the original destination port.
  * - A published port with no backend that accepts new connections gets no mark. Its packets go to
@@ -22,6 +23,7 @@ import { AF_INET6, addressBytes, familyOf } from '../netlink/rtnetlink/address.t
 import { WEIGHT_MAX } from '../netlink/generic/ipvs.ts'
 import type { DestinationOptions, ServiceOptions } from '../netlink/generic/ipvs.ts'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
+import { ANY_ADDRESS } from '../ports.ts'
 import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
 import { schedulerFor } from './schedulers.ts'
 import { tableService } from './table.ts'
@@ -46,6 +48,8 @@ export interface PacketMark {
         readonly family: ServerFamily
         readonly protocol: keyof typeof PROTOCOL_NUMBER
         readonly port: number
+        /** Absent for all of this node's addresses. */
+        readonly addresses?: readonly string[]
       }
 }
 
@@ -124,6 +128,24 @@ export function samePlacement(a: VirtualServer, b: VirtualServer): boolean {
   )
 }
 
+/**
+ * Returns a placement that also serves the address of `other`, or undefined unless the two servers
+ * differ only in their address.
+ */
+export function withAddressOf(placement: IpvsConfig, other: VirtualServer): IpvsConfig | undefined {
+  const { server } = placement
+  if (!isBound(server) || !isBound(other) || server.address === other.address) return undefined
+  if (!samePlacement(server, { ...other, address: server.address })) return undefined
+  const marks = placement.marks.map(({ mark, packets }) => {
+    if (packets.type !== 'port') return { mark, packets }
+    return {
+      mark,
+      packets: { ...packets, addresses: [...(packets.addresses ?? []), other.address] },
+    }
+  })
+  return { ...placement, marks }
+}
+
 function checkBackend(server: VirtualServer, backend: Backend): void {
   const { id, protocol } = server
   const { taskId, address, port, weight } = backend
@@ -181,7 +203,13 @@ function masqueradeOptions(weight: number): DestinationOptions {
 function markedPackets(server: VirtualServer): PacketMark['packets'] {
   const { protocol, address, port } = server
   if (protocol === 'any') return { type: 'address', address }
-  return { type: 'port', family: serverFamily(server), protocol, port }
+  const packets = { type: 'port', family: serverFamily(server), protocol, port } as const
+  return isBound(server) ? { ...packets, addresses: [address] } : packets
+}
+
+/** Whether a server is a published port on one address. */
+function isBound(server: VirtualServer): boolean {
+  return server.protocol !== 'any' && server.address !== ANY_ADDRESS[serverFamily(server)]
 }
 
 function serverFamily({ address }: VirtualServer): ServerFamily {

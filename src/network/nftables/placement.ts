@@ -14,7 +14,8 @@
  */
 import { at } from '../../base/assert.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
-import { ANY_ADDRESS, addressFamily, isLoopbackAddress } from '../ports.ts'
+import { isLoopbackAddress } from '../../store/port-addresses.ts'
+import { ANY_ADDRESS, addressFamily } from '../ports.ts'
 import type { AddressFamily, Backend, VirtualServer } from '../ports.ts'
 import { REFUSE_CHAIN, pickChainName } from './base-ruleset.ts'
 import type { FrontendKind } from './base-ruleset.ts'

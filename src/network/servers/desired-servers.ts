@@ -1,7 +1,8 @@
 /**
  * Pure functions that derive the desired load balancer state from the store. There is one virtual
  * server for each published port and, if the driver supports them, one for each virtual address of
- * a service. IPv6 adds a second server for each (`ipv6-servers.ts`).
+ * a service. IPv6 adds a second server for each (`ipv6-servers.ts`). A port that is published on
+ * certain addresses has one server for each of them that this node has.
  *
  * Invariants:
  * - A replica is a backend while it is observed running on a node that is not down. RUNNING means
@@ -33,7 +34,8 @@ import { buildIpv6PortServer, buildIpv6VirtualServer } from './ipv6-servers.ts'
 import type { Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath } from '../underlay.ts'
 import type { ReachabilityLookup } from '../underlay.ts'
-import { ANY_ADDRESS } from '../ports.ts'
+import { ANY_ADDRESS, addressFamily } from '../ports.ts'
+import { matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
 
 /** Weight of a replica on this node or on a directly linked node. */
 const WEIGHT_DIRECT = 4
@@ -65,6 +67,8 @@ export interface NetworkInputs {
   readonly reachabilityOf?: ReachabilityLookup
   /** Whether the driver supports virtual addresses. */
   readonly hasVirtualAddresses?: boolean
+  /** Returns this host's addresses other than loopback. If omitted, it has none. */
+  readonly hostAddresses?: () => readonly string[]
 }
 
 /** Returns the node's desired virtual servers, ordered by service ID and port. */
@@ -115,11 +119,27 @@ function publishedServers(context: ServiceContext): VirtualServer[] {
     const proxy = protocol === 'tcp' ? proxyProtocolOption(service) : {}
     const balancing = { ...schedulerOption(service), ...proxy, backends }
     const server = { id, protocol, address, port: publishedPort, ...balancing }
+    if (port.addresses !== undefined) return boundServers(context, server, port)
     const isWildcard = options.hasIpv6 === true && address === ANY_ADDRESS.ipv4
     return [
       server,
       ...toList(isWildcard ? buildIpv6PortServer(ipv6Context(context), server) : undefined),
     ]
+  })
+}
+
+/** Returns a copy of `server` for each of this node's addresses that the port is published on. */
+function boundServers(
+  context: ServiceContext,
+  server: VirtualServer,
+  port: AllocatedPort,
+): VirtualServer[] {
+  const { inputs, options } = context
+  const own = [ownLoopback(options.listenAddress), ...(inputs.hostAddresses?.() ?? [])]
+  return matchAddresses(port, own).flatMap((address) => {
+    const template =
+      addressFamily(address) === 'ipv6' ? buildIpv6PortServer(ipv6Context(context), server) : server
+    return template === undefined ? [] : [{ ...template, id: `${server.id}/${address}`, address }]
   })
 }
 

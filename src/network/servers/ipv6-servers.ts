@@ -14,7 +14,8 @@ import { isIPv6 } from 'node:net'
 import { hasIpv6, toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../store/ipv6.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { ANY_ADDRESS, isLoopbackAddress } from '../ports.ts'
+import { isLoopbackAddress } from '../../store/port-addresses.ts'
+import { ANY_ADDRESS } from '../ports.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 
 /** Suffix of the IDs of IPv6 servers. */

@@ -30,6 +30,8 @@ interface DerivationSources {
   /** If omitted, every node is assumed to be directly reachable. */
   readonly linkTo?: ((nodeId: string) => LinkState) | undefined
   readonly reachabilityOf?: ReachabilityLookup
+  /** Returns this host's addresses other than loopback. */
+  readonly hostAddresses?: (() => readonly string[]) | undefined
 }
 
 /** The last observed reachability of a node. */
@@ -54,6 +56,10 @@ export class ServerDerivation {
   readonly #ownTasks: TaskSnapshot
   /** States of the links that a server depends on. */
   readonly #links = new Map<string, ObservedLink>()
+  /** Services whose servers depend on this host's addresses. */
+  readonly #addressUsers = new Set<string>()
+  /** This host's addresses, which are read at most once per refresh. */
+  #hostAddresses: readonly string[] | undefined
 
   constructor(sources: DerivationSources, options: DerivationOptions) {
     this.#sources = sources
@@ -64,6 +70,11 @@ export class ServerDerivation {
   /** The desired servers by ID. */
   get servers(): ReadonlyMap<string, VirtualServer> {
     return this.#servers
+  }
+
+  /** Whether any server depends on this host's addresses. */
+  get usesHostAddresses(): boolean {
+    return this.#addressUsers.size > 0
   }
 
   /** Total number of entries retained. Nothing is retained for objects that have been removed. */
@@ -91,8 +102,14 @@ export class ServerDerivation {
     this.#areLinksStale = true
   }
 
+  onHostAddressesChanged(): void {
+    this.#hostAddresses = undefined
+    for (const id of this.#addressUsers) this.#stale.add(id)
+  }
+
   /** Derives the stale services again and returns the change since the last refresh. */
   async refresh(): Promise<ServerChange> {
+    this.#hostAddresses = undefined
     for (const { serviceId } of this.#ownTasks.refresh() ?? []) this.#stale.add(serviceId)
     await this.#refreshLinks()
     if (this.#isAllStale) {
@@ -197,12 +214,17 @@ export class ServerDerivation {
   #derive(serviceId: string, before: Map<string, VirtualServer | undefined>): void {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', serviceId)
+    this.#addressUsers.delete(serviceId)
     const inputs = {
       ...this.#options,
       store,
       linkTo: (nodeId: string) => this.#cachedLink(nodeId).state,
       reachabilityOf: (nodeId: string) => this.#cachedLink(nodeId).reachability,
       own: ownTasks && this.#ownTasks.forService(serviceId),
+      hostAddresses: () => {
+        this.#addressUsers.add(serviceId)
+        return (this.#hostAddresses ??= this.#sources.hostAddresses?.() ?? [])
+      },
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)
     const ids = servers.map(({ id }) => id)

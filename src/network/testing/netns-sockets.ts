@@ -3,6 +3,7 @@
  * namespace that it was created in, so this thread enters the namespace just for the `socket(2)`
  * call and then hands the descriptor to Node.
  */
+import type { Socket as DatagramSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import { Socket } from 'node:net'
@@ -102,6 +103,11 @@ export async function listenInNetns(
 ): Promise<void> {
   server.listen({ fd: boundSocket(netns, SOCK_STREAM, address, port) })
   await once(server, 'listening')
+}
+
+/** Binds a UDP socket to a port of all IPv4 addresses in the namespace at `netns`. */
+export function bindInNetns(socket: DatagramSocket, netns: string, port: number): void {
+  socket.bind({ fd: boundSocket(netns, SOCK_DGRAM, '0.0.0.0', port) })
 }
 
 /** A raw socket for one IP protocol, bound to one address. */

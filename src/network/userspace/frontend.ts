@@ -5,6 +5,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import type { VirtualServer } from '../ports.ts'
 import type { Scheduling } from './backend-set.ts'
 import type { DialResources } from './dial.ts'
@@ -33,6 +34,14 @@ export interface FrontendContext extends DialResources {
   readonly limits: UserspaceLimits
   readonly scheduling: Scheduling
   readonly budget: ConnectionBudget
+}
+
+/**
+ * Whether a client may use this server. If another program has enabled `route_localnet`, as
+ * kube-proxy does, the kernel delivers packets from containers and neighbours to 127.0.0.1.
+ */
+export function admitsClient({ address }: VirtualServer, clientAddress = ''): boolean {
+  return !isLoopbackAddress(address) || isLoopbackAddress(clientAddress)
 }
 
 /** Describes a bind error. */

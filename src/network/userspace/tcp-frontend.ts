@@ -6,7 +6,7 @@ import { createServer } from 'node:net'
 import type { Server, Socket } from 'node:net'
 import type { VirtualServer } from '../ports.ts'
 import { BackendSet } from './backend-set.ts'
-import { describeBindError } from './frontend.ts'
+import { admitsClient, describeBindError } from './frontend.ts'
 import type { Frontend, FrontendContext } from './frontend.ts'
 import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
 import { resetSocket } from './relay.ts'
@@ -92,7 +92,7 @@ export class TcpFrontend implements Frontend {
 
   #onClient(client: Socket): void {
     const { budget } = this.#context
-    if (this.#closed || !budget.tryAcquire()) {
+    if (this.#closed || !admitsClient(this.#server, client.remoteAddress) || !budget.tryAcquire()) {
       // An error just closes the socket.
       client.on('error', () => {})
       resetSocket(client)

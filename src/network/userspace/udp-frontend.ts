@@ -18,7 +18,7 @@ import type { BackendEntry } from './backend-set.ts'
 import { SocketLink, StreamLink } from './datagram-link.ts'
 import type { DatagramLink } from './datagram-link.ts'
 import { dialDatagrams } from './dial.ts'
-import { describeBindError } from './frontend.ts'
+import { admitsClient, describeBindError } from './frontend.ts'
 import type { Frontend, FrontendContext } from './frontend.ts'
 
 /** A UDP virtual server. */
@@ -101,6 +101,7 @@ export class UdpFrontend implements Frontend {
   }
 
   #openSession(socket: Socket, key: string, client: RemoteInfo): UdpSession | undefined {
+    if (!admitsClient(this.#server, client.address)) return undefined
     const entry = this.#backends.pick(new Set(), { remoteAddress: client.address })
     if (entry === undefined) return undefined
     const { limits } = this.#context

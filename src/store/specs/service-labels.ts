@@ -13,6 +13,7 @@ import {
 } from './device-options.ts'
 import { SCHEDULE_LABELS } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
+import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
 import { RUNTIME_LABEL, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
@@ -119,6 +120,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     },
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
+  [PUBLISH_LABEL, { problem: publishValueProblem, since: requiredFormat('portAddresses') }],
   [REBALANCE_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('rebalancing') }],
   [
     RUNTIME_LABEL,

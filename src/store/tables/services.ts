@@ -27,6 +27,11 @@ export interface AllocatedPort {
   readonly targetPort: number
   readonly publishedPort: number
   readonly publishMode: 'ingress' | 'host'
+  /**
+   * The addresses and subnets from the label `skein.publish`; absent for all addresses. Nodes read
+   * this copy, because a removed port outlives its entry in the label until the allocator has run.
+   */
+  readonly addresses?: readonly string[]
 }
 
 /** Where the node-local volumes of a slot were when a backup was made. */
@@ -112,6 +117,7 @@ export const allocatedPorts = listOf(
     targetPort: natural,
     publishedPort: natural,
     publishMode: oneOf(['ingress', 'host']),
+    addresses: maybe(listOf(text)),
   }),
 )
 

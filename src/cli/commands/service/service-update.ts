@@ -35,7 +35,7 @@ export const update: Command = withDryRun({
     const isRollback = args.flag('rollback')
     if (isRollback) rejectSpecFlags(args)
     const service = await api.service(args.positionals[0] ?? '')
-    if (isRollback) await api.rollBackService(service)
+    if (isRollback) printWarnings(context, await api.rollBackService(service))
     else await applyUpdate(context, { api, args, service })
     return printNameAndWait(context, args, service, { isRollback })
   },
@@ -50,7 +50,7 @@ export const rollback: Command = withDryRun({
   async run(context, args) {
     const api = new SwarmApi(context.client)
     const service = await api.service(args.positionals[0] ?? '')
-    await api.rollBackService(service)
+    printWarnings(context, await api.rollBackService(service))
     return printNameAndWait(context, args, service, { isRollback: true })
   },
 })
@@ -69,17 +69,24 @@ function rejectSpecFlags(args: Arguments): void {
 }
 
 async function applyUpdate(
-  { environment, console }: CommandContext,
+  context: CommandContext,
   options: { readonly api: SwarmApi; readonly args: Arguments; readonly service: ServiceJson },
 ): Promise<void> {
   const { api, args, service } = options
+  const { environment } = context
   const networkNames = await resolveNetworks(api, args)
   const files = await resolveSecretAndConfigFlags(api, args, '-add')
   const updated = applyUpdateFlags(args, service.Spec, { environment, networkNames, files })
   const spec = withScheduleFlags(args, updated)
   const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
   const query = args.has('replicas') ? { requireReplicas: '1' } : {}
-  const { Warnings } = await api.updateService(service, spec, headers, query)
+  printWarnings(context, await api.updateService(service, spec, headers, query))
+}
+
+function printWarnings(
+  { console }: CommandContext,
+  { Warnings }: { readonly Warnings: readonly string[] | null },
+): void {
   for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }
 

@@ -21,6 +21,8 @@ import type { AppliedProgress } from '../../../network/drain/progress.ts'
 import type { DrainResult } from '../../../network/servers/drain-connections.ts'
 import { LayeredBalancer } from '../../../network/layered-balancer.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
+import type { HostAddresses } from '../../../network/network.ts'
+import { matchAddresses, ownLoopback } from '../../../store/port-addresses.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { gatewayOf } from '../../../base/ipv4.ts'
 import type { DataPlane } from '../../../network/plane/plane.ts'
@@ -50,6 +52,7 @@ export interface MembershipNetworkComponents {
   readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>
   readonly dialer: RemoteDialer
   readonly links: PathLinks
+  readonly addressWatch: HostAddresses
   /** Opens a stream to another node's {@link MembershipNetwork.accept}. @throws UNAVAILABLE */
   readonly openPackets: CarrierComponents['openStream']
   readonly exchangeKeys: WireguardComponents['exchangeKeys']
@@ -141,13 +144,25 @@ export class MembershipNetwork {
 
   /** @throws RUNTIME_FAILED if a port that the task publishes in host mode is in use */
   async checkHostPorts({ ports }: Pick<Task, 'ports'>): Promise<void> {
-    const { listenAddress: address } = this.#options
-    for (const { publishMode, protocol, publishedPort: port } of ports) {
+    for (const hostPort of ports) {
+      const { publishMode, protocol, publishedPort: port } = hostPort
       if (publishMode !== 'host' || port === 0) continue
-      const problem = await this.#userspace.tryPort({ protocol, address, port })
-      if (problem === undefined) continue
-      throw new SwarmError('RUNTIME_FAILED', `${problem}; free the port or publish a different one`)
+      for (const address of this.#listenAddresses(hostPort)) {
+        const problem = await this.#userspace.tryPort({ protocol, address, port })
+        if (problem === undefined) continue
+        const advice = 'free the port or publish a different one'
+        throw new SwarmError('RUNTIME_FAILED', `${problem}; ${advice}`)
+      }
     }
+  }
+
+  #listenAddresses(port: Task['ports'][number]): readonly string[] {
+    const { listenAddress } = this.#options
+    if (port.addresses === undefined) return [listenAddress]
+    return matchAddresses(port, [
+      ownLoopback(listenAddress),
+      ...this.#components.addressWatch.read(),
+    ])
   }
 
   /** Accepts packets that another node sends over the mesh. @throws UNAVAILABLE */

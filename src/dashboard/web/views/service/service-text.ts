@@ -12,8 +12,9 @@ export function replicasText(service: ServiceSummary): string {
 }
 
 export function portsText({ Ports }: ServiceSummary): string {
-  return Ports.map(({ Published, Target, Protocol, Mode }) => {
-    const where = Mode === 'host' ? ' (host)' : ''
+  return Ports.map(({ Published, Target, Protocol, Mode, Addresses }) => {
+    const addresses = Addresses === undefined ? '' : ` on ${Addresses.join(' and ')}`
+    const where = `${addresses}${Mode === 'host' ? ' (host)' : ''}`
     return `${Published === 0 ? 'any' : Published} → ${Target}/${Protocol}${where}`
   }).join(', ')
 }
