@@ -119,7 +119,7 @@ test('a node refuses to trace for a worker', async (t) => {
   await t.throwsAsync(reports.next(), { code: 'PERMISSION_DENIED' })
 })
 
-test('a starting task is watched immediately, and its events are dropped if it turns out to be sandboxed', async (t) => {
+test('a starting task is watched immediately, and its events are dropped if it is sandboxed', async (t) => {
   const tasks = createStore()
     .list('tasks')
     .map((task) => ({ ...task, status: { ...task.status, state: 'starting' as const } }))
