@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo, Buildah and Chromium. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
+# skopeo, Buildah, containerd and Chromium. Requires root on Debian or Ubuntu. Programs that are already installed are
+# left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail
@@ -8,7 +9,8 @@ set -euo pipefail
 target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
 has_all() { for program; do has "$program" || return; done; }
-if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium; then
+if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
+  has containerd; then
   exit 0
 fi
 
@@ -45,6 +47,13 @@ unpack prometheus-alertmanager prometheus-alertmanager
 # Debian's Alertmanager does not start without its templates.
 if [ -d prometheus-alertmanager/usr/share/prometheus ]; then
   cp -r prometheus-alertmanager/usr/share/prometheus /usr/share/
+fi
+unpack containerd containerd
+if [ -d containerd ]; then
+  install -m 755 containerd/usr/bin/{ctr,containerd-shim-runc-v2} "$target"
+  # Only containerd gets runc. On the PATH, it would add two more rounds of the conformance tests.
+  mkdir -p /usr/local/libexec/skein-tests
+  target=/usr/local/libexec/skein-tests unpack runc runc
 fi
 if has docker && has docker-compose; then exit 0; fi
 

@@ -32,6 +32,7 @@ const PROBES = {
   docker: () => commandError('docker', '--version'),
   'docker-28': () =>
     commandError('sh', '-c', 'docker --version | grep -q " 28\\." || ! docker --version >&2'),
+  containerd: () => commandError('containerd', '--version'),
   dockerd: () => commandError('dockerd', '--version'),
   'docker-compose': () => commandError('docker-compose', '--version'),
   'docker-registry': () => commandError('docker-registry', '--version'),
