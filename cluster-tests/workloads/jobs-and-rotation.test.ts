@@ -6,10 +6,12 @@ import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { CommandResult } from '../../scripts/daemon-process.ts'
 import type { ScheduleJson } from '../../src/api/services/schedule-json.ts'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
+import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
 const containerTest = testRequiring(...NEEDS)
+const dockerTest = testRequiring(...NEEDS, 'docker')
 
 const swarm = new TestSwarm(1, 125)
 const node = swarm.node(0)
@@ -84,4 +86,56 @@ containerTest('an unusable schedule is refused with the fix', async (t) => {
   ])
   t.regex(hour.stderr, /"0 25 \* \* \*" is invalid: Invalid value for hour: 25/)
   t.regex(mode.stderr, /needs a job; create the service with --mode global-job/)
+})
+
+/** Returns the ID of a service's running task, and the content of a file in it. */
+async function readInTask(service: string, path: string): Promise<readonly [string, string]> {
+  const filter = ['--quiet', '--filter', 'desired-state=running']
+  const id = (await skeinOk(node, 'service', 'ps', ...filter, service)).trim()
+  return [id, (await skeinOk(node, 'exec', id, 'cat', path)).trim()]
+}
+
+dockerTest('a rotation survives a deployment, and a failed one can be undone', async (t) => {
+  const script = 'grep -qv bad /run/secrets/key || exit 3; trap : HUP; while :; do sleep 1; done'
+  const common = { image: IMAGE, command: ['sh', '-c', script], secrets: ['key'] }
+  const app = {
+    ...common,
+    configs: ['site'],
+    healthcheck: { test: 'grep -qv bad /run/secrets/key', interval: '200ms' },
+    stop_grace_period: '0s',
+    deploy: {
+      labels: { 'skein.config-update': 'signal:HUP' },
+      update_config: { monitor: '200ms' },
+    },
+  }
+  const content = {
+    services: { app, nightly: { ...common, deploy: { labels: { 'skein.schedule': 'off' } } } },
+    secrets: { key: { file: file('key', 'one') } },
+    configs: { site: { content: 'old' } },
+  }
+  const deploy = ['stack', 'deploy', '-c', file('shop.yml', JSON.stringify(content)), 'shop']
+  await skeinOk(node, ...deploy)
+  const rotated = await skeinOk(node, 'secret', 'rotate', 'shop_key', file('new', 'two'))
+  t.regex(rotated, /kept as shop_key\.v1\nUpdating service shop_app\nJob shop_nightly gets it/)
+  const [taskId, key] = await readInTask('shop_app', '/run/secrets/key')
+  t.is(key, 'two')
+
+  await skeinOk(node, 'config', 'rotate', 'shop_site', file('new', 'new'))
+  const redeployed = await skein(node, ...deploy)
+  t.is(redeployed.code, 0)
+  t.regex(redeployed.stderr, /secret shop_key has been rotated[^]*config shop_site has been/)
+  const [laterTaskId, site] = await readInTask('shop_app', '/site')
+  t.is(site, 'new')
+  t.is(laterTaskId, taskId, 'the container reloads its config')
+
+  const failed = await skein(node, 'secret', 'rotate', 'shop_key', file('new', 'bad'))
+  t.is(failed.code, 1)
+  t.regex(failed.stderr, /update paused[^]*skein secret rotate --to-version 2 shop_key\n$/)
+  await skeinOk(node, 'secret', 'rotate', '--to-version', '2', 'shop_key')
+  t.is((await readInTask('shop_app', '/run/secrets/key'))[1], 'two')
+
+  const label = ['--label', 'skein.rotate=true']
+  t.is((await docker(node, 'secret', 'create', ...label, 'shop_key', file('new', 'four'))).code, 0)
+  t.regex(await skeinOk(node, 'secret', 'ls'), /shop_key\.v2 /)
+  t.deepEqual((await scheduleOf('shop_nightly')).Runs, [])
 })

@@ -129,7 +129,7 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./networks/network-routes.ts')).networkRoutes,
   },
   {
-    areas: ['secrets', 'configs'],
+    areas: ['secrets', 'configs', 'skein/secrets', 'skein/configs'],
     needsDataKey: true,
     load: async () => (await import('./secrets/secret-routes.ts')).secretAndConfigRoutes,
   },

@@ -89,7 +89,7 @@ test('a destructive command never gets a suggestion, and is never suggested', as
     ...['rm', 'remove', 'rollback', 'update --replicas 0'].map((verb) => `service ${verb} gatewy`),
     ...['rm', 'demote', 'revoke', 'update --availability drain'].map((verb) => `node ${verb} gose`),
     ...['service scale gatewy=0', 'network rm ingres', 'rmi web:2', 'context rm shp'],
-    ...['-c shp service rm gateway', 'service rn gateway', 'prune'],
+    ...['-c shp service rm gateway', 'service rmm gateway', 'prune'],
   ]
   for (const line of lines) {
     const { exitCode, err } = await type(line)

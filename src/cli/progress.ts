@@ -191,7 +191,8 @@ export class ConvergenceWait {
       return undefined
     }
     const { stack } = this.#options
-    const subject = stack === undefined ? `Service ${this.#serviceName()}` : `Stack ${stack}`
+    const noun = services.length === 1 ? 'Service' : 'Services'
+    const subject = stack === undefined ? `${noun} ${this.#serviceNames(', ')}` : `Stack ${stack}`
     if (services.every(({ service }) => service.SkeinHold === undefined)) {
       this.#screen.showVerification(`${subject} converged`, { isCountdown: false })
     }
@@ -213,7 +214,7 @@ export class ConvergenceWait {
   #reportFailures(): boolean {
     const lines = this.#services.flatMap(({ service, failure }) => {
       if (failure === undefined) return []
-      const prefix = this.#options.stack === undefined ? '' : `${service.Spec.Name}: `
+      const prefix = this.#isSingleService() ? '' : `${service.Spec.Name}: `
       return [prefix + failure.summary, ...(this.#failedTasks.get(service.ID) ?? [])]
     })
     this.#printErrors(lines)
@@ -224,14 +225,19 @@ export class ConvergenceWait {
     for (const line of lines) this.#context.console.writeError(`${printableLine(line)}\n`)
   }
 
-  #serviceName(): string {
-    return this.#services[0]?.service.Spec.Name ?? this.#options.ids.join(' ')
+  #isSingleService(): boolean {
+    return this.#options.stack === undefined && this.#options.ids.length === 1
+  }
+
+  #serviceNames(separator: string): string {
+    const names = this.#services.map(({ service }) => service.Spec.Name).toSorted()
+    return (names.length > 0 ? names : this.#options.ids).join(separator)
   }
 
   #tasksCommand(): string {
     const { stack } = this.#options
     return stack === undefined
-      ? `skein service ps --no-trunc ${this.#serviceName()}`
+      ? `skein service ps --no-trunc ${this.#serviceNames(' ')}`
       : `skein stack ps ${stack}`
   }
 }

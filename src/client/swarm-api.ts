@@ -4,6 +4,7 @@
  */
 import type { StatusReport } from '../api/problems/status-report.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
+import type { RotationJson } from '../api/secrets/rotation.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
@@ -217,13 +218,24 @@ export class SwarmApi {
     return castResponse(this.client.call('POST', `/${table}/create`, { body }))
   }
 
+  /** Resolves to the daemon's warnings. The content of a rotated object is left as it is. */
   async updateSecretOrConfig(
     table: 'secrets' | 'configs',
     { ID: id, Version: version }: SecretOrConfigJson,
     body: SecretOrConfigBody,
-  ): Promise<void> {
-    const query = { version: String(version.Index) }
-    await this.client.call('POST', `/${table}/${id}/update`, { query, body })
+  ): Promise<readonly string[]> {
+    const query = { version: String(version.Index), keepRotated: '1' }
+    const response = await this.client.call('POST', `/${table}/${id}/update`, { query, body })
+    return (response as { readonly Warnings?: readonly string[] } | undefined)?.Warnings ?? []
+  }
+
+  rotateSecretOrConfig(
+    table: 'secrets' | 'configs',
+    name: string,
+    body: { readonly Data?: string; readonly Version?: number | undefined },
+  ): Promise<RotationJson> {
+    const path = `/skein/${table}/${encodeURIComponent(name)}/rotate`
+    return castResponse(this.client.call('POST', path, { body }))
   }
 
   async volumes(query: Query = {}): Promise<readonly VolumeJson[]> {

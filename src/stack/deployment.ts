@@ -145,7 +145,8 @@ export class Deployment {
     // A secret cannot be read back, so it is always sent and the daemon compares its content.
     const { Labels, Data } = current.Spec
     if (!isDeepStrictEqual(spec, { ...spec, Labels, Data })) {
-      await this.#api.updateSecretOrConfig(kind, current, spec)
+      const warnings = await this.#api.updateSecretOrConfig(kind, current, spec)
+      for (const warning of warnings) this.#warn(warning)
     }
     return current.ID
   }

@@ -40,7 +40,11 @@ export function rejectionError({ errorAt }: LoadedStack, rejection: Rejection): 
 function adviceFor({ step, status }: Rejection): string {
   if (step.type === 'secrets' || step.type === 'configs') {
     if (step.current === undefined || status !== 400) return ''
-    return `. Its content cannot be changed; use another name, such as "name: ${step.spec.Name}-2"`
+    const { Name: name } = step.spec
+    return (
+      `. Its content cannot be changed; use another name, such as "name: ${name}-2", ` +
+      `or first run: skein ${step.type.slice(0, -1)} rotate ${name} FILE`
+    )
   }
   if (step.type !== 'service' || step.current === undefined || status !== 501) return ''
   const [before, after] = [step.current.Spec, step.spec].map(({ Mode }) => Object.keys(Mode ?? {}))
@@ -86,6 +90,7 @@ function stepJson(step: Step, plan: StackPlan): ApiStep {
   return {
     Method: 'POST',
     Path: `/${isService ? 'services' : step.type}/${action}`,
+    ...(isService ? {} : { Query: { keepRotated: '1' } }),
     Body: isService ? withoutUnusable(step.spec, plan) : step.spec,
   }
 }

@@ -94,6 +94,8 @@ const FIRST_FORMATS = {
   rebalancing: 3,
   /** A restored service can wait for its volumes. Older leaders would start it immediately. */
   restoreHold: 3,
+  /** Secrets and configs can have versions. Older managers would refuse to roll back. */
+  rotation: 3,
   /** Tasks can have a runtime, devices or a user namespace. Older nodes would ignore them. */
   runOptions: 3,
   /** Jobs can have a schedule. Older leaders would run them immediately, and only once. */

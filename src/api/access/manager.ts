@@ -31,7 +31,7 @@ export interface Writer {
   /**
    * Proposes the actions that `derive` computes from the store, and retries if the swarm itself
    * modified the object in the meantime. A conflict is therefore reported only between changes made
-   * by users.
+   * by users. A request may call this several times.
    */
   readonly change: (derive: () => readonly Action[]) => Promise<void>
 }
@@ -49,15 +49,15 @@ export function requireWriter(
     const id = part === 0 ? requestId : identifierFrom('part', `${requestId} ${part}`)
     return await proposer.propose(actions, { ...options, requestId: id, signal, origin })
   }
+  let nextPart = 0
+  const proposeNext: Proposer['propose'] = async (actions) =>
+    actions.length === 0 ? { index: store.index } : await propose(actions, nextPart++)
   return {
     store,
     propose: async (actions, part) => {
       await propose(actions, part)
     },
     change: async (derive) => {
-      let part = 0
-      const proposeNext: Proposer['propose'] = async (actions) =>
-        actions.length === 0 ? { index: store.index } : await propose(actions, part++)
       await proposeContended({ propose: proposeNext }, derive)
     },
   }

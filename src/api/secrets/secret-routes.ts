@@ -1,4 +1,5 @@
 /** `/secrets*` and `/configs*`, which share the same handlers. */
+import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import {
   createFile,
@@ -14,11 +15,12 @@ import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
-import { jsonBody, parameter, versionParameter } from '../http/request.ts'
+import { flag, jsonBody, parameter, versionParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { decodeSecretOrConfig } from './secret-schema.ts'
+import { isSupersededContent, rotate, takeRotateLabel } from './rotation.ts'
+import { decodeRotation, decodeSecretOrConfig } from './secret-schema.ts'
 
 const FILTERS = ['id', 'name', 'names', 'label'] as const
 
@@ -31,6 +33,7 @@ export function secretAndConfigRoutes(components: ApiComponents): readonly Route
       route('GET', `/${table}/{id}`, 'read', (request) => handlers.inspect(request)),
       route('POST', `/${table}/{id}/update`, 'change', (request) => handlers.update(request)),
       route('DELETE', `/${table}/{id}`, 'change', (request) => handlers.remove(request)),
+      route('POST', `/skein/${table}/{id}/rotate`, 'change', (request) => handlers.rotate(request)),
     ]
   })
 }
@@ -67,21 +70,55 @@ class SecretOrConfigHandlers {
 
   async create(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
-    const { spec, content = new Uint8Array() } = decodeSecretOrConfig(await jsonBody(request))
+    const table = this.#table
+    const { spec: sent, content = new Uint8Array() } = decodeSecretOrConfig(await jsonBody(request))
+    const { spec, mayRotate } = takeRotateLabel(table, sent)
     // A retried request yields the same ID and gets the result of the first attempt.
-    const id = identifierFrom(nounOf(this.#table), request.requestId)
-    await propose(createFile(store, this.#table, { id, spec, content }))
-    return json({ ID: id }, 201)
+    const id = identifierFrom(nounOf(table), request.requestId)
+    const [existing] = mayRotate ? store.find(table, 'name', spec.Name) : []
+    if (existing === undefined) {
+      await propose(createFile(store, table, { id, spec, content }))
+      return json({ ID: id }, 201)
+    }
+    if (spec.Templating !== undefined && spec.Templating.Name !== existing.spec.Templating?.Name) {
+      const message = `${nounOf(table)} ${spec.Name}: a rotation cannot change the template driver`
+      throw new SwarmError('INVALID_ARGUMENT', message)
+    }
+    const file = { table, name: spec.Name }
+    const target = { id, content, labels: spec.Labels }
+    return json({ ID: (await rotate(this.#components, request, { file, target })).ID }, 201)
+  }
+
+  async rotate(request: ApiRequest): Promise<Reply> {
+    const { store } = requireManager(this.#components)
+    const table = this.#table
+    const id = identifierFrom(nounOf(table), request.requestId)
+    const target = { id, ...decodeRotation(await jsonBody(request)) }
+    const file = {
+      table,
+      name: findSecretOrConfig(store, table, parameter(request, 'id')).spec.Name,
+    }
+    return json(await rotate(this.#components, request, { file, target }))
   }
 
   async update(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
     const table = this.#table
-    const { id } = findSecretOrConfig(store, table, parameter(request, 'id'))
+    const file = findSecretOrConfig(store, table, parameter(request, 'id'))
     const version = versionParameter(request, nounOf(table))
-    const { spec, content } = decodeSecretOrConfig(await jsonBody(request))
-    await propose(updateFile(store, { table, id }, { version, spec, content }))
-    return empty()
+    const { spec: sent, content } = decodeSecretOrConfig(await jsonBody(request))
+    const { spec } = takeRotateLabel(table, sent)
+    // A Skein extension for `stack deploy`.
+    const isWarned = flag(request, 'keepRotated')
+    const isSuperseded =
+      content !== undefined && isSupersededContent(store, { table, file }, { content, isWarned })
+    const update = { version, spec, content: isSuperseded ? undefined : content }
+    await propose(updateFile(store, { table, id: file.id }, update))
+    if (!isSuperseded || !isWarned) return empty()
+    const warning =
+      `The ${nounOf(table)} ${spec.Name} has been rotated, so the content in the stack file is not ` +
+      `used. To use it: skein ${nounOf(table)} rotate ${spec.Name} FILE`
+    return json({ Warnings: [warning] })
   }
 
   async remove(request: ApiRequest): Promise<Reply> {

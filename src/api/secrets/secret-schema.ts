@@ -50,6 +50,19 @@ export function decodeSecretOrConfig(value: unknown): DecodedSecretOrConfig {
   }
 }
 
+const rotationBody = z.union([z.strictObject({ Data: text }), z.strictObject({ Version: z.int() })])
+
+/** @throws INVALID_ARGUMENT */
+export function decodeRotation(
+  value: unknown,
+): { readonly content: Uint8Array } | { readonly version: number } {
+  const { data: body } = rotationBody.safeParse(value)
+  if (body === undefined) {
+    throw new SwarmError('INVALID_ARGUMENT', 'request body: expected either Data or Version')
+  }
+  return 'Data' in body ? { content: decodeBase64(body.Data) } : { version: body.Version }
+}
+
 function decodeBase64(data: string): Uint8Array {
   const encoded = data.replaceAll(/[\r\n]/g, '')
   if (BASE64.test(encoded)) return new Uint8Array(Buffer.from(encoded, 'base64'))

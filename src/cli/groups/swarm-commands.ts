@@ -202,6 +202,10 @@ export function secretOrConfigGroup(kind: 'secret' | 'config'): Group {
       },
       ls: { short: `List ${kind}s`, aliases: ['list'], load: load('list') },
       rm: { short: `Remove one or more ${kind}s`, aliases: ['remove'], load: load('remove') },
+      rotate: {
+        short: `Replace the content of a ${kind} and update the services that use it`,
+        load: async () => (await import('../commands/secret-rotate.ts')).rotateCommand(kind),
+      },
     },
   }
 }

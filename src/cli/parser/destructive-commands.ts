@@ -5,7 +5,7 @@
 import type { Arguments } from './arguments.ts'
 
 const DESTRUCTIVE_VERBS: ReadonlySet<string> = new Set(
-  'accept-volumes demote down kill leave prune remove restore revoke rm rmi rollback stop'.split(
+  'accept-volumes demote down kill leave prune remove restore revoke rm rmi rollback rotate stop'.split(
     ' ',
   ),
 )
@@ -20,6 +20,8 @@ export function isDestructive(path: string, args: Arguments): boolean {
   switch (path) {
     case 'skein node update':
       return args.text('availability') === 'drain' || args.text('role') === 'worker'
+    case 'skein service run':
+      return args.flag('replace')
     case 'skein service scale':
       return args.positionals.some((target) => /=0+$/.test(target))
     case 'skein service update':

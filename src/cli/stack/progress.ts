@@ -14,7 +14,7 @@ export function waitForServices(
   return new ConvergenceWait(context, { ...options, stack, ids, lines: stackLines }).run()
 }
 
-function stackLines(services: readonly ServiceProgress[], nowMs: number): string[] {
+export function stackLines(services: readonly ServiceProgress[], nowMs: number): string[] {
   const total = (count: 'done' | 'desired'): number =>
     services.reduce((sum, progress) => sum + progress[count], 0)
   const lines = services

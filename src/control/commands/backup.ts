@@ -17,6 +17,7 @@ import { isRecord } from '../../store/plain-value.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
+import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -44,6 +45,7 @@ export type SavedObject =
       readonly id: string
       readonly spec: FileSpec
       readonly content: Uint8Array
+      readonly rotation?: FileRotation | undefined
     }
   | {
       readonly table: 'services'
@@ -71,12 +73,13 @@ interface Definitions {
  */
 export function saveDefinitions(store: StoreView): Uint8Array {
   const networks = activeNetworks(store).map(({ id, spec }) => ({ table: 'networks', id, spec }))
-  const configs = store
-    .list('configs')
-    .map(({ id, spec, data }) => ({ table: 'configs', id, spec, content: data }))
+  const configs = store.list('configs').map(({ id, spec, data, rotation }) => {
+    return { table: 'configs', id, spec, content: data, ...withoutUndefined({ rotation }) }
+  })
   const secrets = store.list('secrets').map((secret) => {
-    const { id, spec, [CONTENT]: content } = secret
-    if (content !== undefined) return { table: 'secrets', id, spec, content }
+    const { id, spec, rotation, [CONTENT]: content } = secret
+    if (content !== undefined)
+      return { table: 'secrets', id, spec, content, ...withoutUndefined({ rotation }) }
     const message = `secret ${spec.Name}: this manager does not have its key yet; try again`
     throw new SwarmError('UNAVAILABLE', message)
   })

@@ -7,6 +7,7 @@ import { ID_MAX, parseId } from '../../formats/user-database.ts'
 import { filePath, fileReferences } from '../../store/specs/file-references.ts'
 import type { FileReference } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { versionName } from '../../store/tables/file-rotation.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** @throws INVALID_ARGUMENT */
@@ -53,9 +54,10 @@ function conflictError(other: string, { kind, name, target }: FileReference): Sw
   return invalidArgument(`${subject} have a conflicting target: '${target?.Name ?? ''}'`)
 }
 
-/** Whether an object with both this ID and this name exists. */
+/** Whether an object has this ID and this name. A rotated one also has its other name. */
 function exists(store: StoreView, { kind, id, name }: FileReference): boolean {
-  return store.get(`${kind}s`, id)?.spec.Name === name
+  const { spec, rotation } = store.get(`${kind}s`, id) ?? {}
+  return [spec?.Name, rotation?.name, rotation && versionName(rotation)].includes(name)
 }
 
 function invalidArgument(message: string): SwarmError {

@@ -5,9 +5,12 @@
  * SwarmKit's `manager/controlapi/{secret,config}.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
 import type { ConfigSpec, SecretSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Config } from '../../store/tables/configs.ts'
+import { FILE_NAME_CHARACTERS_MAX } from '../../store/tables/file-rotation.ts'
+import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -20,6 +23,15 @@ export type FileTable = 'secrets' | 'configs'
 /** The spec of a secret or config. */
 export type FileSpec = SecretSpec & ConfigSpec
 
+export type StoredFile = Secret | Config
+
+interface NewFile {
+  readonly id: string
+  readonly spec: FileSpec
+  readonly content: Uint8Array
+  readonly rotation?: FileRotation | undefined
+}
+
 /** The user-facing noun and the exclusive size limit for each table. */
 const KINDS = {
   secrets: { noun: 'secret', maxBytes: 500 * 1024 },
@@ -28,7 +40,6 @@ const KINDS = {
 
 /** Docker's rules for secret and config names. */
 const NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
-const NAME_CHARACTERS_MAX = 64
 
 export function nounOf(table: FileTable): 'secret' | 'config' {
   return KINDS[table].noun
@@ -38,12 +49,18 @@ export function nounOf(table: FileTable): 'secret' | 'config' {
  * Creates a secret or config.
  * @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED
  */
-export function createFile(
-  store: StoreView,
-  table: FileTable,
-  request: { readonly id: string; readonly spec: FileSpec; readonly content: Uint8Array },
-): Action[] {
-  const { id, spec, content } = request
+export function createFile(store: StoreView, table: FileTable, request: NewFile): Action[] {
+  const { id, spec } = request
+  const action = newFile(table, request)
+  const exists = store.get(table, id) !== undefined
+  if (!exists && store.find(table, 'name', spec.Name).length > 0) {
+    throw new SwarmError('ALREADY_EXISTS', `${nounOf(table)} ${spec.Name} already exists`)
+  }
+  return [action]
+}
+
+/** Like {@link createFile}, but does not check whether the name is free. */
+export function newFile(table: FileTable, { id, spec, content, rotation }: NewFile): Action {
   const { noun, maxBytes } = KINDS[table]
   assertValidName(spec.Name)
   assertValidTemplating(noun, spec)
@@ -52,14 +69,11 @@ export function createFile(
     throw new SwarmError('INVALID_ARGUMENT', `${noun} ${rule}`)
   }
   assertSpecSize(`${noun} ${spec.Name}`, spec)
-  const exists = store.get(table, id) !== undefined
-  if (!exists && store.find(table, 'name', spec.Name).length > 0) {
-    throw new SwarmError('ALREADY_EXISTS', `${noun} ${spec.Name} already exists`)
-  }
-  if (table === 'configs') return [{ type: 'create', table, object: { id, spec, data: content } }]
+  const common = { id, spec, ...withoutUndefined({ rotation }) }
+  if (table === 'configs') return { type: 'create', table, object: { ...common, data: content } }
   // The content is sealed when the action is proposed.
-  const object = { id, spec, keyId: '', box: new Uint8Array(), [CONTENT]: content }
-  return [{ type: 'create', table, object }]
+  const object = { ...common, keyId: '', box: new Uint8Array(), [CONTENT]: content }
+  return { type: 'create', table, object }
 }
 
 /** A request to update a secret or config. */
@@ -95,14 +109,17 @@ export function updateFile(
   const { Labels: _labels, ...rest } = file.spec
   const next = { ...rest, ...(spec.Labels === undefined ? {} : { Labels: spec.Labels }) }
   assertSpecSize(`${nounOf(table)} ${Name}`, next)
-  const { meta: _meta, ...draft } = file
-  const object = { ...draft, spec: next }
-  return 'data' in object
-    ? [{ type: 'update', table: 'configs', object, version }]
-    : [{ type: 'update', table: 'secrets', object, version }]
+  return [rewriteFile({ ...file, spec: next })]
 }
 
-function hasContent(file: Secret | Config, content: Uint8Array): boolean {
+/** Stores a changed copy of a file, unless the file has changed since it was read. */
+export function rewriteFile({ meta: { version }, ...object }: StoredFile): Action {
+  return 'data' in object
+    ? { type: 'update', table: 'configs', object, version }
+    : { type: 'update', table: 'secrets', object, version }
+}
+
+export function hasContent(file: StoredFile, content: Uint8Array): boolean {
   const stored = 'data' in file ? file.data : file[CONTENT]
   return stored !== undefined && Buffer.compare(stored, content) === 0
 }
@@ -111,7 +128,7 @@ function hasContent(file: Secret | Config, content: Uint8Array): boolean {
  * Removes a secret or config.
  * @throws INVALID_ARGUMENT listing the services that use it
  */
-export function removeFile(store: StoreView, table: FileTable, file: Secret | Config): Action[] {
+export function removeFile(store: StoreView, table: FileTable, file: StoredFile): Action[] {
   const uses = ({ ContainerSpec }: TaskSpec): boolean =>
     fileReferences(ContainerSpec).some(({ id }) => id === file.id)
   const users = store
@@ -134,9 +151,9 @@ export function removeFile(store: StoreView, table: FileTable, file: Secret | Co
 
 function assertValidName(name: string): void {
   if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'name must be provided')
-  if (name.length <= NAME_CHARACTERS_MAX && NAME.test(name)) return
+  if (name.length <= FILE_NAME_CHARACTERS_MAX && NAME.test(name)) return
   const rule =
-    `only ${NAME_CHARACTERS_MAX} [a-zA-Z0-9-_.] characters allowed, ` +
+    `only ${FILE_NAME_CHARACTERS_MAX} [a-zA-Z0-9-_.] characters allowed, ` +
     'and the start and end character must be [a-zA-Z0-9]'
   throw new SwarmError('INVALID_ARGUMENT', `invalid name, ${rule}`)
 }

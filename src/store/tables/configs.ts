@@ -3,10 +3,13 @@ import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { ConfigSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
+import { fileRotation } from './file-rotation.ts'
+import type { FileRotation } from './file-rotation.ts'
 
-/** A config. Only its labels ever change. */
+/** A config. Its content never changes. */
 export interface Config extends StoredObject {
   readonly spec: ConfigSpec
+  readonly rotation?: FileRotation
   readonly data: Uint8Array
 }
 
@@ -17,5 +20,10 @@ export const configs: TableDefinition<Config, 'name'> = {
     index: 'name',
     conflictMessage: (config) => `config ${config.spec.Name} already exists`,
   },
-  shape: fields({ id: identifier, spec: fields({ Name: text }), data: byteArray }),
+  shape: fields({
+    id: identifier,
+    spec: fields({ Name: text }),
+    data: byteArray,
+    rotation: fileRotation,
+  }),
 }

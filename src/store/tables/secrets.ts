@@ -7,6 +7,8 @@ import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { SecretSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
+import { fileRotation } from './file-rotation.ts'
+import type { FileRotation } from './file-rotation.ts'
 
 /**
  * The property key under which a manager holds a secret's clear-text content. The content is sealed
@@ -24,9 +26,10 @@ export interface SealedContent {
   readonly [CONTENT]?: Uint8Array | undefined
 }
 
-/** A secret. Only its labels ever change. */
+/** A secret. Its content never changes. */
 export interface Secret extends StoredObject, SealedContent {
   readonly spec: SecretSpec
+  readonly rotation?: FileRotation
 }
 
 export const secrets: TableDefinition<Secret, 'name'> = {
@@ -41,5 +44,6 @@ export const secrets: TableDefinition<Secret, 'name'> = {
     spec: fields({ Name: text }),
     keyId: identifier,
     box: byteArray,
+    rotation: fileRotation,
   }),
 }

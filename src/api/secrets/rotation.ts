@@ -1,0 +1,95 @@
+/** Carries out the rotation of a secret or config for a request. */
+import { SwarmError } from '../../base/errors.ts'
+import {
+  currentVersion,
+  earlierVersions,
+  isInStack,
+  moveToCurrentVersion,
+  switchVersion,
+  usersOf,
+  versionOf,
+} from '../../control/commands/file-rotation.ts'
+import type { FileName, RotationTarget } from '../../control/commands/file-rotation.ts'
+import { hasContent, nounOf } from '../../control/commands/secret-commands.ts'
+import type { FileSpec, FileTable, StoredFile } from '../../control/commands/secret-commands.ts'
+import { requiredFormat } from '../../store/features.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireWriter } from '../access/manager.ts'
+import type { ApiRequest } from '../http/request.ts'
+import type { ApiComponents } from '../ports.ts'
+
+/** Makes `secret create` and `config create` rotate an object that exists. It is not stored. */
+const ROTATE_LABEL = 'skein.rotate'
+
+export interface RotationJson {
+  /** The ID and number of the version that is now current. */
+  readonly ID: string
+  readonly Version: number
+  /** The version that this request replaced. Absent if the content was already current. */
+  readonly Previous?: { readonly Name: string; readonly Version: number } | undefined
+  /** Every service that uses the object, and whether this request updated it. */
+  readonly Services: readonly { readonly ID: string; readonly Updated: boolean }[]
+}
+
+export async function rotate(
+  components: ApiComponents,
+  request: ApiRequest,
+  { file, target }: { readonly file: FileName; readonly target: RotationTarget },
+): Promise<RotationJson> {
+  const minimumFormat = requiredFormat('rotation')
+  const { store, change } = requireWriter(components, request, { minimumFormat })
+  const before = currentVersion(store, file)
+  await change(() => switchVersion(store, file, target))
+  const updated = new Set<string>()
+  for (const { id } of usersOf(store, file)) {
+    // A retried request first gets the results of its earlier transactions, which change nothing.
+    while (moveToCurrentVersion(store, file, id).length > 0) {
+      await change(() => moveToCurrentVersion(store, file, id))
+      updated.add(id)
+    }
+  }
+  const current = currentVersion(store, file)
+  const previous = earlierVersions(store, file).find(({ id }) => id === before.id)
+  return {
+    ID: current.id,
+    Version: versionOf(current),
+    Previous: previous && { Name: previous.spec.Name, Version: versionOf(previous) },
+    Services: usersOf(store, file).map(({ id }) => ({ ID: id, Updated: updated.has(id) })),
+  }
+}
+
+/**
+ * Separates the label that asks for a rotation from the spec.
+ * @throws INVALID_ARGUMENT
+ */
+export function takeRotateLabel(
+  table: FileTable,
+  spec: FileSpec,
+): { readonly spec: FileSpec; readonly mayRotate: boolean } {
+  const { [ROTATE_LABEL]: value, ...Labels } = spec.Labels ?? {}
+  if (value === undefined) return { spec, mayRotate: false }
+  const subject = `${nounOf(table)} ${spec.Name}: label ${ROTATE_LABEL}`
+  if (isInStack(spec)) {
+    const advice = `remove it, and use: skein ${nounOf(table)} rotate ${spec.Name} FILE`
+    throw new SwarmError('INVALID_ARGUMENT', `${subject} does not work in a stack; ${advice}`)
+  }
+  const answer = value.trim().toLowerCase()
+  if (!['', 'true', 'false'].includes(answer)) {
+    throw new SwarmError('INVALID_ARGUMENT', `${subject} "${value}" is not "true" or "false"`)
+  }
+  return { spec: { ...spec, Labels }, mayRotate: answer !== 'false' }
+}
+
+/**
+ * Whether an update repeats content that a rotation has replaced, as the deployment of an unchanged
+ * stack file does. Old versions are removed in time, so a client that shows warnings may send any.
+ */
+export function isSupersededContent(
+  store: StoreView,
+  { table, file }: { readonly table: FileTable; readonly file: StoredFile },
+  { content, isWarned }: { readonly content: Uint8Array; readonly isWarned: boolean },
+): boolean {
+  if (file.rotation?.name !== file.spec.Name || hasContent(file, content)) return false
+  const earlier = earlierVersions(store, { table, name: file.spec.Name })
+  return isWarned || earlier.some((version) => hasContent(version, content))
+}

@@ -1,0 +1,30 @@
+import test from 'ava'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { parseDefinitions, restoreDefinition, saveDefinitions } from './backup.ts'
+import { moveToCurrentVersion, switchVersion } from './file-rotation.ts'
+import { createFile } from './secret-commands.ts'
+
+test('a backup keeps the versions of a config, and the schedule of a job that uses one', (t) => {
+  const [source, target] = [new FakeSwarm(1, 24, 3), new FakeSwarm(2, 24, 3)]
+  const file = { table: 'configs', name: 'site' } as const
+  const first = { id: 'one', spec: { Name: 'site' }, content: Uint8Array.of(1) }
+  source.write(createFile(source.store, 'configs', first))
+  const Configs = [{ ConfigID: 'one', ConfigName: 'site', File: { Name: '/site' } }]
+  const id = source.createService({
+    ...serviceSpec('job'),
+    Labels: { 'skein.schedule': '@daily' },
+    Mode: { ReplicatedJob: {} },
+    TaskTemplate: { ContainerSpec: { Image: 'app:1', Configs } },
+  })
+  // The rotation is interrupted before it reaches the job.
+  source.write(switchVersion(source.store, file, { id: 'two', content: Uint8Array.of(2) }))
+
+  const context = { ids: new Map<string, string>(), at: '2026-01-01T00:00:00.000Z' }
+  for (const saved of parseDefinitions(saveDefinitions(source.store)).objects)
+    target.write(restoreDefinition(target.store, saved, context)?.actions ?? [])
+  target.write(moveToCurrentVersion(target.store, file, id))
+  t.like(target.store.get('configs', 'one'), { spec: { Name: 'site.v1' } })
+  t.like(target.service(id).spec.TaskTemplate.ContainerSpec.Configs, [{ ConfigID: 'two' }])
+  t.deepEqual(target.service(id).scheduleStatus, { handled: [], runs: [] })
+})

@@ -1,0 +1,175 @@
+/**
+ * Rotates a secret or config. One transaction gives its name to a new version, and further ones
+ * move the services to that version. Each step is derived from the store, so an interrupted
+ * rotation continues when it is repeated. Tasks and previous specs refer to a version by its ID, so
+ * restarts and rollbacks still get the old content.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { ContainerSpec } from '../../store/specs/spec.ts'
+import { versionName } from '../../store/tables/file-rotation.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { shouldRun } from '../task-state.ts'
+import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
+import type { FileSpec, FileTable, StoredFile } from './secret-commands.ts'
+
+const STACK_LABEL = 'com.docker.stack.namespace'
+
+/** Maximum number of old versions that one rotation removes. The next one removes more. */
+const REMOVALS_MAX = 50
+
+/** A secret or config, by the name that its versions share. */
+export interface FileName {
+  readonly table: FileTable
+  readonly name: string
+}
+
+/** New content with the ID that it gets, or the number of a version that has been kept. */
+export type RotationTarget =
+  | { readonly id: string; readonly content: Uint8Array; readonly labels?: FileSpec['Labels'] }
+  | { readonly version: number }
+
+/** @throws NOT_FOUND, or INVALID_ARGUMENT if the name is that of an earlier version */
+export function currentVersion(store: StoreView, { table, name }: FileName): StoredFile {
+  const [file] = store.find(table, 'name', name)
+  if (file === undefined) throw new SwarmError('NOT_FOUND', `${nounOf(table)} ${name} not found`)
+  const shared = file.rotation?.name ?? name
+  if (shared === name) return file
+  const message = `${nounOf(table)} ${name} is an earlier version; rotate ${shared} instead`
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+/** Returns the versions other than the current one, oldest first. */
+export function earlierVersions(store: StoreView, { table, name }: FileName): StoredFile[] {
+  return store
+    .list(table)
+    .filter(({ spec, rotation }) => rotation?.name === name && spec.Name !== name)
+    .toSorted((a, b) => versionOf(a) - versionOf(b))
+}
+
+export function versionOf({ rotation }: StoredFile): number {
+  return rotation?.version ?? 1
+}
+
+/**
+ * Makes `target` the current version. Returns no actions if it already is. Content that matches an
+ * earlier version brings that version back, so tasks that still have it keep running.
+ * @throws NOT_FOUND, INVALID_ARGUMENT, ALREADY_EXISTS
+ */
+export function switchVersion(store: StoreView, file: FileName, target: RotationTarget): Action[] {
+  const { table, name } = file
+  const current = currentVersion(store, file)
+  const earlier = earlierVersions(store, file)
+  const matches = (other: StoredFile): boolean =>
+    'version' in target ? versionOf(other) === target.version : hasContent(other, target.content)
+  if (matches(current)) return []
+  const lastVersion = Math.max(versionOf(current), ...earlier.map(versionOf))
+  const rotation = current.rotation ?? { name, version: earlier.length > 0 ? lastVersion + 1 : 1 }
+  // If a user has taken the version's name, its ID serves instead.
+  const isTaken = store.find(table, 'name', versionName(rotation)).length > 0
+  const Name = isTaken ? current.id : versionName(rotation)
+  const retired = { ...current, rotation, spec: { ...current.spec, Name } }
+  const labels = { ...current.spec.Labels, ...('labels' in target && target.labels) }
+  const spec = { ...current.spec, Labels: labels }
+  const revived = earlier.find(matches)
+  const obsolete = obsoleteVersions(store, earlier).filter((other) => other !== revived)
+  const actions: Action[] = [
+    rewriteFile(retired),
+    ...obsolete.map(({ id, meta }): Action => ({
+      type: 'remove',
+      table,
+      id,
+      version: meta.version,
+    })),
+  ]
+  if (revived !== undefined) return [...actions, rewriteFile({ ...revived, spec })]
+  if ('version' in target) {
+    const kept = [...earlier, current].map(versionOf).join(', ')
+    const message = `${nounOf(table)} ${name} has no version ${target.version}; it has: ${kept}`
+    throw new SwarmError('NOT_FOUND', message)
+  }
+  const next = { name, version: Math.max(lastVersion, rotation.version) + 1 }
+  return [...actions, newFile(table, { ...target, spec, rotation: next })]
+}
+
+/**
+ * Returns the versions that no task, service or rollback needs. A stack's first version is kept as
+ * well, because its stack file probably still has that content.
+ */
+function obsoleteVersions(store: StoreView, earlier: readonly StoredFile[]): StoredFile[] {
+  const specs = store
+    .list('services')
+    .flatMap(({ spec, previousSpec = spec }) => [spec, previousSpec])
+  const tasks = store
+    .list('tasks')
+    .filter((task) => shouldRun(task) || !isTerminal(task.status.state))
+  const templates = [
+    ...specs.map(({ TaskTemplate }) => TaskTemplate),
+    ...tasks.map(({ spec }) => spec),
+  ]
+  const used = new Set(
+    templates.flatMap(({ ContainerSpec: { Secrets, Configs } }) => [
+      ...(Secrets ?? []).map(({ SecretID }) => SecretID),
+      ...(Configs ?? []).map(({ ConfigID }) => ConfigID),
+    ]),
+  )
+  return earlier
+    .filter((file) => !used.has(file.id) && !(versionOf(file) === 1 && isInStack(file.spec)))
+    .slice(0, REMOVALS_MAX)
+}
+
+export function isInStack({ Labels }: FileSpec): boolean {
+  return Labels?.[STACK_LABEL] !== undefined
+}
+
+/** Returns the services that use any version under the shared name, in order of their names. */
+export function usersOf(store: StoreView, file: FileName): Service[] {
+  return store
+    .list('services')
+    .filter(({ spec }) => referencedIds(spec.TaskTemplate.ContainerSpec, file).length > 0)
+    .toSorted((a, b) => (a.spec.Name < b.spec.Name ? -1 : 1))
+}
+
+/**
+ * Moves a service to the current version, if it uses another. Unlike other updates, this does not
+ * run a job.
+ */
+export function moveToCurrentVersion(
+  store: StoreView,
+  file: FileName,
+  serviceId: string,
+): Action[] {
+  const { id } = currentVersion(store, file)
+  const service = store.get('services', serviceId)
+  if (service === undefined) return []
+  const used = referencedIds(service.spec.TaskTemplate.ContainerSpec, file)
+  if (used.every((other) => other === id)) return []
+  const { meta, updateStatus: _updateStatus, previousSpec: _previousSpec, ...rest } = service
+  const { TaskTemplate: template } = service.spec
+  const { Secrets, Configs } = template.ContainerSpec
+  const references =
+    file.table === 'secrets'
+      ? {
+          Secrets: Secrets?.map((use) =>
+            use.SecretName === file.name ? { ...use, SecretID: id } : use,
+          ),
+        }
+      : {
+          Configs: Configs?.map((use) =>
+            use.ConfigName === file.name ? { ...use, ConfigID: id } : use,
+          ),
+        }
+  const container = { ...template.ContainerSpec, ...withoutUndefined(references) }
+  const spec = { ...service.spec, TaskTemplate: { ...template, ContainerSpec: container } }
+  const object = { ...rest, spec, updatedFrom: service.specVersion }
+  return [{ type: 'update', table: 'services', object, version: meta.version }]
+}
+
+function referencedIds({ Secrets, Configs }: ContainerSpec, { table, name }: FileName): string[] {
+  return table === 'secrets'
+    ? (Secrets ?? []).filter((use) => use.SecretName === name).map((use) => use.SecretID)
+    : (Configs ?? []).filter((use) => use.ConfigName === name).map((use) => use.ConfigID)
+}
