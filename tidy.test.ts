@@ -78,6 +78,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   stack: ['base', 'formats', 'store/specs', 'api', 'compose', 'client'],
   builder: [
     'base',
+    'formats/wasm-platform.ts',
     'host',
     'image',
     'runtime/oci/overlay.ts',

@@ -1,14 +1,16 @@
 /**
- * Entry point of the single executable (`scripts/executable.ts`). It runs either `skein` itself or
- * the child process that unpacks an image layer. The child does not load the main bundle, which
- * would use more memory than the unpacking does.
+ * Entry point of the single executable (`scripts/executable.ts`). It runs `skein` itself, the child
+ * process that unpacks an image layer, or the host of a WebAssembly module. The last two do not
+ * load the main bundle, which would use more memory than their work does.
  */
+import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { getAssetKeys, getRawAsset } from 'node:sea'
 import { Script } from 'node:vm'
 import type * as Program from './executable-program.ts'
 import { loadNative } from './host/addon.ts'
 import { UNPACK_COMMAND } from './image/unpack/protocol.ts'
+import { WASM_HOST_COMMAND } from './runtime/wasm/host-command.ts'
 
 /** What the bundle evaluates to (`scripts/bundle.ts`). */
 export type ProgramFactory = (require: NodeJS.Require, module: object) => typeof Program
@@ -32,6 +34,7 @@ function runProgram(isDaemon: boolean): Promise<void> {
   return (script.runInThisContext() as ProgramFactory)(createRequire('file:///'), {}).main()
 }
 
-const [, , command] = process.argv
+const [, , command, path = ''] = process.argv
 if (command === UNPACK_COMMAND) void import('./image/unpack/child.ts')
+else if (command === WASM_HOST_COMMAND) new Script(readFileSync(path, 'utf8')).runInThisContext()
 else void runProgram(command === 'daemon')

@@ -48,6 +48,7 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/metrics/',
   'src/monitoring/serving/',
   'src/monitoring/survey/',
+  'src/runtime/wasm/',
   'src/stack/posted/',
   'src/trace/',
 ]

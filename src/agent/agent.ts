@@ -20,6 +20,7 @@ import type { Images, RegistryCredentials } from '../image/ports.ts'
 import { resourceVariables } from '../store/specs/generic-resources.ts'
 import { features } from '../store/features.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
+import { assertRuntimeSuits, usesWasm } from '../store/specs/wasm-tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { StopOptions } from '../runtime/standalone-container.ts'
@@ -425,7 +426,11 @@ export class Agent {
     const credentials = this.#components.credentialsOf?.(task)
     const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
     const options = { signal, credentials, lookup, isRepeated: true } as const
-    const image = await images.ensure(container.Image, options)
+    const image = await images.ensure(container.Image, {
+      ...options,
+      wantsWasm: usesWasm(task.spec),
+    })
+    assertRuntimeSuits(task.spec, image, 'service')
     const node = store.get('nodes', this.#options.nodeId)
     const resolver = await this.#options.resolver?.()
     const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}

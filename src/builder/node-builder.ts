@@ -13,6 +13,7 @@ import { hasErrno } from '../base/json-file.ts'
 import type { Logger } from '../base/log.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import type { PlainImage } from '../image/build-images.ts'
+import { isWasmArchitecture } from '../formats/wasm-platform.ts'
 import { formatPlatform, hostPlatform, parsePlatform } from '../image/oci/platform.ts'
 import type { Platform } from '../image/oci/platform.ts'
 import type { ImageSources } from './base-images.ts'
@@ -186,9 +187,12 @@ export class NodeBuilder implements Builder {
 /** @throws INVALID_ARGUMENT */
 function parsePlatforms(names: readonly string[], host: Platform): readonly Platform[] {
   const platforms = new Map(names.map(parsePlatform).map((entry) => [formatPlatform(entry), entry]))
-  for (const [name, { os }] of platforms) {
-    if (os === 'linux') continue
-    throw new SwarmError('INVALID_ARGUMENT', `platform "${name}": only Linux images can be built`)
+  for (const [name, { os, architecture }] of platforms) {
+    if (os === 'linux' || isWasmArchitecture(architecture)) continue
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      `platform "${name}": only Linux and WebAssembly images can be built`,
+    )
   }
   return platforms.size === 0 ? [host] : [...platforms.values()]
 }

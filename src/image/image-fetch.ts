@@ -12,7 +12,7 @@ import { forEachConcurrently } from './for-each-concurrently.ts'
 import { selectImage, layersOf, noMatchingPlatform, readImageTree } from './oci/image-tree.ts'
 import { decodeImageDocument, mayReferenceImage } from './oci/oci-document.ts'
 import type { Descriptor } from './oci/oci-document.ts'
-import { choosePlatform, isImagePlatform } from './oci/platform.ts'
+import { choosePlatform, isImagePlatform, targetPlatform } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
 
 /** Maximum nesting depth of indexes. */
@@ -115,7 +115,8 @@ function selectBranches(
   const withPlatform = images.flatMap((entry) =>
     entry.platform && isImagePlatform(entry.platform) ? [{ entry, platform: entry.platform }] : [],
   )
-  const chosen = choosePlatform(withPlatform, context.host)
+  const offered = withPlatform.map(({ platform }) => platform)
+  const chosen = choosePlatform(withPlatform, targetPlatform(offered, context.host))
   if (chosen !== undefined) return [chosen.entry]
   const withoutPlatform = images
     .filter((entry) => !entry.platform)

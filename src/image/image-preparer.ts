@@ -10,6 +10,7 @@ import type { Digest } from './oci/digest.ts'
 import { imageForHost, noMatchingPlatform } from './oci/image-tree.ts'
 import type { PlatformImage } from './oci/image-tree.ts'
 import type { ActiveFetches } from './peers/active-fetches.ts'
+import { WASM_PLATFORM } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
 import { canonicalTag, tryParseReference } from './oci/reference.ts'
 import type { LookupOptions, ReadyImage } from './ports.ts'
@@ -56,8 +57,9 @@ export class ImagePreparer {
     const { parts, retention } = this.#components
     const target = await this.#services.resolveTarget(reference, options)
     retention.onUse(target.digest)
-    const ready = this.#ready.get(target.digest)
-    return ready ?? (await this.#prepareOnce(reference, target, { ...options, host: parts.host }))
+    const host = options.wantsWasm === true ? WASM_PLATFORM : parts.host
+    const ready = host === parts.host ? this.#ready.get(target.digest) : undefined
+    return ready ?? (await this.#prepareOnce(reference, target, { ...options, host }))
   }
 
   /** Prepares an image for any platform, and returns the digest of its index or manifest. */

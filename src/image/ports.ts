@@ -102,6 +102,8 @@ export interface LookupOptions extends RegistryOptions {
   readonly lookup?: ShortNameLookup | undefined
   /** Whether the caller retries on its own. If so, a registry that refuses is asked less often. */
   readonly isRepeated?: boolean
+  /** Whether `ensure` selects an index's WebAssembly variant instead of this node's platform. */
+  readonly wantsWasm?: boolean
 }
 
 /** Options for a pull or push. */

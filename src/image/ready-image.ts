@@ -27,6 +27,8 @@ export interface ReadyImage {
   readonly layerDirectories: readonly string[]
   /** True if overlayfs cannot mount the layers, so {@link LayerCopier} must merge them. */
   readonly isCopyOnly?: boolean
+  /** True if the image is for a WebAssembly platform. */
+  readonly isWasm?: boolean
   /** Attributes to apply to directories in the container's root filesystem. */
   readonly directories?: readonly DirectoryAttributes[]
   /** The image's default container settings (the `config` field of the OCI image config). */

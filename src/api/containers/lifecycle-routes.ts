@@ -6,7 +6,12 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
 import { assertSignal } from '../../formats/signals.ts'
-import type { ContainerLifecycle, StopOptions } from '../../runtime/standalone-container.ts'
+import type {
+  ContainerCreateRequest,
+  ContainerLifecycle,
+  StopOptions,
+} from '../../runtime/standalone-container.ts'
+import { NO_SOCKETS, usesWasm } from '../../store/specs/wasm-tasks.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { untilExited } from './operation-routes.ts'
@@ -87,8 +92,15 @@ async function create(
   const Warnings = [
     ...logWarnings(createRequest.spec.LogDriver),
     ...limitWarnings(createRequest.asked.hostConfig, lifecycle.enforcedLimits),
+    ...socketWarnings(createRequest),
   ]
   return json({ Id, Warnings }, 201)
+}
+
+function socketWarnings({ spec, network }: ContainerCreateRequest): string[] {
+  const publishes =
+    network.type === 'networks' && (network.publishesAll || network.ports.length > 0)
+  return publishes && usesWasm(spec) ? [`${NO_SOCKETS}, so nothing answers on published ports`] : []
 }
 
 async function start(

@@ -45,6 +45,7 @@ import {
 import { rebalanceRoutes } from './rebalance-routes.ts'
 import { generateServiceName } from './service-name.ts'
 import { isUnchangedJob } from './unchanged-job.ts'
+import { assertValidWasmService } from './wasm-services.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -111,6 +112,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   await assertValidCron(named)
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
   const pinned = await pinImage(components, withAuth, request)
+  assertValidWasmService(pinned.spec)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
   const warnings = [
     ...pinned.warnings,
@@ -145,6 +147,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const pinned = rollback
     ? { spec: requested, warnings: [] }
     : await pinChangedImage(components, request, { service, requested })
+  if (!rollback) assertValidWasmService(pinned.spec)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
   // A Skein extension for `stack deploy`.
   const maySkip = flag(request, 'skipUnchangedJob') && !rollback

@@ -1,22 +1,36 @@
 /** Selects the image of a new standalone container. Pulling a missing one is up to the client. */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import { choosePlatform, formatPlatform, parsePlatform } from '../../image/oci/platform.ts'
 import type { Platform } from '../../image/oci/platform.ts'
 import type { Images, ImageSummary, ReadyImage } from '../../image/ports.ts'
 import type { CreateOptions } from '../../runtime/standalone-container.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
+import { assertRuntimeSuits, usesWasm } from '../../store/specs/wasm-tasks.ts'
 
 /**
  * Makes the image ready to run, and returns its ID and default settings.
- * @throws NOT_FOUND, or INVALID_ARGUMENT if it would not run as the requested platform
+ * @throws NOT_FOUND, or INVALID_ARGUMENT if it would not run with its runtime or platform
  */
 export async function prepareImage(
   images: Images,
-  reference: string,
+  spec: TaskSpec,
   { signal, platform }: CreateOptions,
 ): Promise<{ readonly id: string; readonly config: ReadyImage['config'] }> {
   const requested = platform === undefined ? undefined : parsePlatform(platform)
+  const reference = spec.ContainerSpec.Image
   const summary = await findImage(images, reference, signal)
-  const { digest, config } = await images.ensure(summary.id, { signal })
+  const wantsWasm = usesWasm(spec)
+  const image = await images.ensure(summary.id, { signal, wantsWasm }).catch((error: unknown) => {
+    // Clients would answer NOT_FOUND by pulling an index that has no WebAssembly variant.
+    if (wantsWasm && isSwarmError(error, 'NOT_FOUND')) {
+      const isWasm = isWasmArchitecture(summary.platform.architecture)
+      assertRuntimeSuits(spec, { isWasm }, 'container')
+    }
+    throw error
+  })
+  assertRuntimeSuits(spec, image, 'container')
+  const { digest, config } = image
   if (requested !== undefined) {
     // The summary describes another variant if `ensure` had to fetch the one for this node.
     const selected = (await images.find(`image@${digest}`)) ?? summary
@@ -44,7 +58,9 @@ async function findImage(
 
 /** An older variant of the same architecture is accepted, such as `arm/v6` for `arm/v7`. */
 function assertPlatform(reference: string, image: ImageSummary, requested: Platform): void {
-  const isSameArchitecture = image.platform.architecture === requested.architecture
+  const { architecture } = image.platform
+  const isSameArchitecture =
+    architecture === requested.architecture || isWasmArchitecture(architecture)
   if (isSameArchitecture && choosePlatform([image], requested) !== undefined) return
   const wanted = formatPlatform(requested)
   const message =

@@ -28,6 +28,7 @@ import type {
   StandaloneContainerState,
   StopOptions,
 } from '../../runtime/standalone-container.ts'
+import { usesWasm } from '../../store/specs/wasm-tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { START_CONCURRENCY_DEFAULT } from '../../agent/agent.ts'
 import { commandLine } from '../../runtime/shared/command-line.ts'
@@ -175,9 +176,13 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { definition } = container
     const { signal } = this.#stopping
     this.#assertCanRunContainers()
-    const image = await this.#components.images.ensure(definition.image, { signal })
+    const image = await this.#imageOf(definition, signal)
     const directory = this.directoryOf(id)
     return container.openRoot(buildFileAccessPlan(definition, { image, directory, withMounts }))
+  }
+
+  #imageOf({ image, wish }: ContainerDefinition, signal: AbortSignal): Promise<ReadyImage> {
+    return this.#components.images.ensure(image, { signal, wantsWasm: usesWasm(wish.spec) })
   }
 
   async create(request: ContainerCreateRequest, options: CreateOptions): Promise<string> {
@@ -206,7 +211,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { ContainerSpec: container } = request.spec
     this.#assertCanRunContainers()
     const runtime = await withRuntime(this.#components.runtimes, request.spec)
-    const { id: image, config } = await prepareImage(images, container.Image, options)
+    const { id: image, config } = await prepareImage(images, request.spec, options)
     const network = this.#networks.resolve(request.network)
     const inherited = request.volumesFrom.flatMap((reference) => this.#inheritedMounts(reference))
     const { mounts, ownVolumes } = await createVolumes(
@@ -378,7 +383,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     signal: AbortSignal,
   ): Promise<TaskPlan> {
     this.#assertCanRunContainers()
-    const image: ReadyImage = await this.#components.images.ensure(definition.image, { signal })
+    const image = await this.#imageOf(definition, signal)
     const networking = await this.#networks.attach(definition)
     const { events, task } = this.#get(definition.id)
     events.emitAttached(describeNetworks(this.#containerComponents, definition), task)

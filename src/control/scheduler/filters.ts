@@ -9,6 +9,7 @@ import { features } from '../../store/features.ts'
 import type { Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
+import { platformsOf, selectsWasmImage } from '../../store/specs/wasm-tasks.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
 import {
   runtimeFor,
@@ -326,15 +327,15 @@ export function explainNoSuitableNode(
 
 /**
  * Whether the image supports the node's platform. Kernel and Go architecture names are both
- * accepted.
+ * accepted. WebAssembly runs on every platform.
  */
 export function meetsPlatforms(
   task: Pick<Task, 'spec'>,
   node: Node,
   { compatiblePlatforms }: Features,
 ): boolean {
-  const requested = task.spec.Placement?.Platforms ?? task.spec.ImagePlatforms ?? []
-  if (requested.length === 0) return true
+  const requested = platformsOf(task.spec)
+  if (requested.length === 0 || selectsWasmImage(task.spec)) return true
   const { os, architecture } = node.description.platform
   const native = toGoArchitecture(architecture)
   const fallback = compatiblePlatforms ? ARCHITECTURES_32_BIT.get(native) : undefined

@@ -9,7 +9,7 @@ import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { BlobReader, ImageTree, PlatformImage } from '../oci/image-tree.ts'
-import { MEDIA_TYPES, encodeManifest } from '../oci/oci-document.ts'
+import { MEDIA_TYPES, WASM_TYPES, encodeManifest, isWasmArtifact } from '../oci/oci-document.ts'
 import type { Descriptor } from '../oci/oci-document.ts'
 
 /** A readable source of blobs. */
@@ -58,7 +58,8 @@ export async function convertImage(
   for (const image of tree.images.filter(({ isComplete }) => isComplete)) {
     const layers = await Promise.all(layersOf(image).map(convertLayer))
     const { digest, size } = image.manifest.config
-    const config = { mediaType: MEDIA_TYPES.config, digest, size }
+    const types = isWasmArtifact(image.manifest) ? WASM_TYPES : MEDIA_TYPES
+    const config = { mediaType: types.config, digest, size }
     const bytes = encodeManifest(config, layers)
     manifests.push({ ...add(bytes, MEDIA_TYPES.manifest), platform: toDescriptorPlatform(image) })
   }

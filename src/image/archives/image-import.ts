@@ -18,7 +18,13 @@ import type { LoadOptions } from './image-loader.ts'
 import { readImageTree } from '../oci/image-tree.ts'
 import type { PlatformImage } from '../oci/image-tree.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
-import { MAX_LAYERS, MEDIA_TYPES, toDescriptor, encodeManifest } from '../oci/oci-document.ts'
+import {
+  MAX_LAYERS,
+  MEDIA_TYPES,
+  toDescriptor,
+  encodeManifest,
+  isWasmArtifact,
+} from '../oci/oci-document.ts'
 import type { ConfigDocument, Descriptor } from '../oci/oci-document.ts'
 import type { Platform } from '../oci/platform.ts'
 import type { ImageSettings } from '../ports.ts'
@@ -65,6 +71,10 @@ export async function importFiles(
   options: ImportOptions,
 ): Promise<ImportResult> {
   const { base, settings = [] } = options
+  if (base !== undefined && isWasmArtifact(base.manifest)) {
+    const message = 'commit: the image is a Wasm artifact, which cannot have further layers'
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
   const baseLayers = (base?.manifest.layers ?? []).map(toOciLayer)
   if (baseLayers.length >= MAX_LAYERS) {
     const advice = 'flatten it with "docker export CONTAINER | docker import - IMAGE"'

@@ -14,6 +14,7 @@ import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { ImageLayer } from './image-conversion.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
+import { WASM_TYPES } from '../oci/oci-document.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { DEFAULT_TAG, familiarName } from '../oci/reference.ts'
 import { abortError } from '../single-flight.ts'
@@ -163,10 +164,11 @@ export async function unpackImage(
  */
 export function layerSource(
   { content }: ImageStorage,
-  { digest, diffId }: ImageLayer,
+  { digest, diffId, mediaType, size }: ImageLayer,
 ): LayerSource {
   const blobDigest = content.has(digest) ? digest : diffId
-  return { digest: blobDigest, diffId, read: () => content.read(blobDigest) }
+  const module = mediaType === WASM_TYPES.layer ? { moduleBytes: size } : {}
+  return { digest: blobDigest, diffId, read: () => content.read(blobDigest), ...module }
 }
 
 /** Registers images whose content is stored, and assigns their names. */

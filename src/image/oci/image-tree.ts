@@ -10,9 +10,20 @@
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Digest } from './digest.ts'
-import { decodeConfig, decodeImageDocument, mayReferenceImage } from './oci-document.ts'
+import {
+  decodeConfig,
+  decodeImageDocument,
+  isWasmArtifact,
+  mayReferenceImage,
+} from './oci-document.ts'
 import type { ConfigDocument, Descriptor, ManifestDocument } from './oci-document.ts'
-import { choosePlatform, isImagePlatform, normalisePlatform, formatPlatform } from './platform.ts'
+import {
+  choosePlatform,
+  isImagePlatform,
+  normalisePlatform,
+  formatPlatform,
+  targetPlatform,
+} from './platform.ts'
 import type { Platform } from './platform.ts'
 
 /** The source of blobs for a walk. */
@@ -78,16 +89,22 @@ export function unreadableTree(digest: Digest): ImageTree {
 
 /** Returns the complete image of `tree` that suits `host`, if there is one. */
 export function imageForHost(tree: ImageTree, host: Platform): PlatformImage | undefined {
-  const images = tree.images.filter(({ isComplete }) => isComplete)
-  return selectImage({ ...tree, images }, host)
+  const complete = tree.images.filter(({ isComplete }) => isComplete)
+  return selectImage(tree, host, complete)
 }
 
 /**
  * Returns the image of `tree` for `host`, whether or not its layers are present. A manifest without
  * an index is accepted on any platform.
  */
-export function selectImage(tree: ImageTree, host: Platform): PlatformImage | undefined {
-  return tree.isIndex ? choosePlatform(tree.images, host) : tree.images[0]
+export function selectImage(
+  tree: ImageTree,
+  host: Platform,
+  candidates = tree.images,
+): PlatformImage | undefined {
+  if (!tree.isIndex) return candidates[0]
+  const offered = [...tree.images, ...tree.absent].flatMap(({ platform }) => platform ?? [])
+  return choosePlatform(candidates, targetPlatform(offered, host))
 }
 
 /** All blobs of one image: manifest, config, layers. */
@@ -182,6 +199,9 @@ function checkLayers(
   if (config.os === '') throw invalid(subject, 'config does not name an operating system')
   if (config.rootfs.diff_ids.length !== manifest.layers.length) {
     throw invalid(subject, 'manifest and config have different numbers of layers')
+  }
+  if (isWasmArtifact(manifest) && config.rootfs.diff_ids[0] !== manifest.layers[0]?.digest) {
+    throw invalid(subject, 'manifest and config name different modules')
   }
   for (const layer of manifest.layers) {
     const size = reader.sizeOf(layer.digest)

@@ -4,7 +4,8 @@
  *
  * It rejects schema 1, foreign and non-distributable layers, unknown layer media types, and
  * documents that are both an index and a manifest (CVE-2021-41190). Sources: OCI image-spec 1.1
- * `manifest.md`, `image-index.md`, `config.md`; Docker image manifest v2 schema 2.
+ * `manifest.md`, `image-index.md`, `config.md`; Docker image manifest v2 schema 2; CNCF TAG
+ * Runtime, "Wasm OCI Artifact layout".
  */
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -20,6 +21,15 @@ export const MEDIA_TYPES = {
   gzipLayer: 'application/vnd.oci.image.layer.v1.tar+gzip',
   zstdLayer: 'application/vnd.oci.image.layer.v1.tar+zstd',
 } as const
+
+/** The media types of a Wasm artifact, whose only layer is a bare module. */
+export const WASM_TYPES = {
+  config: 'application/vnd.wasm.config.v0+json',
+  layer: 'application/wasm',
+} as const
+
+/** Where the module of a Wasm artifact is in a container. */
+export const WASM_MODULE_PATH = '/module.wasm'
 
 /** Maximum number of layers in an image. overlayfs allows 500, and Docker allows 128. */
 export const MAX_LAYERS = 128
@@ -120,6 +130,20 @@ const config = z.object({
     .nullish(),
   rootfs: z.object({ type: z.literal('layers'), diff_ids: z.array(digest).max(MAX_LAYERS) }),
 })
+/** Presents the config of a Wasm artifact as that of an image which runs the module. */
+const wasmConfig = z
+  .object({
+    created: text,
+    author: text,
+    os: z.string(),
+    architecture: z.literal('wasm'),
+    layerDigests: z.array(digest).length(1),
+  })
+  .transform(({ layerDigests, ...fields }): ConfigDocument => ({
+    ...fields,
+    config: { Entrypoint: [WASM_MODULE_PATH] },
+    rootfs: { type: 'layers', diff_ids: layerDigests },
+  }))
 const dockerArchive = z.array(
   z.object({ Config: z.string(), RepoTags: strings, Layers: z.array(z.string()).max(MAX_LAYERS) }),
 )
@@ -156,8 +180,12 @@ export function decodeImageDocument(bytes: Uint8Array, subject: string): ImageDo
   }
   const decoded = validate(manifest, json, subject)
   checkMediaType(decoded.mediaType, MANIFEST_TYPES, subject)
-  checkMediaType(decoded.config.mediaType, CONFIG_TYPES, `${subject}: config`)
-  for (const layer of decoded.layers) checkLayer(layer, subject)
+  if (!isWasmArtifact(decoded)) {
+    checkMediaType(decoded.config.mediaType, CONFIG_TYPES, `${subject}: config`)
+    for (const layer of decoded.layers) checkLayer(layer, subject)
+  } else if (decoded.layers.length !== 1 || decoded.layers[0]?.mediaType !== WASM_TYPES.layer) {
+    throw invalid(subject, `a Wasm artifact must have one layer, of type ${WASM_TYPES.layer}`)
+  }
   return { type: 'manifest', manifest: decoded }
 }
 
@@ -170,6 +198,10 @@ export function detectMediaType(bytes: Uint8Array, subject: string): string {
   const declared = 'mediaType' in json ? String(json.mediaType) : ''
   if (INDEX_TYPES.has(declared) || MANIFEST_TYPES.has(declared)) return declared
   return 'manifests' in json ? MEDIA_TYPES.index : MEDIA_TYPES.manifest
+}
+
+export function isWasmArtifact(document: ManifestDocument): boolean {
+  return document.config.mediaType === WASM_TYPES.config
 }
 
 /** Whether a manifest is a build attestation, which builders push alongside an image. */
@@ -201,7 +233,9 @@ export function encodeManifest(
 
 /** Decodes an image config. @throws INVALID_ARGUMENT */
 export function decodeConfig(bytes: Uint8Array, subject: string): ConfigDocument {
-  return validate(config, parseJson(bytes, subject), subject)
+  const json = parseJson(bytes, subject)
+  const isArtifact = 'layerDigests' in json && !('rootfs' in json)
+  return validate(isArtifact ? wasmConfig : config, json, subject)
 }
 
 /** Decodes `manifest.json` of a docker-archive. @throws INVALID_ARGUMENT */

@@ -6,6 +6,7 @@
  * (compatible platforms in order of preference).
  */
 import { SwarmError } from '../../base/errors.ts'
+import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 
 /** The platform that an image is built for. */
 export interface Platform {
@@ -20,6 +21,9 @@ export interface RawPlatform {
   readonly architecture: string
   readonly variant?: string | undefined
 }
+
+/** Selects the WebAssembly variant of an image, under any of its names. */
+export const WASM_PLATFORM: Platform = { os: 'wasip1', architecture: 'wasm' }
 
 const ARCHITECTURES: Readonly<Record<string, string>> = {
   x86_64: 'amd64',
@@ -97,6 +101,13 @@ function compatiblePlatforms(host: Platform): readonly Platform[] {
     [8, 7, 6, 5]
       .filter((version) => version <= newest)
       .map((version) => ({ os, architecture: 'arm', variant: `v${version}` }))
+  if (isWasmArchitecture(architecture)) {
+    // A component (wasip2) cannot be run, but the runtime can explain that better.
+    const others = ['wasip1', 'wasi', 'wasip2'].flatMap((system) =>
+      ['wasm', 'wasm32'].map((name) => ({ os: system, architecture: name })),
+    )
+    return [host, ...others]
+  }
   if (architecture === 'arm64')
     return [host, { os, architecture, variant: 'v8' }, ...armVariants(8)]
   if (architecture === 'amd64') {
@@ -127,6 +138,12 @@ export function choosePlatform<T extends { readonly platform: RawPlatform }>(
     if (match !== undefined) return match
   }
   return undefined
+}
+
+/** Returns the platform to select from an index. One with only WebAssembly suits every host. */
+export function targetPlatform(offered: readonly RawPlatform[], host: Platform): Platform {
+  const isPortable = offered.every(({ architecture }) => isWasmArchitecture(architecture))
+  return isPortable && !isWasmArchitecture(host.architecture) ? WASM_PLATFORM : host
 }
 
 /** Formats a platform as `linux/arm64/v8`. */

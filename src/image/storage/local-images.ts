@@ -5,6 +5,7 @@
 import { at } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
+import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import type { ContentStore } from './content-store.ts'
 import { digestHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -166,6 +167,7 @@ export class LocalImages {
       ...(directories.length === 0 ? {} : { directories }),
       layerDirectories: diffIds.map((diffId) => layers.filesDirectory(diffId)),
       ...(diffIds.every((diffId) => layers.isMountable(diffId)) ? {} : { isCopyOnly: true }),
+      ...(isWasmArchitecture(image.platform.architecture) ? { isWasm: true } : {}),
       config: toReadyConfig(image),
     }
   }

@@ -24,6 +24,7 @@ import { decompress } from '../archives/decompression.ts'
 import { abortError } from '../single-flight.ts'
 import { INDEX_FILES, UNPACK_COMMAND } from './protocol.ts'
 import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
+import { moduleAsTar } from './wasm-layer.ts'
 
 /** A layer's content and its expected digests. */
 export interface LayerSource {
@@ -31,6 +32,8 @@ export interface LayerSource {
   readonly diffId: Digest
   /** Streams the stored blob, which may be compressed, from the start. */
   readonly read: () => AsyncIterable<Uint8Array>
+  /** The size of the blob, if it is a WebAssembly module instead of a tar. */
+  readonly moduleBytes?: number
 }
 
 const MAX_LAYER_ENTRIES = 500_000
@@ -87,10 +90,11 @@ export async function unpackLayer(
   const outcome = waitForChild(child)
   try {
     if (signal.aborted) stop()
-    const isComplete = await writeToChild(
-      child,
-      reserve.meter(readVerified(source, target.limits.maxBytes)),
-    )
+    const content = readVerified(source, target.limits.maxBytes)
+    const { digest, moduleBytes: sizeBytes } = source
+    const subject = `layer ${digest}`
+    const tar = sizeBytes === undefined ? content : moduleAsTar(content, { subject, sizeBytes })
+    const isComplete = await writeToChild(child, reserve.meter(tar))
     return parseSummary(await outcome, source.digest, isComplete)
   } catch (error) {
     if (signal.aborted) throw abortError(`layer ${source.digest}`, signal)

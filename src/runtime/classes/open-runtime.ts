@@ -15,7 +15,7 @@ export async function openRuntime(
       return unimplemented(definition, context)
 
     case 'wasm':
-      return unimplemented(definition, context)
+      return (await import('../wasm/wasm-runtime.ts')).openWasmRuntime(context)
 
     default:
       return definition satisfies never

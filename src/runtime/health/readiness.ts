@@ -6,6 +6,7 @@
  * request. A task with no health check and no such ports is ready as soon as it has started.
  */
 import type { ReadyImage } from '../../image/ports.ts'
+import { usesWasm } from '../../store/specs/wasm-tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { effectiveCheck } from './health-check.ts'
 import type { HealthCheck } from './health-check.ts'
@@ -34,6 +35,8 @@ export function readinessCondition(
 ): Readiness | undefined {
   const check = effectiveCheck(task.spec.ContainerSpec.Healthcheck, image)
   if (check !== undefined) return { type: 'check', check }
+  // A module cannot listen, whichever ports its image exposes.
+  if (usesWasm(task.spec)) return undefined
   const published = task.ports.flatMap(({ protocol, targetPort: port }) => {
     return protocol === 'sctp' ? [] : [{ protocol, port }]
   })

@@ -1,0 +1,3 @@
+FROM scratch
+COPY runs.wasm /
+ENTRYPOINT ["/runs.wasm"]

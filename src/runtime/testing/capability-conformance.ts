@@ -1,0 +1,47 @@
+/** Conformance tests for the capabilities that observe or hold a task. They need no shell. */
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { DeclareTest } from '../../base/testing/needs.ts'
+import { timeoutSignal, until } from '../../base/testing/until.ts'
+import { readTextInRoot } from '../../host/files/rooted-files.ts'
+import { requireCapability } from '../classes/runtimes.ts'
+import { startTask, untilOutput } from './executor-conformance.ts'
+import type { ExecutorFixture } from './executor-conformance.ts'
+import { STAYS_UP } from './test-programs.ts'
+import type { Program } from './test-programs.ts'
+
+/** Declares the tests; see `executorConformance`. The runtime must use cgroups and overlays. */
+export function capabilityConformance(
+  test: DeclareTest,
+  name: string,
+  fixture: () => ExecutorFixture,
+): void {
+  test(`${name}: the host can read a task’s files and find its changes`, async (t) => {
+    const { executor } = fixture()
+    const program: Program = [['append', '/note', 'here'], ...STAYS_UP]
+    const { directory } = await startTask(t, fixture(), { program })
+    await untilOutput(directory, 'up')
+    const root = await requireCapability(executor, 'copy').root(directory, { withMounts: true })
+    t.is(await readTextInRoot(root, '/note'), 'here\n')
+    const { upper } = await requireCapability(executor, 'diff').writableLayer(directory)
+    t.is(await readFile(join(upper, 'note'), 'utf8'), 'here\n')
+  })
+
+  test(`${name}: a task can be measured, limited, paused and then killed`, async (t) => {
+    const { executor } = fixture()
+    const { directory } = await startTask(t, fixture(), { program: STAYS_UP })
+    await untilOutput(directory, 'up')
+    const stats = requireCapability(executor, 'stats')
+    t.true((await stats.processes(directory)).length > 0)
+    const resources = { Limits: { MemoryBytes: 2 ** 28 } }
+    await requireCapability(executor, 'update').updateLimits(directory, { resources, kernel: {} })
+    const usage = await stats.usage(directory)
+    t.true(usage.memoryBytes > 0)
+    t.is(usage.memoryLimitBytes, 2 ** 28)
+    const pause = requireCapability(executor, 'pause')
+    await pause.setFrozen(directory, true)
+    await until(() => pause.isFrozen(directory), 'the task to be paused')
+    await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+    t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
+  })
+}
