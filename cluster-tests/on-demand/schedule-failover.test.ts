@@ -1,7 +1,7 @@
 /**
  * Runs a job every minute in a swarm of three managers, and kills the leader just before one run
  * and just after the start of another. Each container appends its start time to a file on the host,
- * so the result does not depend on the swarm's own records. The test takes four to five minutes.
+ * so the result does not depend on the swarm's own records. The test takes four to six minutes.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
