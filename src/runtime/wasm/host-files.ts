@@ -8,12 +8,11 @@ import { chmod, copyFile, mkdir, open, realpath, rename, stat, utimes } from 'no
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 import { syncPath } from '../../base/durable-file.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 
 /** The type of the ELF segment that holds the loader's path. */
 const INTERPRETER_SEGMENT = 3
-/** The program headers are at the start of an executable. */
-const HEADER_BYTES = 65_536
+const ELF_HEADER_BYTES = 64
 const LIST_TIMEOUT_MS = 30_000
 const READABLE_BY_ALL = 0o005
 
@@ -46,8 +45,8 @@ export async function findHostFiles(executable: string, copyDirectory: string): 
     }
   } catch (error) {
     const message =
-      `cannot mount ${executable} and its libraries into a container: ${errorText(error)}; ` +
-      'if it was moved or upgraded, restart the daemon'
+      `cannot mount ${executable} and its libraries into a container ` +
+      '(if it was moved or upgraded, restart the daemon)'
     throw new SwarmError('UNAVAILABLE', message, { cause: error })
   }
 }
@@ -55,14 +54,15 @@ export async function findHostFiles(executable: string, copyDirectory: string): 
 /** Reads a 64-bit, little-endian ELF file. Returns undefined if it is statically linked. */
 async function readLoaderPath(executable: string): Promise<string | undefined> {
   await using file = await open(executable)
-  const { buffer: header } = await file.read(Buffer.alloc(HEADER_BYTES), 0, HEADER_BYTES, 0)
-  const numberAt = (offset: number): number => Number(header.readBigUInt64LE(offset))
-  for (let index = 0; index < header.readUInt16LE(56); index++) {
-    const segment = numberAt(32) + index * header.readUInt16LE(54)
-    if (header.readUInt32LE(segment) !== INTERPRETER_SEGMENT) continue
-    const path = Buffer.alloc(numberAt(segment + 32) - 1)
-    await file.read(path, 0, path.length, numberAt(segment + 8))
-    return path.toString()
+  const read = async (offset: bigint, length: number): Promise<Buffer> =>
+    (await file.read(Buffer.alloc(length), 0, length, Number(offset))).buffer
+  const header = await read(0n, ELF_HEADER_BYTES)
+  const [entryBytes, count] = [header.readUInt16LE(54), header.readUInt16LE(56)]
+  const segments = await read(header.readBigUInt64LE(32), entryBytes * count)
+  for (let at = 0; at < segments.length; at += entryBytes) {
+    if (segments.readUInt32LE(at) !== INTERPRETER_SEGMENT) continue
+    const path = await read(segments.readBigUInt64LE(at + 8), segments.readUInt32LE(at + 32))
+    return path.toString('utf8', 0, path.indexOf(0))
   }
   return undefined
 }
