@@ -77,6 +77,16 @@ withSwarm('a service that could never run is refused with the fix', async (t) =>
   ] as const) {
     await t.throwsAsync(create(container, spec), { message })
   }
+  await create({ Image }, { Name: 'none', Labels, Mode: { Replicated: { Replicas: 0 } } })
+  const { stderr } = await skein(
+    manager,
+    'service',
+    'update',
+    '--label-rm',
+    'skein.runtime',
+    'none',
+  )
+  t.regex(stderr, /run it with the service label skein.runtime=wasm/)
 })
 
 withSwarm('a standalone container needs --runtime wasm, and returns its exit code', async (t) => {

@@ -135,10 +135,9 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const defaultReplicas = isAutoscaled(store, service.spec) ? replicasOf(service.spec) : 1
   const decoded = decodeServiceSpec(await jsonBody(request), defaultReplicas)
   const completed = request.isSkeinClient ? decoded : withSwapSettings(decoded, service.spec)
-  const submitted = toStoredForm(
-    withRunOptions(completed, features(store).runOptions),
-    service.spec,
-  )
+  // An unchanged template gets its stored `RunOptions` back, even if their labels were removed.
+  const stored = toStoredForm(completed, service.spec)
+  const submitted = withRunOptions(stored, features(store).runOptions)
   const rollback = request.query.get('rollback') === 'previous'
   const requested = rollback
     ? submitted
