@@ -20,7 +20,7 @@ test('a container is created only if its image runs as the requested platform', 
   await load(images, dockerArchive(['single:1'], [baseLayer], { platform: FOREIGN }))
   const { signal } = new AbortController()
   const prepare = (name: string, platform?: string) =>
-    prepareImage(images, name, { signal, platform })
+    prepareImage(images, { ContainerSpec: { Image: name } }, { signal, platform })
 
   const host = formatPlatform(hostPlatform())
   t.deepEqual(await prepare('multi:1', host), await prepare('multi:1'))

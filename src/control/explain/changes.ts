@@ -4,6 +4,7 @@
  */
 import { VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import { WASM_RUNTIME } from '../../store/specs/wasm-tasks.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { NodeUsage, hostPortKeys } from '../scheduler/node-usage.ts'
 import { withNode, withoutTasks, type NodeLoad } from './node-load.ts'
@@ -50,6 +51,8 @@ function nodeChangeText(change: NodeChange): string {
     case 'install-runtime':
       return `install crun and conmon on ${hostname}`
     case 'add-runtime':
+      if (change.name === WASM_RUNTIME && !change.isBroken)
+        return `install crun and conmon on ${hostname}`
       return change.isBroken
         ? `repair the runtime "${change.name}" on ${hostname}`
         : `add the runtime "${change.name}" on ${hostname} (see 'skein daemon --help')`

@@ -288,6 +288,23 @@ test('an image for 32-bit ARM runs on both kinds of Raspberry Pi OS, and not on 
   t.deepEqual(perNode(swarm.running(id)), { n1: 1, n2: 1 })
 })
 
+test('a WebAssembly image runs on every architecture that offers its runtime', async (t) => {
+  const swarm = new FakeSwarm(1, 24, 3)
+  await swarm.start(3)
+  const runtimes = [{ name: 'wasm', state: 'untried' }] as const
+  for (const [id, architecture] of Object.entries({ n1: 'x86_64', n2: 'aarch64' })) {
+    swarm.updateNode(id, ({ description }) => ({
+      description: { ...description, runtimes, platform: { os: 'linux', architecture } },
+    }))
+  }
+  const ImagePlatforms = [{ Architecture: 'wasm32', OS: 'wasi' }]
+  const template = { ImagePlatforms, RunOptions: { runtime: 'wasm' } }
+  const spec = { ...withTemplate(serviceSpec('sensor'), template), Mode: { Global: {} } }
+  const id = swarm.createService(spec)
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(id)), { n1: 1, n2: 1 })
+})
+
 test('spread preferences balance tasks across label values', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.start(4)
