@@ -10,6 +10,7 @@ const LOADED_ON_DEMAND = [
   'node_modules/croner/',
   'node_modules/ws/',
   'node_modules/yaml/',
+  'src/agent/devices/',
   'src/api/alerts/',
   'src/api/build/',
   'src/api/changes/',

@@ -38,6 +38,7 @@ import {
 } from './local-restarts.ts'
 import { cannotEncryptError } from '../runtime/encryption-error.ts'
 import { hostNameservers } from './nameservers.ts'
+import { isAhead } from './observations.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { PartitionContracts } from './partition/partition-contracts.ts'
@@ -47,7 +48,7 @@ import { StatusReporter, pause } from './status-reporter.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
-import { buildTaskFiles, buildPlan, taskNetworking } from './task-plan.ts'
+import { buildTaskFiles, buildPlan, selectExecutor, taskNetworking } from './task-plan.ts'
 import type { TaskContext } from './task-plan.ts'
 import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
@@ -360,7 +361,7 @@ export class Agent {
 
   #reportIfAhead(runner: TaskRunner): void {
     const { status, task } = runner.record
-    if (compareTaskStates(status.state, task.status.state) <= 0) return
+    if (!isAhead(status, task.status)) return
     if (this.#restarts.isWaiting(successorTaskId(runner.id))) return
     // An exit that reached the store without its restart would leave the restart to the leader.
     if (runner.isEnding && restartsLocally({ task, status, ranMs: undefined })) return
@@ -422,7 +423,7 @@ export class Agent {
   async #plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
     const { store, images, runtimes } = this.#components
     const { task } = record
-    const { hasNetwork } = await runtimes.select(task.spec)
+    const { hasNetwork } = await selectExecutor(runtimes, task)
     const credentials = this.#components.credentialsOf?.(task)
     const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
     const options = { signal, credentials, lookup, isRepeated: true } as const

@@ -21,6 +21,7 @@ import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import {
   restartDelayNs,
   buildSuccessor,
+  isInterrupted,
   successorTaskId,
   shouldRestart,
 } from '../store/specs/restart-policy.ts'
@@ -93,14 +94,15 @@ export function successorRecord(
 /**
  * Whether a finished successor must be discarded to make space for the next. If the restart policy
  * limits attempts but has no window, each task counts as one attempt, so all tasks are kept, as
- * they are on the leader.
+ * they are on the leader. A task that was interrupted is not an attempt.
  */
 export function isHistoryFull(
   record: TaskRecord,
   predecessorOf: (record: TaskRecord) => TaskRecord | undefined,
 ): boolean {
   const { spec, restarts } = record.task
-  if ((spec.RestartPolicy?.MaxAttempts ?? 0) > 0 && restarts === undefined) return false
+  const countsTasks = (spec.RestartPolicy?.MaxAttempts ?? 0) > 0 && restarts === undefined
+  if (countsTasks && !isInterrupted(record)) return false
   let unreported = 0
   for (
     let current: TaskRecord | undefined = record;

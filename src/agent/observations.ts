@@ -3,6 +3,7 @@ import { wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { truncateReportText } from '../store/report-limits.ts'
+import { compareTaskStates } from '../store/tables/tasks.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 
@@ -54,6 +55,15 @@ function formatExitError(exit: TaskExit, healthError: string | undefined): strin
   const causes = [healthError, exit.outOfMemory ? 'out of memory' : undefined]
   const suffix = causes.filter((cause) => cause !== undefined).map((cause) => `: ${cause}`)
   return `task: non-zero exit (${exit.exitCode})${suffix.join('')}`
+}
+
+/**
+ * Whether the store has yet to learn of `observed`. Besides reaching a later state, a successor may
+ * begin to wait for a device while its restart is being reported.
+ */
+export function isAhead(observed: TaskStatus, stored: TaskStatus): boolean {
+  const order = compareTaskStates(observed.state, stored.state)
+  return order > 0 || (order === 0 && observed.state === 'preparing' && observed.err !== stored.err)
 }
 
 /** Truncates a status for reporting. A runtime's message may exceed what the cluster accepts. */

@@ -1,5 +1,6 @@
 /** Builds an executor's plan from a task and its image. */
 import { hostname } from 'node:os'
+import { SwarmError } from '../base/errors.ts'
 import { gatewayOf } from '../base/ipv4.ts'
 import { MTU_OPTION } from '../store/specs/network-options.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
@@ -8,6 +9,7 @@ import { logDriverOf } from '../store/specs/log-driver.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { isEncrypted } from '../store/tables/networks.ts'
 import type { Network } from '../store/tables/networks.ts'
+import { hostAccessText, needsHostAccess, offersHostAccess } from '../store/tables/node-devices.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import { isOnHostNetwork } from '../store/tables/tasks.ts'
@@ -16,7 +18,14 @@ import { readinessCondition } from '../runtime/health/readiness.ts'
 import { buildInjectedFiles } from './secret-files.ts'
 import type { ContentSources } from './secret-files.ts'
 import { bridgeName } from '../runtime/bridge-task-networks.ts'
-import type { ExtraInterface, InjectedFile, TaskNetworking, TaskPlan } from '../runtime/executor.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import type {
+  Executor,
+  ExtraInterface,
+  InjectedFile,
+  TaskNetworking,
+  TaskPlan,
+} from '../runtime/executor.ts'
 import {
   expandMount,
   expandTemplate,
@@ -163,4 +172,17 @@ function buildExtraInterface(network: Network, address: string | undefined): Ext
 /** Whether the network gets its own interface, with its own MTU. */
 function hasOwnInterface({ spec }: Network): boolean {
   return spec.Driver === 'macvlan' || spec.Driver === 'ipvlan'
+}
+
+/**
+ * Returns the executor of a task. The scheduler has checked that it can provide the task's devices
+ * and privileges, but the node's runtimes may have changed since.
+ * @throws INVALID_ARGUMENT, UNAVAILABLE
+ */
+export async function selectExecutor(runtimes: Runtimes, { spec }: Task): Promise<Executor> {
+  const executor = await runtimes.select(spec)
+  const name = spec.RunOptions?.runtime ?? runtimes.defaultName
+  const { isolation } = executor
+  if (!needsHostAccess(spec) || offersHostAccess({ name, isolation })) return executor
+  throw new SwarmError('INVALID_ARGUMENT', `runtime "${name}" cannot ${hostAccessText(spec)}`)
 }

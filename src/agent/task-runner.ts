@@ -16,6 +16,9 @@
  * A task that has a partition contract stays READY until it has a lease, and ends in SHUTDOWN if
  * the lease runs out (`partition/contract-guard.ts`).
  *
+ * A task stays PREPARING until its devices are plugged in, and ends in SHUTDOWN if one of them
+ * changes (`devices/device-guard.ts`).
+ *
  * A single loop performs all transitions; `update` and `remove` only change the desired state and
  * wake the loop. The loop starts from what is on disk and in the kernel, so it works the same way
  * after a crash: a running container is adopted untouched. Source: swarmkit
@@ -30,6 +33,7 @@ import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { classifyUnwatchedExit } from '../runtime/task-runs.ts'
 import type { LogRotation } from '../runtime/output/log-rotation.ts'
+import type { DeviceGuard, GuardedTask } from './devices/device-guard.ts'
 import { observe, observeExit } from './observations.ts'
 import type { ContractGuard } from './partition/contract-guard.ts'
 import type { PartitionContracts } from './partition/partition-contracts.ts'
@@ -111,6 +115,8 @@ export class TaskRunner {
   #isEnding = false
   /** Enforces the task's partition contract, if it has one, during the current run. */
   #guard: ContractGuard | undefined
+  /** Watches the task's devices, if it has any, during the current run. */
+  #devices: DeviceGuard | undefined
   #wake: (() => void) | undefined
 
   constructor(record: TaskRecord, components: RunnerComponents) {
@@ -241,6 +247,7 @@ export class TaskRunner {
     let last: TaskStatus | undefined
     this.#guard = this.#createGuard()
     try {
+      if (this.task.spec.RunOptions?.devices !== undefined) await this.#guardDevices()
       last = await this.#runToExit()
     } catch (error) {
       this.#components.signal.throwIfAborted()
@@ -248,19 +255,25 @@ export class TaskRunner {
     } finally {
       this.#guard?.close({ hasEnded: last !== undefined })
     }
-    return this.#finish(last)
+    const err = this.shouldRun ? await this.#devices?.explain(last) : undefined
+    if (err === undefined) return this.#finish(last)
+    const details = withoutUndefined({ container: last.container, err })
+    return this.#finish(this.#buildStatus('shutdown', details))
+  }
+
+  async #guardDevices(): Promise<void> {
+    const { DeviceGuard } = await import('./devices/device-guard.ts')
+    this.#devices = new DeviceGuard(this.#components, this.#guardedTask())
   }
 
   #createGuard(): ContractGuard | undefined {
-    const { contracts, directories } = this.#components
     const { partition: contract } = this.task
-    if (contract === undefined) return undefined
-    return contracts?.guard({
-      contract,
-      directory: directories.path(this.id),
-      record: () => this.#record,
-      onStopSignal: this.observer?.onStopSignal,
-    })
+    return contract && this.#components.contracts?.guard({ ...this.#guardedTask(), contract })
+  }
+
+  #guardedTask(): GuardedTask {
+    const directory = this.#components.directories.path(this.id)
+    return { directory, record: () => this.#record, onStopSignal: this.observer?.onStopSignal }
   }
 
   async #restart(next: RestartState): Promise<void> {
@@ -269,7 +282,8 @@ export class TaskRunner {
     const { status, delayNs = 0, isDelayedFirst = false } = next
     const { restarts } = next.task
     const task = { ...this.task, ...withoutUndefined({ restarts }) }
-    this.#record = { ...this.#record, task, status, delayNs, isDelayedFirst }
+    const { devices: _devices, ...kept } = this.#record
+    this.#record = { ...kept, task, status, delayNs, isDelayedFirst }
     this.#startedMs = undefined
     this.#exit = undefined
     this.#failedBeforeStart = false
@@ -312,6 +326,7 @@ export class TaskRunner {
     // would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     await this.#transition('preparing')
+    await this.#untilDevicesPlugged(combinedSignal)
     const plan = await this.#planWithRetries(combinedSignal)
     this.#recordPlan(plan)
     const { runtimes, slots, volumes } = this.#components
@@ -325,6 +340,14 @@ export class TaskRunner {
     return this.#createLogRotation().rotateWhile(async () =>
       this.#watch(await slots.run(combinedSignal, () => this.#start(plan, combinedSignal)), plan),
     )
+  }
+
+  async #untilDevicesPlugged(signal: AbortSignal): Promise<void> {
+    if (this.#devices === undefined) return
+    const onWaiting = (err: string): Promise<void> => this.#transition('preparing', { err })
+    const devices = await this.#devices.untilPlugged(onWaiting, signal)
+    this.#record = { ...this.#record, devices }
+    if (this.status.err !== undefined) await this.#transition('preparing')
   }
 
   #createLogRotation(): LogRotation {
@@ -364,6 +387,7 @@ export class TaskRunner {
 
   async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
     await this.#components.checkHostPorts?.(this.task)
+    await this.#devices?.assertUnchanged()
     await this.#transition('starting')
     const start = (): Promise<TaskProcess> => this.#components.runtimes.start(plan)
     const process = await (this.#guard?.start(start, signal) ?? start())
@@ -378,7 +402,7 @@ export class TaskRunner {
     const status = { ...this.status, container: { id: this.id, pid } }
     this.#record = { ...this.#record, status: ports === undefined ? status : { ...status, ports } }
     if (plan !== undefined) this.observer?.onStart(plan.task)
-    const exit = await watchTask(this.#components, {
+    const watched = watchTask(this.#components, {
       observer: this.observer,
       directory: this.#components.directories.path(this.id),
       process,
@@ -390,7 +414,7 @@ export class TaskRunner {
         return this.#until(() => this.task.reload?.specVersion !== known?.specVersion, signal)
       },
     })
-    return this.#exitStatus(exit)
+    return this.#exitStatus(await (this.#devices?.watchWhile(watched) ?? watched))
   }
 
   /**

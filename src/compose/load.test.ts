@@ -323,10 +323,10 @@ test('included files use their own directory, and profiles select services', (t)
 
 test('notices report ignored options and numbers that lose their leading zeros', (t) => {
   const { notices } = load({
-    stack: `${WEB}    privileged: true\n    tmpfs: /run\n    container_name: a\n    environment: {M: 0440}\n`,
+    stack: `${WEB}    ipc: host\n    tmpfs: /run\n    container_name: a\n    environment: {M: 0440}\n`,
   })
   t.regex(notices[0] ?? '', /:7: services\.web\.environment\.M: the number 0440 becomes 288/)
-  t.is(notices[1], 'Ignoring unsupported options: privileged (web), tmpfs (web)')
+  t.is(notices[1], 'Ignoring unsupported options: ipc (web), tmpfs (web)')
   t.regex(notices[2] ?? '', /^Ignoring deprecated option container_name: /)
 })
 

@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { filePath } from '../store/specs/file-references.ts'
+import { deviceTarget } from './device-fields.ts'
 import type { Path } from './errors.ts'
 import type { Mount, Port } from './short-forms.ts'
 import type { EnvironmentFile, FileReference } from './service-schema.ts'
@@ -37,6 +38,7 @@ const KEYED_LISTS: ReadonlyMap<string, KeyedList> = new Map<string, KeyedList>([
     },
   ],
   ['volumes', { key: mountTarget, order: mountTarget }],
+  ['devices', { key: deviceTarget }],
   ['secrets', fileList('secret')],
   ['configs', fileList('config')],
   ['env_file', { key: (entry) => environmentFilePath(entry as EnvironmentFile) }],

@@ -144,3 +144,38 @@ test('memswap_limit includes the memory limit, as in Compose', (t) => {
   t.throws(() => swapFor('32m'), { message })
   t.throws(() => convert('memswap_limit: 64m'), { message })
 })
+
+test('devices, device rules, privileged and runtime become labels', (t) => {
+  const port = '/dev/serial/by-path/pci-0000:00:14.0-usb-0:1:1.0-port0'
+  const { spec, notices } = convert(
+    `devices: [/dev/fuse, "${port}:/dev/gps:r", {source: /dev/a, target: /dev/b, permissions: rw}], ` +
+      'device_cgroup_rules: ["c  188:* rw", "b 8:0 r"], privileged: yes, runtime: runsc',
+  )
+  t.like(spec.Labels, {
+    'skein.devices': `/dev/fuse,${port}:/dev/gps:r,/dev/a:/dev/b:rw`,
+    'skein.device-cgroup-rules': 'c 188:* rw,b 8:0 r',
+    'skein.privileged': 'true',
+    'skein.runtime': 'runsc',
+  })
+  t.deepEqual(notices, [])
+  t.deepEqual(convert('devices: [], privileged: false').spec, convert('').spec)
+})
+
+test('a later file replaces the device that has the same path in the container', (t) => {
+  const base = 'services: {base: {devices: [/dev/a, "/dev/b:/dev/gps"]}}'
+  const options = 'extends: {file: base.yml, service: base}, devices: ["/dev/c:/dev/gps"]'
+  const { spec } = convert(options, { 'base.yml': base })
+  t.is(spec.Labels?.['skein.devices'], '/dev/a,/dev/c:/dev/gps')
+})
+
+test('an invalid device or a contradicting label is refused with its location', (t) => {
+  for (const [options, message] of [
+    ['devices: ["/dev/a:ro"]', /:2: .*devices.*must have the form/],
+    ['devices: [{target: /dev/a}]', /:2: .*devices.*must have the form/],
+    ['devices: [nvidia.com/gpu=all]', /is a CDI name/],
+    ['device_cgroup_rules: ["c 188 rw"]', /TYPE MAJOR:MINOR ACCESS/],
+    ['privileged: false, deploy: {labels: {skein.privileged: "true"}}', /conflicts with/],
+  ] as const) {
+    t.throws(() => convert(options), { message }, options)
+  }
+})

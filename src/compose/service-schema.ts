@@ -4,6 +4,7 @@
  * `deploy.md`.
  */
 import * as z from 'zod'
+import { deviceRules, devices, runtime } from './device-fields.ts'
 import * as field from './fields.ts'
 import { fileMode } from './file-modes.ts'
 import {
@@ -213,7 +214,8 @@ export const service = mapping({
   credential_spec: mapping({ config: text, file: text, registry: text }),
   depends_on: dependencies,
   deploy,
-  devices: ignored,
+  device_cgroup_rules: deviceRules,
+  devices,
   dns: stringOrList,
   dns_opt: stringOrList,
   dns_search: stringOrList,
@@ -250,6 +252,7 @@ export const service = mapping({
   profiles: stringList,
   read_only: flag,
   restart: text,
+  runtime,
   scale: count,
   secrets: fileReferences,
   security_opt: ignored,
@@ -271,14 +274,12 @@ export const service = mapping({
   blkio_config: ignored,
   cgroup: ignored,
   develop: ignored,
-  device_cgroup_rules: ignored,
   gpus: ignored,
   label_file: ignored,
   platform: ignored,
   post_start: ignored,
   pre_stop: ignored,
   pull_policy: ignored,
-  runtime: ignored,
   storage_opt: ignored,
   use_api_socket: ignored,
   uts: ignored,

@@ -28,7 +28,9 @@ function withoutUnset(value: unknown): unknown {
     member === null ||
     (member === '' && ['Data', 'Order', 'Scope'].includes(name)) ||
     (member === false && name.startsWith('Config')) ||
-    name === 'Ingress'
+    name === 'Ingress' ||
+    // Docker ignores the keys that set these labels.
+    ['skein.devices', 'skein.privileged'].includes(name)
   return Object.fromEntries(
     Object.entries(value)
       .filter(([name, member]) => !isUnset(name, member))

@@ -60,6 +60,7 @@ function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
       task?.desiredState === 'running' &&
       task.specVersion === service.specVersion &&
       task.spec.ContainerSpec.Mounts === undefined &&
+      task.spec.RunOptions?.devices === undefined &&
       !isTerminal(task.status.state) &&
       !isLost(plan, task)
     if (isHealthy) summary.occupied.set(key, true)

@@ -10,7 +10,8 @@ import type {
   HostPortRequest,
 } from '../network/local/local-network.ts'
 import type { PlainRecord } from '../store/plain-value.ts'
-import type { DeviceMapping, TaskSpec } from '../store/specs/spec.ts'
+import type { DeviceMapping } from '../store/specs/device-options.ts'
+import type { TaskSpec } from '../store/specs/spec.ts'
 
 /** Kernel limits that services do not support. Unset limits keep the kernel's default. */
 export interface KernelLimits {

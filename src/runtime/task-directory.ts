@@ -18,6 +18,15 @@ import type { TaskNetworking } from './executor.ts'
 /** Version of the record format. Records of any other version are treated as unreadable. */
 const RECORD_VERSION = 1
 
+/** A device that was found at one of a task's device paths. */
+export interface PluggedDevice {
+  readonly path: string
+  /** The device's name under /sys/dev, such as `char/188:0`. */
+  readonly number: string
+  /** Changes whenever the device is plugged in, even if it gets the same number again. */
+  readonly instance: string
+}
+
 /** The agent's persistent state for one task. */
 export interface TaskRecord {
   /** The task as last seen in the store, or as created by a local restart. */
@@ -49,6 +58,8 @@ export interface TaskRecord {
    * reaching any peer.
    */
   readonly networking?: TaskNetworking
+  /** The devices with which the current run was prepared, if the task has any. */
+  readonly devices?: readonly PluggedDevice[]
 }
 
 /** All task directories of a node. */

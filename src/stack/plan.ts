@@ -19,6 +19,7 @@ import type { NetworkJson, SecretOrConfigJson, ServiceJson } from '../client/swa
 import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
+import { runOptionNotices } from './run-option-notices.ts'
 
 type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
 
@@ -222,6 +223,7 @@ export class StackPlan {
       for (const holder of steps.slice(index + 1)) this.#planRelease(holder, step)
       this.steps.push(step)
       this.#compareVolumeLabels(step)
+      for (const text of runOptionNotices(step.spec, step.current?.Spec)) this.warnings.add(text)
     }
   }
 

@@ -2,7 +2,7 @@
 import { memoryAndSwapBytes } from '../../runtime/standalone-container.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { logDriverOf } from '../../store/specs/log-driver.ts'
-import type { ContainerSpec } from '../../store/specs/spec.ts'
+import type { RunOptions, ContainerSpec } from '../../store/specs/spec.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
@@ -151,9 +151,20 @@ function taskHostConfig(task: Task, { settings }: ContainerDetails): HostConfig 
     MemorySwappiness: resources.MemorySwappiness,
     NanoCpus: NanoCPUs,
     PidsLimit: Pids,
-    Devices: null,
+    ...deviceSettings(task.spec.RunOptions),
     Mounts: mounts.length === 0 ? undefined : mounts,
     ...processSettings(container),
+  }
+}
+
+function deviceSettings({ isPrivileged, devices, deviceRules }: RunOptions = {}): HostConfig {
+  const Devices = devices?.map(({ source, target, access }) => {
+    return { PathOnHost: source, PathInContainer: target, CgroupPermissions: access }
+  })
+  return {
+    Privileged: isPrivileged === true,
+    Devices: Devices ?? null,
+    DeviceCgroupRules: deviceRules ?? null,
   }
 }
 

@@ -10,6 +10,7 @@ import type { Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { toHttpError } from '../http/status.ts'
 import type { ApiComponents } from '../ports.ts'
+import { deviceWarnings } from './device-warnings.ts'
 import { predictionJson } from './prediction-json.ts'
 import type { PredictionJson } from './prediction-json.ts'
 import { ScratchSwarm } from './scratch-swarm.ts'
@@ -50,6 +51,7 @@ export async function dryRun(components: ApiComponents, request: ApiRequest): Pr
     await prediction.plan()
   }
   const outcome = await prediction.finish()
+  warnings.push(...deviceWarnings({ present: outcome.present, predicted: prediction.store }))
   if (failures === undefined) warnings.push(NO_FAILURE_COUNTS)
   if (!outcome.isComplete) warnings.push(INCOMPLETE)
   return json(predictionJson(swarm, outcome, warnings))

@@ -19,6 +19,12 @@ export const INSPECT_FLAGS: readonly Flag[] = [
   },
 ]
 
+export const PRETTY_FLAG: Flag = {
+  name: 'pretty',
+  kind: 'boolean',
+  help: 'Print the information in a human friendly format',
+}
+
 /**
  * Describes how to load an object and how to report a missing one (by default, with the daemon's
  * message).

@@ -10,7 +10,7 @@ import type { SecretOrConfigJson } from '../../client/swarm-json.ts'
 import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
 import { openInput } from './image/image.ts'
-import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
+import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from './inspect.ts'
 
 /**
  * Maximum amount of content to read. The daemon's limit is lower, so the daemon rejects oversized
@@ -107,10 +107,7 @@ function inspectCommand(kind: Kind): Command {
     usage: `[OPTIONS] ${name} [${name}...]`,
     short: `Display detailed information on one or more ${kind}s`,
     minimum: 1,
-    flags: [
-      ...INSPECT_FLAGS,
-      { name: 'pretty', kind: 'boolean', help: 'Print the information in a human friendly format' },
-    ],
+    flags: [...INSPECT_FLAGS, PRETTY_FLAG],
     run(context, args) {
       const api = new SwarmApi(context.client)
       const load = (reference: string): Promise<SecretOrConfigJson> =>

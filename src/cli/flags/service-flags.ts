@@ -1,6 +1,7 @@
 /** The flags of `service create` and `service update`. */
 import type { Flag } from '../parser/command.ts'
 import { CONTAINER_FLAGS, CONTAINER_LISTS } from './container-flags.ts'
+import { RUN_OPTION_FLAGS } from './run-option-flags.ts'
 import { TIMEOUT_FLAG } from '../progress-timeout.ts'
 import { SCHEDULE_FLAGS } from './schedule-flags.ts'
 
@@ -210,6 +211,7 @@ export const SERVICE_FLAGS: readonly Flag[] = [
     return { name, kind: 'list' as const, help: `Set ${help}` }
   }),
   ...CONTAINER_FLAGS,
+  ...RUN_OPTION_FLAGS,
   { name: 'cap-add', kind: 'list', help: 'Add Linux capabilities' },
   { name: 'cap-drop', kind: 'list', help: 'Drop Linux capabilities' },
   {
@@ -260,6 +262,8 @@ const CREATE_ONLY: ReadonlySet<string> = new Set([
   'constraint',
   'placement-pref',
   'generic-resource',
+  'device',
+  'device-cgroup-rule',
   'network',
   ...CONTAINER_LISTS.map(({ name }) => name),
 ])
@@ -281,6 +285,8 @@ export const SERVICE_UPDATE_FLAGS: readonly Flag[] = [
   ...listFlags('constraint', 'a placement constraint', { value: 'constraint' }),
   ...listFlags('placement-pref', 'a placement preference', { value: 'pref' }),
   ...listFlags('generic-resource', 'a reserved resource', { value: 'kind' }),
+  ...listFlags('device', 'a device', { value: 'path' }),
+  ...listFlags('device-cgroup-rule', 'a device cgroup rule', { value: 'rule' }),
   ...CONTAINER_LISTS.flatMap(({ name, help, removeBy }) =>
     listFlags(name, help, { value: removeBy }),
   ),

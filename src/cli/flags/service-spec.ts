@@ -16,6 +16,7 @@ import { parseServiceSwap } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { parsePublish } from './publish.ts'
+import { withRunOptionFlags } from './run-option-flags.ts'
 import {
   parseContainerSettings,
   parseEndpointMode,
@@ -48,7 +49,7 @@ export function buildServiceSpec(
     }),
     EndpointSpec: { Mode: parseEndpointMode(args) ?? 'vip' },
   }
-  return withPublications(spec, ports)
+  return withPublications(withRunOptionFlags(args, spec), ports)
 }
 
 function buildTaskTemplate(

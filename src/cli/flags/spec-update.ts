@@ -26,6 +26,7 @@ import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
 import { maxConcurrent } from './service-spec.ts'
 import { applyPublishFlags } from './publish-update.ts'
+import { withRunOptionFlags } from './run-option-flags.ts'
 import {
   parseContainerSettings,
   parseEndpointMode,
@@ -56,7 +57,7 @@ export function applyUpdateFlags(
 ): ServiceSpec {
   const { TaskTemplate: template } = spec
   const { ForceUpdate: forceUpdate = 0 } = template
-  return applyPublishFlags(args, {
+  const updated = applyPublishFlags(args, {
     ...spec,
     ...updateLabels(args, 'label', spec.Labels),
     TaskTemplate: {
@@ -79,6 +80,7 @@ export function applyUpdateFlags(
       RollbackConfig: applyUpdateConfigFlags(args, 'rollback', spec.RollbackConfig),
     }),
   })
+  return withRunOptionFlags(args, updated)
 }
 
 /**

@@ -12,6 +12,7 @@ import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec
 import { buildContainerSpec } from './container-spec.ts'
 import type { StackContext } from '../file-references.ts'
 import { networkNames } from './object-specs.ts'
+import { runOptionLabels } from './run-option-labels.ts'
 import { PathError } from '../errors.ts'
 import type { Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
@@ -36,7 +37,11 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   }
   const spec = {
     Name: nameInSwarm(context.name, name),
-    Labels: { ...stackLabels(context.name, deploy.labels), [IMAGE_LABEL]: image },
+    Labels: {
+      ...stackLabels(context.name, deploy.labels),
+      ...runOptionLabels(service, path),
+      [IMAGE_LABEL]: image,
+    },
     TaskTemplate: {
       ContainerSpec: buildContainerSpec(service, context, path),
       Resources: { ...buildResources(deploy, path), ...buildSwap(service, path) },

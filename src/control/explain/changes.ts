@@ -14,6 +14,7 @@ import type { Resource } from './resources.ts'
 export type NodeChange = { readonly node: Node } & (
   | { readonly type: 'activate' | 'recover' | 'install-runtime' | 'enable-encryption' | 'add-node' }
   | { readonly type: 'add-runtime'; readonly name: string; readonly isBroken: boolean }
+  | { readonly type: 'plug-in'; readonly path: string }
   | { readonly type: 'label'; readonly key: string; readonly value: string | undefined }
   | { readonly type: 'free'; readonly resource: Resource; readonly amount: number }
   | { readonly type: 'free-port'; readonly port: string }
@@ -56,6 +57,8 @@ function nodeChangeText(change: NodeChange): string {
       return change.isBroken
         ? `repair the runtime "${change.name}" on ${hostname}`
         : `add the runtime "${change.name}" on ${hostname} (see 'skein daemon --help')`
+    case 'plug-in':
+      return `plug in the device ${change.path} on ${hostname}`
     case 'enable-encryption':
       return `enable encrypted networks on ${hostname} (run 'skein doctor' there to see how)`
     case 'add-node':
@@ -144,6 +147,10 @@ function changedNode(node: Node, change: NodeChange): Node {
       const others = (description.runtimes ?? []).filter(({ name }) => name !== change.name)
       const runtimes = [...others, { name: change.name, state: 'ready' } as const]
       return { ...node, description: { ...description, runtimes } }
+    }
+    case 'plug-in': {
+      const devices = [...(description.devices ?? []), change.path]
+      return { ...node, description: { ...description, devices } }
     }
     case 'enable-encryption':
       return { ...node, description: { ...description, encrypts: true } }

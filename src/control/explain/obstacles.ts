@@ -3,6 +3,7 @@
  * lists the changes that might remove each obstacle. The filters alone decide whether a node is
  * rejected. A filter that has no description here is shown with its own message.
  */
+import { hostAccessText, missingDevices } from '../../store/tables/node-devices.ts'
 import { nodeRuntimes, runtimeFor, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -82,6 +83,8 @@ const DESCRIPTIONS: Readonly<Record<string, (rejected: Rejected) => readonly Fin
   constraint: constraints,
   platform,
   encryption,
+  'host-access': hostAccess,
+  device: devices,
   'host-port': hostPorts,
   'max-replicas': maxReplicas,
   address,
@@ -201,6 +204,17 @@ function platform({ requirements: { task }, node }: Rejected): Finding[] {
 function encryption({ node }: Rejected): Finding[] {
   const text = 'the service is on an encrypted network, but the node cannot encrypt'
   return [finding(text, { type: 'enable-encryption', node }, EFFORT.manual)]
+}
+
+function hostAccess({ requirements: { task }, node }: Rejected): Finding[] {
+  const name = runtimeNameFor(task.spec, node.description)
+  return [{ text: `runtime "${name}" cannot ${hostAccessText(task.spec)}`, remedies: [] }]
+}
+
+function devices({ requirements: { task }, node }: Rejected): Finding[] {
+  return missingDevices(task.spec, node.description).map((path) =>
+    finding(`has no device ${path}`, { type: 'plug-in', node, path }, EFFORT.manual),
+  )
 }
 
 function hostPorts({ requirements, node, tasks }: Rejected): Finding[] {

@@ -3,6 +3,7 @@
  * each obstacle on one node. It becomes a suggestion only if a trial with the scheduler's filters
  * (`trial.ts`) places at least one more task than the swarm as it is.
  */
+import { isPinned } from '../../store/specs/service-labels.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
@@ -130,9 +131,9 @@ function newNodes(situation: Situation): Candidate[] {
 }
 
 /** Returns the option of leaving the data behind, if pinned tasks are waiting for their node. */
-function escapes({ demands }: Situation): Candidate[] {
-  const isPinned = demands.some(({ isHome }) => isHome)
-  return isPinned ? [[{ change: { type: 'unpin' }, effort: EFFORT.dataLoss }]] : []
+function escapes({ service, demands }: Situation): Candidate[] {
+  const isWaiting = isPinned(service.spec.Labels) && demands.some(({ isHome }) => isHome)
+  return isWaiting ? [[{ change: { type: 'unpin' }, effort: EFFORT.dataLoss }]] : []
 }
 
 /**

@@ -4,6 +4,7 @@
  * - If the node is down, drained or removed, a new task is created elsewhere immediately.
  * - If the node rejected the task, a new one is created on any node, subject to the restart policy.
  * - If a healthy node has not created the successor within a grace period, the leader creates it.
+ * - If the task waits for a device that another node has, it is replaced (`device-waits.ts`).
  *
  * This module also starts a replacement once its predecessor has stopped. A task on a down node
  * keeps its desired state until its successor runs or its lease runs out, because the node may
@@ -20,6 +21,7 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import { hasLeaseExpired } from '../leases/handover.ts'
+import { shouldFollowDevice } from './device-waits.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -38,6 +40,9 @@ export function restartInSlot(context: ServiceContext, slot: Slot): void {
     if (isLost(context.plan, task)) onLost(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
     else if (task.desiredState === 'ready') maybeStart(context, slot, task)
+    else if (isNewestLive(slot, task) && shouldFollowDevice(context, task)) {
+      replace(context, slot, task, task.attempt)
+    }
   }
 }
 

@@ -23,6 +23,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { UpdateConfig } from '../../store/specs/spec.ts'
 import { rollbackSpec } from './autoscaled-count.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
+import { isDormant } from './device-waits.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
@@ -371,17 +372,15 @@ function maybeComplete(context: UpdateContext, update: UpdateProgress): void {
     if (hasFailed(context, slot)) continue
     for (const task of upToDate) {
       if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
+      if (isDormant(plan, task)) continue
       if (task.status.state !== 'running' || isReloading(task)) return
       const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
       monitorEndMs = Math.max(monitorEndMs, runningMs + settings.monitorMs)
     }
   }
-  if (monitorEndMs > plan.context.nowMs) {
-    plan.requeueAt(service.id, monitorEndMs)
-    return
-  }
   const rollingBack = service.updateStatus?.state === 'rollback_started'
-  if (rollingBack) endUpdate(plan, service, 'rollback_completed', 'rollback completed')
+  if (monitorEndMs > plan.context.nowMs) plan.requeueAt(service.id, monitorEndMs)
+  else if (rollingBack) endUpdate(plan, service, 'rollback_completed', 'rollback completed')
   else endUpdate(plan, service, 'completed', 'update completed')
 }
 

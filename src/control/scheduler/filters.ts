@@ -21,6 +21,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { constraintMatcher, maybeParseConstraints, type NodeMatcher } from './constraints.ts'
+import { devices, hostAccess } from './device-filters.ts'
 import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
@@ -245,6 +246,8 @@ export const STATIC_FILTERS: readonly Filter[] = [
   platform,
   encryption,
   leases,
+  hostAccess,
+  devices,
 ]
 
 /** Filters whose result changes as tasks are assigned to the node. */
@@ -261,6 +264,8 @@ const ALL_FILTERS: readonly Filter[] = [
   platform,
   encryption,
   leases,
+  hostAccess,
+  devices,
   hostPort,
   maxReplicas,
   address,

@@ -74,6 +74,11 @@ export class PendingQueue {
     else this.#handovers.delete(serviceId)
   }
 
+  /** Looks at the waiting services again at the given monotonic time, if not earlier. */
+  refreshBy(atMs: number): void {
+    this.#refreshAtMs = Math.min(this.#refreshAtMs, atMs)
+  }
+
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
     if (after !== undefined && isPending(after)) this.wake(after.serviceId)
     else if (before !== undefined && isPending(before)) this.wake(before.serviceId)
@@ -81,7 +86,7 @@ export class PendingQueue {
     if (before !== undefined && isReleased(before, after)) this.#releasedNodes.add(before.nodeId)
     for (const serviceId of this.#handovers.keys()) this.wake(serviceId)
     const delayMs = Math.max(REASON_REFRESH_MS, this.#waiting.size * REFRESH_MS_PER_SERVICE)
-    this.#refreshAtMs = Math.min(this.#refreshAtMs, nowMs + delayMs)
+    this.refreshBy(nowMs + delayMs)
   }
 
   /** A changed node may have capacity for some tasks, and may change the reasons of the others. */

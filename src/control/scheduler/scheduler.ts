@@ -9,6 +9,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan } from '../plan.ts'
+import { reportDeadlineMs } from './device-filters.ts'
 import { buildRequirements } from './filters.ts'
 import { PendingQueue, type Wait } from './pending-queue.ts'
 import { Placement } from './placement.ts'
@@ -143,6 +144,12 @@ export class Scheduler {
       // Tasks of global services, and replicas that are being moved, already name their node.
       if (first.nodeId !== '') {
         placement.placeOnNamed(group)
+        continue
+      }
+      const deadlineMs = reportDeadlineMs(plan, this.#observations, first)
+      if (deadlineMs !== undefined) {
+        this.queue.refreshBy(deadlineMs)
+        wait.release = true
         continue
       }
       const ranking = this.#rankings.get(plan, service, requirements)

@@ -3,14 +3,15 @@
  * only if the home node is lost or drained, or would be unable to run the task even after the tasks
  * that are stopping there have stopped. Failures and rejections never move a task: most would recur
  * on any node, and an attempt that did succeed elsewhere would start without the data. A pinned
- * task never moves.
+ * task never moves, and neither does one whose home only lacks a device, which may be back soon.
  */
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { buildRequirements, rejectionReason } from '../scheduler/filters.ts'
+import { devices } from '../scheduler/device-filters.ts'
+import { buildRequirements, rejectingFilters, rejectionReason } from '../scheduler/filters.ts'
 import { measureNode } from '../scheduler/measure-node.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
@@ -21,10 +22,12 @@ import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 /** The node that a task must be assigned to. */
 interface Home extends VolumeLocation {
   /**
-   * Why the node cannot run the task. This is set only for a pinned task, because any other task
-   * would be placed elsewhere.
+   * Why the node cannot run the task. This is set only for a pinned task or a missing device,
+   * because the task would otherwise be placed elsewhere.
    */
   readonly obstacle: string | undefined
+  /** Whether a missing device is the only obstacle. */
+  readonly awaitsDevice?: boolean
 }
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
@@ -32,11 +35,12 @@ export function findHome(plan: Plan, service: Service, task: Task): Home | undef
   if (!hasLocalData(plan, task)) return undefined
   const withObstacle = (location: VolumeLocation): Home => {
     const node = plan.get('nodes', location.nodeId)
-    return { ...location, obstacle: findObstacle(plan, service, task, node) }
+    return { ...location, ...findObstacle(plan, service, task, node) }
   }
   const data = findSlotData(plan, task)
   const home = data && withObstacle(data.current)
-  if (home && (home.obstacle === undefined || isPinned(service.spec.Labels))) return home
+  const mustWait = home?.awaitsDevice === true || isPinned(service.spec.Labels)
+  if (home && (home.obstacle === undefined || mustWait)) return home
   // The slot has no usable data, but another of its tasks may be starting and already writing data.
   // If so, use that task's node.
   return plan
@@ -51,15 +55,19 @@ function findObstacle(
   service: Service,
   task: Task,
   node: Node | undefined,
-): string | undefined {
-  if (node === undefined) return 'the node has been removed'
-  if (node.status.state === 'down') return 'the node is down'
-  if (node.spec.Availability === 'drain') return 'the node is drained'
+): Pick<Home, 'obstacle' | 'awaitsDevice'> {
+  if (node === undefined) return { obstacle: 'the node has been removed' }
+  if (node.status.state === 'down') return { obstacle: 'the node is down' }
+  if (node.spec.Availability === 'drain') return { obstacle: 'the node is drained' }
   const isStaying = (other: Task): boolean => shouldRun(other) && !isSameSlot(task, other)
-  return rejectionReason(
-    buildRequirements(task, service, plan.store),
-    measureNode(plan, node, isStaying),
+  const requirements = buildRequirements(task, service, plan.store)
+  const usage = measureNode(plan, node, isStaying)
+  const obstacle = rejectionReason(requirements, usage)
+  if (obstacle === undefined) return { obstacle }
+  const awaitsDevice = rejectingFilters(requirements, usage).every(
+    (filter) => filter === devices || filter.name === 'availability',
   )
+  return { obstacle, awaitsDevice }
 }
 
 /**
@@ -87,9 +95,10 @@ export function needsReservation(plan: Plan, task: Task, { nodeId, obstacle }: H
 }
 
 /** Explains, for `service ps`, why a task is waiting for its home. */
-export function waitingReason({ hostname, volumes, obstacle }: Home): string {
+export function waitingReason({ hostname, volumes, obstacle, awaitsDevice }: Home): string {
   const node = `waiting for node ${hostname}, which has ${formatVolumes(volumes)}`
   if (obstacle === undefined) return `${node}: a previous task is still stopping`
+  if (awaitsDevice === true) return `${node}: ${obstacle}`
   return `${node} (${VOLUMES_LABEL}=${PIN}): ${obstacle}`
 }
 

@@ -1,5 +1,6 @@
 /** The second start-up step: everything that runs containers, with or without a swarm. */
 import { join } from 'node:path'
+import { DeviceReports } from '../../agent/device-reports.ts'
 import type { OpenPortReader } from '../../agent/health/listening.ts'
 import type { Logger } from '../../base/log.ts'
 import { ContainerPauses } from '../../containers/pauses.ts'
@@ -40,6 +41,7 @@ export interface Engine extends ImageComponents {
   readonly overlays: NodeAttachableNetworks
   readonly localNetworks: NodeLocalNetworks
   readonly runtimes: Runtimes
+  readonly devices: DeviceReports
   readonly openPorts: OpenPortReader | undefined
   readonly pauses: ContainerPauses
   readonly standaloneContainers: StandaloneContainers
@@ -87,6 +89,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
     ...shared,
     ...imageAdapters,
     apiSocket,
+    devices: new DeviceReports(base),
     localNetworks,
     pauses,
     standaloneContainers,

@@ -31,6 +31,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
   const { membership, kernel, keeper, deadlines, addressWatch } = host
   const relayListener = new RelayListener(refs.containerServer.get)
   const hooks = new MemberHooks()
+  hooks.add(({ store }) => engine.devices.follow(store))
   const memberComponents = {
     ...base,
     ...engine,
@@ -76,13 +77,14 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
 /** Subscribes to the changes that affect the node's description. The result unsubscribes. */
 function onHostChange(
   { addressWatch, keeper }: Host,
-  { runtimes }: Engine,
+  { runtimes, devices }: Engine,
   listener: () => void,
 ): () => void {
   const subscriptions = [
     addressWatch.onChange(listener),
     keeper?.onDeadlineProblem(listener),
     runtimes.onChange(listener),
+    devices.onChange(listener),
   ]
   return () => {
     for (const unsubscribe of subscriptions) unsubscribe?.()
@@ -107,7 +109,7 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
 export function nodeDescriber(
   { hostname, genericResources, dataDirectory }: DaemonOptions,
   { kernel, deadlines }: Host,
-  { runtimes }: Engine,
+  { runtimes, devices }: Engine,
 ): (stored?: NodeDescription) => NodeDescription {
   const { driver, reason } = kernel.choice
   const balancer = { name: driver, reason }
@@ -119,6 +121,7 @@ export function nodeDescriber(
     ...(deadlines.leaseProblem(runtimes.builtin) === undefined ? { enforcesLeases: true } : {}),
     executor: describeExecutor(runtimes.builtin),
     ...runtimes.describe(),
+    ...devices.describe(stored),
     // Listing the interfaces is slow on a host with many containers, and few callers need them.
     get addresses() {
       return hostAddresses()

@@ -58,7 +58,7 @@ function refusalOf(Content: string, Variables: Record<string, string> = {}): str
 const WEB = 'services:\n  web:\n    image: web:1\n'
 
 const SHOP = `${WEB}    depends_on: [db]
-    privileged: true
+    ipc: host
   db:
     image: web:1
     environment: [PASSWORD]
@@ -84,7 +84,7 @@ test.serial('a plan matches the dry run of the CLI and changes nothing', async (
   const { Notices, ...prediction } = (await post('plan', shop('a'))).json() as StackPlanJson
   t.deepEqual(prediction, JSON.parse(cli.out))
   t.is(prediction.Objects.length, 4)
-  t.deepEqual(Notices, ['Ignoring unsupported options: privileged (web)'])
+  t.deepEqual(Notices, ['Ignoring unsupported options: ipc (web)'])
   t.deepEqual(serviceNames(), [])
 })
 
@@ -98,7 +98,7 @@ test.serial(
       .split('\n')
       .map((line) => JSON.parse(line) as unknown)
     t.deepEqual(lines.slice(0, 3), [
-      { warning: 'Ignoring unsupported options: privileged (web)' },
+      { warning: 'Ignoring unsupported options: ipc (web)' },
       { status: 'Creating network shop_default' },
       { status: 'Creating secret shop_key' },
     ])
@@ -167,7 +167,7 @@ test.serial('a deployment that the shutdown interrupts ends with an error line',
 test.serial('bad requests get status 400 with the reason, and deploy nothing', async (t) => {
   const { fixture, post, serviceNames } = await setUp(t)
   const missing = await post('deploy', {
-    Content: `${WEB}    privileged: true\n    secrets: [key]\nsecrets:\n  key: {external: true}\n`,
+    Content: `${WEB}    ipc: host\n    secrets: [key]\nsecrets:\n  key: {external: true}\n`,
   })
   t.is(missing.status, 400)
   t.regex(messageOf(missing), /^stack\.yml:7: secrets\.key: secret "key" not found/)
@@ -279,4 +279,17 @@ test('a file that expands to a large stack is refused', (t) => {
     refusalOf(`x-a: ${'['.repeat(20_000)}${']'.repeat(20_000)}`),
     /^stack\.yml.*(nested too deeply|call stack)/,
   )
+})
+
+test.serial('a plan says which privileges and devices a service would gain', async (t) => {
+  const { post } = await setUp(t)
+  const Content = `${WEB}    privileged: true\n    devices: [/dev/ttyUSB0]\n`
+  const warnings = async () => ((await post('plan', { Content })).json() as StackPlanJson).Warnings
+  await post('deploy', { Content: WEB })
+  const [privileged, device, ...others] = await warnings()
+  t.is(privileged, 'Service shop_web will be privileged, with full access to its nodes')
+  t.regex(device ?? '', /^Service shop_web will get the device \/dev\/ttyUSB0/)
+  t.regex(others.join(), /assumes that no node has the device \/dev\/ttyUSB0/)
+  await post('deploy', { Content })
+  t.notRegex((await warnings()).join(), /privileged|device/)
 })

@@ -1,7 +1,24 @@
 /** The text form of devices and device cgroup rules, in flags, stack files and service labels. */
 import { posix } from 'node:path'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { DeviceMapping, Labels, RunOptions } from './spec.ts'
+
+/** A host device that a container may use. */
+export interface DeviceMapping {
+  /** Path on the host. A directory selects all the devices in it. */
+  readonly source: string
+  /** Path in the container. */
+  readonly target: string
+  /** Any combination of `r` (read), `w` (write) and `m` (mknod). */
+  readonly access: string
+}
+
+/** A task's access to its host. A field is absent rather than false or empty. */
+export interface HostAccess {
+  readonly isPrivileged?: boolean
+  readonly devices?: readonly DeviceMapping[]
+  /** Device cgroup rules, such as `c 1:3 rwm`. */
+  readonly deviceRules?: readonly string[]
+}
 
 /** A comma-separated list of devices, each in the form of {@link parseDevice}. */
 export const DEVICES_LABEL = 'skein.devices'
@@ -18,7 +35,7 @@ export const FULL_ACCESS = 'rwm'
 /** Captures the type, the major and minor numbers, and the access of a device cgroup rule. */
 export const DEVICE_RULE = /^([abc]) (\d+|\*):(\d+|\*) ([rwm]{1,3})$/
 
-/** Nodes poll and report the devices that services ask for, so their number and size are limited. */
+/** These limits exist because every node polls and reports the devices that services ask for. */
 const DEVICES_MAX = 32
 const PATH_BYTES_MAX = 255
 
@@ -61,7 +78,7 @@ export function parseServiceDevice(text: string): DeviceMapping | string {
   return { source, target, access: device.access }
 }
 
-export function normalisePath(path: string): string {
+function normalisePath(path: string): string {
   return posix.normalize(path).replace(/\/$/, '')
 }
 
@@ -102,7 +119,7 @@ export function parsePrivileged(value: string): boolean | undefined {
 }
 
 /** Returns the run options that the labels set, leaving out invalid values. */
-export function deviceOptions(labels: Labels): RunOptions {
+export function deviceOptions(labels: Readonly<Record<string, string>>): HostAccess {
   return withoutUndefined({
     isPrivileged: parsePrivileged(labels[PRIVILEGED_LABEL] ?? '') || undefined,
     devices: nonEmptyList(parseDevices(labels[DEVICES_LABEL] ?? '')),

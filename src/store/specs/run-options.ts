@@ -10,6 +10,8 @@ import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
 /** Names the runtime that runs the service's tasks, such as `containerd`. */
 export const RUNTIME_LABEL = 'skein.runtime'
 
+export const RUNTIME_NAME_FORM = 'the name of a runtime in lower case, such as "containerd"'
+
 /** Whether `name` can be the name of a runtime. */
 export function isRuntimeName(name: string): boolean {
   return /^[a-z0-9][a-z0-9_.-]{0,62}$/.test(name)
@@ -24,7 +26,7 @@ export function withRunOptions(spec: ServiceSpec, isSupported: boolean): Service
 }
 
 /** Skips invalid values, which only a release that did not know the label can have stored. */
-function parseRunOptions(labels: Labels): RunOptions {
+export function parseRunOptions(labels: Labels): RunOptions {
   const runtime = labels[RUNTIME_LABEL]
   return withoutUndefined({
     runtime: runtime !== undefined && isRuntimeName(runtime) ? runtime : undefined,

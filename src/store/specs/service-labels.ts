@@ -14,7 +14,7 @@ import {
 import { SCHEDULE_LABELS } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
-import { RUNTIME_LABEL, isRuntimeName } from './run-options.ts'
+import { RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
 /**
@@ -125,7 +125,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [
     RUNTIME_LABEL,
     {
-      ...accepting(isRuntimeName, 'the name of a runtime in lower case, such as "containerd"'),
+      ...accepting(isRuntimeName, RUNTIME_NAME_FORM),
       since: requiredFormat('runOptions'),
     },
   ],

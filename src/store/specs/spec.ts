@@ -8,6 +8,7 @@
  * Specs are validated at the API boundary by the schemas in `src/api/`. Fields that Skein does not
  * act on yet pass through. Sources: Docker Engine API 1.50; swarmkit `api/specs.proto`.
  */
+import type { HostAccess } from './device-options.ts'
 
 /**
  * Free-form key-value pairs. Skein features that have no Docker field are configured with `skein.*`
@@ -246,25 +247,10 @@ export interface NetworkAttachment {
   readonly DriverOpts?: Labels
 }
 
-/** A host device that a container may use. */
-export interface DeviceMapping {
-  /** Path on the host. A directory selects all the devices in it. */
-  readonly source: string
-  /** Path in the container. */
-  readonly target: string
-  /** Any combination of `r` (read), `w` (write) and `m` (mknod). */
-  readonly access: string
-}
-
 /** Settings of a task that Docker's service API has no fields for; see `run-options.ts`. */
-export interface RunOptions {
+export interface RunOptions extends HostAccess {
   /** Defaults to the node's default runtime. */
   readonly runtime?: string
-  /** Like the two lists below, it is absent rather than false or empty. */
-  readonly isPrivileged?: boolean
-  readonly devices?: readonly DeviceMapping[]
-  /** Device cgroup rules, such as `c 1:3 rwm`. */
-  readonly deviceRules?: readonly string[]
 }
 
 /** The template of a service's tasks. */

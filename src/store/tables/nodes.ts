@@ -63,6 +63,8 @@ export interface NodeDescription {
   readonly runtimes?: readonly RuntimeReport[]
   /** The runtime of tasks that name none, if the operator has chosen one. */
   readonly defaultRuntime?: string
+  /** The device paths that some service asks for and that exist on this node, if any. */
+  readonly devices?: readonly string[]
   /** The node's load balancer (`ipvs`, `nftables`, `userspace`), and the reason for that choice. */
   readonly balancer: { readonly name: string; readonly reason: string }
   /**
@@ -123,6 +125,7 @@ export const nodeDescription = fields({
   addresses: maybe(listOf(text)),
   runtimes: maybe(listOf(fields({ name: text, state: text, problem: maybe(text) }))),
   defaultRuntime: maybe(text),
+  devices: maybe(listOf(text)),
 })
 
 export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {

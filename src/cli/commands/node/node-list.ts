@@ -9,7 +9,7 @@ import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { InfoJson, NodeJson } from '../../../client/swarm-json.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
-import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
+import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 import { printLinks } from './links.ts'
 
 export const list: Command = {
@@ -71,14 +71,7 @@ export const inspect: Command = {
   usage: '[OPTIONS] self|NODE [NODE...]',
   short: 'Display detailed information on one or more nodes',
   minimum: 1,
-  flags: [
-    ...INSPECT_FLAGS,
-    {
-      name: 'pretty',
-      kind: 'boolean',
-      help: 'Print the information in a human friendly format',
-    },
-  ],
+  flags: [...INSPECT_FLAGS, PRETTY_FLAG],
   async run(context, args) {
     const api = new SwarmApi(context.client)
     return inspectAll<NodeJson>(context, args, {

@@ -6,12 +6,13 @@ import { parseFilters } from '../../flags/filters.ts'
 import { byName, imageText, shortId } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { nextRunText } from '../../output/schedule-text.ts'
+import { serviceText } from '../../output/service-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { ServiceJson } from '../../../client/swarm-json.ts'
 import { printRows } from '../../output/table.ts'
 import { isRunInProgress } from '../../../api/problems/schedule-problems.ts'
 import type { Row } from '../../output/table.ts'
-import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
+import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',
@@ -61,12 +62,13 @@ export const inspect: Command = {
   usage: '[OPTIONS] SERVICE [SERVICE...]',
   short: 'Display detailed information on one or more services',
   minimum: 1,
-  flags: INSPECT_FLAGS,
+  flags: [...INSPECT_FLAGS, PRETTY_FLAG],
   run(context, args) {
     const api = new SwarmApi(context.client)
     return inspectAll(context, args, {
       load: (reference) => api.service(reference, { insertDefaults: 'true' }),
       missing: (reference) => `Error: no such service: ${reference}`,
+      text: serviceText,
     })
   },
 }

@@ -1,0 +1,85 @@
+/**
+ * Lists this node's devices for its description. Only the paths that some service asks for are
+ * watched and reported, and nothing is loaded until there is one.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import type { Clock } from '../base/clock.ts'
+import { LatestTask } from '../base/latest-task.ts'
+import type { Logger } from '../base/log.ts'
+import { devicePaths } from '../store/tables/node-devices.ts'
+import type { NodeDescription } from '../store/tables/nodes.ts'
+import type { Commit, StoreView } from '../store/view.ts'
+import type { DevicePoller } from './devices/device-poller.ts'
+
+interface Components {
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+export class DeviceReports {
+  readonly #components: Components
+  readonly #listeners = new Set<() => void>()
+  /** Undefined until the first check, so that a restart does not withdraw the stored list. */
+  #present: readonly string[] | undefined
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  describe(stored?: NodeDescription): Pick<NodeDescription, 'devices'> {
+    const devices = this.#present ?? stored?.devices ?? []
+    return devices.length === 0 ? {} : { devices }
+  }
+
+  /** Calls `listener` when the description has changed. Returns a function that unsubscribes. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
+  }
+
+  /** Watches the devices that the services in `store` ask for, until the result is disposed of. */
+  follow(store: StoreView): AsyncDisposable {
+    const { clock, log } = this.#components
+    const onResult = (present: readonly string[]): void => this.#set(present)
+    let poller: DevicePoller | undefined
+    const updates = new LatestTask<'update'>(
+      async () => {
+        const paths = store.list('services').flatMap(({ spec }) => devicePaths(spec.TaskTemplate))
+        if (poller === undefined && paths.length === 0) return onResult([])
+        const { DevicePoller } = await import('./devices/device-poller.ts')
+        poller ??= new DevicePoller({ clock, log, onResult })
+        poller.watch([...new Set(paths)])
+      },
+      (error) => log.error({ err: error }, 'cannot look for devices'),
+    )
+    const unsubscribe = store.onCommit((commit) => {
+      if (concernsDevices(commit)) updates.request('update')
+    })
+    updates.request('update')
+    return {
+      [Symbol.asyncDispose]: async () => {
+        unsubscribe()
+        await updates.settled()
+        await poller?.[Symbol.asyncDispose]()
+        this.#present = undefined
+      },
+    }
+  }
+
+  #set(present: readonly string[]): void {
+    if (isDeepStrictEqual(present, this.#present)) return
+    this.#present = present
+    for (const listener of this.#listeners) listener()
+  }
+}
+
+function concernsDevices(commit: Commit): boolean {
+  if (commit.type === 'restored') return true
+  return commit.changes.some(
+    (change) =>
+      change.table === 'services' &&
+      [change.before, change.after].some(
+        (service) => service?.spec.TaskTemplate.RunOptions?.devices,
+      ),
+  )
+}

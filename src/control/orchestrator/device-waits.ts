@@ -1,0 +1,50 @@
+/**
+ * Tasks that wait for a device. One that has a node stays there, so that it can start without a
+ * leader when the device returns, unless another node could run it.
+ */
+import { compareTaskStates } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Plan } from '../plan.ts'
+import { lacksDevices } from '../scheduler/device-filters.ts'
+import { wouldFit } from '../scheduler/fit-check.ts'
+import { isUnassigned } from '../task-state.ts'
+import { hasStarted } from '../volumes/task-volumes.ts'
+import { hasLocalData } from '../volumes/volume-records.ts'
+import { isDirty } from './outdated-tasks.ts'
+import type { ServiceContext } from './service-work.ts'
+
+/** Time for a device to return before its task may move. */
+export const MOVE_AFTER_MS = 15_000
+
+/** Interval between searches for another node. */
+const SEARCH_INTERVAL_MS = 2_000
+
+/** Whether a replica should leave its node now. If it may have to later, its slot is requeued. */
+export function shouldFollowDevice(context: ServiceContext, task: Task): boolean {
+  const { plan, service, observations } = context
+  if (task.slot === 0 || isUnassigned(task) || !awaitsDevice(plan, task)) return false
+  if (hasLocalData(plan, task) || isDirty(plan, service, task)) return false
+  const { nowMs } = plan.context
+  const endedMs = observations.endedAtMs(task.predecessor ?? '')
+  const moveAtMs = Math.max(observations.firstSeenMs(task.id), endedMs) + MOVE_AFTER_MS
+  if (nowMs >= moveAtMs && wouldFit(plan, service, { ...task, nodeId: '' })) return true
+  plan.requeueSlotAt(task, Math.max(moveAtMs, nowMs + SEARCH_INTERVAL_MS))
+  return false
+}
+
+/**
+ * Whether a global task waits for a device, and so did the task that it replaces. An update does
+ * not wait for such a task, because its node may never get the device.
+ */
+export function isDormant(plan: Plan, task: Task): boolean {
+  if (task.slot !== 0 || !isUnassigned(task) || !awaitsDevice(plan, task)) return false
+  const predecessor = plan.get('tasks', task.predecessor ?? '')
+  return predecessor === undefined || !hasStarted(predecessor)
+}
+
+function awaitsDevice(plan: Plan, task: Task): boolean {
+  if (task.spec.RunOptions?.devices === undefined) return false
+  const node = plan.get('nodes', task.nodeId)
+  const isWaiting = compareTaskStates(task.status.state, 'preparing') <= 0
+  return isWaiting && node?.status.state === 'ready' && lacksDevices(task, node)
+}

@@ -1,0 +1,25 @@
+/**
+ * Announces what a deployment newly grants to a service. `docker stack` and earlier releases ignore
+ * these keys, so a stack file may have had them for years without any effect.
+ */
+import { deviceOptions } from '../store/specs/device-options.ts'
+import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
+import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
+
+export function runOptionNotices(next: ServiceSpec, current: ServiceSpec | undefined): string[] {
+  const before = new Set(grants(current?.Labels))
+  return grants(next.Labels)
+    .filter((grant) => !before.has(grant))
+    .map((grant) => `Service ${next.Name} will ${grant}`)
+}
+
+function grants(labels: Labels = {}): string[] {
+  const { isPrivileged = false, devices = [], deviceRules = [] } = deviceOptions(labels)
+  const runtime = labels[RUNTIME_LABEL]
+  return [
+    ...(isPrivileged ? ['be privileged, with full access to its nodes'] : []),
+    ...devices.map(({ source }) => `get the device ${source}, and run only on nodes that have it`),
+    ...deviceRules.map((rule) => `be allowed to use the devices that match "${rule}"`),
+    ...(runtime === undefined ? [] : [`run only on nodes that have the runtime "${runtime}"`]),
+  ]
+}
