@@ -15,6 +15,7 @@ import type { MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { BridgeTaskNetworks, bridgeName, networkNamespacePath } from '../bridge-task-networks.ts'
 import type { TaskNetworking } from '../executor.ts'
+import { capabilityConformance } from '../testing/capability-conformance.ts'
 import {
   executorConformance,
   readOutput,
@@ -117,6 +118,14 @@ const withContainers = testUnless(
   rootfsMissing ?? (bestRuntime === undefined ? missingRuntime(firstName) : undefined),
 ).serial
 const fixture = fixtureFor(bestRuntime ?? 'no runtime')
+
+const [, best] = [...fixtures][0] ?? []
+const withCgroups = testUnless(
+  best?.executor.enforcedLimits === undefined
+    ? { need: 'cgroups', reason: 'no runtime can use them' }
+    : undefined,
+).serial
+capabilityConformance(withCgroups, bestRuntime ?? firstName, fixture)
 
 withContainers('probing finds the best runtime and gives the reason', async (t) => {
   const { executor } = await probeRuntimes(components, { dataDirectory })

@@ -36,7 +36,7 @@ async function reloadFiles(
 }
 
 /** Whether the process has a handler for the signal, or blocks it to receive it synchronously. */
-async function handlesSignal(pid: number, number: number): Promise<boolean> {
+export async function handlesSignal(pid: number, number: number): Promise<boolean> {
   const text = (await readTextFile(`/proc/${pid}/status`)) ?? ''
   return [...text.matchAll(/^Sig(?:Cgt|Blk):\s*([\da-f]+)$/gm)].some(([, mask]) => {
     return ((BigInt(`0x${mask}`) >> BigInt(number - 1)) & 1n) === 1n

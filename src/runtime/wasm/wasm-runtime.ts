@@ -3,18 +3,26 @@
  * does not confine a module, so the container is the security boundary.
  */
 import { join, resolve } from 'node:path'
+import { delay } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
+import { signalNumber } from '../../formats/signals.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
 import type { RuntimeClass, RuntimeContext } from '../classes/runtime-class.ts'
 import type { Executor, TaskPlan } from '../executor.ts'
+import { handlesSignal } from '../shared/reload-files.ts'
 import { findHostFiles } from './host-files.ts'
 import { hostPlan, moduleSettings } from './host-plan.ts'
 import { headerProblem } from './host-script.ts'
 
 /** The threads of the host count as processes. Node aborts or hangs if it cannot start them. */
 const PIDS_LIMIT_MIN = 16
+
+/** How long a signal waits for a host that is still starting. */
+const STARTUP_MS_MAX = 10_000
+const STARTUP_POLL_MS = 20
 
 /** A module that exits with 7, section by section. */
 const PROBE_MODULE = Buffer.from(
@@ -34,7 +42,7 @@ const PROBE_MODULE = Buffer.from(
 
 /** `executable` must be Node, or the single executable if that is what this process runs. */
 export function openWasmRuntime(
-  { builtin, dataDirectory }: Pick<RuntimeContext, 'builtin' | 'dataDirectory'>,
+  { builtin, clock, dataDirectory }: Pick<RuntimeContext, 'builtin' | 'clock' | 'dataDirectory'>,
   executable = process.execPath,
 ): RuntimeClass {
   const lookups = new SerialQueue()
@@ -59,13 +67,36 @@ export function openWasmRuntime(
     start: (plan) => builtin.start(plan),
     inspect: (directory) => builtin.inspect(directory),
     wait: (directory, options) => builtin.wait(directory, options),
-    signal: (directory, signalNumber) => builtin.signal(directory, signalNumber),
-    stop: (directory, options) => builtin.stop(directory, options),
+    async signal(directory, number) {
+      await untilHostListens({ builtin, clock }, directory, number)
+      await builtin.signal(directory, number)
+    },
+    async stop(directory, options) {
+      const number = signalNumber(options.signalName)
+      if (options.graceMs > 0) await untilHostListens({ builtin, clock }, directory, number)
+      await builtin.stop(directory, options)
+    },
     release: (directory) => builtin.release(directory),
     remove: (directory) => builtin.remove(directory),
     dispose: () => builtin.dispose(),
   }
   return { executor, probeProgram: PROBE_MODULE }
+}
+
+/** A signal would be lost if it reached the host before its handlers, of which SIGPWR's is last. */
+async function untilHostListens(
+  { builtin, clock }: { readonly builtin: Executor; readonly clock: Clock },
+  directory: string,
+  signal: number,
+): Promise<void> {
+  if (signal === signalNumber('SIGKILL')) return
+  const deadlineMs = clock.monotonicMs() + STARTUP_MS_MAX
+  while (clock.monotonicMs() < deadlineMs) {
+    const found = await builtin.inspect(directory)
+    if (found.state !== 'running' || (await handlesSignal(found.pid, signalNumber('SIGPWR'))))
+      return
+    await delay(clock, STARTUP_POLL_MS)
+  }
 }
 
 function assertCanBeHosted({ task, readiness }: TaskPlan): void {

@@ -25,7 +25,12 @@ import {
   untilOutput,
 } from '../testing/executor-conformance.ts'
 import type { ExecutorFixture } from '../testing/executor-conformance.ts'
-import { chooseTestExecutor, missingContainerSupport, runtimesOf } from '../testing/executors.ts'
+import {
+  COMPONENTS,
+  chooseTestExecutor,
+  missingContainerSupport,
+  runtimesOf,
+} from '../testing/executors.ts'
 import { outputConformance } from '../testing/output-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { subpathConformance } from '../testing/subpath-conformance.ts'
@@ -37,7 +42,7 @@ import { openWasmRuntime } from './wasm-runtime.ts'
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-wasm-'))
 const rootfs = join(dataDirectory, 'rootfs')
 const builtin = await chooseTestExecutor({ dataDirectory })
-const { executor } = openWasmRuntime({ builtin, dataDirectory })
+const { executor } = openWasmRuntime({ ...COMPONENTS, builtin, dataDirectory })
 const commandFor = (program: readonly (readonly unknown[])[]): string[] => [
   '/app.wasm',
   ...program.flat().map(String),
@@ -172,6 +177,12 @@ for (const [steps, signalName, exitCode] of [
   )
 }
 
+withContainers('a stop signal is not lost while the host is starting', async (t) => {
+  const { directory } = await startTask(t, fixture, running('spin'))
+  await executor.stop(directory, { signalName: 'SIGTERM', graceMs: 600_000 })
+  t.like(await executor.wait(directory, { signal: timeoutSignal() }), { exitCode: 143 })
+})
+
 withContainers('a trap and a missing module are explained in the log', async (t) => {
   const { output, exitCode } = await runTask(t, fixture, running('trap'))
   t.is(exitCode, 134)
@@ -234,7 +245,7 @@ withContainers(
     const installed = join(directory, 'node')
     await copyFile(process.execPath, installed)
     await chmod(installed, 0o700)
-    const own = openWasmRuntime({ builtin, dataDirectory: directory }, installed)
+    const own = openWasmRuntime({ ...COMPONENTS, builtin, dataDirectory: directory }, installed)
     const plan = await startTask(
       t,
       { ...fixture, ...own },
