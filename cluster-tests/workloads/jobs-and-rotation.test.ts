@@ -77,6 +77,8 @@ containerTest('service run reports the result, and a failure is a problem', asyn
   await update('--env-add', 'DO=true', '--schedule-timeout', '0')
   t.like(await skein(node, 'service', 'run', 'report'), { code: 0, stderr: '' })
   t.notRegex((await skein(node, 'status')).stdout, /the last run/)
+  const pretty = await skeinOk(node, 'service', 'inspect', '--pretty', 'report')
+  t.regex(pretty, /Next Run:\s+\S+ 03:00:00 CET\n Last Run:.* completed /)
 })
 
 containerTest('an unusable schedule is refused with the fix', async (t) => {

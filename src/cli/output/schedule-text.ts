@@ -53,7 +53,7 @@ function secondsText(durationMs: number): string {
 }
 
 /** The Swedish locale writes dates in ISO order, but with a short hour and a typographic minus. */
-function localTime(time: string, timeZone: string): string {
+export function localTime(time: string, timeZone: string): string {
   const text = new Date(time).toLocaleString('sv-SE', { timeZone, timeZoneName: 'short' })
   return text.replace(/ (\d):/, ' 0$1:').replace('\u2212', '-')
 }

@@ -6,6 +6,7 @@ import type { ResourceSpec, ServiceSpec, TaskSpec, UpdateConfig } from '../../st
 import { memoryText } from './human.ts'
 import { field, labelLines } from './node-text.ts'
 import { portsText } from './ports-text.ts'
+import { localTime, runLines } from './schedule-text.ts'
 
 /** A list takes one line for each item. A field without a value is left out. */
 type Fields = Readonly<Record<string, string | number | readonly string[] | undefined>>
@@ -17,6 +18,7 @@ export function serviceText(service: ServiceJson): string {
     ...fieldLines({ ID: service.ID, Name: spec.Name }),
     ...labelLines('Labels', spec.Labels ?? {}),
     ...fieldLines(modeFields(spec)),
+    ...section('Schedule', scheduleFields(service)),
     ...section('UpdateStatus', { State: update?.State, Message: update?.Message }),
     ...section('Placement', {
       Constraint: placement?.Constraints,
@@ -49,6 +51,16 @@ function modeFields({ Mode: mode = {} }: ServiceSpec): Fields {
     'Service Mode': 'Replicated Job',
     ' Max Concurrent': job.MaxConcurrent,
     ' Total Completions': job.TotalCompletions,
+  }
+}
+
+function scheduleFields({ SkeinSchedule: schedule }: ServiceJson): Fields {
+  return {
+    Expression: schedule?.Expression,
+    'Time Zone': schedule?.Timezone,
+    'Next Run': schedule?.NextRun && localTime(schedule.NextRun, schedule.Timezone),
+    Blocked: schedule?.Obstacle,
+    'Last Run': schedule && runLines(schedule)[0]?.trim(),
   }
 }
 
