@@ -49,6 +49,7 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/metrics/',
   'src/monitoring/serving/',
   'src/monitoring/survey/',
+  'src/runtime/userns/',
   'src/runtime/wasm/',
   'src/stack/posted/',
   'src/trace/',

@@ -9,7 +9,6 @@ import { join } from 'node:path'
 import { systemClock } from '../base/clock.ts'
 import { parseRate, parseUint } from '../formats/quantity.ts'
 import { systemRandom } from '../base/random.ts'
-import { parseRuntimeFlags } from '../runtime/classes/runtime-definition.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
@@ -33,7 +32,7 @@ import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 import { PORT_MAX, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
-import { RUNTIME_FLAGS } from './flags/runtime-flags.ts'
+import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
 import { UI_FLAGS, parseUiPort } from './flags/ui-flags.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
@@ -280,11 +279,7 @@ export function daemonOptions(
     addressPools: parseAddressPoolFlags(options('default-address-pool')),
     isolation:
       isolation === undefined ? undefined : oneOf('isolation', isolation, ISOLATION_LEVELS),
-    runtimes: parseRuntimeFlags({
-      added: options('add-runtime'),
-      defaultName: option('default-runtime'),
-      address: option('containerd'),
-    }),
+    runtimes: runtimeOptions(option, options),
     noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges')),
     genericResources: parseGenericResourceFlags(options('node-generic-resource')),
     unlockKeyFile: option('unlock-key-file'),

@@ -21,6 +21,8 @@ import { hasXattr, readXattrs } from '../host/system-calls.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../formats/tar/whiteout-names.ts'
 import { isWhiteout } from './file-changes.ts'
 import { SYSTEM_DIRECTORIES } from './tar-out.ts'
+import type { IdMapping } from '../runtime/shared/id-mapping.ts'
+import { withContainerOwners } from './remapped-archive.ts'
 
 /** Attributes of a directory that does not show the lower layers' files of the same path. */
 const REPLACED_ATTRIBUTES = ['trusted.overlay.opaque', 'trusted.overlay.redirect'] as const
@@ -33,6 +35,8 @@ interface ContainerFiles {
   readonly upper: string
   /** The destinations of the container's mounts. */
   readonly mountPoints: readonly string[]
+  /** Set if the root has the owners of a user namespace. */
+  readonly mapping?: IdMapping | undefined
 }
 
 /**
@@ -45,7 +49,7 @@ export async function* packChanges(files: ContainerFiles): AsyncGenerator<Uint8A
   await using upper = await Directory.openRoot(files.upper)
   const { dev: device } = await stat(root.at('.'))
   const reader = new ChangeReader(device, await resolvePaths(root, files.mountPoints))
-  yield* archiveTree(reader.read(root, upper, false))
+  yield* archiveTree(withContainerOwners(reader.read(root, upper, false), files.mapping))
   // A container that exits is unmounted before its files are deleted. The reader skips files that
   // vanish, so the layer could be incomplete.
   const [mounted, disk] = await Promise.all([deviceOf(files.root), deviceOf(files.upper)])

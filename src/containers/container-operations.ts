@@ -186,7 +186,12 @@ export class NodeContainerOperations implements ContainerOperations {
     const { Image: name, Mounts: mounts = [] } = container.task.spec.ContainerSpec
     // A stopped container is opened without its own mounts, so its bundle does not list them.
     const ownMountPoints = mounts.map(({ Target: target }) => target)
-    const files = { root: root.path, upper, mountPoints: [...mountPoints, ...ownMountPoints] }
+    const files = {
+      root: root.path,
+      mapping: root.mapping,
+      upper,
+      mountPoints: [...mountPoints, ...ownMountPoints],
+    }
     const { packChanges } = await import('./changed-layer.ts')
     const resources = opened.move()
     return {
@@ -215,7 +220,9 @@ export class NodeContainerOperations implements ContainerOperations {
 
   async *read(container: NodeContainer, path?: string): AsyncGenerator<Uint8Array> {
     await using root = await this.#openRoot(container, path !== undefined)
-    yield* path === undefined ? packRoot(root.path) : packPath(root.path, path)
+    yield* path === undefined
+      ? packRoot(root.path, root.mapping)
+      : packPath(root.path, path, root.mapping)
   }
 
   async write(
@@ -230,7 +237,7 @@ export class NodeContainerOperations implements ContainerOperations {
     }
     const owner = ownedByUser ? (user ?? '') : undefined
     await using root = await this.#openRoot(container, true)
-    await unpackInRoot(root.path, path, { tar, noOverwriteDirNonDir, owner })
+    await unpackInRoot(root.path, path, { tar, noOverwriteDirNonDir, owner, mapping: root.mapping })
     await syncRoot(root.path)
   }
 
@@ -259,7 +266,8 @@ export class NodeContainerOperations implements ContainerOperations {
     if (stoppedRoot !== undefined) return stoppedRoot
     const copy = await this.#require(container, 'copy')
     const path = await copy.root(this.#directory(container), { withMounts })
-    return { path, [Symbol.asyncDispose]: () => Promise.resolve() }
+    const mapping = await this.#components.runtimes.idMappingOf(this.#directory(container))
+    return { path, mapping, [Symbol.asyncDispose]: () => Promise.resolve() }
   }
 
   #directory({ id, local }: NodeContainer): string {

@@ -13,6 +13,8 @@ import { TreeWriter } from '../host/files/tree-writer.ts'
 import type { WriteRules } from '../host/files/tree-writer.ts'
 import type { TarEntry } from '../formats/tar/tar-header.ts'
 import { TarReader } from '../formats/tar/tar-reader.ts'
+import { ROOT, withHostOwner } from '../runtime/shared/id-mapping.ts'
+import type { IdMapping, Owner } from '../runtime/shared/id-mapping.ts'
 
 const ENTRIES_MAX = 1_000_000
 
@@ -22,6 +24,8 @@ export interface UnpackOptions {
   readonly noOverwriteDirNonDir: boolean
   /** The owner of all extracted files, as `USER:GROUP`. Defaults to the owners in the archive. */
   readonly owner?: string | undefined
+  /** Set if the root has the owners of a user namespace. */
+  readonly mapping?: IdMapping | undefined
   /** Rejects an archive that ends between two entries, as an interrupted backup can. */
   readonly needsEndMarker?: boolean
   /** Accepts an archive whose last entry is complete but is not padded to a full block. */
@@ -29,8 +33,6 @@ export interface UnpackOptions {
   /** Is called before an entry is written, and may throw to reject the archive. */
   readonly onEntry?: (entry: TarEntry) => void
 }
-
-type Owner = Pick<TarEntry, 'uid' | 'gid'>
 
 /** Creates a tar reader with the limits of `cp`. */
 export function createCopyReader(): TarReader {
@@ -45,6 +47,7 @@ export async function unpackInRoot(
     tar,
     noOverwriteDirNonDir,
     owner,
+    mapping,
     needsEndMarker = false,
     mayLackPadding = false,
     onEntry,
@@ -60,6 +63,7 @@ export async function unpackInRoot(
     setsOwners,
     isSparse: false,
     makeNode,
+    parentOwner: mapping && withHostOwner(ROOT, mapping),
   })
   const reader = createCopyReader()
   try {
@@ -67,7 +71,8 @@ export async function unpackInRoot(
       for (const event of reader.push(chunk)) {
         if (event.type === 'entry') {
           onEntry?.(event.entry)
-          await beginEntry(writer, { ...event.entry, ...ownership }, noOverwriteDirNonDir)
+          const entry = withHostOwner({ ...event.entry, ...ownership }, mapping)
+          await beginEntry(writer, entry, noOverwriteDirNonDir)
         } else if (event.type === 'data') await writer.write(event.bytes)
         else if (event.type === 'hole') writer.skip(event.sizeBytes)
         else await writer.end()

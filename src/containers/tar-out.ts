@@ -12,6 +12,8 @@ import {
 import type { OpenLocation, FileLocation } from '../host/files/rooted-files.ts'
 import { TreeReader, readLinkTarget } from '../host/files/tree-reader.ts'
 import { archiveTree } from '../host/files/tree-archive.ts'
+import type { IdMapping } from '../runtime/shared/id-mapping.ts'
+import { withContainerOwners } from './remapped-archive.ts'
 
 /** Mount points that the runtime creates in every container. */
 export const SYSTEM_DIRECTORIES: ReadonlySet<string> = new Set(['dev', 'proc', 'sys'])
@@ -43,7 +45,11 @@ async function finalTarget(root: string, path: string, link: FileLocation): Prom
  * @yields the archive
  * @throws NOT_FOUND
  */
-export async function* packPath(root: string, path: string): AsyncGenerator<Uint8Array> {
+export async function* packPath(
+  root: string,
+  path: string,
+  mapping?: IdMapping,
+): AsyncGenerator<Uint8Array> {
   await using location = await find(root, path)
   if (location.stats === undefined) throw notFoundError(path)
   // `DIRECTORY/.` selects the directory's contents.
@@ -53,18 +59,18 @@ export async function* packPath(root: string, path: string): AsyncGenerator<Uint
   const reader = new TreeReader((directory) => {
     return SYSTEM_DIRECTORIES.has(directory.path) && directory.stats?.dev !== device
   })
-  yield* archiveTree(reader.read(location, name))
+  yield* archiveTree(withContainerOwners(reader.read(location, name), mapping))
 }
 
 /**
  * Archives everything under `root` except mounted file systems.
  * @yields the archive
  */
-export async function* packRoot(root: string): AsyncGenerator<Uint8Array> {
+export async function* packRoot(root: string, mapping?: IdMapping): AsyncGenerator<Uint8Array> {
   await using directory = await Directory.openRoot(root)
   const { stats } = await directory.entry('.')
   const reader = new TreeReader((other) => other.stats?.dev !== stats?.dev)
-  yield* archiveTree(reader.readAll(directory, ''))
+  yield* archiveTree(withContainerOwners(reader.readAll(directory, ''), mapping))
 }
 
 /** A symbolic link in the last component is followed only if the path ends with a slash. */

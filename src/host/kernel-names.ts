@@ -133,3 +133,9 @@ function localMac(text: string): string {
 function sha256Hex(text: string): string {
   return createHash('sha256').update(text).digest('hex')
 }
+
+/**
+ * Creates a network namespace that is pinned by a new file at `path`, for a container whose user
+ * namespace has to own it.
+ */
+export type NamespaceMaker = (path: string) => Promise<void>

@@ -20,6 +20,7 @@ import {
   probeBridgeName,
   vethName,
 } from '../host/kernel-names.ts'
+import type { NamespaceMaker } from '../host/kernel-names.ts'
 import type { Logger } from '../base/log.ts'
 import { runCommand, runTool } from '../host/run-command.ts'
 import { runNft } from '../host/run-nft.ts'
@@ -68,15 +69,20 @@ export class BridgeTaskNetworks implements TaskNetworks {
    * Connects a task and returns the path of its network namespace.
    * @throws RUNTIME_FAILED
    */
-  async attach(taskId: string, networking: TaskNetworking): Promise<string> {
+  async attach(
+    taskId: string,
+    networking: TaskNetworking,
+    create?: NamespaceMaker,
+  ): Promise<string> {
     if (networking.isEncrypted === true) throw cannotEncryptError(taskId)
     const prefix = networking.cidr.split('/')[1] ?? '32'
     await this.#ensureBridge(networking.bridge, `${networking.gateway}/${prefix}`)
     const namespace = namespaceName(taskId)
     const veth = vethName(taskId)
     const peer = `peer name eth0 address ${taskMac(networking.cidr)} netns ${namespace}`
+    await create?.(networkNamespacePath(taskId))
     await ip([
-      `netns add ${namespace}`,
+      ...(create === undefined ? [`netns add ${namespace}`] : []),
       `link add ${veth} up master ${networking.bridge} type veth ${peer}`,
     ])
     await ip(

@@ -1,8 +1,10 @@
 /** What an executor is given to run a task, and what it reports about it. */
+import type { NamespaceMaker } from '../host/kernel-names.ts'
 import type { ReadyImage } from '../image/ports.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
 import type { StandaloneSettings } from './standalone-container.ts'
+import type { IdMapping } from './shared/id-mapping.ts'
 
 /** Everything an executor needs to run one task. */
 export interface TaskPlan {
@@ -28,6 +30,8 @@ export interface TaskPlan {
   readonly local?: StandaloneSettings
   /** Namespaces to join. By default a container gets its own. */
   readonly namespaces?: SharedNamespaces
+  /** Set by `Runtimes` if the task runs in a user namespace. */
+  readonly idMapping?: IdMapping
 }
 
 /**
@@ -90,7 +94,7 @@ export interface TaskNetworks {
    * Connects a task and returns the path of its network namespace.
    * @throws RUNTIME_FAILED
    */
-  attach(taskId: string, networking: TaskNetworking): Promise<string>
+  attach(taskId: string, networking: TaskNetworking, create?: NamespaceMaker): Promise<string>
   /** Disconnects a task. Idempotent. */
   detach(taskId: string): Promise<void>
   /** Throws unless this host can connect tasks. The test uses devices named after `id`. */

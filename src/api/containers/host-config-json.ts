@@ -35,7 +35,6 @@ const DEFAULTS = {
   ReadonlyRootfs: false,
   SecurityOpt: null,
   UTSMode: '',
-  UsernsMode: '',
   Cgroup: '',
   Isolation: '',
   CpuShares: 0,
@@ -78,6 +77,7 @@ export function hostConfigJson(container: NodeContainer, details: ContainerDetai
   const json = {
     ...DEFAULTS,
     ...host,
+    UsernsMode: task.spec.RunOptions?.userns === 'host' ? 'host' : '',
     MemorySwap: host['MemorySwap'] || memoryAndSwapBytes(task.spec.Resources),
     PidsLimit: host['PidsLimit'] || null,
     MemorySwappiness: host['MemorySwappiness'] === -1 ? null : (host['MemorySwappiness'] ?? null),

@@ -3,7 +3,7 @@
  * 210.
  */
 import { usesAddedRuntime } from '../../store/tables/node-runtimes.ts'
-import { runtimeLabels, runtimeRestriction } from './runtime-labels.ts'
+import { remapLabels, runtimeLabels, runtimeRestriction } from './runtime-labels.ts'
 import { createPublicKey } from 'node:crypto'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -182,6 +182,7 @@ export function driverLabels(description: NodeDescription): Record<string, strin
     'skein.executor.isolation': description.executor.isolation,
     'skein.executor.reason': description.executor.reason,
     ...runtimeLabels(description),
+    ...remapLabels(description),
     'skein.balancer': description.balancer.name,
     'skein.balancer.reason': description.balancer.reason,
   }

@@ -21,6 +21,17 @@ export function runtimeLabels(description: NodeDescription): Record<string, stri
   }
 }
 
+/** Returns the engine labels that say whether the node remaps by default, or why it cannot. */
+export function remapLabels({
+  remapsByDefault,
+  remapProblem,
+}: NodeDescription): Record<string, string> {
+  return {
+    ...(remapsByDefault === true ? { 'skein.userns.default': 'remap' } : {}),
+    ...(remapProblem === undefined ? {} : { 'skein.userns.problem': remapProblem }),
+  }
+}
+
 /** Returns the entry of `DriverStatus`, if the node has more than its built-in runtime. */
 export function runtimeStatus(description: NodeDescription): [string, string][] {
   if (description.runtimes === undefined) return []
@@ -38,9 +49,12 @@ export function runtimeStatus(description: NodeDescription): [string, string][] 
 /** Explains which runtimes do not work. Undefined if all of them do. */
 export function runtimeRestriction(description: NodeDescription): string | undefined {
   const runtimes = nodeRuntimes(description)
-  const { defaultRuntime } = description
+  const { defaultRuntime, remapsByDefault, remapProblem } = description
   if (defaultRuntime !== undefined && !runtimes.some(({ name }) => name === defaultRuntime)) {
     return `does not have its default runtime, "${defaultRuntime}"`
+  }
+  if (remapsByDefault === true && remapProblem !== undefined) {
+    return `has --userns-remap, but cannot use user namespaces: ${remapProblem}`
   }
   const failures = runtimes.flatMap(({ name, problem }) =>
     problem === undefined ? [] : [`cannot run tasks with the runtime "${name}": ${problem}`],

@@ -225,11 +225,15 @@ function registryConfig(
 const APPARMOR_ENABLED_PATH = '/sys/module/apparmor/parameters/enabled'
 
 /** Lists the security features that confine containers. Other isolation levels have none. */
-function securityOptions({ executor }: NodeDescription): readonly string[] {
+function securityOptions({ executor, remapsByDefault }: NodeDescription): readonly string[] {
   if (executor.isolation !== 'container') return []
   const hasAppArmor =
     existsSync(APPARMOR_ENABLED_PATH) && readFileSync(APPARMOR_ENABLED_PATH, 'utf8').startsWith('Y')
-  return [...(hasAppArmor ? ['name=apparmor'] : []), 'name=seccomp,profile=default']
+  return [
+    ...(hasAppArmor ? ['name=apparmor'] : []),
+    'name=seccomp,profile=default',
+    ...(remapsByDefault === true ? ['name=userns'] : []),
+  ]
 }
 
 /** Copied from dockerd's output. */

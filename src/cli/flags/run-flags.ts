@@ -141,7 +141,7 @@ const ISOLATION_FLAGS: readonly Flag[] = [
   { name: 'privileged', kind: 'boolean', help: 'Give the container all privileges of the daemon' },
   { name: 'runtime', kind: 'string', help: 'Runtime to use for this container' },
   { name: 'security-opt', kind: 'list', help: 'Security options, such as no-new-privileges' },
-  { name: 'userns', kind: 'string', help: 'User namespace: "host"' },
+  { name: 'userns', kind: 'string', help: 'User namespace: "host" or "remap"' },
   { name: 'uts', kind: 'string', help: 'UTS namespace: "host"' },
 ]
 

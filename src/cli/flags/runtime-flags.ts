@@ -1,5 +1,9 @@
 /** The daemon's flags for the runtimes that a node offers. */
-import { CONTAINERD_SOCKET_DEFAULT } from '../../runtime/classes/runtime-definition.ts'
+import {
+  CONTAINERD_SOCKET_DEFAULT,
+  parseRuntimeFlags,
+} from '../../runtime/classes/runtime-definition.ts'
+import type { RuntimeOptions } from '../../runtime/classes/runtime-definition.ts'
 import type { Flag } from '../parser/command.ts'
 
 export const RUNTIME_FLAGS: readonly Flag[] = [
@@ -25,4 +29,25 @@ export const RUNTIME_FLAGS: readonly Flag[] = [
       'Offer the runtime "containerd" through this socket, and use it for all shims ' +
       `(default ${CONTAINERD_SOCKET_DEFAULT}, if a runtime needs one)`,
   },
+  {
+    name: 'userns-remap',
+    kind: 'string',
+    value: 'user[:group]',
+    help:
+      'Run containers in user namespaces, with the IDs that /etc/subuid and /etc/subgid give ' +
+      'this user, or "default"',
+  },
 ]
+
+/** `option` and `options` look up a flag's value or values. @throws INVALID_ARGUMENT */
+export function runtimeOptions(
+  option: (name: string) => string | undefined,
+  options: (name: string) => readonly string[],
+): RuntimeOptions {
+  return parseRuntimeFlags({
+    added: options('add-runtime'),
+    defaultName: option('default-runtime'),
+    address: option('containerd'),
+    remap: option('userns-remap'),
+  })
+}

@@ -52,11 +52,18 @@ function driverLines(labels: Readonly<Record<string, string>>): string[] {
     field('Executor', `${labels['skein.executor'] ?? 'unknown'} (${isolation ?? 'unknown'})`),
     field(' Reason', labels['skein.executor.reason'] ?? ''),
     ...runtimeLines(labels),
+    ...remapLines(labels),
     ...confidentialLines(labels),
     field('Balancer', labels['skein.balancer'] ?? 'unknown'),
     field(' Reason', labels['skein.balancer.reason'] ?? ''),
     ...labelLines('Engine Labels', Object.fromEntries(otherLabels)),
   ]
+}
+
+function remapLines(labels: Readonly<Record<string, string>>): string[] {
+  const problem = labels['skein.userns.problem']
+  if (problem !== undefined) return [field('User Namespaces', `unavailable: ${problem}`)]
+  return labels['skein.userns.default'] === 'remap' ? [field('User Namespaces', 'by default')] : []
 }
 
 function confidentialLines(labels: Readonly<Record<string, string>>): string[] {

@@ -22,6 +22,7 @@ import type { ContainerComponents, StandaloneContainer } from './container.ts'
 import { describeNetwork } from './event-networks.ts'
 import { linkEnvironment, linkHostsLine, updateLinkAddress } from './legacy-links.ts'
 import type { ResolvedLink } from './legacy-links.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directories' | 'runtimes'>
 
@@ -83,7 +84,10 @@ export class RunNetworks {
    * Attaches a container to its networks.
    * @throws the same errors as `LocalNetworks.attach`
    */
-  async attach(definition: ContainerDefinition): Promise<{
+  async attach(
+    definition: ContainerDefinition,
+    create?: NamespaceMaker,
+  ): Promise<{
     readonly networking: TaskNetworking | undefined
     readonly namespaces: SharedNamespaces
     readonly hosts?: readonly string[]
@@ -106,7 +110,7 @@ export class RunNetworks {
     const container = { ...toJoiningContainer(definition, endpoints), ports }
     const attached = await this.#joinNetworks(
       () => container,
-      () => this.#localNetworks().attach(container),
+      () => this.#localNetworks().attach(container, create),
     )
     const namespaces = { ...shared, network: attached.namespace }
     await this.#updateLinksTo(definition, attached)

@@ -57,6 +57,7 @@ import type { OpenRoot } from './stopped-rootfs.ts'
 import { withRuntime } from './container-runtime.ts'
 import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
+import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 
 const ID_BYTES = 32
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/
@@ -210,7 +211,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { clock, images, random, volumes } = this.#components
     const { ContainerSpec: container } = request.spec
     this.#assertCanRunContainers()
-    const runtime = await withRuntime(this.#components.runtimes, request.spec)
+    const { runtimes } = this.#components
+    const runtime = await withRuntime(runtimes, await withUserNamespace(runtimes, request))
     const { id: image, config } = await prepareImage(images, request.spec, options)
     const network = this.#networks.resolve(request.network)
     const inherited = request.volumesFrom.flatMap((reference) => this.#inheritedMounts(reference))
@@ -384,7 +386,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   ): Promise<TaskPlan> {
     this.#assertCanRunContainers()
     const image = await this.#imageOf(definition, signal)
-    const networking = await this.#networks.attach(definition)
+    const create = await namespaceMakerFor(this.#components.runtimes, definition.wish)
+    const networking = await this.#networks.attach(definition, create)
     const { events, task } = this.#get(definition.id)
     events.emitAttached(describeNetworks(this.#containerComponents, definition), task)
     return containerPlan(definition, {

@@ -7,6 +7,7 @@ import { basename } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
+import type { IdMapping } from '../../runtime/shared/id-mapping.ts'
 import { clearRun } from '../../runtime/task-runs.ts'
 import { builtinRuntimeName } from '../../store/tables/node-runtimes.ts'
 import type { RunnerComponents } from '../../agent/task-runner.ts'
@@ -23,6 +24,8 @@ type Components = Pick<RunnerComponents, 'runtimes' | 'volumes' | 'signal'>
 /** A container's root directory, which stays accessible until it is disposed of. */
 export interface OpenRoot extends AsyncDisposable {
   readonly path: string
+  /** Set if the files have the owners of a user namespace. A stopped container's never do. */
+  readonly mapping?: IdMapping | undefined
 }
 
 /** Builds a plan with only the container's files: no network, user, limits or log. */

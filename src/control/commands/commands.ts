@@ -24,9 +24,9 @@ import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { portAddressProblem } from './port-addresses.ts'
+import { assertValidNetworks } from './service-networks.ts'
 import { assertSwapSupported } from './swap.ts'
-import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
-import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
+import { withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
 import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
@@ -337,40 +337,6 @@ function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: Servic
     (isParsed ? autoscaleProblem(spec) : undefined)
   if (problem === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
-}
-
-function assertValidNetworks(store: StoreView, spec: ServiceSpec): void {
-  const requested = spec.TaskTemplate.Networks ?? spec.Networks ?? []
-  const { id, spec: { Name: name } = { Name: INGRESS_NETWORK } } = customIngress(store) ?? {}
-  if (requested.some(({ Target: target }) => target === name || target === id)) {
-    const subject = `the ingress network "${name}"`
-    const message = `Service cannot be explicitly attached to ${subject}`
-    throw new SwarmError('INVALID_ARGUMENT', message)
-  }
-  const attachments = resolveAttachments(store, spec)
-  if (typeof attachments === 'string') {
-    const code = attachments.endsWith('not found') ? 'NOT_FOUND' : 'INVALID_ARGUMENT'
-    throw new SwarmError(code, attachments)
-  }
-  if (usesHostOrNone(attachments)) assertNothingPublished(spec, attachments[0]?.networkId ?? '')
-}
-
-/**
- * Rejects published ports on the `host` and `none` networks. A task on `host` listens on the node's
- * ports directly, so it may only publish a host-mode port under the same number. A task on `none`
- * has no ports.
- */
-function assertNothingPublished(spec: ServiceSpec, networkId: string): void {
-  for (const port of spec.EndpointSpec?.Ports ?? []) {
-    const isSameHostPort = port.PublishMode === 'host' && port.PublishedPort === port.TargetPort
-    if (networkId === 'host' && isSameHostPort) continue
-    const reason = {
-      host: "replicas listen on their node's ports directly",
-      none: 'replicas cannot be reached',
-    }[networkId]
-    const message = `service "${spec.Name}": port ${port.TargetPort} cannot be published`
-    throw new SwarmError('INVALID_ARGUMENT', `${message}: on network ${networkId} ${reason}`)
-  }
 }
 
 function expectPreviousSpec(service: Service): ServiceSpec {

@@ -576,3 +576,16 @@ test('free memory is shown in the unit of the reservation', async (t) => {
     { big: ['needs 24200MiB of memory, 24102MiB of 23.54GiB free'] },
   ])
 })
+
+test('a remapped task avoids the nodes that cannot remap it', async (t) => {
+  const executor = { name: 'crun+conmon', isolation: 'container', reason: '' }
+  const runtimes = [{ name: 'gvisor', state: 'ready', isolation: 'sandbox' }] as const
+  const swarm = await swarmOf(
+    { description: { executor, remapProblem: 'the kernel is too old' } },
+    { description: { executor, runtimes, defaultRuntime: 'gvisor' } },
+  )
+  const id = await deploy(swarm, web(1, { RunOptions: { userns: 'remap' } }))
+  const reasons = rejections(await explainNow(swarm, id))
+  t.deepEqual(reasons['pi-0'], ['cannot remap users: the kernel is too old'])
+  t.regex(String(reasons['pi-1']), /^cannot remap users: a sandbox runtime .* --userns=host/)
+})

@@ -20,6 +20,7 @@ import { hostPortKeys } from '../scheduler/node-usage.ts'
 import { portText, type Change } from './changes.ts'
 import { slotName, type NodeLoad } from './node-load.ts'
 import { reservationsOf, totalHeld, type Resource } from './resources.ts'
+import { remapObstacle } from '../scheduler/remap-filter.ts'
 
 /** One reason why a node cannot run a task. */
 export interface Obstacle {
@@ -79,6 +80,7 @@ const DESCRIPTIONS: Readonly<Record<string, (rejected: Rejected) => readonly Fin
   runtime,
   'runtime-class': runtimeClass,
   isolation,
+  'user-namespace': userNamespace,
   resources,
   constraint: constraints,
   platform,
@@ -120,6 +122,12 @@ function runtimeClass({ requirements: { task }, node }: Rejected): Finding[] {
       : `runtime "${name}" does not work: ${problem}`
   const change = { type: 'add-runtime', node, name, isBroken: problem !== undefined } as const
   return [finding(text, change, change.isBroken ? EFFORT.rule : EFFORT.manual)]
+}
+
+function userNamespace({ requirements, node }: Rejected): Finding[] {
+  const isAsked = requirements.task.spec.RunOptions?.userns === 'remap'
+  const subject = isAsked ? 'cannot remap users' : 'remaps users by default'
+  return [{ text: `${subject}: ${remapObstacle(requirements, node)}`, remedies: [] }]
 }
 
 function isolation({ node }: Rejected): Finding[] {

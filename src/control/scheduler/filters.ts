@@ -18,11 +18,13 @@ import {
 } from '../../store/tables/node-runtimes.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
+import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { constraintMatcher, maybeParseConstraints, type NodeMatcher } from './constraints.ts'
 import { devices, hostAccess } from './device-filters.ts'
 import { hostPortKeys, type NodeUsage } from './node-usage.ts'
+import { userNamespace } from './remap-filter.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
 export interface TaskRequirements {
@@ -34,6 +36,7 @@ export interface TaskRequirements {
   readonly resources: readonly GenericResource[]
   /** Whether any of the service's networks is encrypted. */
   readonly isEncrypted: boolean
+  readonly isOnHostNetwork: boolean
   /**
    * Whether the service was created before the swarm was upgraded from the format of release 0.1.0.
    */
@@ -58,6 +61,7 @@ export function buildRequirements(
     meetsConstraints: parsed === undefined ? () => false : constraintMatcher(parsed),
     hostPorts: hostPortKeys({ ports }),
     resources: reservedResources(task, store),
+    isOnHostNetwork: isOnHostNetwork({ networks }),
     isEncrypted: networks.some(({ networkId }) => {
       const network = store.get('networks', networkId)
       return network !== undefined && isEncrypted(network)
@@ -242,6 +246,7 @@ export const STATIC_FILTERS: readonly Filter[] = [
   runtimeClass,
   allowsChroot,
   allowsCopy,
+  userNamespace,
   constraints,
   platform,
   encryption,
@@ -259,6 +264,7 @@ const ALL_FILTERS: readonly Filter[] = [
   runtimeClass,
   allowsChroot,
   allowsCopy,
+  userNamespace,
   resources,
   constraints,
   platform,

@@ -54,6 +54,8 @@ export interface WriteRules {
   readonly makeNode: (path: Uint8Array, mode: number, node: SpecialFile) => void | Promise<void>
   /** If omitted, extended attributes are ignored. */
   readonly setXattr?: (path: Uint8Array, name: string, value: Uint8Array) => void
+  /** The owner of parents that have to be created. Defaults to this process's user. */
+  readonly parentOwner?: Pick<TreeEntry, 'uid' | 'gid'> | undefined
   /** Called with the resolved path of each parent that had to be created. */
   readonly onParentCreated?: (path: string) => void
 }
@@ -100,7 +102,7 @@ export class TreeWriter implements AsyncDisposable {
     if (this.#parent === undefined || parentPath !== this.#parentPath) {
       await this.#closeParent()
       this.#parent = await this.#root.findDirectory(parentPath, (parent) =>
-        this.#rules.onParentCreated?.(parent.path),
+        this.#onParentCreated(parent),
       )
       this.#parentPath = parentPath
     }
@@ -238,6 +240,12 @@ export class TreeWriter implements AsyncDisposable {
   /**
    * Sets the metadata of an entry that is not a regular file. Regular files are handled by `end`.
    */
+  async #onParentCreated({ directory, name, path }: FileLocation): Promise<void> {
+    const { parentOwner: owner, onParentCreated } = this.#rules
+    if (owner !== undefined) await directory.calls.lchown(directory.at(name), owner.uid, owner.gid)
+    onParentCreated?.(path)
+  }
+
   async #setMetadata(entry: TreeEntry, location: FileLocation): Promise<void> {
     const { directory, name } = location
     const path = directory.at(name)

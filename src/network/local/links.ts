@@ -29,6 +29,7 @@ import { writeSysctl } from '../netlink/sysctl.ts'
 import { deleteDevice, ensureDevice, findLink, disableLinkLocal } from '../plane/devices.ts'
 import { ensureSubnetRules } from '../plane/firewall/subnet-rules.ts'
 import type { TakenRange } from './addresses.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
 /** The kernel needs a link-local address to find the neighbours that it forwards packets to. */
@@ -169,9 +170,9 @@ export class LocalLinks implements AsyncDisposable {
   /**
    * Creates a container's namespace with loopback up, and returns its path. @throws NetlinkError
    */
-  async createNamespace(containerId: string): Promise<string> {
+  async createNamespace(containerId: string, create?: NamespaceMaker): Promise<string> {
     const path = this.namespacePath(containerId)
-    await createNamespace(this.#native, path)
+    await (create?.(path) ?? createNamespace(this.#native, path))
     await this.#withNamespaceSocket(containerId, (socket) =>
       socket.request(setLink('lo', { up: true })),
     )

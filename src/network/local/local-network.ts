@@ -3,6 +3,7 @@
  * containers (`docker run`) use them whether or not the node is in a swarm.
  */
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 /** Name of the network that always exists. */
 export const PREDEFINED_NETWORK = 'bridge'
@@ -167,7 +168,7 @@ export interface LocalNetworks {
    * @throws UNAVAILABLE if this node cannot create networks, FAILED_PRECONDITION if a port or
    * address is taken, NOT_FOUND or RUNTIME_FAILED
    */
-  attach(container: NetworkedContainer): Promise<AttachedContainer>
+  attach(container: NetworkedContainer, create?: NamespaceMaker): Promise<AttachedContainer>
   /** Returns the container's current network state, or undefined if it is not attached. */
   attached(containerId: string): AttachedContainer | undefined
   /** Undoes {@link attach}. Idempotent. */

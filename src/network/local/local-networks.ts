@@ -45,6 +45,7 @@ import {
 } from './endpoints.ts'
 import type { OverlayDataPlane } from './endpoints.ts'
 import { LocalResolvers, type ResolversComponents } from './resolvers.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 /** Interval between checks of the kernel state while there are containers. */
 const REPAIR_INTERVAL_MS = 60_000
@@ -163,7 +164,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     assertAddressesFit(this.#registry.get(request.network), request)
   }
 
-  attach(container: NetworkedContainer): Promise<AttachedContainer> {
+  attach(container: NetworkedContainer, create?: NamespaceMaker): Promise<AttachedContainer> {
     return this.#enqueue(async () => {
       const drivers = this.#requireDrivers()
       const existing = this.#containers.get(container.id)
@@ -172,6 +173,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
       }
       try {
         await this.#detach(container.id)
+        await drivers.kernel.links.createNamespace(container.id, create)
         return await this.#attach(drivers, container)
       } catch (error) {
         // If this host cannot create networks, cleaning up would fail too.
@@ -341,7 +343,6 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   async #attach(drivers: Drivers, container: NetworkedContainer): Promise<AttachedContainer> {
     const { endpoints, ports, ...identity } = container
-    await drivers.kernel.links.createNamespace(container.id)
     let connected: ConnectedContainer = { ...identity, places: [], ports: [] }
     for (const request of endpoints) {
       const endpoint = await this.#addEndpoint(drivers, connected, request)

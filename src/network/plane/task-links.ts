@@ -29,6 +29,7 @@ import {
   probeBridgeName,
   vethName,
 } from '../../host/kernel-names.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 const DEFAULT_VETH_END: VethEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
 
@@ -110,11 +111,11 @@ export class TaskLinks implements AsyncDisposable {
    * removed first.
    * @throws RUNTIME_FAILED
    */
-  async attach(taskId: string, link: TaskLink): Promise<string> {
+  async attach(taskId: string, link: TaskLink, create?: NamespaceMaker): Promise<string> {
     const path = this.namespacePath(taskId)
     try {
       await this.detach(taskId)
-      await createNamespace(this.#native, path)
+      await (create?.(path) ?? createNamespace(this.#native, path))
       await this.#connect(taskId, link, DEFAULT_VETH_END)
       await this.#configure(taskId, link, DEFAULT_VETH_END)
       return path

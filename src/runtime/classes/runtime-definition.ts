@@ -45,6 +45,8 @@ export interface RuntimeOptions {
   readonly added: readonly RuntimeDefinition[]
   /** The runtime of tasks that name none. Defaults to the built-in one. */
   readonly defaultName?: string | undefined
+  /** Set if tasks run in a user namespace by default: `default` or `USER[:GROUP]`. */
+  readonly remap?: string | undefined
 }
 
 interface RuntimeFlags {
@@ -53,10 +55,13 @@ interface RuntimeFlags {
   readonly defaultName: string | undefined
   /** Value of `--containerd`. */
   readonly address: string | undefined
+  /** Value of `--userns-remap`. */
+  readonly remap?: string | undefined
 }
 
 /** @throws INVALID_ARGUMENT */
-export function parseRuntimeFlags({ added, defaultName, address }: RuntimeFlags): RuntimeOptions {
+export function parseRuntimeFlags(flags: RuntimeFlags): RuntimeOptions {
+  const { added, defaultName, address } = flags
   if (address !== undefined && !isAbsolute(address)) {
     throw invalid('containerd', address, 'expected the absolute path of a socket')
   }
@@ -79,7 +84,14 @@ export function parseRuntimeFlags({ added, defaultName, address }: RuntimeFlags)
     const reason = defaultName === WASM.name ? 'it runs only WebAssembly images' : advice
     throw invalid('default-runtime', defaultName, reason)
   }
-  return { added: definitions, defaultName }
+  return { added: definitions, defaultName, remap: parseRemap(flags.remap) }
+}
+
+/** As in dockerd, an empty value turns remapping off. */
+function parseRemap(text = ''): string | undefined {
+  const setting = text.trim()
+  if (/^(?:[^\s:]+(?::[^\s:]+)?)?$/.test(setting)) return setting || undefined
+  throw invalid('userns-remap', text, 'expected "default", USER or USER:GROUP')
 }
 
 /** Parses `NAME`, `NAME=PROGRAM [OPTION…]` or `NAME=SHIM`. */

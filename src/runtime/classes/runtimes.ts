@@ -28,10 +28,13 @@ import type {
   WaitOptions,
 } from '../executor.ts'
 import type { TaskLogs } from '../output/task-logs.ts'
+import { ID_MAPPING_FILE, readIdMapping } from '../shared/id-mapping.ts'
+import type { IdMapping } from '../shared/id-mapping.ts'
 import { removeProbes } from '../shared/probe-run.ts'
 import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
 import { AddedRuntime, PROBES_DIRECTORY } from './added-runtime.ts'
 import type { AddedRuntimeComponents } from './added-runtime.ts'
+import { Remapping } from './remapping.ts'
 import { WASM } from './runtime-definition.ts'
 import type { RuntimeDefinition, RuntimeOptions } from './runtime-definition.ts'
 
@@ -61,6 +64,7 @@ const ACTIONS: Readonly<Record<keyof Capabilities, string>> = {
 type Selection = Pick<TaskSpec, 'RunOptions'>
 
 export class Runtimes implements TaskLifecycle, AsyncDisposable {
+  readonly remapping: Remapping
   readonly #components: RuntimesComponents
   readonly #defaultName: string | undefined
   readonly #offered: readonly AddedRuntime[]
@@ -68,10 +72,14 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   readonly #retired: AddedRuntime[] = []
   readonly #listeners = new Set<() => void>()
 
-  constructor(components: RuntimesComponents, { added, defaultName }: RuntimeOptions) {
+  constructor(components: RuntimesComponents, { added, defaultName, remap }: RuntimeOptions) {
     this.#components = components
     this.#defaultName = defaultName
     this.#offered = [...added, WASM].map((definition) => this.#create(definition))
+    // No runtime can have this name.
+    const probeDirectory = join(components.dataDirectory, PROBES_DIRECTORY, '_userns')
+    const onChange = (): void => this.#notify()
+    this.remapping = new Remapping({ ...components, probeDirectory, onChange }, remap)
   }
 
   get builtin(): Executor {
@@ -90,15 +98,20 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   /** Tries the runtimes that the operator has added. WebAssembly is tried by its first task. */
   async probe(): Promise<void> {
     const added = this.#offered.filter(({ definition }) => definition !== WASM)
-    await Promise.all(added.map((runtime) => runtime.probe()))
+    const probed = [...added, ...(this.remapping.isDefault ? [this.remapping] : [])]
+    await Promise.all(probed.map((item) => item.probe()))
   }
 
   /** Returns the fields of the node's description that list its runtimes. */
-  describe(): Pick<NodeDescription, 'runtimes' | 'defaultRuntime'> {
+  describe(): Pick<
+    NodeDescription,
+    'runtimes' | 'defaultRuntime' | 'remapsByDefault' | 'remapProblem'
+  > {
     const runtimes = this.#available().map(({ report }) => report)
     return {
       ...(runtimes.length === 0 ? {} : { runtimes }),
       ...(this.#defaultName === undefined ? {} : { defaultRuntime: this.#defaultName }),
+      ...this.remapping.describe(),
     }
   }
 
@@ -132,6 +145,11 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     return (await this.#owner(directory))?.definition.name ?? builtinRuntimeName(this.builtin)
   }
 
+  /** Returns undefined unless the task is prepared or running in a user namespace. */
+  idMappingOf(directory: string): Promise<IdMapping | undefined> {
+    return readIdMapping(directory)
+  }
+
   /** Returns a capability of the task's runtime. @throws UNAVAILABLE if it lacks it */
   async require<Name extends keyof Capabilities>(
     directory: string,
@@ -156,14 +174,14 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
     const { directory } = plan
     const runtime = this.#find(plan.task.spec)
-    await runtime?.ready()
+    const complete = await this.remapping.apply(plan, (await runtime?.ready()) ?? this.builtin)
     if ((await this.#owner(directory)) !== runtime) {
       await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
       await this.release(directory)
       await rm(join(directory, RUNTIME_FILE), { force: true })
     }
     try {
-      await (runtime ?? this.builtin).prepare(plan, options)
+      await (runtime ?? this.builtin).prepare(complete, options)
     } catch (error) {
       // The runtime itself may have broken, and then the scheduler should avoid this node.
       if (!options.signal.aborted) await runtime?.probe()
@@ -172,7 +190,12 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   }
 
   async start(plan: TaskPlan): ReturnType<TaskLifecycle['start']> {
-    return (await this.of(plan.directory)).start(plan)
+    const started = await (await this.of(plan.directory)).start(plan)
+    if (existsSync(join(plan.directory, ID_MAPPING_FILE))) {
+      const { Staging } = await import('../userns/staging.ts')
+      new Staging(plan.directory).close()
+    }
+    return started
   }
 
   async inspect(directory: string): Promise<ProcessState> {
@@ -209,7 +232,8 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
 
   /** Stops trying runtimes. Tasks keep running. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([...this.#offered, ...this.#retired].map((runtime) => runtime.close()))
+    const probed = [...this.#offered, ...this.#retired, this.remapping]
+    await Promise.all(probed.map((item) => item.close()))
   }
 
   /** WebAssembly modules run in the built-in runtime's containers. */
@@ -245,10 +269,12 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     return retired
   }
 
+  #notify(): void {
+    for (const listener of this.#listeners) listener()
+  }
+
   #create(definition: RuntimeDefinition): AddedRuntime {
-    const onChange = (): void => {
-      for (const listener of this.#listeners) listener()
-    }
+    const onChange = (): void => this.#notify()
     const remove = (directory: string): Promise<void> => this.remove(directory)
     return new AddedRuntime({ ...this.#components, remove, onChange }, definition)
   }

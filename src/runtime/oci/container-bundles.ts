@@ -5,11 +5,13 @@
 import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
+import { writeJsonFile } from '../../base/json-file.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type { SecurityCapability } from '../capabilities.ts'
 import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
+import { ID_MAPPING_FILE, networkNamespaceMaker } from '../shared/id-mapping.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
 import { resolveSpecMounts, withImageVolumes } from '../shared/mounts.ts'
 import type { MountContext } from '../shared/mounts.ts'
@@ -80,13 +82,19 @@ export class ContainerBundles implements SecurityCapability {
    */
   async build(plan: TaskPlan, settings: RuntimeSettings, signal: AbortSignal): Promise<OciSpec> {
     await mkdir(new TaskFiles(plan.directory).exitDirectory)
+    const { idMapping } = plan
+    if (idMapping !== undefined)
+      await writeJsonFile(join(plan.directory, ID_MAPPING_FILE), idMapping)
     const labels = this.#labels(plan)
     await createRoot(this.components.roots, { plan, label: labels?.files }, signal)
     const [inputs, networkNamespace] = await awaitBoth(
       this.#buildSpecInputs(plan, labels, settings),
       this.#attach(plan),
     )
-    return buildOciSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace })
+    const complete = networkNamespace === undefined ? inputs : { ...inputs, networkNamespace }
+    if (idMapping === undefined) return buildOciSpec(complete)
+    const { buildRemappedSpec } = await import('../userns/remapped-bundle.ts')
+    return buildRemappedSpec(complete, idMapping, this.components.roots.mounter)
   }
 
   /** Writes `config.json`, and the process of the health check. */
@@ -100,15 +108,19 @@ export class ContainerBundles implements SecurityCapability {
   /** Undoes {@link build}, once `deleteContainer` has removed the runtime's own state. */
   async release(directory: string, deleteContainer: () => Promise<void>): Promise<void> {
     const { id } = new TaskFiles(directory)
-    if (!existsSync(join(directory, 'config.json')) && !existsSync(join(directory, 'rootfs'))) {
-      return
-    }
+    const has = (name: string): boolean => existsSync(join(directory, name))
+    if (!['config.json', 'rootfs', ID_MAPPING_FILE].some(has)) return
     await Promise.all([
       // A standalone container's network namespace is managed elsewhere.
       isStandaloneDirectory(directory) ? undefined : this.components.network.detach(id),
       deleteContainer(),
     ])
-    await this.components.roots.mounter.unmount(join(directory, 'rootfs'))
+    const { mounter } = this.components.roots
+    if (has(ID_MAPPING_FILE)) {
+      const { Staging } = await import('../userns/staging.ts')
+      await new Staging(directory).remove(mounter)
+    }
+    await mounter.unmount(join(directory, 'rootfs'))
     await this.#subpaths.release(id)
     await removeMemoryFiles(directory)
     await cleanUpAfterExit(directory)
@@ -132,7 +144,8 @@ export class ContainerBundles implements SecurityCapability {
   async #attach(plan: TaskPlan): Promise<string | undefined> {
     if (plan.namespaces?.network !== undefined) return plan.namespaces.network
     if (plan.networking === undefined) return undefined
-    return this.components.network.attach(plan.task.id, plan.networking)
+    const create = plan.idMapping && networkNamespaceMaker(plan.idMapping)
+    return this.components.network.attach(plan.task.id, plan.networking, create)
   }
 
   async #buildSpecInputs(

@@ -38,7 +38,7 @@ export async function createRoot(
   const target = join(plan.directory, 'rootfs')
   const hasSavedRoot = ['upper', 'root'].some((name) => existsSync(join(plan.directory, name)))
   if (canOverlay && plan.image.isCopyOnly !== true) {
-    await mountRoot(plan, mounter, label === undefined ? '' : `,context="${label}"`)
+    await mountRoot(plan, mounter, labelOption(label))
   } else if (existsSync(savedRootPath(plan.directory))) {
     await rename(savedRootPath(plan.directory), target)
   } else {
@@ -93,9 +93,7 @@ async function mountRoot(plan: TaskPlan, mounter: Mounter, extraOptions: string)
   for (const name of ['rootfs', 'upper', 'work', 'empty']) {
     await mkdir(join(plan.directory, name), { recursive: true, mode: 0o755 })
   }
-  // overlayfs requires at least one lower layer, listed topmost first.
-  const unpacked = plan.image.layerDirectories.toReversed()
-  const layers = unpacked.length > 0 ? unpacked : [join(plan.directory, 'empty')]
+  const layers = lowerDirectories(plan)
   const options = overlayOptions(layers, plan.directory) + extraOptions
   if (
     Buffer.byteLength(options) <= MOUNT_OPTIONS_BYTES_MAX &&
@@ -117,7 +115,17 @@ async function mountRoot(plan: TaskPlan, mounter: Mounter, extraOptions: string)
   await mounter.mount({ ...request, cwd: plan.directory })
 }
 
-function overlayOptions(layers: readonly string[], directory: string): string {
+/** overlayfs requires at least one lower layer, listed topmost first. */
+export function lowerDirectories({ image, directory }: TaskPlan): readonly string[] {
+  const unpacked = image.layerDirectories.toReversed()
+  return unpacked.length > 0 ? unpacked : [join(directory, 'empty')]
+}
+
+export function labelOption(label: string | undefined): string {
+  return label === undefined ? '' : `,context="${label}"`
+}
+
+export function overlayOptions(layers: readonly string[], directory: string): string {
   const upper = join(directory, 'upper')
   return `lowerdir=${layers.join(':')},upperdir=${upper},workdir=${join(directory, 'work')}`
 }

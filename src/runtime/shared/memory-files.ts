@@ -21,6 +21,7 @@ import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { hasErrno, readTextFile } from '../../base/json-file.ts'
 import { copyLabel } from '../oci/security/selinux.ts'
+import { readIdMapping, withHostOwner } from './id-mapping.ts'
 import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
 import type { InjectedFile } from '../task-plan.ts'
@@ -57,8 +58,10 @@ export async function writeMemoryFiles(
       `this node has no in-memory file system for secrets: ${advice}`,
     )
   }
+  const mapping = await readIdMapping(directory)
+  const owned = files.map((file) => withHostOwner(file, mapping))
   return Promise.all(
-    files.map(async (file) => {
+    owned.map(async (file) => {
       const source = join(memoryDirectory, storedName(file))
       await writeWithOwner(source, file)
       const options = ['rbind', 'ro', 'nosuid', 'nodev', 'noexec', 'rprivate']
@@ -112,11 +115,12 @@ export async function replaceMemoryFiles(
   const memoryDirectory = await memoryDirectoryOf(directory)
   if (memoryDirectory === undefined) return false
   const marker = join(memoryDirectory, NOTIFY_MARKER)
+  const mapping = await readIdMapping(directory)
   for (const file of files) {
     const path = join(memoryDirectory, storedName(file))
     if (Buffer.compare(await readFile(path), file.content) === 0) continue
     await writeFile(marker, '')
-    await writeWithOwner(`${path}.new`, file)
+    await writeWithOwner(`${path}.new`, withHostOwner(file, mapping))
     await copyLabel(path, `${path}.new`)
     await replaceMount(pid, `${path}.new`, file.path)
     // Rename last, so that if the daemon crashes before this point, the next call replaces the

@@ -6,6 +6,7 @@
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { deviceOptions } from './device-options.ts'
 import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
+import { USERNS_LABEL, parseUsernsMode } from './user-namespace.ts'
 
 /** Names the runtime that runs the service's tasks, such as `containerd`. */
 export const RUNTIME_LABEL = 'skein.runtime'
@@ -30,6 +31,7 @@ export function parseRunOptions(labels: Labels): RunOptions {
   const runtime = labels[RUNTIME_LABEL]
   return withoutUndefined({
     runtime: runtime !== undefined && isRuntimeName(runtime) ? runtime : undefined,
+    userns: parseUsernsMode(labels[USERNS_LABEL]),
     ...deviceOptions(labels),
   })
 }

@@ -16,6 +16,7 @@ import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
 import { RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
+import { USERNS_LABEL, USERNS_MODES } from './user-namespace.ts'
 
 /**
  * With the value `client-ip`, a client is always sent to the same replica, whichever node it
@@ -133,6 +134,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     return [label, { ...accepting(accepts, expected), since: requiredFormat('scheduledJobs') }]
   }),
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
+  [USERNS_LABEL, { ...oneOf(USERNS_MODES), since: requiredFormat('runOptions') }],
   [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])
 

@@ -251,6 +251,8 @@ export interface NetworkAttachment {
 export interface RunOptions extends HostAccess {
   /** Defaults to the node's default runtime. */
   readonly runtime?: string
+  /** Whether the task runs in a user namespace. Defaults to the node's setting. */
+  readonly userns?: 'remap' | 'host'
 }
 
 /** The template of a service's tasks. */

@@ -65,6 +65,10 @@ export interface NodeDescription {
   readonly defaultRuntime?: string
   /** The device paths that some service asks for and that exist on this node, if any. */
   readonly devices?: readonly string[]
+  /** Whether tasks run in a user namespace unless they opt out. */
+  readonly remapsByDefault?: boolean
+  /** Why the node cannot run tasks in a user namespace. */
+  readonly remapProblem?: string
   /** The node's load balancer (`ipvs`, `nftables`, `userspace`), and the reason for that choice. */
   readonly balancer: { readonly name: string; readonly reason: string }
   /**
@@ -126,6 +130,7 @@ export const nodeDescription = fields({
   runtimes: maybe(listOf(fields({ name: text, state: text, problem: maybe(text) }))),
   defaultRuntime: maybe(text),
   devices: maybe(listOf(text)),
+  remapProblem: maybe(text),
 })
 
 export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {

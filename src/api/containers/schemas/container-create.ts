@@ -11,6 +11,7 @@ import type {
 } from '../../../runtime/standalone-container.ts'
 import { assertNameSettings } from '../../../store/specs/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../../store/specs/spec.ts'
+import { parseUsernsMode } from '../../../store/specs/user-namespace.ts'
 import { containerBody, updateBody } from './container-body.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 import { assertLimitsInRange, toKernelLimits, toResources } from './container-limits.ts'
@@ -41,7 +42,7 @@ export function decodeContainerCreate(value: unknown, name: string): ContainerCr
       ContainerSpec: container,
       Resources: toResources(host),
       ...logDriver(host),
-      ...(host.Runtime ? { RunOptions: { runtime: host.Runtime } } : {}),
+      ...runOptions(host),
     },
     local: {
       ...toStandaloneSettings(host),
@@ -156,6 +157,14 @@ function toCommandSpec({
 function toHostsLine(entry: string): string {
   const [, name = '', address = ''] = /^([^:=]+)[:=](.+)$/.exec(entry) ?? []
   return `${address.replaceAll(/[[\]]/g, '')}\t${name}`
+}
+
+function runOptions({
+  Runtime: runtime,
+  UsernsMode: mode,
+}: HostConfig): Pick<TaskSpec, 'RunOptions'> {
+  const options = withoutUndefined({ runtime: runtime || undefined, userns: parseUsernsMode(mode) })
+  return isEmpty(options) ? {} : { RunOptions: options }
 }
 
 function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> {

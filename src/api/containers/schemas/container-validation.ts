@@ -25,7 +25,7 @@ const SUPPORTED_VALUES: readonly (readonly [keyof HostConfig, RegExp])[] = [
   ['Isolation', /^(?:default)?$/],
   ['PidMode', /^(?:host|container:.+)?$/],
   ['UTSMode', /^(?:host)?$/],
-  ['UsernsMode', /^(?:host)?$/],
+  ['UsernsMode', /^(?:host|remap)?$/],
   ['VolumeDriver', /^(?:local)?$/],
 ]
 

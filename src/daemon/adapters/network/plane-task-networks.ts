@@ -9,6 +9,7 @@ import { cannotEncryptError } from '../../../runtime/encryption-error.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Native } from '../../../host/addon.ts'
+import type { NamespaceMaker } from '../../../host/kernel-names.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { routeLoopbackAddress } from '../../../network/dns/loopback-address.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -53,10 +54,15 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     return new PlaneTaskNetworks(components, await TaskLinks.open(components.native))
   }
 
-  async attach(taskId: string, networking: TaskNetworking): Promise<string> {
+  async attach(
+    taskId: string,
+    networking: TaskNetworking,
+    create?: NamespaceMaker,
+  ): Promise<string> {
     const { plane } = this
-    if (plane === undefined) return this.#components.simple.attach(taskId, networking)
-    const netns = await this.#links.attach(taskId, await prepareLink(taskId, networking, plane))
+    if (plane === undefined) return this.#components.simple.attach(taskId, networking, create)
+    const link = await prepareLink(taskId, networking, plane)
+    const netns = await this.#links.attach(taskId, link, create)
     const [address = ''] = networking.cidr.split('/')
     await routeLoopbackAddress(this.#components, { netns, address, resolver: networking.gateway })
     return netns

@@ -1,0 +1,75 @@
+/** Translates between the user and group IDs of a remapped container and those of the host. */
+import { join } from 'node:path'
+import { SwarmError } from '../../base/errors.ts'
+import { readJsonFile } from '../../base/json-file.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
+
+/** Holds the mapping of a remapped task, from before its first mount until it is released. */
+export const ID_MAPPING_FILE = 'userns.json'
+
+/** The ID that the kernel shows for an owner that has no mapping. */
+const OVERFLOW_ID = 65_534
+
+/** One line of `uid_map` or `gid_map`, with the field names of the OCI runtime-spec. */
+export interface IdRange {
+  readonly containerID: number
+  readonly hostID: number
+  readonly size: number
+}
+
+/** In each list, the container's IDs start at 0 and have no gaps. */
+export interface IdMapping {
+  readonly uids: readonly IdRange[]
+  readonly gids: readonly IdRange[]
+}
+
+export interface Owner {
+  readonly uid: number
+  readonly gid: number
+}
+
+export const ROOT: Owner = { uid: 0, gid: 0 }
+
+/** Returns undefined if the task in `directory` is not remapped. */
+export async function readIdMapping(directory: string): Promise<IdMapping | undefined> {
+  // The cast is safe because only `ContainerBundles` writes the file.
+  return (await readJsonFile(join(directory, ID_MAPPING_FILE))) as IdMapping | undefined
+}
+
+/** Returns the function that creates the network namespace of a remapped task. */
+export function networkNamespaceMaker(mapping: IdMapping): NamespaceMaker {
+  return async (path) => {
+    const { createNetworkNamespace } = await import('../userns/namespaces.ts')
+    await createNetworkNamespace(path, mapping)
+  }
+}
+
+/** Returns how many IDs the container has. */
+export function idCount(ranges: readonly IdRange[]): number {
+  return ranges.reduce((sum, { size }) => sum + size, 0)
+}
+
+/** @throws INVALID_ARGUMENT if the container does not have one of the IDs */
+export function withHostOwner<T extends Owner>(item: T, mapping: IdMapping | undefined): T {
+  if (mapping === undefined) return item
+  const uid = toHostId(mapping.uids, item.uid, 'user')
+  return { ...item, uid, gid: toHostId(mapping.gids, item.gid, 'group') }
+}
+
+/** Returns the item with the owner that the container sees. */
+export function withContainerOwner<T extends Owner>(item: T, { uids, gids }: IdMapping): T {
+  return { ...item, uid: toContainerId(uids, item.uid), gid: toContainerId(gids, item.gid) }
+}
+
+function toHostId(ranges: readonly IdRange[], id: number, kind: 'user' | 'group'): number {
+  const range = ranges.find(({ containerID, size }) => id >= containerID && id < containerID + size)
+  if (range !== undefined) return range.hostID + id - range.containerID
+  const reason = `the container's user namespace has only the IDs 0 to ${idCount(ranges) - 1}`
+  const advice = `use a lower ID, or a larger range in /etc/sub${kind === 'user' ? 'uid' : 'gid'}`
+  throw new SwarmError('INVALID_ARGUMENT', `${kind} ${id}: ${reason}; ${advice}`)
+}
+
+function toContainerId(ranges: readonly IdRange[], id: number): number {
+  const range = ranges.find(({ hostID, size }) => id >= hostID && id < hostID + size)
+  return range === undefined ? OVERFLOW_ID : range.containerID + id - range.hostID
+}

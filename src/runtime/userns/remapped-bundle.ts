@@ -1,0 +1,147 @@
+/**
+ * Turns a finished bundle into one that runs in a user namespace. Everything before this step, such
+ * as populating volumes, uses the container's own IDs. The idmapped mounts are made here because
+ * crun 1.8 and runc 1.1 cannot make them.
+ */
+import { closeSync } from 'node:fs'
+import { chmod, chown, stat, writeFile } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { Mounter } from '../../host/mount.ts'
+import { makeNode } from '../../host/system-calls.ts'
+import { OPT_OUT_ADVICE } from '../../store/specs/user-namespace.ts'
+import type { TaskPlan } from '../executor.ts'
+import type { ContainerDevices } from '../oci/devices.ts'
+import { buildOciSpec } from '../oci/spec.ts'
+import type { OciSpec, SpecInputs } from '../oci/spec.ts'
+import { ROOT, idCount, withHostOwner } from '../shared/id-mapping.ts'
+import type { IdMapping } from '../shared/id-mapping.ts'
+import { withImageVolumes } from '../shared/mounts.ts'
+import type { OciMount } from '../shared/mounts.ts'
+import { openMountNamespace, pinCommonOwner } from './namespaces.ts'
+import { remapRoot } from './remapped-root.ts'
+import type { RemapContext } from './remapped-root.ts'
+import { Staging } from './staging.ts'
+
+const PING_GROUPS = 'net.ipv4.ping_group_range'
+
+interface BundleContext extends RemapContext {
+  readonly mapping: IdMapping
+}
+
+/**
+ * Remaps the task's root and mounts, and returns its configuration.
+ * @throws INVALID_ARGUMENT, UNAVAILABLE, RUNTIME_FAILED
+ */
+export async function buildRemappedSpec(
+  inputs: SpecInputs,
+  mapping: IdMapping,
+  mounter: Mounter,
+): Promise<OciSpec> {
+  const { plan, user, devices } = inputs
+  // The runtime would only report "invalid argument" for an ID that the namespace lacks.
+  for (const gid of user.additionalGids) withHostOwner({ uid: user.uid, gid }, mapping)
+  for (const terminal of devices.mounts ?? []) await assertAccessible(terminal, mapping)
+  const staging = new Staging(plan.directory)
+  await staging.create(mounter)
+  const namespace = await userNamespaceEntry(inputs, staging)
+
+  using resources = new DisposableStack()
+  const idmap = resources.adopt(await openMountNamespace(mapping), closeSync)
+  const context = { mounter, staging, idmap, mapping, label: inputs.labels?.files }
+  await remapRoot(plan, context)
+  const rootPath = await staging.bind({ source: join(plan.directory, 'rootfs') })
+  const mounts: OciMount[] = []
+  for (const mount of inputs.mounts) mounts.push(await stageMount(mount, plan, context))
+  for (const node of devices.nodes) mounts.push(await stageDevice(node, context))
+  await staging.open(withHostOwner(ROOT, mapping).gid)
+
+  const spec = buildOciSpec({ ...inputs, rootPath, mounts, devices: { ...devices, nodes: [] } })
+  // The casts are safe because `buildOciSpec` always sets both sections.
+  const namespaces = [namespace, ...(spec.linux['namespaces'] as readonly object[])]
+  const sysctl = { ...(spec.linux['sysctl'] as Readonly<Record<string, string>>) }
+  // The default range ends at a group that the namespace lacks, which the kernel rejects.
+  if (PING_GROUPS in sysctl && plan.task.spec.ContainerSpec.Sysctls?.[PING_GROUPS] === undefined) {
+    sysctl[PING_GROUPS] = `0 ${idCount(mapping.gids) - 1}`
+  }
+  const { uids: uidMappings, gids: gidMappings } = mapping
+  return { ...spec, linux: { ...spec.linux, namespaces, sysctl, uidMappings, gidMappings } }
+}
+
+/** A task runs in the user namespace that owns the namespaces that it joins, if it joins any. */
+async function userNamespaceEntry(
+  { plan, networkNamespace }: SpecInputs,
+  staging: Staging,
+): Promise<object> {
+  const { pid, ipc } = plan.namespaces ?? {}
+  const joined = [networkNamespace, pid, ipc].filter((path) => path !== undefined)
+  if (joined.length === 0) return { type: 'user' }
+  const path = staging.nextPath()
+  await writeFile(path, '')
+  if (pinCommonOwner(joined, path)) return { type: 'user', path }
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    'a remapped container can share namespaces with only one container, which must be remapped ' +
+      'too; add --network container:NAME to --pid and --ipc, or use --userns=host',
+  )
+}
+
+/** Volumes are idmapped. Other binds show the host's owners, so they grant no access of root's. */
+async function stageMount(
+  mount: OciMount,
+  plan: TaskPlan,
+  { staging, idmap, mapping }: BundleContext,
+): Promise<OciMount> {
+  const { type, source, destination, options } = mount
+  if (type !== 'bind') return mount
+  const requested = withImageVolumes(
+    plan.task.spec.ContainerSpec.Mounts ?? [],
+    plan.image.config.volumes,
+  ).filter(({ Target: target }) => resolve('/', target) === destination)
+  // /etc/hosts and the files next to it belong to the container's root.
+  if (requested.length === 0 && dirname(source) === plan.directory) {
+    const { uid, gid } = withHostOwner(ROOT, mapping)
+    await chown(source, uid, gid)
+  }
+  const isVolume = requested.length > 0 && requested.every(({ Type }) => Type === 'volume')
+  try {
+    const staged = await staging.bind({
+      source,
+      isRecursive: options.includes('rbind'),
+      isSlave: options.some((option) => option.endsWith('slave')),
+      idmap: isVolume ? idmap : undefined,
+    })
+    return { ...mount, source: staged }
+  } catch (error) {
+    if (!isSwarmError(error, 'UNAVAILABLE')) throw error
+    const advice = `mount it on the node and use a bind mount, or ${OPT_OUT_ADVICE}`
+    throw new SwarmError('UNAVAILABLE', `volume at ${destination}: ${errorText(error)}; ${advice}`)
+  }
+}
+
+/** A pseudo-terminal can be neither copied nor idmapped, so the host's permissions apply to it. */
+async function assertAccessible({ source }: OciMount, mapping: IdMapping): Promise<void> {
+  const stats = await stat(source)
+  const { uid } = withHostOwner(ROOT, mapping)
+  if (stats.uid === uid || (stats.mode & 0o006) !== 0) return
+  const reason = 'a remapped container may not open this pseudo-terminal'
+  const advice = `run "chown ${uid} ${source}" on the node, or ${OPT_OUT_ADVICE}`
+  throw new SwarmError('INVALID_ARGUMENT', `device ${source}: ${reason}; ${advice}`)
+}
+
+/**
+ * A runtime cannot create devices in a user namespace. It would bind the host's node, which the
+ * container may not open, so the container gets a node of its own.
+ */
+async function stageDevice(
+  node: ContainerDevices['nodes'][number],
+  { staging, mapping }: BundleContext,
+): Promise<OciMount> {
+  const { path, type, major, minor, fileMode, uid, gid } = withHostOwner(node, mapping)
+  const source = staging.nextPath()
+  const kind = type === 'c' ? 'characterDevice' : 'blockDevice'
+  makeNode(Buffer.from(source), fileMode, { type: kind, major, minor })
+  await chown(source, uid, gid)
+  await chmod(source, fileMode)
+  return { destination: path, type: 'bind', source, options: ['bind', 'rprivate'] }
+}
