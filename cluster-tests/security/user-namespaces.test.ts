@@ -61,7 +61,7 @@ function file(name: string, content: string): string {
 remapTest('root in a task with a volume and a secret is not root on the host', async (t) => {
   await skeinOk(plain, 'secret', 'create', 'key', file('key', 'hush'))
   const flags =
-    '--detach --name db -l skein.userns=remap --constraint node.hostname==n1 --stop-grace-period 0s ' +
+    '--detach --name db --userns remap --constraint node.hostname==n1 --stop-grace-period 0s ' +
     '--mount src=data,dst=/data --secret src=key,uid=7,mode=0400 -p 18147:80'
   const check = ['--health-cmd', 'test -O /data', '--health-interval', '200ms']
   await skeinOk(plain, 'service', 'create', ...flags.split(' '), ...check, IMAGE)
@@ -76,7 +76,7 @@ remapTest('root in a task with a volume and a secret is not root on the host', a
   t.is(await containerOf(plain, 'db'), first)
   t.is(await shell(plain, first, script), '0\n7\n0')
 
-  await skeinOk(plain, 'service', 'update', '--detach', '--label-add', 'skein.userns=host', 'db')
+  await skeinOk(plain, 'service', 'update', '--detach', '--userns', 'host', 'db')
   const second = await until('the task is replaced', async () => {
     const id = await containerOf(plain, 'db')
     return id !== first && id
@@ -90,21 +90,14 @@ remapTest('root in a task with a volume and a secret is not root on the host', a
 remapTest('a node that remaps by default takes only tasks that allow it', async (t) => {
   t.regex(JSON.stringify(await api(remapping.socket, 'GET', '/info')), /"name=userns"/)
   t.notRegex(JSON.stringify(await api(plain.socket, 'GET', '/info')), /"name=userns"/)
-  const refused = await skein(
-    plain,
-    'service',
-    'create',
-    '--label=skein.userns=remap',
-    '--network=host',
-    IMAGE,
-  )
+  const refused = await skein(plain, 'service', 'create', '--userns=remap', '--network=host', IMAGE)
   t.regex(refused.stderr, /the host's network cannot be used in a user namespace; .*--userns=host/)
 
   const deploy = { placement: { constraints: ['node.hostname==n2'] } }
   const service = { image: IMAGE, entrypoint: ['sleep', '600'], stop_grace_period: '0s', deploy }
   const services = {
     plain: service,
-    out: { ...service, deploy: { ...deploy, labels: ['skein.userns=host'] } },
+    out: { ...service, userns_mode: 'host' },
     open: { ...service, networks: ['host'] },
   }
   const stack = JSON.stringify({ services, networks: { host: { external: true } } })

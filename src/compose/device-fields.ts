@@ -1,4 +1,4 @@
-/** The schemas of a service's `devices`, `device_cgroup_rules` and `runtime`. */
+/** The schemas of a service's `devices`, `device_cgroup_rules`, `runtime` and `userns_mode`. */
 import * as z from 'zod'
 import {
   FULL_ACCESS,
@@ -8,6 +8,7 @@ import {
   parseServiceDevice,
 } from '../store/specs/device-options.ts'
 import { RUNTIME_NAME_FORM, isRuntimeName } from '../store/specs/run-options.ts'
+import { parseUsernsMode } from '../store/specs/user-namespace.ts'
 import { ParseError, listOf, mapping, parsedString, text } from './fields.ts'
 
 /** A name of the Container Device Interface, such as `nvidia.com/gpu=all`. */
@@ -46,4 +47,10 @@ export const deviceRules = z.array(
 export const runtime = parsedString((name) => {
   if (name === '' || isRuntimeName(name)) return name
   throw new ParseError(`must be ${RUNTIME_NAME_FORM}, not "${name}"`)
+})
+
+export const usernsMode = parsedString((value) => {
+  const mode = value.trim().toLowerCase()
+  if (mode === '' || parseUsernsMode(mode) !== undefined) return mode
+  throw new ParseError(`must be "remap" or "host", not "${value}"`)
 })

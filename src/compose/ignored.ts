@@ -41,7 +41,6 @@ const UNSUPPORTED: readonly string[] = [
   'storage_opt',
   'tmpfs',
   'use_api_socket',
-  'userns_mode',
   'uts',
 ]
 

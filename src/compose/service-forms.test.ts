@@ -179,3 +179,8 @@ test('an invalid device or a contradicting label is refused with its location', 
     t.throws(() => convert(options), { message }, options)
   }
 })
+
+test('userns_mode becomes a label', (t) => {
+  t.is(convert('userns_mode: Remap').spec.Labels?.['skein.userns'], 'remap')
+  t.throws(() => convert('userns_mode: keep-id'), { message: /must be "remap" or "host"/ })
+})

@@ -4,7 +4,7 @@
  * `deploy.md`.
  */
 import * as z from 'zod'
-import { deviceRules, devices, runtime } from './device-fields.ts'
+import { deviceRules, devices, runtime, usernsMode } from './device-fields.ts'
 import * as field from './fields.ts'
 import { fileMode } from './file-modes.ts'
 import {
@@ -265,7 +265,7 @@ export const service = mapping({
   tty: flag,
   ulimits,
   user: text,
-  userns_mode: ignored,
+  userns_mode: usernsMode,
   volumes: field.listOf<Mount>(parseMount, mount),
   working_dir: text,
   // Compose options that swarms do not support.

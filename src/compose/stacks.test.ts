@@ -30,7 +30,7 @@ function withoutUnset(value: unknown): unknown {
     (member === false && name.startsWith('Config')) ||
     name === 'Ingress' ||
     // Docker ignores the keys that set these labels.
-    ['skein.devices', 'skein.privileged'].includes(name)
+    ['skein.devices', 'skein.privileged', 'skein.userns'].includes(name)
   return Object.fromEntries(
     Object.entries(value)
       .filter(([name, member]) => !isUnset(name, member))

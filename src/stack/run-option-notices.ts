@@ -5,6 +5,7 @@
 import { deviceOptions } from '../store/specs/device-options.ts'
 import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
+import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 
 export function runOptionNotices(next: ServiceSpec, current: ServiceSpec | undefined): string[] {
   const before = new Set(grants(current?.Labels))
@@ -21,5 +22,6 @@ function grants(labels: Labels = {}): string[] {
     ...devices.map(({ source }) => `get the device ${source}, and run only on nodes that have it`),
     ...deviceRules.map((rule) => `be allowed to use the devices that match "${rule}"`),
     ...(runtime === undefined ? [] : [`run only on nodes that have the runtime "${runtime}"`]),
+    ...(labels[USERNS_LABEL] === 'host' ? ['run without a user namespace on every node'] : []),
   ]
 }

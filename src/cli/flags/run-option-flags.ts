@@ -13,6 +13,7 @@ import {
 import type { DeviceMapping } from '../../store/specs/device-options.ts'
 import { RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from '../../store/specs/run-options.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
+import { USERNS_LABEL, parseUsernsMode } from '../../store/specs/user-namespace.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, invalidFlag } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
@@ -26,6 +27,11 @@ export const RUN_OPTION_FLAGS: readonly Flag[] = [
     help: 'Give the tasks full access to their nodes (--privileged=false to revoke it)',
   },
   { name: 'runtime', kind: 'string', help: 'Runtime of the tasks ("" for the node\'s default)' },
+  {
+    name: 'userns',
+    kind: 'string',
+    help: 'User namespace: "remap" or "host" ("" for the node\'s default)',
+  },
 ]
 
 /** Returns the spec with the labels that the flags set or remove. @throws CommandError */
@@ -36,6 +42,7 @@ export function withRunOptionFlags(args: Arguments, spec: ServiceSpec): ServiceS
     [DEVICE_RULES_LABEL]: updateRules(args, labels),
     [PRIVILEGED_LABEL]: args.has('privileged') ? String(args.flag('privileged') || '') : undefined,
     [RUNTIME_LABEL]: parseRuntime(args),
+    [USERNS_LABEL]: parseUserns(args),
   }).filter(([, value]) => value !== undefined)
   if (changes.length === 0) return spec
   const updated: Record<string, string> = { ...labels }
@@ -44,6 +51,12 @@ export function withRunOptionFlags(args: Arguments, spec: ServiceSpec): ServiceS
     else delete updated[label]
   }
   return { ...spec, Labels: updated }
+}
+
+function parseUserns(args: Arguments): string | undefined {
+  const mode = args.text('userns')?.trim().toLowerCase()
+  if (!mode || parseUsernsMode(mode) !== undefined) return mode
+  throw invalidFlag('userns', mode, 'must be "remap" or "host"')
 }
 
 function parseRuntime(args: Arguments): string | undefined {

@@ -6,6 +6,7 @@ import {
 } from '../../store/specs/device-options.ts'
 import { RUNTIME_LABEL } from '../../store/specs/run-options.ts'
 import type { Labels } from '../../store/specs/spec.ts'
+import { USERNS_LABEL } from '../../store/specs/user-namespace.ts'
 import { PathError } from '../errors.ts'
 import type { Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
@@ -15,6 +16,7 @@ const KEYS = [
   ['device_cgroup_rules', DEVICE_RULES_LABEL],
   ['privileged', PRIVILEGED_LABEL],
   ['runtime', RUNTIME_LABEL],
+  ['userns_mode', USERNS_LABEL],
 ] as const
 
 /** @throws PathError if `deploy.labels` gives one of the labels another value */
