@@ -2,12 +2,12 @@
  * Tests tasks with devices in real containers. Links to the kernel's memory devices stand in for
  * udev's links, so removing one looks like a device whose number another device has taken.
  */
-import { mkdtempSync, renameSync, rmSync, symlinkSync } from 'node:fs'
+import { mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { systemClock } from '../../base/clock.ts'
-import { until } from '../../base/testing/until.ts'
+import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import type { RunOptions } from '../../store/specs/spec.ts'
 import { serviceDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -17,7 +17,7 @@ import type { AgentFixture } from '../testing/agent-fixture.ts'
 import { TestCluster } from '../testing/test-cluster.ts'
 import { DevicePoller, MISSING_AFTER_MS } from './device-poller.ts'
 
-const suite = await AgentSuite.prepare('devices', '10.213.135')
+const suite = await AgentSuite.prepare('devices', '10.213.135', ['auto', 'process'])
 
 const NO_RESTART = { ...NEVER, Delay: 0 }
 const PRINT_NUMBER = 'stat -c %t:%T /dev/sensor'
@@ -74,21 +74,50 @@ suite.containerTest('a task is killed once its device number is not its own', as
   fixture.cluster.partitioned = false
 })
 
-suite.containerTest('a restarted agent adopts a task whose device is unchanged', async (t) => {
-  const fixture = await suite.createFixture(t)
-  const flag = join(mkdtempSync(join(suite.base, 'flag-')), 'exit')
-  const Mounts = [{ Type: 'bind', Source: join(flag, '..'), Target: '/flag' }] as const
+/** Starts a task that has the device, and exits with 3 when `exit` is called. */
+async function runUntilAsked(fixture: AgentFixture, link: Link) {
+  const Source = mkdtempSync(join(suite.base, 'flag-'))
   const id = await fixture.run({
-    script: 'until [ -L /flag/exit ]; do sleep 0.05; done; exit 3',
-    ContainerSpec: { Image: 'busybox:1', Mounts },
-    RunOptions: new Link().pointTo('/dev/zero').options,
+    script: 'until [ -e /flag/exit ]; do sleep 0.05; done; exit 3',
+    ContainerSpec: { Image: 'busybox:1', Mounts: [{ Type: 'bind', Source, Target: '/flag' }] },
+    RunOptions: link.options,
     RestartPolicy: NO_RESTART,
   })
   await fixture.cluster.untilState(id, 'running')
+  return { id, exit: () => writeFileSync(join(Source, 'exit'), '') }
+}
+
+suite.containerTest('a restarted agent adopts a task whose device is unchanged', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const { id, exit } = await runUntilAsked(fixture, new Link().pointTo('/dev/zero'))
   await fixture.restart()
-  symlinkSync('/', flag)
+  exit()
   const { status } = await fixture.cluster.untilState(id, 'failed')
   t.is(status.err, 'task: non-zero exit (3)')
+})
+
+suite.containerTest('a task that exits after losing its device has not failed', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const link = new Link().pointTo('/dev/zero')
+  const { id, exit } = await runUntilAsked(fixture, link)
+  await fixture.agent.stop()
+  rmSync(link.path)
+  exit()
+  const directory = join(fixture.dataDirectory, 'tasks', id)
+  await suite.executors[0]?.wait(directory, { signal: timeoutSignal() })
+  await fixture.restart()
+  const { status } = await fixture.cluster.untilState(id, 'shutdown')
+  t.is(status.err, `device ${link.path} was unplugged`)
+})
+
+suite.test('a node that runs plain processes rejects a privileged task', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const { cluster, dataDirectory } = fixture
+  await fixture.agent.stop()
+  fixture.agent = await suite.start(cluster, dataDirectory, suite.executors.at(-1))
+  const id = await fixture.run({ script: 'true', RunOptions: { isPrivileged: true } })
+  const { status } = await cluster.untilState(id, 'rejected')
+  t.regex(status.err ?? '', /^runtime "process" cannot run privileged tasks/)
 })
 
 suite.containerTest('only a privileged task runs without a seccomp filter', async (t) => {
