@@ -181,8 +181,7 @@ function hasOwnInterface({ spec }: Network): boolean {
  */
 export async function selectExecutor(runtimes: Runtimes, { spec }: Task): Promise<Executor> {
   const executor = await runtimes.select(spec)
+  if (!needsHostAccess(spec) || offersHostAccess(executor)) return executor
   const name = spec.RunOptions?.runtime ?? runtimes.defaultName
-  const { isolation } = executor
-  if (!needsHostAccess(spec) || offersHostAccess({ name, isolation })) return executor
   throw new SwarmError('INVALID_ARGUMENT', `runtime "${name}" cannot ${hostAccessText(spec)}`)
 }

@@ -72,11 +72,11 @@ test('a global service is updated although a node lacks the device, and starts t
   t.deepEqual(images, ['gps:2', 'gps:2'])
 })
 
-test('plain processes, sandboxes and WebAssembly get neither devices nor privileges', async (t) => {
+test('plain processes and sandboxes get neither devices nor privileges', async (t) => {
   const swarm = await startSwarm()
   const runtimes = [
     { name: 'runsc', state: 'ready', isolation: 'sandbox' },
-    { name: 'wasm', state: 'ready', isolation: 'container' },
+    { name: 'wasm', state: 'untried' },
   ] as const
   const executor = { name: 'process', isolation: 'chroot', reason: '' }
   describe(swarm, 'n0', { executor, devices: [GPS] })
@@ -84,11 +84,11 @@ test('plain processes, sandboxes and WebAssembly get neither devices nor privile
   for (const [name, options, reason] of [
     ['device', WITH_GPS, /runtime on 2 nodes cannot pass devices to tasks/],
     ['rule', { deviceRules: ['c 1:3 r'] }, /runtime on 2 nodes cannot pass devices to tasks/],
-    ['root', { isPrivileged: true, runtime: 'wasm' }, /on 1 node cannot run privileged tasks/],
+    ['root', { isPrivileged: true, runtime: 'runsc' }, /on 1 node cannot run privileged tasks/],
   ] as const) {
     t.regex(reasons(swarm, await deploy(swarm, serviceSpec(name), options)).join(), reason)
   }
-  const id = await deploy(swarm, serviceSpec('crun'), { ...WITH_GPS, runtime: 'crun' })
+  const id = await deploy(swarm, serviceSpec('wasm'), { ...WITH_GPS, runtime: 'wasm' })
   t.deepEqual(perNode(swarm.running(id)), { n1: 1 })
 })
 

@@ -27,13 +27,13 @@ interface Rejection {
   readonly usages: readonly NodeUsage[]
 }
 
-/** A node that lacks the runtime, or whose runtime does not work, is left to other filters. */
+/** Other filters reject a missing or broken runtime, and the node checks one that is untried. */
 export const hostAccess = {
   name: 'host-access',
   isRelevant: ({ task }: Requirements): boolean => needsHostAccess(task.spec),
   accepts({ task }: Requirements, { node }: NodeUsage): boolean {
     const runtime = needsHostAccess(task.spec) ? runtimeFor(task.spec, node.description) : undefined
-    return runtime === undefined || runtime.state === 'failed' || offersHostAccess(runtime)
+    return runtime?.state !== 'ready' || offersHostAccess(runtime)
   },
   explain: (nodes: number, { requirements: { task } }: Rejection): string =>
     `the runtime on ${pluralise(nodes, 'node')} cannot ${hostAccessText(task.spec)}`,

@@ -21,13 +21,10 @@ export function needsHostAccess({ RunOptions: options = {} }: Selection): boolea
 
 /**
  * Whether a runtime can give a task devices and privileges. A plain process has no /dev of its own,
- * a sandbox has its own kernel, and a WebAssembly module can make no system calls.
+ * and a sandbox has its own kernel.
  */
-export function offersHostAccess({
-  name,
-  isolation,
-}: Pick<RuntimeReport, 'name' | 'isolation'>): boolean {
-  return isolation === 'container' && name !== 'wasm'
+export function offersHostAccess({ isolation }: Pick<RuntimeReport, 'isolation'>): boolean {
+  return isolation === 'container'
 }
 
 /** Completes the sentence "the runtime cannot …" for a task that needs host access. */
