@@ -101,3 +101,11 @@ test('invalid flags and labels are refused with the reason', (t) => {
     t.regex(labelProblem({ [label]: value }) ?? '', problem)
   }
 })
+
+test('--pretty shows the user namespace', (t) => {
+  const Spec = apply(PLAIN, '--userns=remap')
+  t.regex(
+    serviceText({ ID: 'id', Spec, Endpoint: {} } as ServiceJson),
+    /^ User Namespace: +remap$/m,
+  )
+})

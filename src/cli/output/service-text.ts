@@ -101,6 +101,7 @@ function runOptionFields({ Labels: labels = {} }: ServiceSpec): Fields {
   const options = parseRunOptions(labels)
   return {
     Runtime: options.runtime,
+    'User Namespace': options.userns,
     Privileged: options.isPrivileged === true ? 'Yes' : undefined,
     Device: options.devices?.map(({ source, target, access }) => {
       return `${source} -> ${target} (${access})`
