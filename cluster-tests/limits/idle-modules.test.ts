@@ -51,6 +51,8 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/survey/',
   'src/runtime/userns/',
   'src/runtime/wasm/',
+  'src/runtime/oci/registered-runtime.ts',
+  'src/runtime/sandbox/',
   'src/stack/posted/',
   'src/trace/',
 ]

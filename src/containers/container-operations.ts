@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import type { OpenRoot } from './standalone/stopped-rootfs.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
-import type { Capabilities, WritableLayer } from '../runtime/capabilities.ts'
+import type { Capabilities, ProcessTable, WritableLayer } from '../runtime/capabilities.ts'
 import { requireCapability } from '../runtime/classes/runtimes.ts'
 import { isUp } from '../api/containers/container-filters.ts'
 import type {
@@ -37,8 +37,7 @@ import { toLogRecord } from '../logs/log-reader.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
 import type { ContainerPauses, PauseListener } from './pauses.ts'
-import { readProcessTable } from './process-table.ts'
-import type { ProcessTable } from './process-table.ts'
+import { listProcesses } from './process-table.ts'
 import { syncRoot } from './root-sync.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
@@ -137,8 +136,7 @@ export class NodeContainerOperations implements ContainerOperations {
 
   async processes(container: NodeContainer, psArguments: string): Promise<ProcessTable> {
     const stats = await this.#require(container, 'stats')
-    const pids = await stats.processes(this.#directory(container))
-    const table = await readProcessTable(pids, psArguments)
+    const table = await listProcesses(stats, this.#directory(container), psArguments)
     this.#emit(container, 'top')
     return table
   }

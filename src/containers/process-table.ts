@@ -1,18 +1,27 @@
-/** Lists a container's processes using the host's ps(1). */
+/** Lists a container's processes using the host's ps(1), unless its runtime does that. */
 import { SwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
+import type { ProcessTable, StatsCapability } from '../runtime/capabilities.ts'
 
 /** The arguments that Docker passes to ps by default. */
 const DEFAULT_PS_ARGUMENTS = '-ef'
 
-/** The output of ps, with one row per process. */
-export interface ProcessTable {
-  readonly titles: readonly string[]
-  readonly rows: readonly (readonly string[])[]
+/** @throws INVALID_ARGUMENT, UNAVAILABLE */
+export async function listProcesses(
+  stats: StatsCapability,
+  directory: string,
+  psArguments: string,
+): Promise<ProcessTable> {
+  if (stats.processTable === undefined) {
+    return readProcessTable(await stats.processes(directory), psArguments)
+  }
+  if (['', DEFAULT_PS_ARGUMENTS].includes(psArguments.trim())) return stats.processTable(directory)
+  const message = 'top: a sandbox lists its own processes and accepts no options for ps'
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /** @throws INVALID_ARGUMENT if ps rejects the arguments or prints no PID column; UNAVAILABLE */
-export async function readProcessTable(
+async function readProcessTable(
   pids: readonly number[],
   psArguments: string,
 ): Promise<ProcessTable> {

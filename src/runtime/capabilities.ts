@@ -60,10 +60,18 @@ export interface PauseCapability {
   isFrozen(directory: string): Promise<boolean>
 }
 
+/** The output of ps, with one row per process. */
+export interface ProcessTable {
+  readonly titles: readonly string[]
+  readonly rows: readonly (readonly string[])[]
+}
+
 export interface StatsCapability {
   usage(directory: string): Promise<ContainerUsage>
   /** Returns the host PIDs of the task's processes. */
   processes(directory: string): Promise<readonly number[]>
+  /** Lists the processes of a sandbox, which the host's ps cannot see. */
+  processTable?(directory: string): Promise<ProcessTable>
 }
 
 /** Gives the host access to a task's files. */

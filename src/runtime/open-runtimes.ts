@@ -75,7 +75,7 @@ async function buildContext(
       ? builtin.bundles
       : await openBundles({ ...components, network }, options)
   const hasScopes = (await probeScopes(newIdentifier(random))) === true
-  return { clock, log, dataDirectory: options.dataDirectory, builtin, bundles, hasScopes }
+  return { clock, random, log, dataDirectory: options.dataDirectory, builtin, bundles, hasScopes }
 }
 
 /** Calls `choose` again in the background until its result can run tasks. */

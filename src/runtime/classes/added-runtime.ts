@@ -113,6 +113,7 @@ export class AddedRuntime {
         start: (plan) => executor.start(plan),
         wait: (directory, options) => executor.wait(directory, options),
         remove,
+        enforcedLimits: executor.enforcedLimits,
       }
       await runProbe(probed, random, join(dataDirectory, PROBES_DIRECTORY, name), probeProgram)
       const canReload = executor.capabilities.reload !== undefined
@@ -121,6 +122,7 @@ export class AddedRuntime {
       // Without the test task's ID, the same failure does not cause another log entry.
       const problem = truncateReportText(formatProbeError(error).replaceAll(/[\da-z]{25}/g, 'ID'))
       this.#setReport({ name, state: 'failed', problem })
+      if (this.#class?.isProvisional === true) this.#opened = undefined
       this.#retries.nudge()
     }
   }

@@ -9,7 +9,7 @@ export async function openRuntime(
 ): Promise<RuntimeClass> {
   switch (definition.kind) {
     case 'oci':
-      return unimplemented(definition, context)
+      return (await import('../oci/registered-runtime.ts')).openOciRuntime(definition, context)
 
     case 'containerd':
       return unimplemented(definition, context)

@@ -1,11 +1,13 @@
 /** What the implementation of an added runtime is given, and what it returns. */
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
 import type { Executor } from '../executor.ts'
 import type { ContainerBundles } from '../oci/container-bundles.ts'
 
 export interface RuntimeContext {
   readonly clock: Clock
+  readonly random: Random
   readonly log: Logger
   readonly dataDirectory: string
   /** The executor that the node chose for itself. All executors share its `logs`. */
@@ -23,6 +25,8 @@ export interface RuntimeClass {
   readonly executor: Executor
   /** The program of the test task, if it is not a native one. It must exit with 7. */
   readonly probeProgram?: Uint8Array
+  /** Whether the executor only serves existing tasks. The runtime is opened again for each test. */
+  readonly isProvisional?: boolean
   /** Closes connections and stops timers when the daemon stops. Tasks keep running. */
   close?(): void
 }

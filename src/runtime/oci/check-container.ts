@@ -11,7 +11,6 @@
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
 import type { HealthCheck } from '../health/health-check.ts'
 import { runCheck } from '../health/run-check.ts'
 import { readTextFile } from '../../base/json-file.ts'
@@ -22,6 +21,7 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { ProcessFinder } from '../operations/processes.ts'
 import { runtimeJson } from './host-limits.ts'
+import type { ExecComponents } from './oci-exec.ts'
 import { runtimeCommand } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
@@ -30,10 +30,10 @@ import type { OciSpec } from './spec.ts'
 const PROCESS_FILE = 'check.json'
 
 /** The environment variable that marks all processes of a check. */
-const MARKER = 'SKEIN_HEALTH_CHECK'
+export const CHECK_MARKER = 'SKEIN_HEALTH_CHECK=1'
 
 /** Maximum number of scans for a finished check's processes, which may fork during a scan. */
-const SWEEP_ROUNDS_MAX = 10
+export const SWEEP_ROUNDS_MAX = 10
 
 /** Writes the `process` section that {@link checkContainer} runs. */
 export async function writeCheckProcess(
@@ -46,21 +46,21 @@ export async function writeCheckProcess(
     ...spec.process,
     terminal: false,
     args: check.argv,
-    env: [...env, `${MARKER}=1`],
+    env: [...env, CHECK_MARKER],
   }
   await writeSensitiveFile(directory, PROCESS_FILE, runtimeJson(process))
 }
 
 /** Runs a running container's health check. */
 export async function checkContainer(
-  { clock, runtime }: { readonly clock: Clock; readonly runtime: OciRuntime },
+  { clock, runtime, access }: ExecComponents,
   directory: string,
   options: { readonly timeoutMs: number; readonly signal: AbortSignal },
 ): Promise<CheckResult> {
   const files = new TaskFiles(directory)
   const pidFile = checkPidFile(runtime, files.id)
   await mkdir(dirname(pidFile), { recursive: true, mode: 0o700 })
-  const sweep = (): Promise<void> => killCheckProcesses(files)
+  const sweep = (): Promise<void> => access.killChecks(files)
   if (existsSync(pidFile)) await sweep()
   const args = ['--process', join(directory, PROCESS_FILE), '--pid-file', pidFile, files.id]
   const argv = runtimeCommand(runtime, 'exec', ...args)
@@ -79,7 +79,7 @@ function checkPidFile(runtime: OciRuntime, id: string): string {
 }
 
 /** Kills all health check processes in the container. */
-async function killCheckProcesses(files: TaskFiles): Promise<void> {
+export async function killCheckProcesses(files: TaskFiles): Promise<void> {
   const init = await files.readProcess()
   if (init === undefined || !isAlive(init)) return
   for (let round = 0; round < SWEEP_ROUNDS_MAX; round += 1) {
@@ -95,6 +95,6 @@ async function killIfMarked(pid: number): Promise<boolean> {
   const SIGKILL = 9
   const identity = identifyProcess(pid)
   const environment = await readTextFile(`/proc/${pid}/environ`)
-  const isMarked = environment?.split('\0').includes(`${MARKER}=1`) === true
+  const isMarked = environment?.split('\0').includes(CHECK_MARKER) === true
   return isMarked && identity !== undefined && signalProcess(identity, SIGKILL)
 }

@@ -20,6 +20,7 @@ import { connectTerminal, startExecProcess } from '../operations/exec-process.ts
 import { ConsoleSocket } from '../operations/terminal.ts'
 import type { Terminal } from '../operations/terminal.ts'
 import { containerCapabilities } from './security/capabilities.ts'
+import type { ContainerAccess } from './container-access.ts'
 import type { HostLimits } from './host-limits.ts'
 import { runtimeJson } from './host-limits.ts'
 import { runtimeCommand } from './runtime.ts'
@@ -35,6 +36,7 @@ export interface ExecComponents {
   readonly clock: Clock
   readonly runtime: OciRuntime
   readonly host: HostLimits
+  readonly access: ContainerAccess
 }
 
 interface RunningContainer {
@@ -48,12 +50,13 @@ interface RunningContainer {
  * @throws INVALID_ARGUMENT if the user is unknown, RUNTIME_FAILED, UNAVAILABLE
  */
 export async function runInContainer(
-  { clock, runtime, host }: ExecComponents,
+  { clock, runtime, host, access }: ExecComponents,
   container: RunningContainer,
   request: ExecProcessRequest,
 ): Promise<ExecProcess> {
   const initSection = await readProcessSection(container.files)
-  const section = await buildExecSection(initSection, container.pid, request)
+  const root = await access.root(container.files, container.pid)
+  const section = await buildExecSection(initSection, root, request)
   const capabilities = request.isPrivileged ? allCapabilities(host) : initSection['capabilities']
   // Keep the files on tmpfs, like the runtime's state: the environment may contain secrets.
   const parent = `${runtime.stateRoot}-execs`
@@ -161,7 +164,7 @@ export async function readProcessSection(files: TaskFiles): Promise<OciSpec['pro
 
 async function buildExecSection(
   initSection: OciSpec['process'],
-  pid: number,
+  root: string,
   { argv, env, cwd, user: name, groups = [], terminal }: ExecProcessRequest,
 ): Promise<OciSpec['process']> {
   const hasTerminal = terminal !== undefined
@@ -178,7 +181,6 @@ async function buildExecSection(
     cwd: cwd ?? initSection['cwd'],
   }
   if (name === undefined) return { ...common, env: mergeEnvironment(base, env) }
-  const root = `/proc/${pid}/root`
   const [passwd, group] = await Promise.all([
     readTextInRoot(root, '/etc/passwd'),
     readTextInRoot(root, '/etc/group'),

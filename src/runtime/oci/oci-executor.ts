@@ -1,5 +1,5 @@
 /**
- * Runs tasks as OCI containers, using crun or runc under a monitor and no container daemon.
+ * Runs tasks as OCI containers, using an OCI runtime under a monitor and no container daemon.
  *
  * ```
  *   prepare: rootfs (overlay or copy) · /etc files · network namespace · config.json · create
@@ -13,7 +13,8 @@ import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { isAlive, identifyProcess } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import type {
   Executor,
@@ -23,7 +24,7 @@ import type {
   TaskPlan,
   WaitOptions,
 } from '../executor.ts'
-import { signalTask } from '../operations/running-process.ts'
+import { notRunningError, runningProcess } from '../operations/running-process.ts'
 import { logLimits } from '../output/log-limits.ts'
 import type { TaskLogs } from '../output/task-logs.ts'
 import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
@@ -36,6 +37,8 @@ import { stopScope, buildTaskScope, isSlice } from '../shared/task-scope.ts'
 import { writableLayer } from './bundle.ts'
 import { containerCgroup, recordParents, removeParents } from './cgroup-parent.ts'
 import { removeCheckFile } from './check-container.ts'
+import { hostAccess } from './container-access.ts'
+import type { ContainerAccess, Sandbox } from './container-access.ts'
 import type { ContainerBundles } from './container-bundles.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { OciOperations } from './oci-operations.ts'
@@ -50,9 +53,13 @@ export interface OciComponents {
   readonly monitor: Monitor
   readonly bundles: ContainerBundles
   readonly logs: TaskLogs
+  /** Set if the runtime's containers have their own kernel. */
+  readonly sandbox?: Sandbox | undefined
 }
 
 interface OciOptions {
+  /** The name under which the operator registered the runtime. */
+  readonly name?: string
   /** Why this runtime and monitor were chosen. */
   readonly reason: string
   /** Whether each task runs in its own systemd scope. */
@@ -61,7 +68,7 @@ interface OciOptions {
 
 export class OciExecutor implements Executor {
   readonly name: string
-  readonly isolation = 'container'
+  readonly isolation: 'container' | 'sandbox'
   readonly hasNetwork = true
   readonly supportsLeases: boolean
   readonly enforcedLimits: Executor['enforcedLimits']
@@ -72,23 +79,29 @@ export class OciExecutor implements Executor {
   readonly #components: OciComponents
   readonly #options: OciOptions
   readonly #operations: OciOperations
+  readonly #access: ContainerAccess
   readonly #filters: CompiledFilters
 
   constructor(components: OciComponents, options: OciOptions) {
     this.#components = components
     this.#options = options
-    const { clock, runtime, monitor, bundles, logs } = components
+    const { clock, runtime, monitor, bundles, logs, sandbox } = components
     const { host, cgroups } = bundles.components
-    this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
+    const { name = runtime.name } = options
+    this.isolation = sandbox === undefined ? 'container' : 'sandbox'
+    this.name = `${name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
-    this.supportsLeases = monitor.name === 'conmon'
-    this.enforcedLimits = runtime.isNested ? undefined : cgroups.limits
+    this.supportsLeases = monitor.name === 'conmon' && sandbox?.supportsLeases !== false
+    const limits = cgroups.limits.difference(new Set(sandbox?.unenforcedLimits))
+    this.enforcedLimits = runtime.isNested ? undefined : limits
     this.logs = logs
     this.bundles = bundles
     this.#filters = new CompiledFilters(runtime)
-    const operations = new OciOperations({ clock, runtime, host, cgroups, logs })
+    const access = { ...hostAccess(clock), ...sandbox?.access }
+    this.#access = access
+    const operations = new OciOperations({ clock, runtime, host, cgroups, logs, access })
     this.#operations = operations
-    this.capabilities = {
+    const ordinary = {
       exec: operations,
       attach: operations,
       pause: operations,
@@ -97,19 +110,23 @@ export class OciExecutor implements Executor {
       update: operations,
       diff: { writableLayer },
       security: bundles,
+    }
+    this.capabilities = sandbox?.capabilities(ordinary) ?? {
+      ...ordinary,
       ...reloadCapability(clock),
     }
   }
 
   async prepare(plan: TaskPlan, { signal }: { readonly signal: AbortSignal }): Promise<void> {
-    const { runtime, monitor } = this.#components
+    const { runtime, monitor, sandbox } = this.#components
     const files = new TaskFiles(plan.directory)
     await this.#resetAttempt(files, plan)
     signal.throwIfAborted()
     const options = this.#monitorOptions(plan)
     const cgroupsPath = containerCgroup(plan, this.#options.hasScopes)
     const settings = { hasTerminal: options.hasTerminal, cgroupsPath }
-    const spec = this.#filters.annotate(await this.bundles.build(plan, settings, signal))
+    const built = await this.bundles.build(plan, settings, signal)
+    const spec = (await sandbox?.adapt(built, plan)) ?? this.#filters.annotate(built)
     await this.bundles.write(plan, spec)
     signal.throwIfAborted()
     if (this.#ownsCgroupParent(plan)) recordParents(plan.directory, cgroupsPath)
@@ -123,11 +140,12 @@ export class OciExecutor implements Executor {
     const files = new TaskFiles(plan.directory)
     await files.markStarted()
     await this.#operations.onStart(plan.directory)
-    const pid = await this.#components.monitor.start(
-      this.#components.runtime,
-      files,
-      this.#monitorOptions(plan),
-    )
+    const { runtime, monitor, sandbox } = this.#components
+    const pid = await monitor
+      .start(runtime, files, this.#monitorOptions(plan))
+      .catch((error: unknown) => {
+        throw sandbox?.explain?.(error) ?? error
+      })
     // conmon's containers were recorded when they were created, and replacing a file is slow.
     if ((await files.readProcess())?.pid !== pid) await this.#recordProcess(files, pid)
     return { pid }
@@ -160,8 +178,10 @@ export class OciExecutor implements Executor {
     return waitForExit(new TaskFiles(directory), this.#components.clock, signal, onOutOfMemory)
   }
 
-  signal(directory: string, signalNumber: number): Promise<void> {
-    return signalTask(new TaskFiles(directory), signalNumber)
+  async signal(directory: string, signalNumber: number): Promise<void> {
+    const files = new TaskFiles(directory)
+    const init = await runningProcess(files)
+    if (!(await this.#access.signal(files, init, signalNumber))) throw notRunningError(files.id)
   }
 
   async stop(directory: string, options: StopRequest): Promise<void> {
@@ -171,7 +191,15 @@ export class OciExecutor implements Executor {
     // A frozen process cannot receive signals.
     const wasResumed = await this.#operations.isFrozen(directory)
     if (wasResumed) await this.#operations.setFrozen(directory, false)
-    const send = (signal: number): boolean => signalProcess(identity, signal)
+    const send = async (signal: number): Promise<boolean> => {
+      try {
+        return await this.#access.signal(files, identity, signal)
+      } catch (error) {
+        // A sandbox that does not accept the stop signal is killed at once.
+        if (isSwarmError(error, 'RUNTIME_FAILED')) return false
+        throw error
+      }
+    }
     // A container that was created but never started is not running the user's program, so nothing
     // would handle the signal. Skip the grace period.
     const graceMs = files.wasStarted() ? options.graceMs : 0

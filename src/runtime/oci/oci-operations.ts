@@ -1,4 +1,4 @@
-/** The capabilities of containers that run under an OCI runtime on the host's kernel. */
+/** The capabilities of containers that run under an OCI runtime. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
@@ -24,10 +24,8 @@ import { isAlive } from '../../host/process-identity.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { openAttachSocket } from '../operations/attach-socket.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
-import { isFrozen, setFrozen } from '../operations/freezer.ts'
 import { ProcessFinder } from '../operations/processes.ts'
 import { runningProcess } from '../operations/running-process.ts'
-import { resizeProcessTerminal } from '../operations/terminal.ts'
 import { UsageMeter } from '../operations/usage.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { checkContainer } from './check-container.ts'
@@ -61,7 +59,7 @@ export class OciOperations
   async exec(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    if (await isFrozen(pid, files.id)) throw pausedError(files.id)
+    if (await this.#components.access.isFrozen(files, pid)) throw pausedError(files.id)
     return runInContainer(this.#components, { files, pid }, request)
   }
 
@@ -93,7 +91,8 @@ export class OciOperations
   async resize(directory: string, size: TerminalSize): Promise<void> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    if ((await readProcessSection(files))['terminal'] === true) resizeProcessTerminal(pid, size)
+    if ((await readProcessSection(files))['terminal'] !== true) return
+    this.#components.access.resize(files, pid, size)
   }
 
   async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
@@ -108,7 +107,7 @@ export class OciOperations
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     try {
-      await setFrozen(this.#components.clock, { pid, id: files.id }, frozen)
+      await this.#components.access.setFrozen(files, pid, frozen)
     } finally {
       this.meter.forget(directory)
     }
@@ -117,7 +116,7 @@ export class OciOperations
   async isFrozen(directory: string): Promise<boolean> {
     const files = new TaskFiles(directory)
     const identity = await files.readProcess()
-    return identity !== undefined && (await isFrozen(identity.pid, files.id))
+    return identity !== undefined && (await this.#components.access.isFrozen(files, identity.pid))
   }
 
   async processes(directory: string): Promise<readonly number[]> {
@@ -134,7 +133,9 @@ export class OciOperations
     const files = new TaskFiles(directory)
     if (withMounts && (await files.readExit()) === undefined) {
       const created = files.wasStarted() ? await runningProcess(files) : await files.readProcess()
-      if (created !== undefined && isAlive(created)) return `/proc/${created.pid}/root`
+      if (created !== undefined && isAlive(created)) {
+        return this.#components.access.root(files, created.pid)
+      }
     }
     if (existsSync(rootfs)) return rootfs
     const reason = 'it has exited and its files have been removed'

@@ -254,7 +254,7 @@ function findMonitor(name: 'conmon' | 'sh', clock: Clock): Monitor | undefined {
   return path === undefined ? undefined : new ConmonMonitor(path)
 }
 
-function hasHybridControllers(cgroups: CgroupInfo): boolean {
+export function hasHybridControllers(cgroups: CgroupInfo): boolean {
   if (cgroups.mode !== 'hybrid') return false
   try {
     return readFileSync('/sys/fs/cgroup/unified/cgroup.controllers', 'utf8').trim() !== ''

@@ -1,5 +1,5 @@
 /**
- * Wraps the command line of an OCI runtime (crun or runc). The runtime's state is kept under
+ * Wraps the command line of an OCI runtime such as crun. The runtime's state is kept under
  * `/run`, because it describes processes and must not survive a reboot.
  *
  * crun 1.8 refuses to create containers on "hybrid" hosts, where cgroup v1 coexists with a v2 tree
@@ -7,7 +7,15 @@
  * without that tree, which does not affect the host. Only `create` and `run` need it; in tests,
  * `start`, `kill` and `delete` worked without it.
  */
-import { closeSync, constants, existsSync, openSync, unlinkSync, writeSync } from 'node:fs'
+import {
+  closeSync,
+  constants,
+  existsSync,
+  openSync,
+  readdirSync,
+  unlinkSync,
+  writeSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
@@ -18,9 +26,12 @@ const CGROUP_ROOT = '/sys/fs/cgroup'
 
 /** A runtime and the settings for invoking it. */
 export interface OciRuntime {
-  readonly name: 'crun' | 'runc'
+  /** `crun`, `runc` or `runsc` if the program is one of them, whatever its file is called. */
+  readonly name: string
   /** Absolute path. */
   readonly path: string
+  /** Further options that precede the subcommand. */
+  readonly args?: readonly string[]
   /** The runtime's state directory, on tmpfs. */
   readonly stateRoot: string
   /** Whether to create containers in a mount namespace without the hybrid host's cgroup v2 tree. */
@@ -39,8 +50,8 @@ export function runtimeCommand(runtime: OciRuntime, ...args: readonly string[]):
 }
 
 /** Returns the options that precede the runtime's subcommand. */
-export function globalOptions({ stateRoot, isNested }: OciRuntime): string[] {
-  return [`--root=${stateRoot}`, ...(isNested ? ['--cgroup-manager=disabled'] : [])]
+export function globalOptions({ args = [], stateRoot, isNested }: OciRuntime): string[] {
+  return [...args, `--root=${stateRoot}`, ...(isNested ? ['--cgroup-manager=disabled'] : [])]
 }
 
 /** Returns the options for `create` and `run`. conmon accepts them under the same names. */
@@ -55,7 +66,10 @@ interface RuntimeState {
 }
 
 /** The runtime's per-container state file. It exists until the container is deleted. */
-const STATE_FILE = { crun: 'status', runc: 'state.json' } as const
+const STATE_FILES = new Map([
+  ['crun', 'status'],
+  ['runc', 'state.json'],
+])
 /** Both runtimes keep this FIFO next to the state file until a created container starts. */
 const START_FIFO = 'exec.fifo'
 
@@ -67,7 +81,10 @@ const START_FIFO = 'exec.fifo'
  */
 export function liveState(runtime: OciRuntime, id: string): 'created' | 'running' | undefined {
   const directory = join(runtime.stateRoot, id)
-  if (!existsSync(join(directory, STATE_FILE[runtime.name]))) return undefined
+  const stateFile = STATE_FILES.get(runtime.name)
+  // A runtime that has been uninstalled cannot be queried, but its containers keep running.
+  if (stateFile === undefined) return existsSync(runtime.path) ? undefined : 'running'
+  if (!existsSync(join(directory, stateFile))) return undefined
   return existsSync(join(directory, START_FIFO)) ? 'created' : 'running'
 }
 
@@ -122,8 +139,9 @@ function signalStart(fifo: string): boolean {
 
 /** Kills and deletes a container, including its cgroup. Does nothing if it does not exist. */
 export async function deleteContainer(runtime: OciRuntime, id: string): Promise<void> {
+  if (!existsSync(runtime.path)) return
   const result = await runCommand(runtimeCommand(runtime, 'delete', '--force', id))
-  if (result.code === 0 || isNotFoundError(result.stderr)) return
+  if (result.code === 0 || isNotFoundError(result.stderr) || !hasState(runtime, id)) return
   throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
 }
 
@@ -132,9 +150,10 @@ export async function containerState(
   runtime: OciRuntime,
   id: string,
 ): Promise<RuntimeState | undefined> {
+  if (!existsSync(runtime.path)) return undefined
   const result = await runCommand(runtimeCommand(runtime, 'state', id))
   if (result.code !== 0) {
-    if (isNotFoundError(result.stderr)) return undefined
+    if (isNotFoundError(result.stderr) || !hasState(runtime, id)) return undefined
     throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
   }
   const state: unknown = JSON.parse(result.stdout)
@@ -142,6 +161,14 @@ export async function containerState(
   if (!('status' in state) || typeof state.status !== 'string') return undefined
   const pid = 'pid' in state && typeof state.pid === 'number' ? state.pid : 0
   return { status: state.status, pid }
+}
+
+/**
+ * A runtime that fails every command, because of a wrong option for example, must not keep a task
+ * that it never created from being removed.
+ */
+function hasState({ stateRoot }: OciRuntime, id: string): boolean {
+  return existsSync(stateRoot) && readdirSync(stateRoot).some((name) => name.includes(id))
 }
 
 function isNotFoundError(stderr: string): boolean {

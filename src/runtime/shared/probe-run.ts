@@ -11,7 +11,7 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { TaskLifecycle, TaskPlan } from '../executor.ts'
+import type { Executor, TaskLifecycle, TaskPlan } from '../executor.ts'
 
 const PROBE_EXIT_CODE = 7
 const PROBE_TIMEOUT_MS = 30_000
@@ -25,7 +25,8 @@ const EXIT_PROGRAMS: Readonly<Record<string, { readonly machine: number; readonl
     arm64: { machine: 183, code: 'e00080d2c80b80d2010000d4' },
   }
 
-type ProbedExecutor = Pick<TaskLifecycle, 'prepare' | 'start' | 'wait' | 'remove'>
+type ProbedExecutor = Pick<TaskLifecycle, 'prepare' | 'start' | 'wait' | 'remove'> &
+  Pick<Executor, 'enforcedLimits'>
 
 /**
  * Runs the test container to completion. `program` must exit with 7, and defaults to a native one.
@@ -51,7 +52,7 @@ export async function runProbe(
     await writeFile(join(layer, 'probe'), program ?? buildExitProgram(process.arch), {
       mode: 0o755,
     })
-    const plan = probePlan(id, directory, layer)
+    const plan = probePlan(probeTask(id, executor), directory, layer)
     await executor.prepare(plan, { signal })
     await executor.start(plan)
     const { exitCode } = await executor.wait(directory, { signal })
@@ -118,9 +119,9 @@ function buildExitProgram(architecture: string): Buffer {
   return Buffer.concat([file, code])
 }
 
-function probePlan(id: string, directory: string, layer: string): TaskPlan {
+function probePlan(task: Task, directory: string, layer: string): TaskPlan {
   return {
-    task: probeTask(id),
+    task,
     image: {
       digest: '',
       layerDirectories: [layer],
@@ -141,7 +142,7 @@ function probePlan(id: string, directory: string, layer: string): TaskPlan {
   }
 }
 
-function probeTask(id: string): Task {
+function probeTask(id: string, { enforcedLimits }: ProbedExecutor): Task {
   return {
     id,
     meta: { version: 0, createdVersion: 0, createdAt: '', updatedAt: '' },
@@ -150,7 +151,7 @@ function probeTask(id: string): Task {
     nodeId: '',
     spec: {
       ContainerSpec: { Image: 'probe' },
-      Resources: { Limits: { Pids: 64 } },
+      ...(enforcedLimits?.has('pids') === false ? {} : { Resources: { Limits: { Pids: 64 } } }),
     },
     specVersion: 0,
     serviceName: 'probe',

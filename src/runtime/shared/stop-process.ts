@@ -19,7 +19,7 @@ export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number
 
 /** `send` delivers a signal and returns whether the process still existed. */
 interface ProcessStopRequest extends StopRequest {
-  readonly send: (signal: number) => boolean
+  readonly send: (signal: number) => boolean | Promise<boolean>
   readonly wasResumed?: boolean
 }
 
@@ -30,16 +30,16 @@ export async function stopTask(
   request: ProcessStopRequest,
 ): Promise<void> {
   if ((await files.readExit()) !== undefined) return
-  const send = (signal: number): boolean => {
-    const wasDelivered = request.send(signal)
+  const send = async (signal: number): Promise<boolean> => {
+    const wasDelivered = await request.send(signal)
     if (wasDelivered) request.onSignal?.(signal, signal !== SIGKILL && request.wasResumed === true)
     return wasDelivered
   }
   const stopSignal = signalNumber(request.signalName)
-  if (stopSignal !== SIGKILL && send(stopSignal) && request.graceMs > 0) {
+  if (stopSignal !== SIGKILL && (await send(stopSignal)) && request.graceMs > 0) {
     if (await exitsWithin(files, clock, request.graceMs)) return
   }
-  send(SIGKILL)
+  await send(SIGKILL)
   await waitForExit(files, clock, new AbortController().signal)
 }
 

@@ -1,0 +1,112 @@
+/** Adapts a container's configuration to gVisor, and reads the options that runsc was given. */
+import { statSync } from 'node:fs'
+import { lstat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { hasErrno } from '../../base/json-file.ts'
+import { signalNumber } from '../../formats/signals.ts'
+import { isOnHostNetwork } from '../../store/tables/tasks.ts'
+import type { TaskPlan } from '../executor.ts'
+import type { OciRuntime } from '../oci/runtime.ts'
+import type { OciSpec } from '../oci/spec.ts'
+import { sortMounts } from '../shared/mounts.ts'
+import type { OciMount } from '../shared/mounts.ts'
+import { isSharedBind } from '../shared/propagation.ts'
+import { assertSupported, hostKernelRequests } from './unsupported.ts'
+import type { Requests } from './unsupported.ts'
+
+const STANDARD_SIGNAL_MAX = 31
+
+/** Whether this is one of the signals that `runsc kill` rejects. */
+export function isRealTime(signal: number): boolean {
+  return signal > STANDARD_SIGNAL_MAX
+}
+
+/** Returns the last value of an option, as `-name=value`, `--name value` or `--name` (`true`). */
+export function optionValue(
+  { args = [] }: Pick<OciRuntime, 'args'>,
+  name: string,
+): string | undefined {
+  const pattern = new RegExp(`(?:^| )--?${name}(?:[= ](?!-)(\\S+))?(?= |$)`, 'g')
+  const match = [...args.join(' ').matchAll(pattern)].at(-1)
+  return match && (match[1] ?? 'true')
+}
+
+/** @throws INVALID_ARGUMENT if gVisor would ignore part of the plan */
+export async function adaptSpec(
+  runtime: OciRuntime,
+  spec: OciSpec,
+  plan: TaskPlan,
+): Promise<OciSpec> {
+  // The cast is safe because `buildOciSpec` wrote this section.
+  const mounts = spec['mounts'] as readonly OciMount[]
+  assertSupported({ ...hostKernelRequests(spec, plan), ...gvisorRequests(runtime, mounts, plan) })
+  // The host's security modules and seccomp filter never see the program's system calls.
+  return {
+    ...spec,
+    process: { ...spec.process, apparmorProfile: undefined, selinuxLabel: undefined },
+    mounts: sortMounts([
+      ...mounts.map(withoutRecursiveOption),
+      ...(await temporaryMount(mounts, plan)),
+    ]),
+    linux: { ...spec.linux, seccomp: undefined, mountLabel: undefined, sysctl: undefined },
+  }
+}
+
+function gvisorRequests(
+  runtime: OciRuntime,
+  mounts: readonly OciMount[],
+  plan: TaskPlan,
+): Requests {
+  const { task, local = {} } = plan
+  const { Sysctls = {}, Privileges = {}, CapabilityAdd = [], Mounts = [] } = task.spec.ContainerSpec
+  const isOneOf = (name: string, ...values: readonly string[]): boolean =>
+    values.includes(optionValue(runtime, name) ?? '')
+  const isSocket = ({ type, source }: OciMount): boolean =>
+    type === 'bind' && statSync(source, { throwIfNoEntry: false })?.isSocket() === true
+  const { SELinuxContext: selinux, Seccomp: seccomp } = Privileges
+  const stopSignal = task.spec.ContainerSpec.StopSignal ?? plan.image.config.stopSignal
+  return {
+    'a real-time stop signal': stopSignal !== undefined && isRealTime(signalNumber(stopSignal)),
+    sysctls: Object.keys(Sysctls).length > 0,
+    'custom seccomp profiles': seccomp?.Mode?.toLowerCase() === 'custom',
+    'SELinux labels': Boolean(selinux?.User || selinux?.Role || selinux?.Type || selinux?.Level),
+    'masked or read-only paths': [local.maskedPaths, local.readonlyPaths].some(
+      (paths) => paths !== undefined && paths.length > 0,
+    ),
+    'shared bind mounts': Mounts.some(isSharedBind),
+    'the host network (without "runsc --network=host")':
+      isOnHostNetwork(task) && !isOneOf('network', 'host'),
+    'networks (with "runsc --network=none")':
+      plan.networking !== undefined && isOneOf('network', 'none'),
+    'the capability NET_RAW (without "runsc --net-raw")':
+      CapabilityAdd.some((name) => /^(?:CAP_)?NET_RAW$/i.test(name)) && !isOneOf('net-raw', 'true'),
+    'mounting a Unix socket (without "runsc --host-uds=open")':
+      !isOneOf('host-uds', 'open', 'all') && mounts.some(isSocket),
+  }
+}
+
+/** runsc rejects `rro`. It shows a whole tree as one mount, so `ro` already covers all of it. */
+function withoutRecursiveOption(mount: OciMount): OciMount {
+  return { ...mount, options: mount.options.map((option) => (option === 'rro' ? 'ro' : option)) }
+}
+
+/**
+ * gVisor covers an empty /tmp with a file system in memory, whose files `cp` and `commit` would
+ * miss and a restart would lose. It does not if /tmp is a mount, so mount the directory on itself.
+ */
+async function temporaryMount(
+  mounts: readonly OciMount[],
+  { directory, task }: TaskPlan,
+): Promise<OciMount[]> {
+  if (mounts.some(({ destination }) => /^\/tmp\/?$/.test(destination))) return []
+  const source = join(directory, 'rootfs', 'tmp')
+  try {
+    // A symbolic link in the image would be resolved on the host.
+    if (!(await lstat(source)).isDirectory()) return []
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT')) return []
+    throw error
+  }
+  const access = task.spec.ContainerSpec.ReadOnly === true ? 'ro' : 'rw'
+  return [{ destination: '/tmp', type: 'bind', source, options: ['bind', 'rprivate', access] }]
+}
