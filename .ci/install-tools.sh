@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo, Buildah, containerd and Chromium. Requires root on Debian or Ubuntu. Programs that are already installed are
-# left alone.
+# skopeo, Buildah, containerd, gVisor and Chromium. Requires root on Debian or Ubuntu. Programs that are already
+# installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail
@@ -10,7 +10,7 @@ target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
 has_all() { for program; do has "$program" || return; done; }
 if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
-  has containerd; then
+  has_all containerd runsc; then
   exit 0
 fi
 
@@ -48,6 +48,7 @@ unpack prometheus-alertmanager prometheus-alertmanager
 if [ -d prometheus-alertmanager/usr/share/prometheus ]; then
   cp -r prometheus-alertmanager/usr/share/prometheus /usr/share/
 fi
+unpack runsc runsc
 unpack containerd containerd
 if [ -d containerd ]; then
   install -m 755 containerd/usr/bin/{ctr,containerd-shim-runc-v2} "$target"

@@ -39,7 +39,12 @@ export async function adaptSpec(
 ): Promise<OciSpec> {
   // The cast is safe because `buildOciSpec` wrote this section.
   const mounts = spec['mounts'] as readonly OciMount[]
-  assertSupported({ ...hostKernelRequests(spec, plan), ...gvisorRequests(runtime, mounts, plan) })
+  assertSupported({
+    ...hostKernelRequests(spec, plan),
+    ...impossibleRequests(plan),
+    ...confinementRequests(plan),
+    ...disabledRequests(runtime, mounts, plan),
+  })
   // The host's security modules and seccomp filter never see the program's system calls.
   return {
     ...spec,
@@ -52,30 +57,42 @@ export async function adaptSpec(
   }
 }
 
-function gvisorRequests(
+function impossibleRequests({ task, image }: TaskPlan): Requests {
+  const {
+    Sysctls = {},
+    Mounts = [],
+    StopSignal = image.config.stopSignal,
+  } = task.spec.ContainerSpec
+  return {
+    'a real-time stop signal': StopSignal !== undefined && isRealTime(signalNumber(StopSignal)),
+    sysctls: Object.keys(Sysctls).length > 0,
+    'shared bind mounts': Mounts.some(isSharedBind),
+  }
+}
+
+function confinementRequests({ task, local = {} }: TaskPlan): Requests {
+  const { SELinuxContext: selinux = {}, Seccomp: seccomp } =
+    task.spec.ContainerSpec.Privileges ?? {}
+  const { maskedPaths = [], readonlyPaths = [] } = local
+  return {
+    'custom seccomp profiles': seccomp?.Mode?.toLowerCase() === 'custom',
+    'SELinux labels': [selinux.User, selinux.Role, selinux.Type, selinux.Level].some(Boolean),
+    'masked or read-only paths': maskedPaths.length + readonlyPaths.length > 0,
+  }
+}
+
+/** Returns the requests that runsc would honour if it had other options. */
+function disabledRequests(
   runtime: OciRuntime,
   mounts: readonly OciMount[],
   plan: TaskPlan,
 ): Requests {
-  const { task, local = {} } = plan
-  const { Sysctls = {}, Privileges = {}, CapabilityAdd = [], Mounts = [] } = task.spec.ContainerSpec
+  const { CapabilityAdd = [] } = plan.task.spec.ContainerSpec
   const isOneOf = (name: string, ...values: readonly string[]): boolean =>
     values.includes(optionValue(runtime, name) ?? '')
-  const isSocket = ({ type, source }: OciMount): boolean =>
-    type === 'bind' && statSync(source, { throwIfNoEntry: false })?.isSocket() === true
-  const { SELinuxContext: selinux, Seccomp: seccomp } = Privileges
-  const stopSignal = task.spec.ContainerSpec.StopSignal ?? plan.image.config.stopSignal
   return {
-    'a real-time stop signal': stopSignal !== undefined && isRealTime(signalNumber(stopSignal)),
-    sysctls: Object.keys(Sysctls).length > 0,
-    'custom seccomp profiles': seccomp?.Mode?.toLowerCase() === 'custom',
-    'SELinux labels': Boolean(selinux?.User || selinux?.Role || selinux?.Type || selinux?.Level),
-    'masked or read-only paths': [local.maskedPaths, local.readonlyPaths].some(
-      (paths) => paths !== undefined && paths.length > 0,
-    ),
-    'shared bind mounts': Mounts.some(isSharedBind),
     'the host network (without "runsc --network=host")':
-      isOnHostNetwork(task) && !isOneOf('network', 'host'),
+      isOnHostNetwork(plan.task) && !isOneOf('network', 'host'),
     'networks (with "runsc --network=none")':
       plan.networking !== undefined && isOneOf('network', 'none'),
     'the capability NET_RAW (without "runsc --net-raw")':
@@ -83,6 +100,10 @@ function gvisorRequests(
     'mounting a Unix socket (without "runsc --host-uds=open")':
       !isOneOf('host-uds', 'open', 'all') && mounts.some(isSocket),
   }
+}
+
+function isSocket({ type, source }: OciMount): boolean {
+  return type === 'bind' && statSync(source, { throwIfNoEntry: false })?.isSocket() === true
 }
 
 /** runsc rejects `rro`. It shows a whole tree as one mount, so `ro` already covers all of it. */

@@ -9,9 +9,9 @@ import type { Logger } from '../../base/log.ts'
 import { runTool } from '../../host/run-command.ts'
 import type { ProcessTable, StatsCapability } from '../capabilities.ts'
 import type { Sandbox } from '../oci/container-access.ts'
-import { runtimeCommand } from '../oci/runtime.ts'
+import { containerState, runtimeCommand } from '../oci/runtime.ts'
 import type { OciRuntime } from '../oci/runtime.ts'
-import { runningProcess } from '../operations/running-process.ts'
+import { notRunningError, runningProcess } from '../operations/running-process.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { gvisorAccess } from './gvisor-access.ts'
 import { adaptSpec, optionValue } from './gvisor-spec.ts'
@@ -78,7 +78,14 @@ function gvisorStats(
 ): StatsCapability {
   const processTable = async (directory: string): Promise<ProcessTable> => {
     await runningProcess(new TaskFiles(directory))
-    return parseTable(await runTool(runtimeCommand(runtime, 'ps', basename(directory))))
+    const id = basename(directory)
+    try {
+      return parseTable(await runTool(runtimeCommand(runtime, 'ps', id)))
+    } catch (error) {
+      // The sandbox's kernel starts before the program, and outlives it by a moment.
+      const { status = 'stopped' } = (await containerState(runtime, id)) ?? {}
+      throw ['running', 'paused'].includes(status) ? error : notRunningError(id)
+    }
   }
   return {
     processTable,
