@@ -120,9 +120,9 @@ withGvisor('a standalone sandbox keeps its files and network across a restart', 
     t.throwsAsync(api(manager.socket, 'POST', path, body), { message })
   await refused('/networks/bridge/disconnect', { Container: 'solo' }, /only while it is stopped/)
   await refused('/containers/solo/update', { CpuShares: 2 }, /cannot change the limits/)
-  const joiner = { Image: IMAGE, HostConfig: { PidMode: 'container:solo' } }
-  await api(manager.socket, 'POST', '/containers/create?name=joiner', joiner)
-  await refused('/containers/joiner/start', {}, /cannot join its namespaces/)
+  const sidecar = { Image: IMAGE, HostConfig: { PidMode: 'container:solo' } }
+  await api(manager.socket, 'POST', '/containers/create?name=sidecar', sidecar)
+  await refused('/containers/sidecar/start', {}, /cannot join its namespaces/)
   await api(manager.socket, 'DELETE', '/containers/solo?force=1')
 })
 

@@ -11,6 +11,7 @@
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
 import type { HealthCheck } from '../health/health-check.ts'
 import { runCheck } from '../health/run-check.ts'
 import { readTextFile } from '../../base/json-file.ts'
@@ -21,7 +22,6 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { ProcessFinder } from '../operations/processes.ts'
 import { runtimeJson } from './host-limits.ts'
-import type { ExecComponents } from './oci-exec.ts'
 import { runtimeCommand } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
@@ -51,9 +51,15 @@ export async function writeCheckProcess(
   await writeSensitiveFile(directory, PROCESS_FILE, runtimeJson(process))
 }
 
+interface CheckComponents {
+  readonly clock: Clock
+  readonly runtime: OciRuntime
+  readonly access: { killChecks(files: TaskFiles): Promise<void> }
+}
+
 /** Runs a running container's health check. */
 export async function checkContainer(
-  { clock, runtime, access }: ExecComponents,
+  { clock, runtime, access }: CheckComponents,
   directory: string,
   options: { readonly timeoutMs: number; readonly signal: AbortSignal },
 ): Promise<CheckResult> {

@@ -195,7 +195,7 @@ export class OciExecutor implements Executor {
       try {
         return await this.#access.signal(files, identity, signal)
       } catch (error) {
-        // A sandbox that does not accept the stop signal is killed at once.
+        // A sandbox that does not accept the stop signal is killed immediately.
         if (isSwarmError(error, 'RUNTIME_FAILED')) return false
         throw error
       }

@@ -40,7 +40,7 @@ export async function adaptSpec(
   // The cast is safe because `buildOciSpec` wrote this section.
   const mounts = spec['mounts'] as readonly OciMount[]
   assertSupported({
-    ...hostKernelRequests(spec, plan),
+    ...hostKernelRequests(plan),
     ...impossibleRequests(plan),
     ...confinementRequests(plan),
     ...disabledRequests(runtime, mounts, plan),

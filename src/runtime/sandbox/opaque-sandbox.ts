@@ -29,7 +29,7 @@ export function opaqueSandbox(runtime: OciRuntime): Sandbox {
     unenforcedLimits: ['pids'],
     capabilities: ({ attach }) => ({ attach }),
     adapt(spec, plan) {
-      assertSupported(hostKernelRequests(spec, plan))
+      assertSupported(hostKernelRequests(plan))
       return Promise.resolve(spec)
     },
   }

@@ -1,14 +1,13 @@
 /** Refuses the settings that a sandbox would accept and then ignore. */
 import { SwarmError } from '../../base/errors.ts'
 import type { TaskPlan } from '../executor.ts'
-import type { OciSpec } from '../oci/spec.ts'
 import { settingsOf } from '../oci/standalone-spec.ts'
 
 /** Whether the task asks for each unsupported setting, keyed by the setting's description. */
 export type Requests = Readonly<Record<string, boolean>>
 
 /** Returns the requests that only make sense on the host's kernel. */
-export function hostKernelRequests(spec: OciSpec, plan: TaskPlan): Requests {
+export function hostKernelRequests(plan: TaskPlan): Requests {
   const { isPrivileged, devices = [], deviceRules = [] } = settingsOf(plan)
   const { network = '', pid, ipc, uts, cgroup } = plan.namespaces ?? {}
   // Skein's own network namespaces are files. Only those of other containers are under /proc.
@@ -18,7 +17,6 @@ export function hostKernelRequests(spec: OciSpec, plan: TaskPlan): Requests {
     'privileged mode': isPrivileged === true,
     devices: devices.length + deviceRules.length > 0,
     'sharing namespaces with the host or another container': sharesNamespace,
-    'user namespaces': spec.linux['uidMappings'] !== undefined,
     'a limit on processes': (plan.task.spec.Resources?.Limits?.Pids ?? 0) > 0,
   }
 }
