@@ -15,7 +15,6 @@ import { errorText } from '../../base/errors.ts'
 import type { CheckResult } from '../task-plan.ts'
 import { killGroup, killOrphanedGroup } from '../../host/process-identity.ts'
 import { spawnWithPipes } from '../../host/spawn-with-pipes.ts'
-import type { PipedProcess } from '../../host/spawn-with-pipes.ts'
 
 /** Maximum amount of output kept per check. Docker uses the same limit. */
 const CHECK_OUTPUT_BYTES_MAX = 4096
@@ -48,27 +47,49 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
   // Use the bare PID, not a process identity: a check may exit before its start time can be read
   // and still leave children behind.
   const group = child.pid
-  const output = new Output(spawned)
-  const exited = waitForExit(child)
+  const output = new CheckOutput()
+  output.collect([spawned.stdout, spawned.stderr])
+  const kill = (hasExited: boolean): void => {
+    if (group !== undefined) (hasExited ? killOrphanedGroup : killGroup)(group)
+  }
+  return superviseCheck(clock, { exited: waitForExit(child), output, kill }, command)
+}
+
+/** A check that has been started, by whatever means. */
+interface StartedCheck {
+  readonly exited: Promise<CheckExit>
+  readonly output: CheckOutput
+  /** Kills the check or, if it has exited, the processes that it has left behind. */
+  readonly kill: (hasExited: boolean) => void
+}
+
+type CheckLimits = Pick<CheckCommand, 'sweep' | 'timeoutMs' | 'signal'>
+
+/** Waits for a check, kills it if it times out or is cancelled, and returns its result. */
+export async function superviseCheck(
+  clock: Clock,
+  { exited, output, kill }: StartedCheck,
+  limits: CheckLimits,
+): Promise<CheckResult> {
   let exitSeen = false
   const hasExited = (): boolean => exitSeen
   const reason = await waitForExitOrAbort(
     clock,
     exited.finally(() => (exitSeen = true)),
-    command,
+    limits,
   )
   if (reason === undefined) {
     const { exitCode, startError } = await exited
     // If the event loop stalled, the timer fires before the buffered output has been read, so yield
     // once more to read it.
     if (!(await settlesWithin(clock, output.closed, DRAIN_MS))) await setImmediate()
-    if (group !== undefined) killOrphanedGroup(group)
-    await command.sweep?.()
+    kill(true)
+    await limits.sweep?.()
     output.close()
     return { exitCode, output: output.text(startError), hasExited }
   }
-  if (group !== undefined && !hasExited()) killGroup(group)
-  await command.sweep?.()
+  kill(hasExited())
+  await limits.sweep?.()
   await settlesWithin(clock, exited, KILL_WAIT_MS)
   output.close()
   return { exitCode: undefined, output: output.text(reason), hasExited }
@@ -92,7 +113,7 @@ function waitForExit(child: ChildProcess): Promise<CheckExit> {
 async function waitForExitOrAbort(
   clock: Clock,
   exited: Promise<CheckExit>,
-  { timeoutMs, signal }: CheckCommand,
+  { timeoutMs, signal }: CheckLimits,
 ): Promise<string | undefined> {
   const interrupted = Promise.withResolvers<string>()
   const cancel = (): void => interrupted.resolve('withdrawn')
@@ -126,16 +147,16 @@ async function settlesWithin(
 }
 
 /** Collects the first bytes of stdout and stderr in order of arrival. */
-class Output {
-  readonly #streams: readonly Readable[]
+export class CheckOutput {
+  #streams: readonly Readable[] = []
   readonly #chunks: Buffer[] = []
   /** Resolves when no process can write any more output. */
-  readonly closed: Promise<unknown>
+  closed: Promise<unknown> = Promise.resolve()
   #size = 0
   #isTruncated = false
 
-  constructor({ stdout, stderr }: PipedProcess) {
-    this.#streams = [stdout, stderr]
+  collect(streams: readonly Readable[]): void {
+    this.#streams = streams
     this.closed = Promise.allSettled(this.#streams.map((stream) => finished(stream)))
     for (const stream of this.#streams) stream.on('data', (chunk: Buffer) => this.#add(chunk))
   }

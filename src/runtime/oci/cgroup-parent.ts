@@ -32,6 +32,12 @@ export function containerCgroup({ task, local }: TaskPlan, hasScopes: boolean): 
   return join('/', isSlice(parent) ? sliceCgroup(parent) : parent, task.id)
 }
 
+/** Whether the container has a custom parent cgroup that systemd does not manage. */
+export function ownsCgroupParent({ local }: TaskPlan, hasScopes: boolean): boolean {
+  const parent = local?.cgroupParent
+  return parent !== undefined && !(hasScopes && isSlice(parent))
+}
+
 /** Records the parents of `cgroup` that the runtime will create, or has created for others. */
 export function recordParents(directory: string, cgroup: string, root = CGROUP_ROOT): void {
   const shared = recordedByAll(directory)

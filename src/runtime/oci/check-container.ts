@@ -27,7 +27,7 @@ import type { OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
 
 /** The file in the bundle that holds the check's `process` section. */
-const PROCESS_FILE = 'check.json'
+export const PROCESS_FILE = 'check.json'
 
 /** The environment variable that marks all processes of a check. */
 export const CHECK_MARKER = 'SKEIN_HEALTH_CHECK=1'

@@ -23,7 +23,7 @@ export interface ContainerAccess {
   isFrozen(files: TaskFiles, pid: number): Promise<boolean>
   setFrozen(files: TaskFiles, pid: number, isFrozen: boolean): Promise<void>
   /** Resizes the main process's terminal. */
-  resize(files: TaskFiles, pid: number, size: TerminalSize): void
+  resize(files: TaskFiles, pid: number, size: TerminalSize): void | Promise<void>
   /** Returns the host path of the container's root, including its mounts. */
   root(files: TaskFiles, pid: number): Promise<string>
   /** Kills whatever is left of the container's health checks. */

@@ -2,7 +2,11 @@
  * A monitor is the small process that stays with a container, writes its log and records its exit
  * code, even while the daemon is down. Both implementations use the same files (`task-files.ts`).
  */
+import type { TaskPlan } from '../executor.ts'
+import { logLimits } from '../output/log-limits.ts'
+import { isSharedBind } from '../shared/propagation.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
+import { buildTaskScope } from '../shared/task-scope.ts'
 import type { TaskScope } from '../shared/task-scope.ts'
 import type { OciRuntime } from './runtime.ts'
 
@@ -22,6 +26,24 @@ export interface MonitorOptions {
   readonly hasSharedBinds: boolean
   /** The systemd scope for the monitor and its container. Defaults to the daemon's cgroup. */
   readonly scope: TaskScope | undefined
+}
+
+export function monitorOptions(
+  plan: TaskPlan,
+  host: { readonly hasScopes: boolean; readonly supportsTerminal: boolean },
+): MonitorOptions {
+  const { ContainerSpec: container, LogDriver: driver } = plan.task.spec
+  // A terminal stays open after a client has detached, so that the next one can type.
+  const endsInput = plan.local?.endsInput === true && container.TTY !== true
+  const closeStdinWhen = endsInput ? 'first client' : 'never'
+  return {
+    hasTerminal: container.TTY === true && host.supportsTerminal,
+    keepsLog: driver?.Name !== 'none',
+    logBytesMax: logLimits(driver).conmonFileBytes,
+    input: container.OpenStdin === true ? closeStdinWhen : 'none',
+    hasSharedBinds: (container.Mounts ?? []).some(isSharedBind),
+    scope: host.hasScopes ? buildTaskScope(plan) : undefined,
+  }
 }
 
 /** Creates, starts and watches a container. */

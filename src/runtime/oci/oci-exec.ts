@@ -54,17 +54,15 @@ export async function runInContainer(
   container: RunningContainer,
   request: ExecProcessRequest,
 ): Promise<ExecProcess> {
-  const initSection = await readProcessSection(container.files)
   const root = await access.root(container.files, container.pid)
-  const section = await buildExecSection(initSection, root, request)
-  const capabilities = request.isPrivileged ? allCapabilities(host) : initSection['capabilities']
+  const section = await execSection({ files: container.files, root, host }, request)
   // Keep the files on tmpfs, like the runtime's state: the environment may contain secrets.
   const parent = `${runtime.stateRoot}-execs`
   await mkdir(parent, { recursive: true, mode: 0o700 })
   const stateDirectory = await mkdtemp(join(parent, `${container.files.id}-`))
   const processFile = join(stateDirectory, 'process.json')
   try {
-    await writeFile(processFile, runtimeJson({ ...section, capabilities }), { mode: 0o600 })
+    await writeFile(processFile, runtimeJson(section), { mode: 0o600 })
     const args = ['--process', processFile, container.files.id]
     return await runExec({ clock, runtime }, { stateDirectory, args }, request)
   } finally {
@@ -160,6 +158,20 @@ export async function readProcessSection(files: TaskFiles): Promise<OciSpec['pro
   const spec = await readJsonFile(join(files.directory, 'config.json'))
   if (spec !== undefined) return (spec as OciSpec).process
   throw new SwarmError('FAILED_PRECONDITION', `container ${files.id} is not running`)
+}
+
+/** Returns the `process` section of an exec process. Its user is looked up in `root`. */
+export async function execSection(
+  {
+    files,
+    root,
+    host,
+  }: { readonly files: TaskFiles; readonly root: string; readonly host: HostLimits },
+  request: ExecProcessRequest,
+): Promise<OciSpec['process']> {
+  const initSection = await readProcessSection(files)
+  const section = await buildExecSection(initSection, root, request)
+  return request.isPrivileged ? { ...section, capabilities: allCapabilities(host) } : section
 }
 
 async function buildExecSection(

@@ -25,21 +25,20 @@ import type {
   WaitOptions,
 } from '../executor.ts'
 import { notRunningError, runningProcess } from '../operations/running-process.ts'
-import { logLimits } from '../output/log-limits.ts'
 import type { TaskLogs } from '../output/task-logs.ts'
 import { readExitIfDead, waitForExit } from '../shared/exit-watch.ts'
-import { isSharedBind } from '../shared/propagation.ts'
 import { reloadCapability } from '../shared/reload-files.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { cleanUpAttempt } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { stopScope, buildTaskScope, isSlice } from '../shared/task-scope.ts'
+import { stopScope, buildTaskScope } from '../shared/task-scope.ts'
 import { writableLayer } from './bundle.ts'
-import { containerCgroup, recordParents, removeParents } from './cgroup-parent.ts'
+import { containerCgroup, ownsCgroupParent, recordParents, removeParents } from './cgroup-parent.ts'
 import { removeCheckFile } from './check-container.ts'
 import { hostAccess } from './container-access.ts'
 import type { ContainerAccess, Sandbox } from './container-access.ts'
 import type { ContainerBundles } from './container-bundles.ts'
+import { monitorOptions } from './monitor.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { OciOperations } from './oci-operations.ts'
 import { containerState, deleteContainer, liveState } from './runtime.ts'
@@ -129,7 +128,7 @@ export class OciExecutor implements Executor {
     const spec = (await sandbox?.adapt(built, plan)) ?? this.#filters.annotate(built)
     await this.bundles.write(plan, spec)
     signal.throwIfAborted()
-    if (this.#ownsCgroupParent(plan)) recordParents(plan.directory, cgroupsPath)
+    if (ownsCgroupParent(plan, this.#options.hasScopes)) recordParents(plan.directory, cgroupsPath)
     const pid = await monitor.create(runtime, files, options)
     if (pid === undefined) return
     await this.#recordProcess(files, pid)
@@ -241,25 +240,9 @@ export class OciExecutor implements Executor {
     await cleanUpAttempt(files.directory)
   }
 
-  /** Whether the container has a custom parent cgroup that systemd does not manage. */
-  #ownsCgroupParent({ local }: TaskPlan): boolean {
-    const parent = local?.cgroupParent
-    return parent !== undefined && !(this.#options.hasScopes && isSlice(parent))
-  }
-
   #monitorOptions(plan: TaskPlan): MonitorOptions {
-    const { ContainerSpec: container, LogDriver: driver } = plan.task.spec
-    // A terminal stays open after a client has detached, so that the next one can type.
-    const endsInput = plan.local?.endsInput === true && container.TTY !== true
-    const closeStdinWhen = endsInput ? 'first client' : 'never'
-    return {
-      hasTerminal: container.TTY === true && this.#components.monitor.name === 'conmon',
-      keepsLog: driver?.Name !== 'none',
-      logBytesMax: logLimits(driver).conmonFileBytes,
-      input: container.OpenStdin === true ? closeStdinWhen : 'none',
-      hasSharedBinds: (container.Mounts ?? []).some(isSharedBind),
-      scope: this.#options.hasScopes ? buildTaskScope(plan) : undefined,
-    }
+    const supportsTerminal = this.#components.monitor.name === 'conmon'
+    return monitorOptions(plan, { hasScopes: this.#options.hasScopes, supportsTerminal })
   }
 
   async #recordProcess(files: TaskFiles, pid: number): Promise<ProcessIdentity | undefined> {

@@ -92,7 +92,7 @@ export class OciOperations
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     if ((await readProcessSection(files))['terminal'] !== true) return
-    this.#components.access.resize(files, pid, size)
+    await this.#components.access.resize(files, pid, size)
   }
 
   async updateLimits(directory: string, limits: TaskLimits): Promise<void> {
@@ -152,7 +152,7 @@ export class OciOperations
   }
 }
 
-function pausedError(id: string): SwarmError {
+export function pausedError(id: string): SwarmError {
   const message = `Container ${id} is paused, unpause the container before exec`
   return new SwarmError('FAILED_PRECONDITION', message)
 }
