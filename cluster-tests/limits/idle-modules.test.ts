@@ -8,6 +8,7 @@ import { TestSwarm } from '../harness/swarm.ts'
 const LOADED_ON_DEMAND = [
   'node_modules/@prometheus-io/',
   'node_modules/croner/',
+  'node_modules/protobufjs/',
   'node_modules/ws/',
   'node_modules/yaml/',
   'src/agent/devices/',
@@ -49,6 +50,7 @@ const LOADED_ON_DEMAND = [
   'src/monitoring/metrics/',
   'src/monitoring/serving/',
   'src/monitoring/survey/',
+  'src/runtime/containerd/',
   'src/runtime/userns/',
   'src/runtime/wasm/',
   'src/runtime/oci/registered-runtime.ts',

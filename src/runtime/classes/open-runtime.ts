@@ -1,5 +1,4 @@
 /** Loads the code of a runtime when it is first needed. */
-import { SwarmError } from '../../base/errors.ts'
 import type { RuntimeClass, RuntimeContext } from './runtime-class.ts'
 import type { RuntimeDefinition } from './runtime-definition.ts'
 
@@ -12,7 +11,10 @@ export async function openRuntime(
       return (await import('../oci/registered-runtime.ts')).openOciRuntime(definition, context)
 
     case 'containerd':
-      return unimplemented(definition, context)
+      return (await import('../containerd/containerd-executor.ts')).openContainerd(
+        definition,
+        context,
+      )
 
     case 'wasm':
       return (await import('../wasm/wasm-runtime.ts')).openWasmRuntime(context)
@@ -20,8 +22,4 @@ export async function openRuntime(
     default:
       return definition satisfies never
   }
-}
-
-function unimplemented({ kind }: RuntimeDefinition, _context: RuntimeContext): Promise<never> {
-  return Promise.reject(new SwarmError('UNIMPLEMENTED', `${kind} runtimes are not implemented`))
 }
