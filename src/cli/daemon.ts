@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { systemClock } from '../base/clock.ts'
 import { parseRate, parseUint } from '../formats/quantity.ts'
 import { systemRandom } from '../base/random.ts'
+import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
@@ -216,6 +217,7 @@ export const daemon: Command = {
       await purge(options)
       return 0
     }
+    await checkRuntimeOptions(options.runtimes)
     const node = await import('../daemon/daemon.ts')
     // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
     // next start should still be fast.

@@ -31,9 +31,6 @@ export async function openRuntimes(
   options: OpenOptions,
   resources: AsyncDisposableStack,
 ): Promise<Runtimes> {
-  const remap = options.runtimes?.remap
-  // A mistake in this option should stop the daemon, not leave it running without tasks.
-  if (remap !== undefined) await (await import('./userns/subordinate-ids.ts')).findIdMapping(remap)
   const choose = (): Promise<Executor> => chooseExecutor(components, options)
   const builtin = resources.use(await retryUntilUsable(components, choose))
   const runtimes = resources.use(withBuiltin(components, options, builtin.current))

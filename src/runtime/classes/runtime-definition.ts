@@ -117,3 +117,14 @@ function parseDefinition(text: string, address: string): RuntimeDefinition {
 function invalid(flag: string, value: string, reason: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `--${flag} ${JSON.stringify(value)}: ${reason}`)
 }
+
+/**
+ * Checks the options that depend on the host's files, so that a mistake stops the daemon instead of
+ * leaving it running without tasks.
+ * @throws INVALID_ARGUMENT
+ */
+export async function checkRuntimeOptions(options: RuntimeOptions | undefined): Promise<void> {
+  if (options?.remap === undefined) return
+  const { findIdMapping } = await import('../userns/subordinate-ids.ts')
+  await findIdMapping(options.remap)
+}

@@ -17,6 +17,7 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { maybeRunProgram } from '../../host/run-program.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { readTextFile } from '../../base/json-file.ts'
+import { withPrivateNull } from '../shared/private-null.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { readPidFile } from '../shared/task-files.ts'
 import { inScope } from '../shared/task-scope.ts'
@@ -116,7 +117,8 @@ function conmonArguments(
 ): string[] {
   // Wrap only the runtime. conmon lives as long as the container and must stay in the host's mount
   // namespace.
-  const [path, ...runtimeArgs] = wrapForCreate(runtime, runtimeCommand(runtime), hasSharedBinds)
+  const command = withPrivateNull(files.directory, runtimeCommand(runtime))
+  const [path, ...runtimeArgs] = wrapForCreate(runtime, command, hasSharedBinds)
   return [
     '--api-version=1',
     `--cid=${files.id}`,

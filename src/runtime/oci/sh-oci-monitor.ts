@@ -6,6 +6,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
+import { withPrivateNull } from '../shared/private-null.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { readPidFile } from '../shared/task-files.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -43,7 +44,7 @@ export class ShOciMonitor implements Monitor {
       `--pid-file=${files.pid}`,
       files.id,
     ]
-    const argv = wrapForCreate(runtime, command, hasSharedBinds)
+    const argv = wrapForCreate(runtime, withPrivateNull(files.directory, command), hasSharedBinds)
     await spawnShMonitor(files, { argv, cwd: files.directory, env: toolEnvironment(), scope })
     return this.#awaitPid(files, errorLog)
   }

@@ -1,11 +1,14 @@
 /** Translates between the user and group IDs of a remapped container and those of the host. */
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 /** Holds the mapping of a remapped task, from before its first mount until it is released. */
 export const ID_MAPPING_FILE = 'userns.json'
+
+/** Not in /run/skein, which an operator may have closed to other users to protect the socket. */
+const STAGING_ROOT = '/run/skein-userns'
 
 /** The ID that the kernel shows for an owner that has no mapping. */
 const OVERFLOW_ID = 65_534
@@ -29,6 +32,11 @@ export interface Owner {
 }
 
 export const ROOT: Owner = { uid: 0, gid: 0 }
+
+/** Returns the path of a task's staging directory; see `userns/staging.ts`. */
+export function stagingPath(directory: string): string {
+  return join(STAGING_ROOT, basename(directory))
+}
 
 /** Returns undefined if the task in `directory` is not remapped. */
 export async function readIdMapping(directory: string): Promise<IdMapping | undefined> {

@@ -18,12 +18,15 @@ import { ROOT, idCount, withHostOwner } from '../shared/id-mapping.ts'
 import type { IdMapping } from '../shared/id-mapping.ts'
 import { withImageVolumes } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
+import { privateNullPath } from '../shared/private-null.ts'
 import { openMountNamespace, pinCommonOwner } from './namespaces.ts'
 import { remapRoot } from './remapped-root.ts'
 import type { RemapContext } from './remapped-root.ts'
 import { Staging } from './staging.ts'
 
 const PING_GROUPS = 'net.ipv4.ping_group_range'
+
+const NULL_DEVICE = { type: 'characterDevice', major: 1, minor: 3 } as const
 
 interface BundleContext extends RemapContext {
   readonly mapping: IdMapping
@@ -44,6 +47,7 @@ export async function buildRemappedSpec(
   for (const terminal of devices.mounts ?? []) await assertAccessible(terminal, mapping)
   const staging = new Staging(plan.directory)
   await staging.create(mounter)
+  makeNode(Buffer.from(privateNullPath(plan.directory)), 0o600, NULL_DEVICE)
   const namespace = await userNamespaceEntry(inputs, staging)
 
   using resources = new DisposableStack()
@@ -137,7 +141,13 @@ async function stageDevice(
   node: ContainerDevices['nodes'][number],
   { staging, mapping }: BundleContext,
 ): Promise<OciMount> {
-  const { path, type, major, minor, fileMode, uid, gid } = withHostOwner(node, mapping)
+  const { path, type, major, minor, fileMode } = node
+  // If the container lacks the ID that owns the host's node, its root takes that ID's place.
+  const owner = {
+    uid: node.uid < idCount(mapping.uids) ? node.uid : ROOT.uid,
+    gid: node.gid < idCount(mapping.gids) ? node.gid : ROOT.gid,
+  }
+  const { uid, gid } = withHostOwner(owner, mapping)
   const source = staging.nextPath()
   const kind = type === 'c' ? 'characterDevice' : 'blockDevice'
   makeNode(Buffer.from(source), fileMode, { type: kind, major, minor })

@@ -7,25 +7,23 @@
  */
 import { chmodSync, existsSync } from 'node:fs'
 import { chmod, chown, mkdir, rmdir, stat, writeFile } from 'node:fs/promises'
-import { basename, join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Mounter } from '../../host/mount.ts'
+import { stagingPath } from '../shared/id-mapping.ts'
 import { bindMount } from './kernel-calls.ts'
 import type { BindRequest } from './kernel-calls.ts'
-
-/** Not in /run/skein, which an operator may have closed to other users to protect the socket. */
-const STAGING_ROOT = '/run/skein-userns'
 
 export class Staging {
   readonly path: string
   #count = 0
 
   constructor(taskDirectory: string) {
-    this.path = join(STAGING_ROOT, basename(taskDirectory))
+    this.path = stagingPath(taskDirectory)
   }
 
   async create(mounter: Mounter): Promise<void> {
     await mkdir(this.path, { recursive: true, mode: 0o700 })
-    await chmod(STAGING_ROOT, 0o711)
+    await chmod(dirname(this.path), 0o711)
     const options = 'mode=700,size=64k'
     await mounter.mount({ source: 'tmpfs', target: this.path, type: 'tmpfs', options })
   }

@@ -95,6 +95,7 @@ withRemapping('root is not the host’s root, and files keep their owners on dis
   t.is(ownerOf(join(layer, 'data/part/seed')), '1000:1001')
   t.is(ownerOf(join(directory, 'upper/data/part/seed')), '1000:1001')
   t.is(ownerOf(join(directory, 'upper/new')), '0:0')
+  t.not(statSync('/dev/null').uid, HOST_UID, 'the runtime has not given away the host’s device')
   t.is(statSync(dataDirectory).mode & 0o777, 0o700)
   await fixture().executor.remove(directory)
   t.false(existsSync(new Staging(directory).path))

@@ -34,12 +34,14 @@ export interface HostSharing {
 
 /** Returns why a task cannot run in a user namespace on any node, and what to do about it. */
 export function remapConflict(spec: TaskSpec, access: HostSharing): string | undefined {
-  const { Mounts: mounts = [] } = spec.ContainerSpec
+  const { Mounts: mounts = [], Sysctls: sysctls = {} } = spec.ContainerSpec
   const settings = {
     'privileged mode': access.isPrivileged,
     "the host's network": access.isOnHostNetwork,
     "the host's PID namespace": access.processes === 'host',
     "the host's IPC namespace": access.ipc === 'host',
+    // Only the host's root may write this setting.
+    'a domain name': 'kernel.domainname' in sysctls,
     'shared mount propagation': mounts.some(({ BindOptions: options }) =>
       options?.Propagation?.endsWith('shared'),
     ),
