@@ -10,27 +10,41 @@ import { findMissingContainerSupport } from '../../src/runtime/testing/executors
 import { missingUserNamespaces } from '../../src/runtime/testing/remapped-fixture.ts'
 import { findIdMapping } from '../../src/runtime/userns/subordinate-ids.ts'
 import { docker } from '../harness/docker.ts'
-import { fetchText } from '../harness/http.ts'
-import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { IMAGE } from '../harness/swarm.ts'
 
-const missing = missingUserNamespaces() ?? (await findMissingContainerSupport())
+const missing =
+  firstMissing('namespaces', 'nftables') ??
+  missingUserNamespaces() ??
+  (await findMissingContainerSupport())
 const remapTest = testUnless(missing).serial
 const dockerTest = testUnless(missing ?? firstMissing('docker')).serial
 
 const program = { command: [SKEIN], flags: ['--userns-remap', 'default'] }
-const swarm = new TestSwarm(2, 147, [{}, { program }])
-const [plain, remapping] = [swarm.node(0), swarm.node(1)]
 const rootUid = (await findIdMapping('default')).uids[0]?.hostID
+
+let hosts: TestHosts
+let swarm: HostSwarm
+let plain: Daemon
+let remapping: Daemon
 
 const SLEEP = ['--entrypoint', 'sleep', IMAGE, '600']
 
 test.before(async () => {
   if (missing !== undefined) return
+  hosts = new TestHosts('uns', '10.147.0', 2)
+  swarm = new HostSwarm(hosts, 2, [{}, { program }])
+  plain = swarm.node(0)
+  remapping = swarm.node(1)
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
 })
-test.after.always(() => swarm[Symbol.asyncDispose]())
+test.after.always(async () => {
+  if (missing !== undefined) return
+  await swarm[Symbol.asyncDispose]()
+  hosts[Symbol.dispose]()
+})
 
 /** Returns the host's user ID of a container's main process. */
 async function hostUid(daemon: Daemon, container: string): Promise<number> {
@@ -62,7 +76,7 @@ remapTest('root in a task with a volume and a secret is not root on the host', a
   await skeinOk(plain, 'secret', 'create', 'key', file('key', 'hush'))
   const flags =
     '--detach --name db --userns remap --constraint node.hostname==n1 --stop-grace-period 0s ' +
-    '--mount src=data,dst=/data --secret src=key,uid=7,mode=0400 -p 18147:80'
+    '--mount src=data,dst=/data --secret src=key,uid=7,mode=0400 -p 8080:80'
   const check = ['--health-cmd', 'test -O /data', '--health-interval', '200ms']
   await skeinOk(plain, 'service', 'create', ...flags.split(' '), ...check, IMAGE)
   const first = await containerOf(plain, 'db')
@@ -70,7 +84,8 @@ remapTest('root in a task with a volume and a secret is not root on the host', a
   t.not(rootUid, 0)
   const script = 'id -u; cat /run/secrets/key >>/data/copy; stat -c %u /run/secrets/key /data/copy'
   t.is(await shell(plain, first, script), '0\n7\n0')
-  t.truthy(await until('the port responds', () => fetchText('127.147.0.1', 18_147)))
+  const get = ['busybox', 'timeout', '2', 'busybox', 'wget', '-qO-', 'http://10.147.0.1:8080/']
+  t.truthy(await until('the port responds', () => Promise.resolve(hosts.run(1, ...get))))
 
   await plain.restart()
   t.is(await containerOf(plain, 'db'), first)

@@ -86,7 +86,7 @@ async function userNamespaceEntry(
   throw new SwarmError(
     'INVALID_ARGUMENT',
     'a remapped container can share namespaces with only one container, which must be remapped ' +
-      'too; add --network container:NAME to --pid and --ipc, or use --userns=host',
+      'too; add --network container:NAME to --pid, or use --userns=host',
   )
 }
 
