@@ -10,6 +10,7 @@ export type Action =
   | { readonly type: 'scale'; readonly service: string; readonly replicas: number }
   | { readonly type: 'set-image'; readonly service: string; readonly image: string }
   | { readonly type: 'restart'; readonly service: string }
+  | { readonly type: 'run-job'; readonly service: string }
   | { readonly type: 'roll-back'; readonly service: string }
   | {
       readonly type: 'set-availability'
@@ -50,6 +51,8 @@ export function argumentsFor(action: Action): readonly string[] {
       return ['service', 'update', '--image', action.image, action.service]
     case 'restart':
       return ['service', 'update', '--force', action.service]
+    case 'run-job':
+      return ['service', 'run', '--replace', action.service]
     case 'roll-back':
       return ['service', 'rollback', action.service]
     case 'set-availability':

@@ -70,6 +70,15 @@ for (const action of ACCEPTED) {
   })
 }
 
+test('a scheduled job is run with the command that the dialog shows', async (t) => {
+  const { visitor, skein, fixture } = await serve(t)
+  await skein(...'service create -d --name nightly --schedule off web:1'.split(' '))
+  const action = { type: 'run-job', service: 'nightly' } as const
+  t.is((await visitor.send('POST', '/actions', action)).status, 200)
+  t.like(await skein(...argumentsFor(action), '-d'), { exitCode: 0 })
+  t.like(fixture.swarm.store.list('services'), [{ jobStatus: { iteration: 2 } }])
+})
+
 const REFUSED: readonly (readonly [Action, RegExp])[] = [
   [{ type: 'scale', service: 'agent', replicas: 2 }, /only be used with replicated/],
   [{ type: 'scale', service: 'auto', replicas: 9 }, /autoscal/],

@@ -17,6 +17,7 @@ export const actionSchema: z.ZodType<Action> = z.discriminatedUnion('type', [
   z.strictObject({ type: z.literal('scale'), ...onService, replicas: z.int().min(0) }),
   z.strictObject({ type: z.literal('set-image'), ...onService, image: text }),
   z.strictObject({ type: z.literal('restart'), ...onService }),
+  z.strictObject({ type: z.literal('run-job'), ...onService }),
   z.strictObject({ type: z.literal('roll-back'), ...onService }),
   z.strictObject({
     type: z.literal('set-availability'),
@@ -52,13 +53,12 @@ async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> 
         ContainerSpec: { ...container, Image: action.image },
       }))
     case 'restart':
-      if ((await api.service(action.service)).SkeinSchedule !== undefined) {
-        await api.runJob(action.service, true)
-        return []
-      }
       return updateTemplate(api, action.service, ({ ForceUpdate: count = 0 }) => ({
         ForceUpdate: nextForceUpdate(count),
       }))
+    case 'run-job':
+      await api.runJob(action.service, true)
+      return []
     case 'roll-back':
       return (await api.rollBackService(await api.service(action.service))).Warnings ?? []
     case 'set-availability':

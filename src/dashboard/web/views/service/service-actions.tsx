@@ -18,7 +18,7 @@ export function ServiceActions({ service }: Props): JSX.Element {
     <>
       <Scale service={service} />
       <ChangeImage service={service} />
-      <Restart service={service} />
+      {service.IsScheduled ? <RunNow service={service} /> : <Restart service={service} />}
       <RollBack service={service} />
     </>
   )
@@ -85,7 +85,7 @@ function ChangeImage({ service }: Props): JSX.Element {
     >
       <p>
         {isJob(service)
-          ? `The job will run ${isRunByUpdates(service) ? 'again' : 'on schedule'} with this image.`
+          ? `The job will run ${isRunByUpdates(service) ? 'again' : 'next time'} with this image.`
           : 'If the image differs, the tasks are replaced according to the update settings.'}
       </p>
       <label>
@@ -98,6 +98,20 @@ function ChangeImage({ service }: Props): JSX.Element {
           onInput={(event) => setText(event.currentTarget.value)}
         />
       </label>
+    </ActionButton>
+  )
+}
+
+function RunNow({ service: { Name } }: Props): JSX.Element {
+  return (
+    <ActionButton
+      isDestructive
+      text="Run now"
+      title={`Run ${Name} now?`}
+      action={{ type: 'run-job', service: Name }}
+      doneText={`Running ${Name}`}
+    >
+      <p>A run that is in progress is stopped. The schedule does not change.</p>
     </ActionButton>
   )
 }
