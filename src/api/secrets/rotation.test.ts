@@ -95,3 +95,13 @@ test('with the label, creating an object that exists rotates it', async (t) => {
   const { Spec } = await get<SecretOrConfigJson>('/configs/site')
   t.deepEqual(Spec, { Name: 'site', Labels: { team: 'a' }, Data: base64('two') })
 })
+
+test('a rollback to a deleted version does not claim that the config is gone', async (t) => {
+  const { call, get, rotate } = await startSwarm(t)
+  await rotate({ Data: base64('two') })
+  await call('DELETE', '/services/web')
+  t.is((await call('DELETE', '/configs/site.v1')).status, 204)
+  const { Version, Spec } = await get<ServiceJson>('/services/job')
+  const path = `/services/job/update?version=${Version.Index}&rollback=previous`
+  t.regex((await call('POST', path, Spec)).text, /config not found: an earlier version of site/)
+})

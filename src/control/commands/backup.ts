@@ -136,8 +136,8 @@ interface Restoration {
 }
 
 /**
- * Restores `saved`, or returns undefined if its name is already taken. `ids` maps saved IDs to the
- * IDs of the existing objects that replace them.
+ * Restores `saved`, or returns undefined if it exists or its name is taken. `ids` maps saved IDs to
+ * the IDs of the existing objects that replace them.
  * @throws the same errors as the command that creates this kind of object
  */
 export function restoreDefinition(
@@ -155,7 +155,10 @@ export function restoreDefinition(
     return { actions: createNetwork(store, { id, spec: saved.spec }), notes: [] }
   }
   if (saved.table !== 'services') {
-    return { actions: createFile(store, saved.table, saved), notes: [] }
+    // A rotation since the backup may have given this version another name.
+    if (store.get(table, id) !== undefined) return undefined
+    const rotation = features(store).rotation ? saved.rotation : undefined
+    return { actions: createFile(store, saved.table, { ...saved, rotation }), notes: [] }
   }
   // An older release may have stored any value in a label that it did not know.
   const invalid = invalidLabels(saved.spec.Labels)

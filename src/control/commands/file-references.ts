@@ -26,7 +26,9 @@ export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): 
     )
     if (missing.length === 0) continue
     const noun = missing.length === 1 ? kind : `${kind}s`
-    throw invalidArgument(`${noun} not found: ${missing.map(({ name }) => name).join(', ')}`)
+    throw invalidArgument(
+      `${noun} not found: ${missing.map((use) => missingName(store, use)).join(', ')}`,
+    )
   }
 }
 
@@ -58,6 +60,11 @@ function conflictError(other: string, { kind, name, target }: FileReference): Sw
 function exists(store: StoreView, { kind, id, name }: FileReference): boolean {
   const { spec, rotation } = store.get(`${kind}s`, id) ?? {}
   return [spec?.Name, rotation?.name, rotation && versionName(rotation)].includes(name)
+}
+
+function missingName(store: StoreView, { kind, name }: FileReference): string {
+  const isRotated = store.find(`${kind}s`, 'name', name).some(({ rotation }) => rotation)
+  return isRotated ? `an earlier version of ${name}` : name
 }
 
 function invalidArgument(message: string): SwarmError {
