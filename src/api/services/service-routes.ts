@@ -154,15 +154,16 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     return json({ Warnings: null, SkeinSkipped: true })
   }
   const specs = { next: spec, current: service.spec }
+  const resulting = resultingSpec(service, { spec, rollback })
   // A Skein extension for commands in which the user has typed the count.
   if (flag(request, 'requireReplicas')) assertCountApplies(store, specs)
   const warnings = [
     ...pinned.warnings,
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
-    ...portAddressWarnings(store, resultingSpec(service, { spec, rollback }), service.spec),
+    ...portAddressWarnings(store, resulting, service.spec),
     ...(rollback ? [] : autoscaleWarnings(store, specs)),
-    ...scheduleWarnings(spec, { current: service.spec, isSkeinClient: request.isSkeinClient }),
+    ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
   if (!rollback) assertValidSpecStrings(spec, service.spec)
   const at = wallTimeText(components.clock.wallMs())

@@ -6,6 +6,7 @@ import { features } from '../../store/features.ts'
 import {
   SCHEDULE_LABEL,
   SCHEDULE_LABELS,
+  SCHEDULE_OFF,
   hasSchedule,
   jobSchedule,
 } from '../../store/specs/job-schedule.ts'
@@ -142,6 +143,9 @@ export function scheduleWarnings(
   const warnings = [
     (template.ForceUpdate ?? 0) !== forced &&
       `an update does not run a scheduled job; to run it now: skein service run ${name}`,
+    spec.Mode?.ReplicatedJob?.TotalCompletions === 0 &&
+      jobSchedule(labels).expression !== SCHEDULE_OFF &&
+      `0 replicas do not pause a schedule; use: skein service update --schedule off ${name}`,
     !request.isSkeinClient &&
       `job ${name} runs on its schedule; without --detach, the docker CLI may wait for its next run`,
   ]

@@ -24,7 +24,10 @@ export function runOutcome(
   if (tasks.some(isUnfinished)) return undefined
   const slots = Map.groupBy(tasks, slotKeyOf)
   if (!expectedSlots(store, service).every((key) => slots.has(key))) return undefined
-  if (slots.size === 0) return { state: 'failed', message: 'no node is eligible' }
+  if (slots.size === 0) {
+    const message = isGlobal(service.spec) ? 'no node is eligible' : 'the job has 0 replicas'
+    return { state: 'failed', message }
+  }
   const failures = [...slots.values()]
     .filter((slot) => !slot.some(({ status }) => status.state === 'complete'))
     .flatMap((slot) => slot.toSorted(byAge).slice(-1))

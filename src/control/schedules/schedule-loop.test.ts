@@ -6,7 +6,7 @@ import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
-import { invalidLabels } from '../../store/specs/service-labels.ts'
+import { formatForLabels, invalidLabels } from '../../store/specs/service-labels.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import type { JobRun, TimeSpan } from '../../store/tables/schedule-status.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -299,4 +299,9 @@ test('labels are accepted with any case, spacing or quotes, and bad values are r
   t.deepEqual([...invalidLabels(invalid).keys()], Object.keys(invalid))
   t.is(parseCron({ expression: '0 0 30 2 *', timezone: 'UTC' }), 'no date matches it')
   t.is(parseCron({ expression: '0 25 * * *', timezone: 'UTC' }), 'Invalid value for hour: 25')
+})
+
+test('a schedule that an older release stored cannot be changed until the swarm supports it', (t) => {
+  t.is(formatForLabels(NIGHTLY, NIGHTLY), 1)
+  t.is(formatForLabels(NIGHTLY, EVERY_MINUTE), 3)
 })

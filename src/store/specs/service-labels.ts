@@ -157,10 +157,10 @@ export function labelProblem(labels: Labels, before: Labels = {}): string | unde
   return [...invalidLabels(labels)].find(([label]) => labels[label] !== before[label])?.[1]
 }
 
-/** Returns the format that a swarm needs for the labels that `labels` adds to `before`. */
+/** Returns the format that a swarm needs for the labels that are new or have changed. */
 export function formatForLabels(labels: Labels = {}, before: Labels = {}): number {
-  const added = Object.keys(labels).filter((label) => before[label] === undefined)
-  const formats = added.map((label) => SERVICE_LABELS.get(label)?.since ?? FIRST_FORMAT)
+  const changed = Object.keys(labels).filter((label) => labels[label] !== before[label])
+  const formats = changed.map((label) => SERVICE_LABELS.get(label)?.since ?? FIRST_FORMAT)
   return Math.max(FIRST_FORMAT, ...new Set(formats))
 }
 
