@@ -91,7 +91,7 @@ export async function resolveDevices(settings: StandaloneSettings = {}): Promise
     }
   }
   const limits = await resolveBlockLimits(settings.limits?.blockDevices ?? [])
-  return { nodes, mounts, rules: [...rules, ...deviceRules.map(parseRule)], limits }
+  return { nodes, mounts, rules: [...rules, ...deviceRules.flatMap(parseRule)], limits }
 }
 
 /** Device numbers can change when the machine boots, so they are looked up at every start. */
@@ -185,17 +185,18 @@ function toDeviceNode(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode
 }
 
 /** Parses a rule such as `c 1:3 rwm`, where `*` matches any number. */
-function parseRule(text: string): DeviceRule {
+function parseRule(text: string): DeviceRule[] {
   const match = DEVICE_RULE.exec(text)
   if (match === null) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid device cgroup rule format: '${text}'`)
   }
   const [, type = 'a', major = '*', minor = '*', access = ''] = match
-  return {
+  // Given the type `a`, cgroup v1 ignores the numbers and the access, and allows everything.
+  return (type === 'a' ? ['b', 'c'] : [type]).map((kind) => ({
     allow: true,
-    type,
+    type: kind,
     access,
     ...(major === '*' ? {} : { major: Number(major) }),
     ...(minor === '*' ? {} : { minor: Number(minor) }),
-  }
+  }))
 }

@@ -89,3 +89,12 @@ test('a block I/O limit for something that is not a disk is refused', async (t) 
     message: /^block I\/O limit for \/dev\/null: not a block device/,
   })
 })
+
+test('a device rule for both types keeps its numbers and access', async (t) => {
+  const { rules } = await resolveDevices({ deviceRules: ['a 240:* r'] })
+  const rule = { allow: true, major: 240, access: 'r' }
+  t.deepEqual(rules, [
+    { ...rule, type: 'b' },
+    { ...rule, type: 'c' },
+  ])
+})
