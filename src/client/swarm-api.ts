@@ -3,9 +3,17 @@
  * format, so its JSON is cast to the types in `swarm-json.ts`.
  */
 import type { StatusReport } from '../api/problems/status-report.ts'
+import {
+  DEVICES_LABEL,
+  DEVICE_RULES_LABEL,
+  PRIVILEGED_LABEL,
+} from '../store/specs/device-options.ts'
+import { SCHEDULE_LABEL } from '../store/specs/job-schedule.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
+import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { RotationJson } from '../api/secrets/rotation.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
+import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 import type {
@@ -26,6 +34,17 @@ import type {
   TransferEstimateJson,
   VolumeJson,
 } from './swarm-json.ts'
+
+/** Labels that decide where a service listens, and how or when it runs. They are new in 0.3.0. */
+const RECENT_LABELS = [
+  PUBLISH_LABEL,
+  RUNTIME_LABEL,
+  USERNS_LABEL,
+  PRIVILEGED_LABEL,
+  DEVICES_LABEL,
+  DEVICE_RULES_LABEL,
+  SCHEDULE_LABEL,
+]
 
 /** Encodes filters as Docker clients do. */
 export function filterQuery(filters: Readonly<Record<string, readonly string[]>>): Query {
@@ -129,7 +148,7 @@ export class SwarmApi {
     headers: CallOptions['headers'] = {},
     query: CallOptions['query'] = {},
   ): Promise<{ readonly ID: string; readonly Warnings?: string[] }> {
-    await this.#assertAddressesSupported(spec)
+    await this.#assertLabelsSupported(spec)
     return castResponse(
       this.client.call('POST', '/services/create', { query, body: spec, headers }),
     )
@@ -141,25 +160,25 @@ export class SwarmApi {
     headers: CallOptions['headers'] = {},
     extraQuery: CallOptions['query'] = {},
   ): Promise<{ readonly Warnings: readonly string[] | null }> {
-    await this.#assertAddressesSupported(spec, service.Spec)
+    await this.#assertLabelsSupported(spec, service.Spec)
     const query = { ...extraQuery, version: String(service.Version.Index) }
     const path = `/services/${service.ID}/update`
     return castResponse(this.client.call('POST', path, { query, body: spec, headers }))
   }
 
-  /** An older daemon would store the label, and open the ports on all addresses. */
-  async #assertAddressesSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
-    const value = spec.Labels?.[PUBLISH_LABEL]
-    if (value === undefined || value === current?.Labels?.[PUBLISH_LABEL]) return
+  /** An older daemon would store these labels and ignore them. */
+  async #assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+    const label = RECENT_LABELS.find((name) => {
+      const value = spec.Labels?.[name]
+      return value !== undefined && value !== current?.Labels?.[name]
+    })
+    if (label === undefined) return
     const { SkeinVersion } = await castResponse<Pick<InfoJson, 'SkeinVersion'>>(
       this.client.get('/version'),
     )
     if (SkeinVersion !== undefined && !SkeinVersion.startsWith('0.2.')) return
-    const problem = 'this daemon would open the ports on all addresses'
-    throw new ApiError(
-      501,
-      `cannot publish ${value}: ${problem}; upgrade it to Skein 0.3.0 or later`,
-    )
+    const problem = `this daemon would ignore ${label}=${spec.Labels?.[label]}`
+    throw new ApiError(501, `${problem}; upgrade it to Skein 0.3.0 or later`)
   }
 
   /** Reverts a service to the spec that it had before its last update. */
