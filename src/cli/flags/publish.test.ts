@@ -101,6 +101,10 @@ test('an update or rollback that opens a port on all addresses says so', async (
     t.like(await service('rollback -d web'), { ports: '82:80 127.0.0.1:81:80', err: '' })
   }
   t.like(await service('rollback -d web'), { err: warning })
+
+  await service('create -d --name two -p 127.0.0.1:83:80 -p 127.0.0.1:84:80 web:1')
+  const { err } = await service('update -d --label-rm skein.publish two')
+  t.regex(err, /^port 83:80 .* only as 127\.0\.0\.1:83:80$/m)
 })
 
 test('addresses that cannot take effect are refused', async (t) => {
@@ -121,9 +125,14 @@ test('addresses that cannot take effect are refused', async (t) => {
   }
 })
 
-test('addresses are not sent to a daemon that would ignore them', async (t) => {
-  const spec = serviceSpec('web', 1, { Labels: { 'skein.publish': '127.0.0.1:81:80' } })
-  for (const version of [{}, { SkeinVersion: '0.2.0' }]) {
+test('labels are not sent to a daemon that would ignore them', async (t) => {
+  for (const [version, Labels] of [
+    [{}, { 'skein.publish': '127.0.0.1:81:80' }],
+    [{ SkeinVersion: '0.2.0' }, { 'skein.publish': '127.0.0.1:81:80' }],
+    [{ SkeinVersion: '0.2.0' }, { 'skein.runtime': 'gvisor' }],
+    [{ SkeinVersion: '0.2.0' }, { 'skein.devices': '/dev/gps' }],
+  ] as const) {
+    const spec = serviceSpec('web', 1, { Labels })
     const client = new ApiClient('old', 'service create')
     client.call = (_method, path) => Promise.resolve(path === '/version' ? version : t.fail(path))
     await t.throwsAsync(new SwarmApi(client).createService(spec), { message: /upgrade it/ })

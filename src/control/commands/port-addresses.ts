@@ -94,7 +94,9 @@ function openedWarning(port: PortConfig, before: readonly Publication[]): string
     )
   })
   if (related.length === 0) return undefined
-  const previous = `it was published only as ${nameList(related.map(formatPublication))}`
+  const same = related.filter((old) => isSamePort(old.port, port))
+  const names = (same.length > 0 ? same : related).map(formatPublication)
+  const previous = `it was published only as ${nameList(names)}`
   return `port ${formatPublication({ port })} is now open on all addresses; ${previous}`
 }
 
