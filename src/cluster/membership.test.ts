@@ -229,7 +229,7 @@ test('changed daemon options update the membership, and unchanged ones do not', 
 
 test('a member from 0.1.0 follows address changes if it advertised a local address', (t) => {
   const record = applyOptions(RECORD, { listenAddress: '0.0.0.0:2377', advertiseAddress: '' })
-  const now = interfaces({ eth0: ['192.168.1.2'] })
+  const now = interfaces({ eth0: ['192.168.1.2'], 'br-lan': ['10.9.0.1'] })
   const advertisedAfter = (advertiseHost: string, ...addresses: readonly string[]): string => {
     const previous = { advertiseHost, description: { ...nodeDraft('a').description, addresses } }
     return currentAdvertised(inferAddressOrigin(addressesIn(record), previous), advertiseHost, now)
@@ -242,6 +242,7 @@ test('a member from 0.1.0 follows address changes if it advertised a local addre
     'it still does after a restart',
   )
   t.is(advertisedAfter('fd00::1', '10.0.0.7'), 'fd00::1', 'the address of a NAT router is kept')
+  t.is(advertisedAfter('10.9.0.1', '10.9.0.1'), '10.9.0.1', 'so is that of a named bridge')
 })
 
 test('newly discovered addresses are dialled first, and previously working ones last', (t) => {

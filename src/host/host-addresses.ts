@@ -15,6 +15,9 @@ export interface HostAddress {
 /** Container and bridge interfaces, which do not lead to other machines. */
 const CONTAINER_INTERFACE = /^(docker|br-|veth|sk|sv)/
 
+/** A bridge such as OpenWrt's `br-lan`. Docker names its bridges after a network's ID. */
+const NAMED_BRIDGE = /^br-(?![\da-f]{12}$)/
+
 /** Returns the addresses of the interfaces that lead to other machines. */
 export function externalAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
   return Object.entries(interfaces).flatMap(([name, addresses = []]) => {
@@ -28,6 +31,14 @@ export function externalAddresses(interfaces: Interfaces = networkInterfaces()):
 /** Like {@link externalAddresses}, but without link-local addresses. */
 export function globalAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
   return externalAddresses(interfaces).filter(({ address }) => !isLinkLocal(address))
+}
+
+/** Returns the global addresses of named bridges, which are not advertised by default. */
+export function namedBridgeAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
+  return Object.entries(interfaces)
+    .filter(([name]) => NAMED_BRIDGE.test(name))
+    .flatMap(([name, addresses = []]) => addresses.map(({ address }) => ({ name, address })))
+    .filter(({ address }) => !isLinkLocal(address))
 }
 
 export function isLinkLocal(address: string): boolean {

@@ -12,7 +12,7 @@
 import { isIPv4, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { SwarmError } from '../../base/errors.ts'
-import { globalAddresses, isLinkLocal } from '../../host/host-addresses.ts'
+import { globalAddresses, isLinkLocal, namedBridgeAddresses } from '../../host/host-addresses.ts'
 import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
 import { isWildcard, buildMultiaddr, parseHostPort } from '../../mesh/addresses.ts'
 import type { HostPort } from '../../mesh/addresses.ts'
@@ -130,7 +130,9 @@ export function currentAdvertised(
   const usable = preferredAddresses(
     awaitsAddress === true ? all : all.filter(({ name }) => name === chosen),
   )
-  const has = (host: string): boolean => usable.some(({ address }) => address === host)
+  // The address of a named bridge is never picked, but is kept if the user has chosen it.
+  const owned = awaitsAddress === true ? [...usable, ...namedBridgeAddresses(interfaces)] : usable
+  const has = (host: string): boolean => owned.some(({ address }) => address === host)
   const candidates = awaitsAddress === true ? [previousHost] : [advertised.host, previousHost]
   const host = candidates.find(has) ?? usable[0]?.address ?? previousHost
   return { host, port: advertised.port }

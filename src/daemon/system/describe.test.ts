@@ -14,8 +14,10 @@ test('host addresses are the externally usable ones, sorted and without duplicat
     eth0: [entry('192.0.2.7'), entry('2001:db8::7'), entry('fe80::7')],
     eth1: [entry('192.0.2.7'), entry('169.254.3.4')],
     docker0: [entry('172.17.0.1')],
+    'br-0123456789ab': [entry('172.18.0.1')],
+    'br-lan': [entry('192.168.1.1'), entry('fe80::1')],
     sk12345678: [entry('10.32.1.1')],
     sv12345678: [entry('10.32.1.0')],
   })
-  t.deepEqual(found, ['192.0.2.7', '2001:db8::7'])
+  t.deepEqual(found, ['192.0.2.7', '192.168.1.1', '2001:db8::7'])
 })

@@ -2,9 +2,9 @@
  * Builds this node's description. Apart from the addresses, it does not change while the daemon
  * runs, so it is read once at start-up.
  */
-import { arch, availableParallelism, hostname, totalmem } from 'node:os'
+import { arch, availableParallelism, hostname, totalmem, networkInterfaces } from 'node:os'
 import { confidentialLabels } from '../../host/confidential-computing.ts'
-import { globalAddresses } from '../../host/host-addresses.ts'
+import { globalAddresses, namedBridgeAddresses } from '../../host/host-addresses.ts'
 import type { Interfaces } from '../../host/host-addresses.ts'
 import { packageVersion } from '../../host/program-files.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
@@ -42,6 +42,7 @@ export function describeNode(
 }
 
 /** Returns the sorted addresses that this host can use to reach other hosts. */
-export function hostAddresses(interfaces?: Interfaces): readonly string[] {
-  return [...new Set(globalAddresses(interfaces).map(({ address }) => address))].toSorted()
+export function hostAddresses(interfaces: Interfaces = networkInterfaces()): readonly string[] {
+  const all = [...globalAddresses(interfaces), ...namedBridgeAddresses(interfaces)]
+  return [...new Set(all.map(({ address }) => address))].toSorted()
 }
