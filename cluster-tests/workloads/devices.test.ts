@@ -49,7 +49,9 @@ function stackFile(device: string): string {
   const deploy = { restart_policy: { condition: 'none', delay: '0s' } }
   const devices = [{ source: device, target: '/dev/sensor' }]
   const entrypoint = ['sh', '-c', READER.replaceAll('$', '$$$$')]
-  return JSON.stringify({ services: { reader: { image: IMAGE, entrypoint, devices, deploy } } })
+  // `runc` also means an ordinary container on a node that uses crun.
+  const reader = { image: IMAGE, entrypoint, devices, deploy, runtime: 'runc' }
+  return JSON.stringify({ services: { reader } })
 }
 
 containerTest('a service follows a device that is unplugged and plugged in again', async (t) => {

@@ -3,7 +3,7 @@
  * these keys, so a stack file may have had them for years without any effect.
  */
 import { deviceOptions } from '../store/specs/device-options.ts'
-import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
+import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 
@@ -21,7 +21,13 @@ function grants(labels: Labels = {}): string[] {
     ...(isPrivileged ? ['be privileged, with full access to its nodes'] : []),
     ...devices.map(({ source }) => `get the device ${source}, and run only on nodes that have it`),
     ...deviceRules.map((rule) => `be allowed to use the devices that match "${rule}"`),
-    ...(runtime === undefined ? [] : [`run only on nodes that have the runtime "${runtime}"`]),
+    ...(runtime === undefined ? [] : [runtimeGrant(runtime)]),
     ...(labels[USERNS_LABEL] === 'host' ? ['run without a user namespace on every node'] : []),
   ]
+}
+
+function runtimeGrant(runtime: string): string {
+  return ORDINARY_RUNTIMES.includes(runtime)
+    ? 'run only in ordinary containers, never in a sandbox'
+    : `run only on nodes that have the runtime "${runtime}"`
 }

@@ -1,10 +1,8 @@
 /** Chooses the runtime of a standalone container when it is created. */
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import { ORDINARY_RUNTIMES } from '../../store/specs/run-options.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { builtinRuntimeName } from '../../store/tables/node-runtimes.ts'
-
-/** Clients use these names for an ordinary container, whichever runtime the node has. */
-const ORDINARY_NAMES: readonly string[] = ['runc', 'crun', 'io.containerd.runc.v2']
 
 /**
  * Returns the spec with the runtime that the container will always use. A container on the built-in
@@ -15,7 +13,7 @@ export async function withRuntime(runtimes: Runtimes, spec: TaskSpec): Promise<T
   const { RunOptions: { runtime: requested = runtimes.defaultName, ...others } = {}, ...rest } =
     spec
   const builtinName = builtinRuntimeName(runtimes.builtin)
-  const isAlias = [...ORDINARY_NAMES, runtimes.builtin.name].includes(requested)
+  const isAlias = [...ORDINARY_RUNTIMES, runtimes.builtin.name].includes(requested)
   const runtime = isAlias && !runtimes.offers(requested) ? builtinName : requested
   await runtimes.select({ RunOptions: { runtime } })
   const isImplied = runtime === builtinName && runtime === runtimes.defaultName

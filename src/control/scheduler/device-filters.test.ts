@@ -92,6 +92,25 @@ test('plain processes and sandboxes get neither devices nor privileges', async (
   t.deepEqual(perNode(swarm.running(id)), { n1: 1 })
 })
 
+test('runc stands for an ordinary default runtime, but not for processes or a sandbox', async (t) => {
+  const runtimes = ['containerd', 'gvisor'].map((name) => ({ name, state: 'ready' }) as const)
+  for (const [fields, expected] of [
+    [{}, { n0: 1, n1: 1 }],
+    [
+      { runtimes, defaultRuntime: 'containerd' },
+      { n0: 1, n1: 1 },
+    ],
+    [{ runtimes, defaultRuntime: 'gvisor' }, { n0: 2 }],
+    [{ runtimes: [{ name: 'runc', state: 'failed' }] }, { n0: 2 }],
+    [{ executor: { name: 'process', isolation: 'chroot', reason: '' } }, { n0: 2 }],
+  ] as const) {
+    const swarm = await startSwarm()
+    describe(swarm, 'n1', fields)
+    const id = await deploy(swarm, serviceSpec('web', 2), { runtime: 'runc' })
+    t.deepEqual(perNode(swarm.running(id)), expected, JSON.stringify(fields))
+  }
+})
+
 test('a waiting task keeps its node until another one has the device', async (t) => {
   const swarm = await startSwarm()
   swarm.behaviours.set('web:1', 'wait')

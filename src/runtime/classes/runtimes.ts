@@ -14,7 +14,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
-import { builtinRuntimeName } from '../../store/tables/node-runtimes.ts'
+import { builtinRuntimeName, resolveRuntimeName } from '../../store/tables/node-runtimes.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import type { Capabilities, CheckOptions } from '../capabilities.ts'
 import type {
@@ -243,8 +243,8 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   }
 
   /** Returns undefined for the built-in runtime. @throws INVALID_ARGUMENT */
-  #find({ RunOptions: options }: Selection): AddedRuntime | undefined {
-    const name = options?.runtime ?? this.defaultName
+  #find(spec: Selection): AddedRuntime | undefined {
+    const name = resolveRuntimeName(spec, this)
     const available = this.#available()
     const added = available.find(({ definition }) => definition.name === name)
     const builtinName = builtinRuntimeName(this.builtin)

@@ -13,6 +13,9 @@ export const RUNTIME_LABEL = 'skein.runtime'
 
 export const RUNTIME_NAME_FORM = 'the name of a runtime in lower case, such as "containerd"'
 
+/** Clients use these names for an ordinary container, whichever runtime a node has. */
+export const ORDINARY_RUNTIMES: readonly string[] = ['runc', 'crun', 'io.containerd.runc.v2']
+
 /** Whether `name` can be the name of a runtime. */
 export function isRuntimeName(name: string): boolean {
   return /^[a-z0-9][a-z0-9_.-]{0,62}$/.test(name)

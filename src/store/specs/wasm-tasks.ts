@@ -4,13 +4,13 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
-import { RUNTIME_LABEL } from './run-options.ts'
+import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from './run-options.ts'
 import type { TaskSpec } from './spec.ts'
 
 export const WASM_RUNTIME = 'wasm'
 
 /** Any other runtime that an operator has added may be able to run WebAssembly. */
-const NATIVE_RUNTIMES: readonly string[] = ['crun', 'runc', 'process', 'containerd']
+const NATIVE_RUNTIMES: readonly string[] = [...ORDINARY_RUNTIMES, 'process', 'containerd']
 
 const SELECTORS = {
   service: `the service label ${RUNTIME_LABEL}=${WASM_RUNTIME}`,

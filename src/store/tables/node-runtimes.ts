@@ -1,4 +1,5 @@
 /** Answers questions about the runtimes that a node has reported. */
+import { ORDINARY_RUNTIMES } from '../specs/run-options.ts'
 import type { TaskSpec } from '../specs/spec.ts'
 import type { NodeDescription, RuntimeReport } from './nodes.ts'
 
@@ -18,12 +19,36 @@ export function nodeRuntimes({ executor, runtimes = [] }: NodeDescription): Runt
   ]
 }
 
+/** The names of a node's runtimes. */
+interface RuntimeNames {
+  readonly defaultName: string
+  offers(name: string): boolean
+}
+
+/**
+ * Returns the name of the runtime that runs a task. If the task asks for an ordinary container by a
+ * name that the node lacks, it gets the default runtime, provided that this is an ordinary one too.
+ * It therefore never ends up as a plain process, or outside the node's default sandbox.
+ */
+export function resolveRuntimeName(
+  { RunOptions: options }: Pick<TaskSpec, 'RunOptions'>,
+  node: RuntimeNames,
+): string {
+  const { defaultName } = node
+  const name = options?.runtime ?? defaultName
+  if (name === defaultName || !ORDINARY_RUNTIMES.includes(name) || node.offers(name)) return name
+  return [...ORDINARY_RUNTIMES, 'containerd'].includes(defaultName) ? defaultName : name
+}
+
 /** Returns the name of the runtime that would run a task on the node. */
 export function runtimeNameFor(
-  { RunOptions: options }: Pick<TaskSpec, 'RunOptions'>,
-  { executor, defaultRuntime }: NodeDescription,
+  spec: Pick<TaskSpec, 'RunOptions'>,
+  description: NodeDescription,
 ): string {
-  return options?.runtime ?? defaultRuntime ?? builtinRuntimeName(executor)
+  return resolveRuntimeName(spec, {
+    defaultName: description.defaultRuntime ?? builtinRuntimeName(description.executor),
+    offers: (name) => nodeRuntimes(description).some((runtime) => runtime.name === name),
+  })
 }
 
 /** Returns the runtime that would run a task on the node, or undefined if the node lacks it. */
