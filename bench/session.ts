@@ -11,13 +11,16 @@ import { startDocker } from './docker-peer.ts'
 import type { Peer, PeerName } from './peer.ts'
 import { startSkein } from './skein-peer.ts'
 
+/** `env` holds additional settings for Skein's daemon. */
+type StartPeer = (name: PeerName, env?: Readonly<Record<string, string>>) => Promise<Peer>
+
 /**
  * Runs `work` with a function that starts peers in a temporary directory, then stops them all.
  * `program` is the path of the Skein program.
  */
 export async function withPeers(
   program: string,
-  work: (start: (name: PeerName) => Promise<Peer>) => Promise<void>,
+  work: (start: StartPeer) => Promise<void>,
 ): Promise<void> {
   const parent = mkdtempSync(join(tmpdir(), 'skein-bench-'))
   const started = new Set<Peer>()
@@ -33,9 +36,11 @@ export async function withPeers(
   }
   process.once('SIGINT', onSignal).once('SIGTERM', onSignal)
   try {
-    await work(async (name) => {
+    await work(async (name, env = {}) => {
       progress(`starting ${name}`)
-      const peer = await (name === 'skein' ? startSkein(parent, { program }) : startDocker(parent))
+      const peer = await (name === 'skein'
+        ? startSkein(parent, { program, env })
+        : startDocker(parent))
       started.add(peer)
       return {
         ...peer,

@@ -6,7 +6,7 @@ import test from 'ava'
 import { SKEIN, api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import { RUNSC } from '../../src/runtime/testing/registered-runtimes.ts'
+import { RUNSC, httpGet } from '../../src/runtime/testing/registered-runtimes.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 import { IMAGE } from '../harness/swarm.ts'
@@ -79,7 +79,7 @@ withGvisor('a gVisor service and an ordinary one reach each other by name', asyn
   await Promise.all(['boxed', 'plain'].map((name) => untilTasks(name)))
   t.like(await runningTasks(manager, 'boxed'), [{ Status: { Message: 'started' } }])
   t.regex(await untilServed(PORT), /boxed-1/)
-  const script = 'dmesg; cat /run/secrets/key; touch /data/a /scratch/b && wget -qO- http://plain'
+  const script = `dmesg; cat /run/secrets/key; touch /data/a /scratch/b && ${httpGet('plain')}`
   t.regex(await untilOutput('boxed', script, /plain-1/), /gVisor[^]*sesame/)
   await untilOutput('plain', 'wget -qO- http://boxed', /boxed-1/)
 })

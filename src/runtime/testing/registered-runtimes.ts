@@ -15,6 +15,14 @@ import { makeRootfs } from './rootfs.ts'
  */
 export const RUNSC = process.env['SKEIN_TEST_RUNSC'] ?? 'runsc --network=host'
 
+/**
+ * Returns a shell command that fetches a page. It avoids `wget`, whose blocking reads fail with
+ * Debian's gVisor on the host's network stack.
+ */
+export function httpGet(host: string): string {
+  return `printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc ${host} 80`
+}
+
 export interface RuntimeBench extends AsyncDisposable {
   readonly dataDirectory: string
   /** Why this machine cannot run containers. */
