@@ -423,7 +423,7 @@ export class Agent {
   async #plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
     const { store, images, runtimes } = this.#components
     const { task } = record
-    const { hasNetwork } = await selectExecutor(runtimes, task)
+    const { hasNetwork } = await selectExecutor(runtimes, task, signal)
     const credentials = this.#components.credentialsOf?.(task)
     const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
     const options = { signal, credentials, lookup, isRepeated: true } as const

@@ -1,5 +1,6 @@
 /** Builds an executor's plan from a task and its image. */
 import { hostname } from 'node:os'
+import { rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { gatewayOf } from '../base/ipv4.ts'
 import { MTU_OPTION } from '../store/specs/network-options.ts'
@@ -179,8 +180,12 @@ function hasOwnInterface({ spec }: Network): boolean {
  * and privileges, but the node's runtimes may have changed since.
  * @throws INVALID_ARGUMENT, UNAVAILABLE
  */
-export async function selectExecutor(runtimes: Runtimes, { spec }: Task): Promise<Executor> {
-  const executor = await runtimes.select(spec)
+export async function selectExecutor(
+  runtimes: Runtimes,
+  { spec }: Task,
+  signal: AbortSignal,
+): Promise<Executor> {
+  const executor = await rejectOnAbort(signal, runtimes.select(spec))
   if (!needsHostAccess(spec) || offersHostAccess(executor)) return executor
   const name = spec.RunOptions?.runtime ?? runtimes.defaultName
   throw new SwarmError('INVALID_ARGUMENT', `runtime "${name}" cannot ${hostAccessText(spec)}`)

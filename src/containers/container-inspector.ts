@@ -47,7 +47,7 @@ export class NodeContainerInspector implements ContainerInspector {
       readRun(directory),
       networkNamespaceOf(container, directory),
     ])
-    const requested = task.spec.RunOptions?.runtime ?? runtimes.defaultName
+    const requested = runtimes.nameFor(container)
     return {
       settings: this.#settings(container),
       startedAt: startedMs === undefined ? undefined : wallTimeText(startedMs),

@@ -73,7 +73,8 @@ export class NodeContainerOperations implements ContainerOperations {
   ): Promise<ProcessSession> {
     const directory = this.#directory(container)
     if (isUp(container)) return (await this.#require(container, 'attach')).attach(directory)
-    const executor = await this.#components.runtimes.select(container.task.spec)
+    const { runtimes } = this.#components
+    const executor = await runtimes.select({ RunOptions: { runtime: runtimes.nameFor(container) } })
     return requireCapability(executor, 'attach').attachAtStart(directory, signal)
   }
 

@@ -3,6 +3,7 @@
  * that it recovers without a daemon restart: the machine may have been busy booting, or a runtime
  * may have been installed since. Until then, it still manages the tasks of an earlier daemon.
  */
+import { Lazy } from '../base/lazy.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import type { BackoffOptions } from '../base/retry-loop.ts'
 import { BridgeTaskNetworks } from './bridge-task-networks.ts'
@@ -45,15 +46,14 @@ export function withBuiltin(
   builtin: () => Executor,
 ): Runtimes {
   const { dataDirectory, runtimes = { added: [] } } = options
-  let context: Promise<RuntimeContext> | undefined
+  const context = new Lazy(() => buildContext(components, options, builtin()))
   return new Runtimes(
     {
       ...components,
       dataDirectory,
       builtin,
       async open(definition) {
-        context ??= buildContext(components, options, builtin())
-        return openRuntime(definition, { ...(await context), builtin: builtin() })
+        return openRuntime(definition, { ...(await context.get()), builtin: builtin() })
       },
     },
     runtimes,

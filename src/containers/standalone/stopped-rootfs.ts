@@ -9,7 +9,6 @@ import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import type { IdMapping } from '../../runtime/shared/id-mapping.ts'
 import { clearRun } from '../../runtime/task-runs.ts'
-import { builtinRuntimeName } from '../../store/tables/node-runtimes.ts'
 import type { RunnerComponents } from '../../agent/task-runner.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
@@ -28,7 +27,10 @@ export interface OpenRoot extends AsyncDisposable {
   readonly mapping?: IdMapping | undefined
 }
 
-/** Builds a plan with only the container's files: no network, user, limits or log. */
+/**
+ * Builds a plan with only the container's files: no network, user, limits or log. It uses the
+ * built-in runtime, because a sandbox would keep the mounts out of the host's reach.
+ */
 export function buildFileAccessPlan(
   definition: ContainerDefinition,
   {
@@ -71,14 +73,8 @@ export async function openFiles(
   plan: TaskPlan,
 ): Promise<string> {
   await volumes?.prepare(plan)
-  // A sandbox would keep the mounts out of the host's reach.
-  const { spec } = plan.task
-  const RunOptions = { ...spec.RunOptions, runtime: builtinRuntimeName(runtimes.builtin) }
-  await runtimes.prepare(
-    { ...plan, task: { ...plan.task, spec: { ...spec, RunOptions } } },
-    { signal },
-  )
-  const withMounts = spec.ContainerSpec.Mounts?.length !== 0
+  await runtimes.prepare(plan, { signal })
+  const withMounts = plan.task.spec.ContainerSpec.Mounts?.length !== 0
   if (!withMounts || (await runtimes.inspect(plan.directory)).state === 'created') {
     return (await runtimes.require(plan.directory, 'copy')).root(plan.directory, { withMounts })
   }

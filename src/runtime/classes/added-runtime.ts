@@ -4,12 +4,12 @@
  */
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { deadline, rejectOnAbort } from '../../base/deadline.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { writeJsonFile } from '../../base/json-file.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
-import type { BackoffOptions } from '../../base/retry-loop.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { RuntimeReport } from '../../store/tables/nodes.ts'
 import type { Executor, TaskPlan } from '../executor.ts'
@@ -21,7 +21,17 @@ import type { RuntimeDefinition } from './runtime-definition.ts'
 /** The directory in the data directory that holds each runtime's test task. */
 export const PROBES_DIRECTORY = 'runtimes'
 
-const RETRY_BACKOFF: BackoffOptions = { backoffMinMs: 2_000, backoffMaxMs: 120_000 }
+const RETRY_MIN_MS = 2_000
+/** The longest wait for a missing program or daemon, which is cheap to look for. */
+const RETRY_ABSENT_MAX_MS = 120_000
+/** The longest wait if the test task itself fails, which costs CPU time and disk writes. */
+const RETRY_BROKEN_MAX_MS = 1_800_000
+
+/** After the runtime has been cleared of one failure, others are blamed on their tasks this long. */
+const TRUST_MS = 60_000
+
+/** How long a stopping daemon waits for a test task. The next daemon removes what is left. */
+const CLOSE_TIMEOUT_MS = 5_000
 
 export interface AddedRuntimeComponents {
   readonly clock: Clock
@@ -39,6 +49,8 @@ export class AddedRuntime {
   readonly definition: RuntimeDefinition
   readonly #components: AddedRuntimeComponents
   readonly #retries: RetryLoop
+  readonly #backoff = { backoffMinMs: RETRY_MIN_MS, backoffMaxMs: RETRY_ABSENT_MAX_MS }
+  #trustedUntilMs = -Infinity
   #report: RuntimeReport
   #opened: Promise<RuntimeClass> | undefined
   #class: RuntimeClass | undefined
@@ -48,7 +60,7 @@ export class AddedRuntime {
     this.#components = components
     this.definition = definition
     this.#report = { name: definition.name, state: 'untried' }
-    this.#retries = new RetryLoop(components, RETRY_BACKOFF, {
+    this.#retries = new RetryLoop(components, this.#backoff, {
       isNeeded: () => this.#report.state === 'failed',
       attempt: () => this.probe(),
     })
@@ -86,9 +98,25 @@ export class AddedRuntime {
     return this.#probing
   }
 
+  /** Tests the runtime after a task has failed to start, so that the scheduler can avoid it. */
+  async recheck(error: unknown): Promise<void> {
+    const { clock } = this.#components
+    const isTrusted = clock.monotonicMs() < this.#trustedUntilMs
+    if (isSwarmError(error, 'INVALID_ARGUMENT')) return
+    if (isTrusted && !isSwarmError(error, 'UNAVAILABLE')) return
+    await this.probe()
+    if (this.#report.state === 'ready') this.#trustedUntilMs = clock.monotonicMs() + TRUST_MS
+  }
+
   async close(): Promise<void> {
+    const { clock, log } = this.#components
     this.#retries.stop()
-    await this.#probing
+    if (this.#probing !== undefined) {
+      using timeout = deadline(clock, CLOSE_TIMEOUT_MS, 'test task')
+      await rejectOnAbort(timeout.signal, this.#probing).catch(() => {
+        log.warn({ runtime: this.definition.name }, 'abandoning a test task')
+      })
+    }
     this.#class?.close?.()
   }
 
@@ -107,7 +135,11 @@ export class AddedRuntime {
     const { random, dataDirectory, remove } = this.#components
     const { name } = this.definition
     try {
-      const { executor, probeProgram } = await this.#open()
+      const { executor, probeProgram, problem } = await this.#open()
+      if (problem !== undefined) {
+        this.#opened = undefined
+        throw problem
+      }
       const probed: Parameters<typeof runProbe>[0] = {
         prepare: (plan, options) => this.prepare(plan, options),
         start: (plan) => executor.start(plan),
@@ -121,16 +153,22 @@ export class AddedRuntime {
     } catch (error) {
       // Without the test task's ID, the same failure does not cause another log entry.
       const problem = truncateReportText(formatProbeError(error).replaceAll(/[\da-z]{25}/g, 'ID'))
+      const isAbsent = isSwarmError(error, 'UNAVAILABLE')
+      this.#backoff.backoffMaxMs = isAbsent ? RETRY_ABSENT_MAX_MS : RETRY_BROKEN_MAX_MS
+      const isNew = this.#report.state !== 'failed'
       this.#setReport({ name, state: 'failed', problem })
-      if (this.#class?.isProvisional === true) this.#opened = undefined
-      this.#retries.nudge()
+      if (isNew) this.#retries.nudge()
     }
   }
 
   #setReport(report: RuntimeReport): void {
     const { log, onChange } = this.#components
     const { name: runtime, state, problem } = report
-    if (state === this.#report.state && problem === this.#report.problem) return
+    // Every change is logged and replicated, so a new timestamp or PID in the text does not count.
+    const [before, after] = [this.#report.problem, problem].map((text) =>
+      text?.replaceAll(/\w*\d\w*/g, ''),
+    )
+    if (state === this.#report.state && before === after) return
     this.#report = report
     if (state === 'ready') log.info({ runtime }, 'runtime is available')
     else log.warn({ runtime, problem }, 'runtime does not work')

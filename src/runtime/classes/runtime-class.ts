@@ -25,8 +25,8 @@ export interface RuntimeClass {
   readonly executor: Executor
   /** The program of the test task, if it is not a native one. It must exit with 7. */
   readonly probeProgram?: Uint8Array
-  /** Whether the executor only serves existing tasks. The runtime is opened again for each test. */
-  readonly isProvisional?: boolean
+  /** Why the executor only serves existing tasks. The runtime is opened again for the next test. */
+  readonly problem?: Error
   /** Closes connections and stops timers when the daemon stops. Tasks keep running. */
   close?(): void
 }

@@ -1,15 +1,17 @@
 import { existsSync } from 'node:fs'
-import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { SwarmError } from '../../base/errors.ts'
 import { firstMissing, testUnless } from '../../base/testing/needs.ts'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
 import type { TaskPlan } from '../executor.ts'
 import { COMPONENTS, chooseTestExecutor, missingContainerSupport } from '../testing/executors.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { testPlan } from '../testing/test-plans.ts'
+import { AddedRuntime } from './added-runtime.ts'
 import { parseRuntimeFlags } from './runtime-definition.ts'
 import type { RuntimeOptions } from './runtime-definition.ts'
 import { Runtimes } from './runtimes.ts'
@@ -120,4 +122,53 @@ withContainers('a missing or broken runtime refuses tasks until it works', async
   isInstalled = true
   await until(() => state() === 'ready')
   t.is(changes, 1)
+})
+
+withContainers('a later default does not apply to a standalone container', async (t) => {
+  const runtimes = open(t, flags(['other'], { defaultName: 'other' }))
+  const plan = { ...(await planFor(undefined)), local: {} }
+  t.teardown(() => runtimes.remove(plan.directory))
+  await runtimes.prepare(plan, { signal: timeoutSignal() })
+  t.is(await runtimes.of(plan.directory), builtin)
+})
+
+withContainers('the test task of a runtime that is no longer offered is removed', async (t) => {
+  const plan = await planFor(undefined)
+  const directory = join(dataDirectory, 'runtimes/former/probe', plan.task.id, plan.task.id)
+  await mkdir(directory, { recursive: true })
+  await builtin.prepare({ ...plan, directory }, { signal: timeoutSignal() })
+  await open(t, flags([])).probe()
+  t.false((await readdir(join(dataDirectory, 'runtimes'))).includes('former'))
+})
+
+/** A runtime that fails each test with the next of `problems`. */
+function failing(t: ExecutionContext, problems: string[], onChange = () => {}): AddedRuntime {
+  const runtime = new AddedRuntime(
+    {
+      ...COMPONENTS,
+      dataDirectory,
+      open: () => Promise.reject(new Error(problems.shift())),
+      remove: () => Promise.resolve(),
+      onChange,
+    },
+    { kind: 'oci', name: 'other', program: 'other', args: [] },
+  )
+  t.teardown(() => runtime.close())
+  return runtime
+}
+
+test('a failure that only has a new timestamp or PID is not reported again', async (t) => {
+  const reported: unknown[] = []
+  const problems = ['time="10:00:01Z" pid 98: bad', 'time="10:00:12Z" pid 104: bad', 'worse']
+  const runtime = failing(t, [...problems], () => void reported.push(runtime.report.problem))
+  for (const _ of problems) await runtime.probe()
+  t.deepEqual(reported, [problems[0], problems[2]])
+})
+
+test('a task that fails causes a test, unless its settings were refused', async (t) => {
+  const runtime = failing(t, ['broken'])
+  await runtime.recheck(new SwarmError('INVALID_ARGUMENT', 'no devices'))
+  t.is(runtime.report.state, 'untried')
+  await runtime.recheck(new SwarmError('RUNTIME_FAILED', 'cannot start'))
+  t.is(runtime.report.state, 'failed')
 })

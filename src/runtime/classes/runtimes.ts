@@ -16,6 +16,7 @@ import { isRecord } from '../../store/plain-value.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { builtinRuntimeName, resolveRuntimeName } from '../../store/tables/node-runtimes.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { Capabilities, CheckOptions } from '../capabilities.ts'
 import type {
   CheckResult,
@@ -61,6 +62,9 @@ const ACTIONS: Readonly<Record<keyof Capabilities, string>> = {
   security: 'describe its confinement',
 }
 
+/** The directory of the remapped test task. No runtime can have this name. */
+const USERNS_PROBE = '_userns'
+
 type Selection = Pick<TaskSpec, 'RunOptions'>
 
 export class Runtimes implements TaskLifecycle, AsyncDisposable {
@@ -76,8 +80,7 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     this.#components = components
     this.#defaultName = defaultName
     this.#offered = [...added, WASM].map((definition) => this.#create(definition))
-    // No runtime can have this name.
-    const probeDirectory = join(components.dataDirectory, PROBES_DIRECTORY, '_userns')
+    const probeDirectory = join(components.dataDirectory, PROBES_DIRECTORY, USERNS_PROBE)
     const onChange = (): void => this.#notify()
     this.remapping = new Remapping({ ...components, probeDirectory, onChange }, remap)
   }
@@ -91,6 +94,12 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     return this.#defaultName ?? builtinRuntimeName(this.builtin)
   }
 
+  /** The name of the default runtime, unless it is known to run ordinary containers. */
+  get defaultSandbox(): string | undefined {
+    const added = this.#offered.find(({ definition }) => definition.name === this.#defaultName)
+    return added?.report.isolation === 'container' ? undefined : added?.definition.name
+  }
+
   get logs(): TaskLogs {
     return this.builtin.logs
   }
@@ -99,7 +108,12 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   async probe(): Promise<void> {
     const added = this.#offered.filter(({ definition }) => definition !== WASM)
     const probed = [...added, ...(this.remapping.isDefault ? [this.remapping] : [])]
-    await Promise.all(probed.map((item) => item.probe()))
+    // The other runtimes remove what an interrupted test has left when they are tested again.
+    const names = [USERNS_PROBE, ...this.#offered.map(({ definition }) => definition.name)]
+    const cleanup = this.removeProbes(names).catch((error: unknown) => {
+      this.#components.log.warn({ err: error }, 'cannot remove the test task of a former runtime')
+    })
+    await Promise.all([cleanup, ...probed.map((item) => item.probe())])
   }
 
   /** Returns the fields of the node's description that list its runtimes. */
@@ -133,6 +147,20 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
    */
   async select(spec: Selection): Promise<Executor> {
     return (await this.#find(spec)?.ready()) ?? this.builtin
+  }
+
+  /**
+   * Returns the name of the runtime for a task's next run. A standalone container names its runtime
+   * unless it was created with the built-in one, so a later default does not apply to it.
+   */
+  nameFor({ task, local }: { readonly task: Task; readonly local?: object | undefined }): string {
+    const implied = local === undefined ? this.defaultName : builtinRuntimeName(this.builtin)
+    return task.spec.RunOptions?.runtime ?? implied
+  }
+
+  /** Whether the runtime that would run a task has failed its latest test. */
+  isFailing(spec: Selection): boolean {
+    return this.#find(spec)?.report.state === 'failed'
   }
 
   /** Returns the executor that prepared the task in `directory`. */
@@ -173,7 +201,7 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
 
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
     const { directory } = plan
-    const runtime = this.#find(plan.task.spec)
+    const runtime = this.#find({ RunOptions: { runtime: this.nameFor(plan) } })
     const complete = await this.remapping.apply(plan, (await runtime?.ready()) ?? this.builtin)
     if ((await this.#owner(directory)) !== runtime) {
       await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
@@ -183,14 +211,17 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     try {
       await (runtime ?? this.builtin).prepare(complete, options)
     } catch (error) {
-      // The runtime itself may have broken, and then the scheduler should avoid this node.
-      if (!options.signal.aborted) await runtime?.probe()
+      if (!options.signal.aborted) await runtime?.recheck(error)
       throw error
     }
   }
 
   async start(plan: TaskPlan): ReturnType<TaskLifecycle['start']> {
-    const started = await (await this.of(plan.directory)).start(plan)
+    const executor = await this.of(plan.directory)
+    const started = await executor.start(plan).catch(async (error: unknown) => {
+      await (await this.#owner(plan.directory))?.recheck(error)
+      throw error
+    })
     if (existsSync(join(plan.directory, ID_MAPPING_FILE))) {
       const { Staging } = await import('../userns/staging.ts')
       new Staging(plan.directory).close()
@@ -222,11 +253,14 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     await (await this.of(directory)).remove(directory)
   }
 
-  /** Removes the test tasks of an earlier daemon. No test may be in progress. */
-  async removeProbes(): Promise<void> {
+  /** Removes the test tasks of an earlier daemon. Only `exceptions` may be under test. */
+  async removeProbes(exceptions: readonly string[] = []): Promise<void> {
     const root = join(this.#components.dataDirectory, PROBES_DIRECTORY)
     for (const name of existsSync(root) ? await readdir(root) : []) {
+      // A runtime may have further directories, named NAME+PURPOSE.
+      if (exceptions.includes(name.replace(/\+.*/, ''))) continue
       await removeProbes(this, join(root, name))
+      await rm(join(root, name), { recursive: true, force: true })
     }
   }
 

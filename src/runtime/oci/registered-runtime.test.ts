@@ -37,6 +37,7 @@ withContainers('a runtime that cannot work says why and leaves nothing behind', 
   const problems = {
     'no-such-runtime': /no-such-runtime is not installed in /,
     '/bin/false': /does not work on this node: /,
+    '/dev/null': /does not work on this node: /,
     '/bin/true --root=/tmp': /option --root=\/tmp: Skein manages/,
   }
   for (const [index, [command, message]] of Object.entries(problems).entries()) {

@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { writeJsonFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { TOOL_PATH, runCommand } from '../../host/run-command.ts'
@@ -45,12 +45,13 @@ export async function openOciRuntime(
     return { executor: await identify(definition, found, context) }
   } catch (error) {
     // Existing tasks are handled with the fewest assumptions until the runtime works again.
-    const refuse = (): Promise<never> =>
-      Promise.reject(new SwarmError('UNAVAILABLE', formatProbeError(error)))
+    const code = isSwarmError(error) ? error.code : 'RUNTIME_FAILED'
+    const problem = new SwarmError(code, formatProbeError(error))
+    const refuse = (): Promise<never> => Promise.reject(problem)
     const monitor: Monitor = { name: 'conmon', create: refuse, start: refuse }
     const { opaqueSandbox } = await import('../sandbox/opaque-sandbox.ts')
     const parts = { runtime: found, monitor, sandbox: opaqueSandbox(found) }
-    return { executor: createExecutor(name, parts, context), isProvisional: true }
+    return { executor: createExecutor(name, parts, context), problem }
   }
 }
 

@@ -139,10 +139,7 @@ function signalStart(fifo: string): boolean {
 
 /** Kills and deletes a container, including its cgroup. Does nothing if it does not exist. */
 export async function deleteContainer(runtime: OciRuntime, id: string): Promise<void> {
-  if (!existsSync(runtime.path)) return
-  const result = await runCommand(runtimeCommand(runtime, 'delete', '--force', id))
-  if (result.code === 0 || isNotFoundError(result.stderr) || !hasState(runtime, id)) return
-  throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
+  await runIfExists(runtime, ['delete', '--force'], id)
 }
 
 /** Queries the runtime for a container's state. Returns undefined if it does not exist. */
@@ -150,13 +147,9 @@ export async function containerState(
   runtime: OciRuntime,
   id: string,
 ): Promise<RuntimeState | undefined> {
-  if (!existsSync(runtime.path)) return undefined
-  const result = await runCommand(runtimeCommand(runtime, 'state', id))
-  if (result.code !== 0) {
-    if (isNotFoundError(result.stderr) || !hasState(runtime, id)) return undefined
-    throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
-  }
-  const state: unknown = JSON.parse(result.stdout)
+  const output = await runIfExists(runtime, ['state'], id)
+  if (output === undefined) return undefined
+  const state: unknown = JSON.parse(output)
   if (typeof state !== 'object' || state === null) return undefined
   if (!('status' in state) || typeof state.status !== 'string') return undefined
   const pid = 'pid' in state && typeof state.pid === 'number' ? state.pid : 0
@@ -164,9 +157,27 @@ export async function containerState(
 }
 
 /**
- * A runtime that fails every command, because of a wrong option for example, must not keep a task
- * that it never created from being removed.
+ * Runs a command on a container and returns its output, or undefined if there is no such container.
+ * A runtime that has a wrong option, or cannot be executed at all, must not keep a task that it
+ * never created from being removed.
  */
+async function runIfExists(
+  runtime: OciRuntime,
+  args: readonly string[],
+  id: string,
+): Promise<string | undefined> {
+  if (!existsSync(runtime.path)) return undefined
+  try {
+    const { code, stdout, stderr } = await runCommand(runtimeCommand(runtime, ...args, id))
+    if (code === 0) return stdout
+    if (isNotFoundError(stderr)) return undefined
+    throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${stderr.trim()}`)
+  } catch (error) {
+    if (hasState(runtime, id)) throw error
+    return undefined
+  }
+}
+
 function hasState({ stateRoot }: OciRuntime, id: string): boolean {
   return existsSync(stateRoot) && readdirSync(stateRoot).some((name) => name.includes(id))
 }

@@ -80,7 +80,8 @@ export function openWasmRuntime(
     remove: (directory) => builtin.remove(directory),
     dispose: () => builtin.dispose(),
   }
-  return { executor, probeProgram: PROBE_MODULE }
+  if (builtin.isolation === 'container') return { executor, probeProgram: PROBE_MODULE }
+  return { executor, problem: new SwarmError('UNAVAILABLE', 'neither crun nor runc works') }
 }
 
 /** A signal would be lost if it reached the host before its handlers, of which SIGPWR's is last. */
