@@ -39,18 +39,10 @@ import type { ContractGuard } from './partition/contract-guard.ts'
 import type { PartitionContracts } from './partition/partition-contracts.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
+import { planRetryDelayMs } from './plan-retries.ts'
 import { watchTask } from './task-watch.ts'
 import type { TaskProcess, WatchComponents } from './task-watch.ts'
 import type { RunObserver } from './run-observer.ts'
-
-/** Delay before retrying an image that no reachable peer has. */
-const IMAGE_RETRY_MS = 2_000
-
-/**
- * Maximum number of attempts to fetch an unavailable image. After that, the task is rejected and
- * can be rescheduled.
- */
-const IMAGE_ATTEMPTS_MAX = 5
 
 const NANOSECONDS_PER_MS = 1e6
 
@@ -369,19 +361,17 @@ export class TaskRunner {
     }
   }
 
-  /**
-   * Builds the task's plan. Retries a few times, because the peer that has the image may be briefly
-   * offline.
-   */
   async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {
+    const { runtimes, clock } = this.#components
     for (let attempt = 1; ; attempt += 1) {
       try {
         return await this.#components.plan(this.#record, signal)
       } catch (error) {
-        if (!isSwarmError(error, 'UNAVAILABLE') || attempt >= IMAGE_ATTEMPTS_MAX) throw error
+        const delayMs = planRetryDelayMs(runtimes, this.#record, { error, attempt })
+        if (delayMs === undefined) throw error
         await this.#transition('preparing', { err: errorText(error) })
+        await delay(clock, delayMs, signal)
       }
-      await delay(this.#components.clock, IMAGE_RETRY_MS, signal)
     }
   }
 
