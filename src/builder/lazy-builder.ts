@@ -18,6 +18,7 @@ interface LazyComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly store: ImageStore
+  readonly runtimes?: { readonly defaultSandbox: string | undefined }
 }
 
 /** Returns the directory of the build cache and of the builds in progress. */

@@ -42,6 +42,7 @@ const BUILDS_MAX = 32
 interface BuilderComponents extends ImageSources {
   readonly clock: Clock
   readonly log: Logger
+  readonly runtimes?: { readonly defaultSandbox: string | undefined }
 }
 
 /** A build whose context has arrived. */
@@ -129,6 +130,11 @@ export class NodeBuilder implements Builder {
         planBuild(parsed, { target, buildArgs, platform, host }),
       )
       for (const plan of plans) assertSupported(plan, version)
+      const sandbox = this.#components.runtimes?.defaultSandbox
+      if (sandbox !== undefined && plans.some(runsPrograms)) {
+        const reason = `builds do not use this node's default runtime, "${sandbox}"`
+        request.onOutput(`[Warning] RUN steps use an ordinary container: ${reason}\n`)
+      }
       if (this.#isStorageBusy)
         request.onOutput('Waiting for another build on this node to finish\n')
       return await this.#storageLock.run(signal, () =>
@@ -195,6 +201,10 @@ function parsePlatforms(names: readonly string[], host: Platform): readonly Plat
     )
   }
   return platforms.size === 0 ? [host] : [...platforms.values()]
+}
+
+function runsPrograms({ stages }: BuildPlan): boolean {
+  return stages.some(({ steps }) => steps.some(({ instruction }) => instruction.keyword === 'RUN'))
 }
 
 function isDiskFull(error: unknown): boolean {

@@ -41,7 +41,10 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   if (registryEndpoint !== undefined) started.use(registryEndpoint)
 
   const builder = started.use(
-    new LazyBuilder({ ...base, store: engine.images }, options.dataDirectory),
+    new LazyBuilder(
+      { ...base, store: engine.images, runtimes: engine.runtimes },
+      options.dataDirectory,
+    ),
   )
   const stacks = started.use(new LazyStacks(base))
   const monitoring = await openMonitoring(startup, node, shared)
