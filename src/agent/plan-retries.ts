@@ -13,7 +13,7 @@ const RUNTIME_RETRY_MS = 15_000
 
 /**
  * Returns the delay before the next attempt, or undefined to reject the task. A task that the node
- * has restarted on its own keeps waiting for its runtime, because no leader is there to replace it.
+ * has restarted on its own keeps waiting for its runtime, because no leader can replace it.
  */
 export function planRetryDelayMs(
   runtimes: Pick<Runtimes, 'isFailing'>,

@@ -27,7 +27,7 @@ const RETRY_ABSENT_MAX_MS = 120_000
 /** The longest wait if the test task itself fails, which costs CPU time and disk writes. */
 const RETRY_BROKEN_MAX_MS = 1_800_000
 
-/** After the runtime has been cleared of one failure, others are blamed on their tasks this long. */
+/** How long failing tasks cause no further test after the runtime has passed one. */
 const TRUST_MS = 60_000
 
 /** How long a stopping daemon waits for a test task. The next daemon removes what is left. */
@@ -164,7 +164,7 @@ export class AddedRuntime {
   #setReport(report: RuntimeReport): void {
     const { log, onChange } = this.#components
     const { name: runtime, state, problem } = report
-    // Every change is logged and replicated, so a new timestamp or PID in the text does not count.
+    // Every change is logged and replicated, so a new timestamp or PID alone does not count.
     const [before, after] = [this.#report.problem, problem].map((text) =>
       text?.replaceAll(/\w*\d\w*/g, ''),
     )
