@@ -44,7 +44,7 @@ export async function buildRemappedSpec(
   const { plan, user, devices } = inputs
   // The runtime would only report "invalid argument" for an ID that the namespace lacks.
   for (const gid of user.additionalGids) withHostOwner({ uid: user.uid, gid }, mapping)
-  for (const terminal of devices.mounts ?? []) await assertAccessible(terminal, mapping)
+  for (const terminal of devices.mounts ?? []) await assertAccessible(terminal, user, mapping)
   const staging = new Staging(plan.directory)
   await staging.create(mounter)
   makeNode(Buffer.from(privateNullPath(plan.directory)), 0o600, NULL_DEVICE)
@@ -86,7 +86,7 @@ async function userNamespaceEntry(
   throw new SwarmError(
     'INVALID_ARGUMENT',
     'a remapped container can share namespaces with only one container, which must be remapped ' +
-      'too; add --network container:NAME to --pid, or use --userns=host',
+      'too; add --network container:NAME to --pid or --ipc, or use --userns=host',
   )
 }
 
@@ -124,10 +124,18 @@ async function stageMount(
 }
 
 /** A pseudo-terminal can be neither copied nor idmapped, so the host's permissions apply to it. */
-async function assertAccessible({ source }: OciMount, mapping: IdMapping): Promise<void> {
+async function assertAccessible(
+  { source }: OciMount,
+  user: SpecInputs['user'],
+  mapping: IdMapping,
+): Promise<void> {
   const stats = await stat(source)
-  const { uid } = withHostOwner(ROOT, mapping)
-  if (stats.uid === uid || (stats.mode & 0o006) !== 0) return
+  const { uid, gid } = withHostOwner(user, mapping)
+  const groups = [
+    gid,
+    ...user.additionalGids.map((id) => withHostOwner({ ...ROOT, gid: id }, mapping).gid),
+  ]
+  if (stats.uid === uid || groups.includes(stats.gid) || (stats.mode & 0o006) !== 0) return
   const reason = 'a remapped container may not open this pseudo-terminal'
   const advice = `run "chown ${uid} ${source}" on the node, or ${OPT_OUT_ADVICE}`
   throw new SwarmError('INVALID_ARGUMENT', `device ${source}: ${reason}; ${advice}`)

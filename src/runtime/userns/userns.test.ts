@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, statSync } from 'node:fs'
+import { existsSync, readFileSync, readlinkSync, statSync } from 'node:fs'
 import { chmod, chown, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,6 +12,7 @@ import { mountsIn } from '../../volumes/volume-mount.ts'
 import { bridgeName } from '../bridge-task-networks.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 import type { InjectedFile } from '../executor.ts'
+import { Terminal } from '../operations/terminal.ts'
 import { COMPONENTS, runtimesOf } from '../testing/executors.ts'
 import { readOutput, runTask, startTask, untilOutput } from '../testing/executor-conformance.ts'
 import { HOST_GID, HOST_UID, openRemappedFixture } from '../testing/remapped-fixture.ts'
@@ -181,6 +182,24 @@ withRemapping('a device belongs to the container’s root', async (t) => {
   const script = 'stat -c %u:%g /dev/meter; head -c 3 /dev/meter | wc -c'
   t.deepEqual(await outputOf(t, { script, local: { devices } }), ['0:0', '3'])
 })
+
+withRemapping(
+  'a pseudo-terminal is refused until it belongs to the container’s user',
+  async (t) => {
+    const terminal = Terminal.open({ rows: 24, columns: 80 })
+    t.teardown(() => terminal.output.destroy())
+    const source = readlinkSync(`/proc/self/fd/${terminal.descriptor}`)
+    const options = {
+      script: 'echo ping >/dev/sensor && echo written',
+      container: { User: '7' },
+      local: { devices: [{ source, target: '/dev/sensor', access: 'rw' }] },
+    }
+    const message = new RegExp(`run "chown ${HOST_UID + 7} ${source}"`)
+    await t.throwsAsync(startTask(t, fixture(), options), { code: 'INVALID_ARGUMENT', message })
+    await chown(source, HOST_UID + 7, 0)
+    t.deepEqual(await outputOf(t, options), ['written'])
+  },
+)
 
 withRemapping('a user outside the range is refused', async (t) => {
   const start = startTask(t, fixture(), { container: { User: '70000' } })
