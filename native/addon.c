@@ -492,6 +492,7 @@ NAPI_MODULE_INIT() {
       {"borrow", NULL, js_borrow, NULL, NULL, NULL, napi_enumerable, NULL},
       {"run", NULL, js_run, NULL, NULL, NULL, napi_enumerable, NULL},
       {"replaceMount", NULL, js_replace_mount, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"copyMount", NULL, js_copy_mount, NULL, NULL, NULL, napi_enumerable, NULL},
       {"bootTimeMs", NULL, js_boot_time_ms, NULL, NULL, NULL, napi_enumerable, NULL},
       {"externalString", NULL, js_external_string, NULL, NULL, NULL, napi_enumerable, NULL},
       {"limitArenas", NULL, js_limit_arenas, NULL, NULL, NULL, napi_enumerable, NULL},

@@ -167,6 +167,7 @@ napi_value js_run(napi_env env, napi_callback_info info);
 
 /* replace.c */
 napi_value js_replace_mount(napi_env env, napi_callback_info info);
+napi_value js_copy_mount(napi_env env, napi_callback_info info);
 
 /* clock.c */
 napi_value js_boot_time_ms(napi_env env, napi_callback_info info);

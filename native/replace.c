@@ -5,6 +5,8 @@
  *
  * On Linux 6.5 and later, the new file is mounted beneath the old one, which is then unmounted. On
  * older kernels it is mounted on top.
+ *
+ * Also copies a mount out of a container, since a bind mount cannot cross mount namespaces.
  */
 #define _GNU_SOURCE
 #include "native.h"
@@ -36,7 +38,7 @@ struct replacement {
   struct job base;
   int32_t pid;
   char *source, *target;
-  int tree; /* the new file, as a detached mount */
+  int tree; /* the source, as a detached mount */
 };
 
 static int open_proc_entry(const struct replacement *job, const char *name, int flags) {
@@ -83,6 +85,22 @@ static int replace_run(struct job *base) {
   return run_on_new_thread(replace_in_container, job);
 }
 
+static int clone_in_container(void *argument) {
+  struct replacement *job = argument;
+  int result = enter(job);
+  if (result < 0) return result;
+  job->tree = (int)syscall(NR_OPEN_TREE, AT_FDCWD, job->source, TREE_CLONE | O_CLOEXEC);
+  return job->tree < 0 ? -errno : 0;
+}
+
+static int copy_run(struct job *base) {
+  struct replacement *job = (struct replacement *)base;
+  int result = run_on_new_thread(clone_in_container, job);
+  if (result < 0) return result;
+  if (syscall(NR_MOVE_MOUNT, job->tree, "", AT_FDCWD, job->target, FROM_EMPTY_PATH) < 0) return -errno;
+  return mount(NULL, job->target, NULL, MS_PRIVATE, NULL) < 0 ? -errno : 0;
+}
+
 static napi_value replace_value(napi_env env, struct job *base) {
   (void)base;
   napi_value value;
@@ -98,15 +116,14 @@ static void replace_release(napi_env env, struct job *base) {
   free(job);
 }
 
-/* replaceMount(pid, source, target): Promise<void>; `target` is relative to the process's root */
-napi_value js_replace_mount(napi_env env, napi_callback_info info) {
+static napi_value start_job(napi_env env, napi_callback_info info, const char *name,
+                            int (*run)(struct job *)) {
   napi_value arguments[3];
   int source_error, target_error;
   if (!read_arguments(env, info, 3, arguments)) return NULL;
   struct replacement *job = calloc(1, sizeof *job);
-  if (job == NULL) return throw_errno(env, ENOMEM, "replaceMount");
-  job->base = (struct job){.name = "replaceMount", .run = replace_run, .value = replace_value,
-                           .release = replace_release};
+  if (job == NULL) return throw_errno(env, ENOMEM, name);
+  job->base = (struct job){.name = name, .run = run, .value = replace_value, .release = replace_release};
   job->tree = -1;
   job->source = read_text(env, arguments[1], &source_error);
   job->target = read_text(env, arguments[2], &target_error);
@@ -116,5 +133,15 @@ napi_value js_replace_mount(napi_env env, napi_callback_info info) {
     error = error == 0 ? EINVAL : error;
   if (error == 0) return job_start(env, &job->base);
   replace_release(env, &job->base);
-  return throw_errno(env, error, "replaceMount");
+  return throw_errno(env, error, name);
+}
+
+/* replaceMount(pid, source, target): Promise<void>; `target` is relative to the process's root */
+napi_value js_replace_mount(napi_env env, napi_callback_info info) {
+  return start_job(env, info, "replaceMount", replace_run);
+}
+
+/* copyMount(pid, source, target): Promise<void>; `source` is relative to the process's root */
+napi_value js_copy_mount(napi_env env, napi_callback_info info) {
+  return start_job(env, info, "copyMount", copy_run);
 }

@@ -156,6 +156,18 @@ dockerTest('cp, diff, commit, export and restart keep the container’s owners',
   t.is(await dockerOk('exec', 'box', 'sh', '-c', owners), '12:34\n0:0\n0:0\n0:0\n')
 })
 
+remapTest('a container that joins an IPC namespace shares its /dev/shm', async (t) => {
+  for (const mode of ['host', 'remap']) {
+    await skeinOk(plain, 'run', '-d', '--name', mode, '--userns', mode, ...SLEEP)
+    await shell(plain, mode, 'echo first >/dev/shm/note')
+    const flags = ['--userns', mode, `--ipc=container:${mode}`, `--network=container:${mode}`]
+    const append = ['--entrypoint=sh', IMAGE, '-c', 'echo second >>/dev/shm/note']
+    await skeinOk(plain, 'run', '--rm', ...flags, ...append)
+    t.is(await shell(plain, mode, 'cat /dev/shm/note'), 'first\nsecond', mode)
+    await skeinOk(plain, 'rm', '-f', mode)
+  }
+})
+
 dockerTest('a container can share the namespaces of another, but not the host’s', async (t) => {
   const run = (...flags: string[]) =>
     docker(remapping, 'run', '--rm', ...flags, '--entrypoint=cat', IMAGE, '/proc/1/cmdline')

@@ -170,7 +170,7 @@ export class ContainerBundles implements SecurityCapability {
       writeMemoryFiles(plan.directory, plan.files ?? []),
       resolveSpecMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
     ])
-    const mounts = await this.#subpaths.pin(plan.task.id, requested)
+    const mounts = await this.#subpaths.pin(plan.task.id, requested, plan.namespaces?.ipc)
     if (labels !== undefined) {
       const sources = [...etcFiles, ...injected].map(({ source }) => source)
       await relabel(labels.files, sources)

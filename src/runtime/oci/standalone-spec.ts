@@ -35,13 +35,10 @@ export function applyMountSettings(
   })
 }
 
-/**
- * Builds the /dev/shm mount. If the container shares an IPC namespace, this is a bind mount of the
- * /dev/shm of that namespace's owner.
- */
+/** Builds the /dev/shm mount. `subpath-mounts.ts` provides that of another container. */
 function buildShmMount(base: OciMount, ipc: string | undefined, sizeBytes: number): OciMount {
-  if (ipc !== undefined) {
-    const source = ipc === '' ? '/dev/shm' : ipc.replace(/ns\/ipc$/, 'root/dev/shm')
+  if (ipc === '') {
+    const source = '/dev/shm'
     return { destination: base.destination, type: 'bind', source, options: ['rbind', 'rprivate'] }
   }
   if (sizeBytes === 0) return base

@@ -14,6 +14,7 @@ import { join } from 'node:path'
 import { runTool } from '../../host/run-command.ts'
 import type { Mounter } from '../../host/mount.ts'
 import type { OciMount, TaskMount } from '../shared/mounts.ts'
+import { copyMount } from '../shared/replace-mount.ts'
 import { openSubpath } from '../shared/volumes.ts'
 
 /** Mounts and unmounts the subpaths of this node's containers. */
@@ -28,9 +29,10 @@ export class SubpathMounts {
 
   /**
    * Bind-mounts each subpath at a fixed path, and returns the mounts with those paths as sources.
-   * @throws INVALID_ARGUMENT
+   * A task that joins another container's IPC namespace also gets that container's /dev/shm.
+   * @throws INVALID_ARGUMENT, UNAVAILABLE
    */
-  async pin(taskId: string, mounts: readonly TaskMount[]): Promise<OciMount[]> {
+  async pin(taskId: string, mounts: readonly TaskMount[], ipcNamespace = ''): Promise<OciMount[]> {
     const pinned: OciMount[] = []
     for (const { subpath, ...mount } of mounts) {
       if (subpath === undefined) {
@@ -45,7 +47,19 @@ export class SubpathMounts {
       await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [directory.descriptor] })
       pinned.push({ ...mount, source })
     }
-    return pinned
+    if (pinned.some(({ destination }) => destination === '/dev/shm')) return pinned
+    return [...pinned, ...(await this.#pinSharedMemory(taskId, ipcNamespace))]
+  }
+
+  /** A runtime cannot bind `/proc/PID/root/dev/shm`, which is in another mount namespace. */
+  async #pinSharedMemory(taskId: string, ipcNamespace: string): Promise<OciMount[]> {
+    const [, pid] = /^\/proc\/(\d+)\//.exec(ipcNamespace) ?? []
+    if (pid === undefined) return []
+    const source = join(this.#directory, taskId, 'shm')
+    await mkdir(source, { recursive: true, mode: 0o700 })
+    await copyMount(Number(pid), '/dev/shm', source)
+    const options = ['bind', 'rprivate', 'nosuid', 'noexec', 'nodev']
+    return [{ destination: '/dev/shm', type: 'bind', source, options }]
   }
 
   /** Undoes {@link pin}, even if that was interrupted. Idempotent. */

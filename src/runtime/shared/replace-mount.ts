@@ -1,10 +1,11 @@
-/** Replaces files that are mounted in a running container (`native/replace.c`). */
+/** Replaces and copies the mounts of a running container (`native/replace.c`). */
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 
 interface ReplaceMountAddon {
   replaceMount(pid: number, source: string, target: string): Promise<void>
+  copyMount(pid: number, source: string, target: string): Promise<void>
 }
 
 /** Whether this host can replace mounts. That requires the addon, root and mount_setattr(2). */
@@ -18,13 +19,31 @@ export function canReplaceMounts(): boolean {
  * @throws UNAVAILABLE
  */
 export async function replaceMount(pid: number, source: string, target: string): Promise<void> {
-  const addon = tryLoadAddon()
-  if (addon === undefined) throw new SwarmError('UNAVAILABLE', 'the netlink addon is not built')
+  const addon = requireAddon()
   try {
     await addon.replaceMount(pid, source, target)
   } catch (cause) {
     throw new SwarmError('UNAVAILABLE', `cannot replace ${target}: ${errorText(cause)}`)
   }
+}
+
+/**
+ * Mounts the directory `source` of process `pid` at `target` on the host. Needs Linux 5.2.
+ * @throws UNAVAILABLE
+ */
+export async function copyMount(pid: number, source: string, target: string): Promise<void> {
+  const addon = requireAddon()
+  try {
+    await addon.copyMount(pid, source, target)
+  } catch (cause) {
+    throw new SwarmError('UNAVAILABLE', `cannot share ${source}: ${errorText(cause)}`)
+  }
+}
+
+function requireAddon(): ReplaceMountAddon {
+  const addon = tryLoadAddon()
+  if (addon !== undefined) return addon
+  throw new SwarmError('UNAVAILABLE', 'the netlink addon is not built')
 }
 
 function tryLoadAddon(): ReplaceMountAddon | undefined {
