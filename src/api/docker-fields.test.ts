@@ -49,11 +49,13 @@ function hostConfigFields(names: string): readonly string[] {
 const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'control/commands/commands.ts': [
     ...['service.Name', 'node.Name', 'node.Role', 'service.EndpointSpec.Mode'],
-    ...['TargetPort', 'PublishedPort', 'PublishMode'].map(
-      (field) => `service.EndpointSpec.Ports[].${field}`,
-    ),
   ],
-  'control/allocator/published-ports.ts': ['service.EndpointSpec.Ports[].Protocol'],
+  'control/allocator/published-ports.ts': [
+    'Protocol',
+    'TargetPort',
+    'PublishedPort',
+    'PublishMode',
+  ].map((field) => `service.EndpointSpec.Ports[].${field}`),
   'control/allocator/ingress.ts': ['network.Ingress'],
   'store/tables/networks.ts': ['network.Attachable'],
   'control/orchestrator/jobs.ts': ['service.Mode.ReplicatedJob'],
