@@ -8,6 +8,7 @@ import type { ChildProcess } from 'node:child_process'
 import { closeSync, fchmodSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { loadNative } from './addon.ts'
+import { nullStream } from './null-stream.ts'
 
 /** Lets the program reopen a pipe after it has switched users. Pipes have no path to protect. */
 const PIPE_MODE = 0o666
@@ -19,7 +20,7 @@ interface PipeAddon {
 
 interface SpawnOptions {
   readonly env: Readonly<Record<string, string>>
-  /** If false, the process reads from /dev/null. */
+  /** If false, the process reads from a null device. */
   readonly hasInput: boolean
 }
 
@@ -42,7 +43,7 @@ export function spawnWithPipes(
   const options = { detached: true, env: { ...env } }
   const addon = loadNative()
   if (addon.type === 'absent') {
-    const child = spawn(file, args, { ...options, stdio: [hasInput ? 'pipe' : 'ignore'] })
+    const child = spawn(file, args, { ...options, stdio: [hasInput ? 'pipe' : nullStream()] })
     const [stdin, stdout, stderr] = child.stdio as unknown as [Socket | null, Socket, Socket]
     return { child, stdin: stdin ?? undefined, stdout, stderr }
   }
@@ -56,7 +57,7 @@ export function spawnWithPipes(
   }
   const input = hasInput ? open('to child') : undefined
   const [output, errors] = [open('from child'), open('from child')]
-  const stdio = [input?.descriptor ?? 'ignore', output.descriptor, errors.descriptor] as const
+  const stdio = [input?.descriptor ?? nullStream(), output.descriptor, errors.descriptor] as const
   const child = spawn(file, args, { ...options, stdio: [...stdio] })
   ourEnds.move()
   child.once('exit', () => input?.stream.destroy()).once('error', () => input?.stream.destroy())

@@ -4,6 +4,7 @@ import { buffer, text } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
+import { firstMissing, testUnless } from '../../base/testing/needs.ts'
 import { until } from '../../base/testing/until.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { killGroup } from '../../host/process-identity.ts'
@@ -34,3 +35,12 @@ test('a slow client gets the command’s output although a background process fl
   await until(() => !output.writable, 'the end of the output')
   t.is((await buffer(output)).toString('latin1', 0, 5), 'own\n\0')
 })
+
+testUnless(firstMissing('root', 'mounts'))(
+  'a process without input does not get the host’s /dev/null',
+  async (t) => {
+    const script = 'cat; [ /dev/stdin -ef /dev/null ] || stat -L -c %t:%T /dev/stdin'
+    const { output } = await runUnread(t, script)
+    t.is(await text(output), '1:3\n')
+  },
+)

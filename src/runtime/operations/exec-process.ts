@@ -11,6 +11,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest, TerminalSize } from './process-session.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
+import { nullStream } from '../../host/null-stream.ts'
 import { identifyProcess } from '../../host/process-identity.ts'
 import { spawnWithPipes } from '../../host/spawn-with-pipes.ts'
 import type { PipedProcess } from '../../host/spawn-with-pipes.ts'
@@ -45,7 +46,8 @@ export async function startExecProcess(clock: Clock, command: ExecCommand): Prom
 
 async function startDetached({ argv, env, pid }: ExecCommand): Promise<ExecProcess> {
   const [file = '', ...args] = argv
-  const child = spawn(file, args, { detached: true, stdio: 'ignore', env: { ...env } })
+  const stdio = [nullStream(), nullStream(), nullStream()]
+  const child = spawn(file, args, { detached: true, stdio, env: { ...env } })
   const exitCode = waitForExitCode(child)
   await untilStarted(child)
   child.unref()
