@@ -1,5 +1,5 @@
 /**
- * Measures how long each runtime takes to start tasks and how much memory a task costs, beside
+ * Measures how long each runtime takes to start tasks and how much memory a task costs, next to
  * Docker Swarm with runc. Memory is the PSS of every process that appears on the machine while the
  * tasks start, so it includes the monitors, the sandbox's kernel and the program itself. Nothing
  * else may start processes during a run.

@@ -13,6 +13,11 @@ import { pids } from '../harness/web.ts'
 
 const SERVERS = ['crun', 'containerd', 'gvisor']
 const RUNTIMES = [...SERVERS, 'wasm']
+/** Only the worker has containerd and gVisor, so their services may run on any node. */
+const CONSTRAINTS: Record<string, string> = {
+  crun: 'node.role==manager',
+  wasm: 'node.role==worker',
+}
 const NEEDS = [
   'root',
   'mounts',
@@ -42,11 +47,11 @@ testUnless(firstMissing(...NEEDS))(
 
     for (const name of RUNTIMES) {
       const options = `--name ${name} --hostname ${name}-1 --runtime ${name} --network app`
-      // Only the worker has containerd and gVisor, so those two need no constraint.
-      const place = name === 'wasm' ? ' --constraint node.role==worker' : ''
-      const home = name === 'crun' ? ' --constraint node.role==manager' : place
+      const constraint = CONSTRAINTS[name] ?? 'node.platform.os==linux'
       const image = name === 'wasm' ? 'module:1' : IMAGE
-      await cli(`service create --stop-grace-period 0s ${options}${home} ${image}`)
+      await cli(
+        `service create --stop-grace-period 0s ${options} --constraint ${constraint} ${image}`,
+      )
     }
     const allPids = async (): Promise<number[]> =>
       pids((await Promise.all(RUNTIMES.map((name) => runningTasks(manager, name)))).flat())

@@ -169,7 +169,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'runtime/oci/container-bundles.ts': ['Dir', 'Init', 'User', 'Groups'].map(
     (field) => `${CONTAINER}.${field}`,
   ),
-  'runtime/oci/oci-executor.ts': [
+  'runtime/oci/monitor.ts': [
     ...['TTY', 'OpenStdin'].map((field) => `${CONTAINER}.${field}`),
     `${TASK}.LogDriver.Name`,
   ],

@@ -212,7 +212,7 @@ test('ports, platforms, CPUs, generic resources and runtimes are described', asy
   t.is(advice(explanation)[0], '1: remove the gpu reservation and free port 80/tcp on pi-0')
 })
 
-test('a missing runtime is told apart from a broken one', async (t) => {
+test('a missing runtime is distinguished from a broken one', async (t) => {
   const runtimes = [{ name: 'gvisor', state: 'failed', problem: 'runsc is not installed' }] as const
   const swarm = await swarmOf({}, { description: { runtimes } })
   const id = await deploy(swarm, web(1, { RunOptions: { runtime: 'gvisor' } }))

@@ -1,4 +1,4 @@
-/** Answers questions about the runtimes that a node has reported. */
+/** Looks up the runtimes that a node has reported. */
 import { ORDINARY_RUNTIMES } from '../specs/run-options.ts'
 import type { TaskSpec } from '../specs/spec.ts'
 import type { NodeDescription, RuntimeReport } from './nodes.ts'
