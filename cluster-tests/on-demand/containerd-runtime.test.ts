@@ -215,6 +215,24 @@ withContainerd(
   },
 )
 
+withContainerd('a container starts again before its leftover has been deleted', async (t) => {
+  const first = openNode()
+  const old = await open(first)
+  const plan = await testPlan(old, { script: 'exit 4' })
+  const { executor } = fixture()
+  t.teardown(() => executor.remove(plan.directory))
+  await old.executor.prepare(plan, { signal: timeoutSignal() })
+  await whileDown(async () => {
+    await old.executor.stop(plan.directory, KILL)
+    await old.executor.release(plan.directory)
+    await first[Symbol.asyncDispose]()
+  })
+  t.true((await containerd.list('containers')).includes(plan.task.id))
+  await executor.prepare(plan, { signal: timeoutSignal() })
+  await executor.start(plan)
+  t.is((await exitOf(executor, plan)).exitCode, 4)
+})
+
 withContainerd('health checks pass while containerd is killed in the middle of them', async (t) => {
   const { executor } = fixture()
   const plan = await startUp(t, { check: 'echo well' })

@@ -63,11 +63,12 @@ export class ContainerRecords {
     }
     const create = () => this.#client.call('createContainer', { container })
     return this.#queues.run(id, async () => {
-      await this.#launcher.register(files)
       if ((await tolerating(['ALREADY_EXISTS'], create())) === undefined) {
         await this.#destroy({ id })
         await create()
       }
+      // Deleting a leftover unregisters its ID, so this must come afterwards.
+      await this.#launcher.register(files)
       const { pid = 0 } = await this.#client.call('createTask', {
         id,
         rootfs: rootMounts(directory, spec),
