@@ -11,12 +11,12 @@ const ROOT = join(import.meta.dirname, '..')
 /**
  * Tasks run in their own units, and `KillMode=process` lets the daemon's other child processes
  * outlive it. The unit does not wait for the network to be online, because a disconnected machine
- * must still run its tasks.
+ * must still run its tasks. `After=` has no effect if containerd is not being started.
  */
 const UNIT = `[Unit]
 Description=Skein container orchestrator
 Documentation=man:skein(1)
-After=network.target
+After=network.target containerd.service
 RequiresMountsFor=/var/lib/skein
 
 [Service]

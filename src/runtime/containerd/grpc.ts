@@ -6,7 +6,7 @@ import { connect, constants } from 'node:http2'
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from 'node:http2'
 import { createConnection } from 'node:net'
 import { rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { statusError } from './call-status.ts'
 
@@ -83,9 +83,8 @@ export class GrpcClient {
   }
 
   #unreachable(cause: unknown): SwarmError {
-    const reason = errorText(cause).replace(` ${this.#address}`, '')
-    const advice = 'start containerd, or name its socket with --containerd'
-    const message = `cannot reach containerd at ${this.#address} (${reason}); ${advice}`
+    const advice = 'start it, or name its socket with --containerd'
+    const message = `cannot reach containerd at ${this.#address} (${advice})`
     return new SwarmError('UNAVAILABLE', message, { cause })
   }
 }
