@@ -149,6 +149,18 @@ withContainerd('a task that ends while the daemon is down keeps its exit code', 
   t.not((await runningTask()).id, id)
 })
 
+withContainerd('the first task to find containerd down waits for it', async (t) => {
+  const old = await runningTask()
+  await containerd.kill()
+  process.kill(old.pid, 'SIGUSR2')
+  const waiting = await until('the successor to report the runtime', async () =>
+    (await swarm.tasks(swarm.node(0))).find(({ Status }) => Status.Err?.includes('containerd')),
+  )
+  t.regex(waiting.Status.Err ?? '', /^runtime "containerd" does not work on this node: cannot/)
+  await containerd.restart()
+  t.not((await runningTask()).id, old.id)
+})
+
 withContainerd('after a power cut, only the new task is left in containerd', async (t) => {
   const old = await runningTask()
   await containerd.kill()

@@ -1,6 +1,8 @@
 /** Decides whether to try again when a task's image or runtime is unavailable. */
 import { isSwarmError } from '../base/errors.ts'
+import type { Semaphore } from '../base/semaphore.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** The peer that has the image may be briefly offline, or containerd may be starting. */
@@ -23,4 +25,26 @@ export function planRetryDelayMs(
   if (!isSwarmError(error, 'UNAVAILABLE')) return undefined
   if (attempt < ATTEMPTS_MAX) return RETRY_MS
   return origin === 'local' && runtimes.isFailing(task.spec) ? RUNTIME_RETRY_MS : undefined
+}
+
+/**
+ * Prepares a task. The first task to find its runtime down has already been planned, so it calls
+ * `planAgain`, which waits for the runtime as any later task would.
+ */
+export async function prepareWithRetry(
+  { runtimes, slots }: { readonly runtimes: Runtimes; readonly slots: Semaphore },
+  plan: TaskPlan,
+  {
+    signal,
+    planAgain,
+  }: { readonly signal: AbortSignal; readonly planAgain: () => Promise<unknown> },
+): Promise<void> {
+  const prepare = (): Promise<void> => slots.run(signal, () => runtimes.prepare(plan, { signal }))
+  try {
+    await prepare()
+  } catch (error) {
+    if (!isSwarmError(error, 'UNAVAILABLE') || !runtimes.isFailing(plan.task.spec)) throw error
+    await planAgain()
+    await prepare()
+  }
 }

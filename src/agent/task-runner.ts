@@ -39,7 +39,7 @@ import type { ContractGuard } from './partition/contract-guard.ts'
 import type { PartitionContracts } from './partition/partition-contracts.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
-import { planRetryDelayMs } from './plan-retries.ts'
+import { planRetryDelayMs, prepareWithRetry } from './plan-retries.ts'
 import { watchTask } from './task-watch.ts'
 import type { TaskProcess, WatchComponents } from './task-watch.ts'
 import type { RunObserver } from './run-observer.ts'
@@ -321,9 +321,10 @@ export class TaskRunner {
     await this.#untilDevicesPlugged(combinedSignal)
     const plan = await this.#planWithRetries(combinedSignal)
     this.#recordPlan(plan)
-    const { runtimes, slots, volumes } = this.#components
+    const { slots, volumes } = this.#components
     if (volumes !== undefined) await rejectOnAbort(combinedSignal, volumes.prepare(plan))
-    await slots.run(combinedSignal, () => runtimes.prepare(plan, { signal: combinedSignal }))
+    const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(combinedSignal)
+    await prepareWithRetry(this.#components, plan, { signal: combinedSignal, planAgain })
     await this.#transition('ready')
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
