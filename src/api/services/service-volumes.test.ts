@@ -89,5 +89,5 @@ test('rm and prune keep the volume and the image that a rollback needs', async (
 
 test('the reference lists exactly the labels that Skein supports', (t) => {
   const page = readFileSync(new URL('../../../docs/reference/labels.md', import.meta.url), 'utf8')
-  t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()])
+  t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()].toSorted())
 })
