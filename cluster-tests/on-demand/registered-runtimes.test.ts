@@ -18,7 +18,8 @@ import {
 } from '../../src/runtime/testing/executor-conformance.ts'
 import type { ExecutorFixture } from '../../src/runtime/testing/executor-conformance.ts'
 import { operationsConformance } from '../../src/runtime/testing/operations-conformance.ts'
-import { RUNSC, openRuntimeBench } from '../../src/runtime/testing/registered-runtimes.ts'
+import { RUNSC } from '../../src/runtime/testing/gvisor.ts'
+import { openRuntimeBench } from '../../src/runtime/testing/registered-runtimes.ts'
 import { subpathConformance } from '../../src/runtime/testing/subpath-conformance.ts'
 import type { PlanOptions } from '../../src/runtime/testing/test-plans.ts'
 

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { PrivateContainerd } from '../../src/runtime/testing/private-containerd.ts'
-import { RUNSC } from '../../src/runtime/testing/registered-runtimes.ts'
+import { RUNSC } from '../../src/runtime/testing/gvisor.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'

@@ -6,7 +6,8 @@ import { firstMissing, testUnless } from '../../base/testing/needs.ts'
 import { timeoutSignal } from '../../base/testing/until.ts'
 import { optionValue } from '../sandbox/gvisor-spec.ts'
 import { startTask, untilOutput } from '../testing/executor-conformance.ts'
-import { RUNSC, openRuntimeBench } from '../testing/registered-runtimes.ts'
+import { RUNSC } from '../testing/gvisor.ts'
+import { openRuntimeBench } from '../testing/registered-runtimes.ts'
 import type { PlanOptions } from '../testing/test-plans.ts'
 
 const bench = await openRuntimeBench()
