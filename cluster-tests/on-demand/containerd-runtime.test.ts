@@ -33,6 +33,7 @@ import {
   missingContainerSupport,
   runtimesOf,
 } from '../../src/runtime/testing/executors.ts'
+import { capabilityConformance } from '../../src/runtime/testing/capability-conformance.ts'
 import { operationsConformance } from '../../src/runtime/testing/operations-conformance.ts'
 import { PrivateContainerd } from '../../src/runtime/testing/private-containerd.ts'
 import {
@@ -88,6 +89,7 @@ test.after.always(async () => {
 executorConformance(withContainerd, 'containerd', fixture)
 operationsConformance(withContainerd, 'containerd', fixture)
 subpathConformance(withContainerd, 'containerd', fixture)
+capabilityConformance(withContainerd, 'containerd', fixture)
 
 const KILL = { signalName: 'SIGKILL', graceMs: 0 }
 const EXEC = { env: [], isPrivileged: false, streams: 'output' } as const

@@ -17,6 +17,7 @@ import {
   untilOutput,
 } from '../../src/runtime/testing/executor-conformance.ts'
 import type { ExecutorFixture } from '../../src/runtime/testing/executor-conformance.ts'
+import { capabilityConformance } from '../../src/runtime/testing/capability-conformance.ts'
 import { operationsConformance } from '../../src/runtime/testing/operations-conformance.ts'
 import { RUNSC } from '../../src/runtime/testing/gvisor.ts'
 import { openRuntimeBench } from '../../src/runtime/testing/registered-runtimes.ts'
@@ -24,6 +25,12 @@ import { subpathConformance } from '../../src/runtime/testing/subpath-conformanc
 import type { PlanOptions } from '../../src/runtime/testing/test-plans.ts'
 
 const MIB = 1024 * 1024
+const SUITES = [
+  executorConformance,
+  operationsConformance,
+  subpathConformance,
+  capabilityConformance,
+]
 
 const bench = await openRuntimeBench()
 
@@ -45,9 +52,7 @@ async function register(name: 'runc' | 'runsc', command: string): Promise<Tested
 
 const gvisor = await register('runsc', RUNSC)
 for (const tested of [gvisor, await register('runc', 'runc')]) {
-  for (const suite of [executorConformance, operationsConformance, subpathConformance]) {
-    suite(tested.declare, tested.name, tested.fixture)
-  }
+  for (const suite of SUITES) suite(tested.declare, tested.name, tested.fixture)
 }
 
 test.after.always(() => bench[Symbol.asyncDispose]())

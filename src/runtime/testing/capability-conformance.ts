@@ -30,12 +30,15 @@ export function capabilityConformance(
 
   test(`${name}: a task can be measured, limited, paused and then killed`, async (t) => {
     const { executor } = fixture()
-    const { directory } = await startTask(t, fixture(), { program: STAYS_UP })
+    const { update } = executor.capabilities
+    const resources = { Limits: { MemoryBytes: 2 ** 28 } }
+    // A runtime that cannot change limits gets them at the start.
+    const initial = update === undefined ? { resources } : {}
+    const { directory } = await startTask(t, fixture(), { program: STAYS_UP, ...initial })
     await untilOutput(directory, 'up')
     const stats = requireCapability(executor, 'stats')
     t.true((await stats.processes(directory)).length > 0)
-    const resources = { Limits: { MemoryBytes: 2 ** 28 } }
-    await requireCapability(executor, 'update').updateLimits(directory, { resources, kernel: {} })
+    await update?.updateLimits(directory, { resources, kernel: {} })
     const usage = await stats.usage(directory)
     t.true(usage.memoryBytes > 0)
     t.is(usage.memoryLimitBytes, 2 ** 28)
