@@ -41,7 +41,7 @@ export class DevicePoller implements AsyncDisposable {
     )
   }
 
-  /** Replaces the set of paths. An empty set needs no timer. */
+  /** Replaces the set of paths. An empty set stops the timer. */
   watch(paths: readonly string[]): void {
     this.#paths = paths
     this.#timer?.cancel()

@@ -12,7 +12,7 @@ export interface RunJson {
   readonly StartedAt?: string | undefined
   readonly EndedAt?: string | undefined
   readonly Message?: string | undefined
-  /** How many runs in a row were skipped. */
+  /** The number of consecutive runs that were skipped. */
   readonly Count?: number | undefined
 }
 

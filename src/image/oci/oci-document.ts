@@ -28,7 +28,7 @@ export const WASM_TYPES = {
   layer: 'application/wasm',
 } as const
 
-/** Where the module of a Wasm artifact is in a container. */
+/** The path of a Wasm artifact's module in a container. */
 export const WASM_MODULE_PATH = '/module.wasm'
 
 /** Maximum number of layers in an image. overlayfs allows 500, and Docker allows 128. */

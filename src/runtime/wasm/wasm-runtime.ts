@@ -20,7 +20,7 @@ import { headerProblem } from './host-script.ts'
 /** The threads of the host count as processes. Node aborts or hangs if it cannot start them. */
 const PIDS_LIMIT_MIN = 16
 
-/** How long a signal waits for a host that is still starting. */
+/** The longest time that a signal waits for a host that is still starting. */
 const STARTUP_MS_MAX = 10_000
 const STARTUP_POLL_MS = 20
 

@@ -24,7 +24,7 @@ export interface JobRun {
   readonly endedMs?: number
   /** Why the run did not complete. It never quotes a task's output. */
   readonly message?: string
-  /** How many runs in a row were skipped, starting with this one. */
+  /** The number of consecutive runs that were skipped, starting with this one. */
   readonly count?: number
 }
 
