@@ -37,7 +37,7 @@ import {
   successorRecord,
 } from './local-restarts.ts'
 import { cannotEncryptError } from '../runtime/encryption-error.ts'
-import { hostNameservers } from './nameservers.ts'
+import { taskNameservers } from './nameservers.ts'
 import { isAhead } from './observations.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
@@ -48,6 +48,8 @@ import { StatusReporter, pause } from './status-reporter.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
+import { withHooks } from './task-hooks.ts'
+import type { TaskHook } from './task-hooks.ts'
 import { buildTaskFiles, buildPlan, selectExecutor, taskNetworking } from './task-plan.ts'
 import type { TaskContext } from './task-plan.ts'
 import { stopOptions } from './task-watch.ts'
@@ -76,6 +78,7 @@ interface AgentComponents {
   readonly openPorts?: OpenPortReader | undefined
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
   readonly observe?: RunnerComponents['observe']
+  readonly taskHooks?: readonly TaskHook[]
   /**
    * Decrypts a task's environment. By default the spec's environment is used as it is.
    * @throws UNAVAILABLE if it cannot be decrypted yet
@@ -167,7 +170,7 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,
       signal: this.#stopping.signal,
-      plan: (record, signal) => this.#plan(record, signal),
+      plan: withHooks(components.taskHooks, (record, signal) => this.#plan(record, signal)),
       files: (task) => buildTaskFiles(this.taskContext(task)),
       predecessorReleased: (task, signal) => this.#untilPredecessorReleased(task, signal),
       onStopRequested: () => this.#notify(),
@@ -433,10 +436,7 @@ export class Agent {
     })
     assertRuntimeSuits(task.spec, image, 'service')
     const node = store.get('nodes', this.#options.nodeId)
-    const resolver = await this.#options.resolver?.()
-    const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
-    const fallbackNameservers = configured.length > 0 ? configured : await hostNameservers()
-    const nameservers = resolver === undefined ? fallbackNameservers : [resolver]
+    const nameservers = await taskNameservers(task, await this.#options.resolver?.())
     const attachment =
       taskNetworking(task, node, {
         nameservers,

@@ -3,12 +3,13 @@
  * those on loopback, which answer only in the host's network namespace.
  */
 import { readTextFile } from '../base/json-file.ts'
+import type { Task } from '../store/tables/tasks.ts'
 
 /** Maximum number of name servers that a resolver uses (`MAXNS` in resolv.conf(5)). */
 const NAMESERVERS_MAX = 3
 
 /** Reads the host's resolver configuration. */
-export async function hostNameservers(path = '/etc/resolv.conf'): Promise<readonly string[]> {
+async function hostNameservers(path = '/etc/resolv.conf'): Promise<readonly string[]> {
   return parseNameservers((await readTextFile(path)) ?? '')
 }
 
@@ -20,4 +21,14 @@ export function parseNameservers(text: string): readonly string[] {
 
 function isLoopback(server: string): boolean {
   return server.startsWith('127.') || server === '::1'
+}
+
+/** Returns the node's resolver if it has one, or else the task's own name servers or the host's. */
+export async function taskNameservers(
+  task: Task,
+  resolver: string | undefined,
+): Promise<readonly string[]> {
+  if (resolver !== undefined) return [resolver]
+  const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
+  return configured.length > 0 ? configured : await hostNameservers()
 }

@@ -100,31 +100,15 @@ export class MemberServices implements AttachedServices {
     member: SwarmMember,
     options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
   ) {
-    const { clock, random, log, runtimes, volumes, images, openPorts, kernel, keeper } = components
+    this.#components = components
+    const { clock, random, log, images, kernel, keeper } = components
     const { nodeId, store, proposer, mesh } = member
     const { dataDirectory } = options
     const shared = { store, proposer, clock, random, log }
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
     this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
-    this.agent = new Agent(
-      {
-        ...shared,
-        runtimes,
-        volumes,
-        images,
-        balancers: this.#drainBarrier,
-        contracts: { leases: member.leases, deadlines: components.deadlines },
-        openPorts,
-        observe: (readTask) => observeTask({ ...components, store }, readTask),
-        checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
-        decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
-        mountsOf: (task) => member.mountsOf(task),
-        decryptTaskSecret: (task, secret) => member.decryptTaskSecret(task, secret),
-        credentialsOf: (task) => decodeRegistryAuth(member.credentialsOf(task) ?? ''),
-      },
-      { nodeId, dataDirectory, resolver: async () => await this.#network?.resolver() },
-    )
+    this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
@@ -139,7 +123,6 @@ export class MemberServices implements AttachedServices {
     this.#dialServer = new DialServer({ store, clock }, { nodeId })
     mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
     const networkClients = this.#registerNetworkHandlers(mesh)
-    this.#components = components
     const networkComponents = {
       ...shared,
       ...networkClients,
@@ -154,6 +137,35 @@ export class MemberServices implements AttachedServices {
     const hasIpv6 = isIpv6Host()
     this.#startNetwork = () =>
       MembershipNetwork.start(networkComponents, { nodeId, listenAddress, hasIpv6 })
+  }
+
+  #createAgent(member: SwarmMember, dataDirectory: string): Agent {
+    const components = this.#components
+    const { clock, random, log, runtimes, volumes, images, openPorts } = components
+    const { nodeId, store, proposer } = member
+    return new Agent(
+      {
+        store,
+        proposer,
+        clock,
+        random,
+        log,
+        runtimes,
+        volumes,
+        images,
+        balancers: this.#drainBarrier,
+        contracts: { leases: member.leases, deadlines: components.deadlines },
+        openPorts,
+        taskHooks: [],
+        observe: (readTask) => observeTask({ ...components, store }, readTask),
+        checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
+        decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
+        mountsOf: (task) => member.mountsOf(task),
+        decryptTaskSecret: (task, secret) => member.decryptTaskSecret(task, secret),
+        credentialsOf: (task) => decodeRegistryAuth(member.credentialsOf(task) ?? ''),
+      },
+      { nodeId, dataDirectory, resolver: async () => await this.#network?.resolver() },
+    )
   }
 
   /**

@@ -88,6 +88,8 @@ const FIRST_FORMATS = {
   offlineSetting: 3,
   /** Tasks can have a partition contract. Older nodes would keep them running without a lease. */
   partitionContracts: 3,
+  /** The store has a policy. Older nodes would not enforce it. */
+  policy: 3,
   /** Ports can be published on one address. Older nodes would open them on all addresses. */
   portAddresses: 3,
   /** Leaders move replicas to even out a service. Older leaders would ignore the request. */

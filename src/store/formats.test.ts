@@ -36,6 +36,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'hubNames',
     'offlineSetting',
     'partitionContracts',
+    'policy',
     'portAddresses',
     'rebalancing',
     'restoreHold',

@@ -23,6 +23,7 @@ import { localRepositories } from './tables/local-repositories.ts'
 import { managerKeys } from './tables/manager-keys.ts'
 import { networks } from './tables/networks.ts'
 import { nodes } from './tables/nodes.ts'
+import { policies } from './tables/policy.ts'
 import { secrets } from './tables/secrets.ts'
 import { services } from './tables/services.ts'
 import { slotVolumes } from './tables/slot-volumes.ts'
@@ -46,6 +47,7 @@ export const TABLES = {
   localRepositories,
   webhooks,
   alerts,
+  policies,
 }
 
 export type TableName = keyof typeof TABLES

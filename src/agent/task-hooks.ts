@@ -1,0 +1,27 @@
+/** Lets optional features take part in starting a task, without the agent importing them. */
+import type { TaskPlan } from '../runtime/executor.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
+
+/**
+ * Both methods run before every start of a task, but not when a running task is adopted. An error
+ * rejects the task, unless `plan-retries.ts` retries it.
+ */
+export interface TaskHook {
+  /** Runs before the task's image is fetched. */
+  admit?(record: TaskRecord, signal: AbortSignal): Promise<void>
+  /** Runs when the image is ready, and returns the plan to use. */
+  complete?(plan: TaskPlan, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
+}
+
+type Planner = (record: TaskRecord, signal: AbortSignal) => Promise<TaskPlan>
+
+/** Returns a planner that runs the hooks, in order, before and after `build`. */
+export function withHooks(hooks: readonly TaskHook[] | undefined, build: Planner): Planner {
+  if (hooks === undefined) return build
+  return async (record, signal) => {
+    for (const hook of hooks) await hook.admit?.(record, signal)
+    let plan = await build(record, signal)
+    for (const hook of hooks) plan = (await hook.complete?.(plan, record, signal)) ?? plan
+    return plan
+  }
+}
