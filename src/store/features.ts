@@ -84,6 +84,8 @@ const FIRST_FORMATS = {
    * are the swarm's own.
    */
   hubNames: 3,
+  /** Services can have SPIFFE identities. Older nodes would start their tasks without one. */
+  identities: 3,
   /** The swarm can be set offline. Older nodes would still pull images. */
   offlineSetting: 3,
   /** Tasks can have a partition contract. Older nodes would keep them running without a lease. */

@@ -34,6 +34,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'autoscaling',
     'compatiblePlatforms',
     'hubNames',
+    'identities',
     'offlineSetting',
     'partitionContracts',
     'policy',

@@ -11,6 +11,9 @@ import { USERNS_LABEL, parseUsernsMode } from './user-namespace.ts'
 /** Names the runtime that runs the service's tasks, such as `containerd`. */
 export const RUNTIME_LABEL = 'skein.runtime'
 
+/** With the value `on`, the service's tasks get a SPIFFE identity through the Workload API. */
+export const IDENTITY_LABEL = 'skein.identity'
+
 export const RUNTIME_NAME_FORM = 'the name of a runtime in lower case, such as "containerd"'
 
 /** Clients use these names for an ordinary container, whichever runtime a node has. */
@@ -35,6 +38,7 @@ export function parseRunOptions(labels: Labels): RunOptions {
   return withoutUndefined({
     runtime: runtime !== undefined && isRuntimeName(runtime) ? runtime : undefined,
     userns: parseUsernsMode(labels[USERNS_LABEL]),
+    identity: labels[IDENTITY_LABEL] === 'on' ? (true as const) : undefined,
     ...deviceOptions(labels),
   })
 }

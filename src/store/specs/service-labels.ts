@@ -14,7 +14,7 @@ import {
 import { SCHEDULE_LABELS } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
-import { RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
+import { IDENTITY_LABEL, RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 import { USERNS_LABEL, USERNS_MODES } from './user-namespace.ts'
 
@@ -106,6 +106,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ],
   [DEVICE_RULES_LABEL, { ...parsedBy(parseDeviceRules), since: requiredFormat('runOptions') }],
   [DEVICES_LABEL, { ...parsedBy(parseDevices), since: requiredFormat('runOptions') }],
+  [IDENTITY_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('identities') }],
   [
     PARTITION_LABEL,
     {
