@@ -116,6 +116,8 @@ const FIRST_FORMATS = {
   taskRuns: 3,
   /** A tmpfs can have mount options other than `exec` and `noexec`. Older nodes reject them. */
   tmpfsOptions: 3,
+  /** The store has a TUF repository of signed images. */
+  trust: 3,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -50,6 +50,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'swapLimits',
     'taskRuns',
     'tmpfsOptions',
+    'trust',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

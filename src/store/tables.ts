@@ -28,6 +28,7 @@ import { secrets } from './tables/secrets.ts'
 import { services } from './tables/services.ts'
 import { slotVolumes } from './tables/slot-volumes.ts'
 import { tasks } from './tables/tasks.ts'
+import { trust } from './tables/trust.ts'
 import { webhooks } from './tables/webhooks.ts'
 
 export const TABLES = {
@@ -48,6 +49,7 @@ export const TABLES = {
   webhooks,
   alerts,
   policies,
+  trust,
 }
 
 export type TableName = keyof typeof TABLES
