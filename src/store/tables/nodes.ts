@@ -85,6 +85,8 @@ export interface NodeDescription {
    * Absent if it cannot, as on older daemons.
    */
   readonly enforcesLeases?: boolean
+  /** Whether the node can enforce the policy's network rules. Absent if it cannot. */
+  readonly enforcesNetworkRules?: boolean
   /**
    * Whether the file system of the data directory is nearly full. Absent if it is not, and on older
    * daemons. The free space itself is not reported, because it changes all the time.

@@ -1,0 +1,63 @@
+/** Works out which network rules restrict a service. This module is pure. */
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
+import type { NetworkRule } from '../../store/tables/policy.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isSelected } from '../workload.ts'
+import type { Workload } from '../workload.ts'
+
+const STACK_LABEL = 'com.docker.stack.namespace'
+
+const NO_RULES: readonly NetworkRule[] = []
+
+/** The field of a rule that limits incoming or outgoing connections. */
+export type Direction = 'from' | 'to'
+
+export function networkRules(store: Pick<StoreView, 'get'>): readonly NetworkRule[] {
+  return store.get('policies', POLICY_ID)?.spec.network ?? NO_RULES
+}
+
+export function serviceWorkload({ Name, Labels }: Pick<ServiceSpec, 'Name' | 'Labels'>): Workload {
+  return { kind: 'service', name: Name, stack: Labels?.[STACK_LABEL] }
+}
+
+/** A task that outlives its service is identified by its own copy of the name and labels. */
+export function taskWorkload(store: Pick<StoreView, 'get'>, task: Task): Workload {
+  const { Labels = {} } = task.spec.ContainerSpec
+  const service = store.get('services', task.serviceId)
+  return serviceWorkload(service?.spec ?? { Name: task.serviceName, Labels })
+}
+
+export function isTarget(rule: NetworkRule, workload: Workload): boolean {
+  const isService = workload.kind === 'service'
+  return isService && isSelected(rule.target, workload) && !isSelected(rule.except, workload)
+}
+
+/**
+ * Returns the rules that decide about a workload's connections in one direction. They all have the
+ * same mode: a rule that only warns must not widen an enforced one, and would have nothing to count.
+ */
+export function decidingRules(
+  rules: readonly NetworkRule[],
+  workload: Workload,
+  direction: Direction,
+): readonly NetworkRule[] {
+  const matching = rules.filter((rule) => rule[direction] !== undefined && isTarget(rule, workload))
+  const enforced = matching.filter(({ mode }) => mode === 'enforce')
+  return enforced.length > 0 ? enforced : matching
+}
+
+/** Returns the first rule that a node has to enforce in order to run the workload. */
+export function enforcedRule(
+  rules: readonly NetworkRule[],
+  workload: Workload,
+): NetworkRule | undefined {
+  return rules.find((rule) => rule.mode === 'enforce' && isTarget(rule, workload))
+}
+
+/** Whether enforced rules leave the workload no outside address at all. */
+export function hasNoOutsideAccess(rules: readonly NetworkRule[], workload: Workload): boolean {
+  const deciding = decidingRules(rules, workload, 'to')
+  return deciding[0]?.mode === 'enforce' && deciding.every(({ to }) => to?.length === 0)
+}
