@@ -45,6 +45,7 @@ import { MembershipNetwork } from './adapters/network/membership-network.ts'
 import type { MembershipNetworkComponents } from './adapters/network/membership-network.ts'
 import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
+import { LazyAuthority } from './adapters/lazy-authority.ts'
 import { LazyTracer } from './adapters/lazy-tracer.ts'
 import type { MemberHooks } from './member-hooks.ts'
 
@@ -87,6 +88,7 @@ export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
   readonly tracer: LazyTracer
+  readonly authority: LazyAuthority
   readonly #logServer: LogServer
   readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
@@ -108,6 +110,7 @@ export class MemberServices implements AttachedServices {
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
     this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
+    this.authority = new LazyAuthority({ clock, random, log }, member)
     this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
@@ -242,6 +245,7 @@ export class MemberServices implements AttachedServices {
     this.#logServer.close()
     this.logs.close()
     await this.tracer.close()
+    await this.authority.close()
     // Stop the agent first, so that no task starts without its network.
     if (!options.purge) await this.agent.stop()
     await overlays.stop()

@@ -3,6 +3,10 @@
 export const X509_METHOD = 'identity.x509'
 export const JWT_METHOD = 'identity.jwt'
 
+/** Managers ask other nodes for their wall time, and whether they have followed a rotation. */
+export const CLOCK_METHOD = 'identity.clock'
+export const PROGRESS_METHOD = 'identity.progress'
+
 /** The private key is generated on the node, and never leaves it. */
 export interface X509Request {
   /** A task of the sender. The manager derives the identity from it. */
@@ -36,4 +40,17 @@ export interface TrustBundle {
   readonly roots: readonly Uint8Array[]
   /** The public keys for tokens, as a JWKS document. */
   readonly jwks: string
+}
+
+/** A node's access to the managers that sign identities. */
+export interface Authority {
+  /** The certificate is issued by a root in this node's bundle. @throws SwarmError */
+  x509(request: X509Request, signal?: AbortSignal): Promise<X509Response>
+  /** @throws SwarmError */
+  jwt(request: JwtRequest, signal?: AbortSignal): Promise<JwtResponse>
+  /**
+   * Registers the function that lists the DER-encoded certificates that this node's tasks use. A
+   * rotation keeps the old root until they have all been replaced.
+   */
+  trackCertificates(list: () => readonly Uint8Array[]): void
 }

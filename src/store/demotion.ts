@@ -8,6 +8,7 @@ import type { Clock } from '../base/clock.ts'
 import type { Node } from './tables/nodes.ts'
 import type { UpdateAction } from './transactions/transaction.ts'
 import type { StoreView } from './view.ts'
+import { waitUntil } from './wait-until.ts'
 
 /** Timeout for the leader's steps, which may include a leadership transfer. */
 const DEMOTION_TIMEOUT_MS = 10_000
@@ -32,14 +33,5 @@ export async function waitForDemotion(
     const node = store.get('nodes', nodeId)
     return node?.spec.Role !== 'worker' || (node.certificate === undefined && !isVoter())
   }
-  if (isComplete()) return true
-  const done = Promise.withResolvers<void>()
-  const timer = clock.after(DEMOTION_TIMEOUT_MS, done.resolve)
-  const unsubscribe = store.onCommit(() => {
-    if (isComplete()) done.resolve()
-  })
-  await done.promise
-  timer.cancel()
-  unsubscribe()
-  return isComplete()
+  return await waitUntil({ store, clock }, DEMOTION_TIMEOUT_MS, isComplete)
 }

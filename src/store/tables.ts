@@ -16,6 +16,7 @@ import { alerts } from './tables/alerts.ts'
 import { attachments } from './tables/attachments.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
+import { identityAuthority } from './tables/identity-authority.ts'
 import { imageCopies } from './tables/image-copies.ts'
 import { imageNames } from './tables/image-names.ts'
 import { keys } from './tables/keys.ts'
@@ -50,6 +51,7 @@ export const TABLES = {
   alerts,
   policies,
   trust,
+  identityAuthority,
 }
 
 export type TableName = keyof typeof TABLES

@@ -104,11 +104,8 @@ function specWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
 async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const decoded = decodeServiceSpec(await jsonBody(request))
-  const requested = withRunOptions(decoded, features(store).runOptions)
-  const named =
-    requested.Name === ''
-      ? { ...requested, Name: generateServiceName(store, request.requestId) }
-      : requested
+  const Name = decoded.Name || generateServiceName(store, request.requestId)
+  const named = withRunOptions({ ...decoded, Name }, features(store).runOptions)
   await assertValidCron(named)
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
   const pinned = await pinImage(components, withAuth, request)

@@ -18,6 +18,7 @@ import { RetryLoop } from '../../base/retry-loop.ts'
 import { clearTextStep } from '../upgrade/seal-clear-text.ts'
 import type { ResealingStep } from './resealing-step.ts'
 import { features } from '../../store/features.ts'
+import { readAuthority, retireRoots } from '../../store/spiffe-authority.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
@@ -147,6 +148,7 @@ function affectsDataKey({ table, before, after }: Change): boolean {
 function mayReleaseKey({ table, before, after }: Change): boolean {
   if (before === undefined) return false
   if (hasSealedContent(table)) return after === undefined
+  if (table === 'identityAuthority') return true
   if (table === 'tasks') return after === undefined && keyIdsOf(before.spec).length > 0
   if (table !== 'services') return false
   const kept = after === undefined ? [] : templatesOf(after).flatMap(keyIdsOf)
@@ -170,7 +172,14 @@ export function nextStep(
   })
   if (lacksDataKey || former.length > 0) {
     const without = former.map(({ id }) => id)
-    return { name: 'data key', actions: () => keys.rotateDataKey(store, { without }) }
+    const actions = (): readonly Action[] => [
+      ...keys.rotateDataKey(store, { without }),
+      // A former manager could otherwise go on signing SPIFFE identities.
+      ...(former.length > 0
+        ? retireRoots(store, { urgency: 'planned', areKeysExposed: true })
+        : []),
+    ]
+    return { name: 'data key', actions }
   }
   if (cluster.clearUntil !== undefined) return keyStep(components)
   return clearTextStep(components, cluster, oversizedServices) ?? keyStep(components)
@@ -194,11 +203,12 @@ function removeAction({ id, meta }: SealedKey): Action {
 }
 
 /**
- * Returns the keys that no secret, webhook, service or task uses. Tasks are only scanned if nothing
- * else uses a key.
+ * Returns the keys that no secret, webhook, SPIFFE root, service or task uses. Tasks are only
+ * scanned if nothing else uses a key.
  */
 function unneededKeys(store: StoreView, rows: readonly SealedKey[]): readonly SealedKey[] {
-  const contents = CONTENT_TABLES.flatMap((table) => store.list(table))
+  const { roots = [] } = readAuthority(store) ?? {}
+  const contents = [...CONTENT_TABLES.flatMap((table) => store.list(table)), ...roots]
   const usedByServices = store.list('services').flatMap(templatesOf).flatMap(keyIdsOf)
   const needed = new Set([...contents.map(({ keyId }) => keyId), ...usedByServices])
   const candidates = rows.filter(({ id }) => !needed.has(id))

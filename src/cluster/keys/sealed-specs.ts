@@ -8,7 +8,7 @@
  *
  * The content of a secret (`tables/secrets.ts`) is handled in the same way, and its key is added to
  * each task that references it. A task's node decrypts these values with `task-secrets.ts`.
- * A webhook's URL is sealed like a secret that no task references.
+ * A webhook's URL and the SPIFFE authority's keys are sealed like secrets that no task references.
  *
  * Sealing happens when proposing and decryption when reading, so the code in between is unaware of
  * both. An unchanged value keeps its ciphertext, so tasks are only replaced when a spec really
@@ -99,6 +99,11 @@ export class SealedSpecs {
       if (action.table === 'webhooks') {
         const { object, added } = this.#sealContent(action.object)
         return [{ ...action, object }, ...added]
+      }
+      if (action.table === 'identityAuthority') {
+        const sealed = action.object.roots.map((root) => this.#sealContent(root))
+        const object = { ...action.object, roots: sealed.map((root) => root.object) }
+        return [{ ...action, object }, ...sealed.flatMap(({ added }) => added)]
       }
       if (action.table !== 'services') return [action]
       const { spec, added } = this.#sealSpec(action.object)

@@ -5,6 +5,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { TokenBuckets } from '../../base/token-buckets.ts'
 
 /**
  * Bucket size. It exceeds the largest transaction. Starting or stopping 150 tasks uses about a
@@ -18,49 +19,22 @@ export const REPORT_BYTES_PER_SECOND = 64 * 1024
 /** Minimum charge for a proposal, because even the smallest one costs a log entry. */
 const PROPOSAL_BYTES_MIN = 1024
 
-/** At this number of buckets, those that have refilled completely are dropped. */
-const BUCKETS_MAX = 1_000
-
-interface Bucket {
-  readonly bytes: number
-  readonly atMs: number
-}
-
 /** The buckets of all workers, kept on the leader. */
 export class ReportRate {
-  readonly #clock: Clock
-  readonly #buckets = new Map<string, Bucket>()
+  readonly #buckets: TokenBuckets
 
   constructor(clock: Clock) {
-    this.#clock = clock
+    const limit = { burst: REPORT_BURST_BYTES, perSecond: REPORT_BYTES_PER_SECOND }
+    this.#buckets = new TokenBuckets(clock, limit)
   }
 
   /** Charges a proposal to the node's bucket. @throws RESOURCE_EXHAUSTED if too little is left */
   charge(nodeId: string, bytes: number): void {
-    const atMs = this.#clock.monotonicMs()
-    const remaining = this.#remainingAt(nodeId, atMs) - Math.max(bytes, PROPOSAL_BYTES_MIN)
-    if (remaining < 0) {
-      const seconds = Math.ceil(-remaining / REPORT_BYTES_PER_SECOND)
-      throw new SwarmError(
-        'RESOURCE_EXHAUSTED',
-        `node ${nodeId}: exceeded the rate limit for worker reports; ` +
-          `try again in ${seconds} s`,
-      )
-    }
-    if (this.#buckets.size >= BUCKETS_MAX) this.#dropFullBuckets(atMs)
-    this.#buckets.set(nodeId, { bytes: remaining, atMs })
-  }
-
-  #dropFullBuckets(atMs: number): void {
-    for (const nodeId of this.#buckets.keys()) {
-      if (this.#remainingAt(nodeId, atMs) === REPORT_BURST_BYTES) this.#buckets.delete(nodeId)
-    }
-  }
-
-  #remainingAt(nodeId: string, atMs: number): number {
-    const before = this.#buckets.get(nodeId)
-    if (before === undefined) return REPORT_BURST_BYTES
-    const refilled = ((atMs - before.atMs) * REPORT_BYTES_PER_SECOND) / 1000
-    return Math.min(REPORT_BURST_BYTES, before.bytes + refilled)
+    const seconds = this.#buckets.take(nodeId, Math.max(bytes, PROPOSAL_BYTES_MIN))
+    if (seconds === 0) return
+    throw new SwarmError(
+      'RESOURCE_EXHAUSTED',
+      `node ${nodeId}: exceeded the rate limit for worker reports; try again in ${seconds} s`,
+    )
   }
 }

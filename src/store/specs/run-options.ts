@@ -6,6 +6,7 @@
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { deviceOptions } from './device-options.ts'
 import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
+import { identityPath } from './spiffe-id.ts'
 import { USERNS_LABEL, parseUsernsMode } from './user-namespace.ts'
 
 /** Names the runtime that runs the service's tasks, such as `containerd`. */
@@ -27,7 +28,9 @@ export function isRuntimeName(name: string): boolean {
 /** Sets `RunOptions` from the spec's labels, replacing any value that a client has sent. */
 export function withRunOptions(spec: ServiceSpec, isSupported: boolean): ServiceSpec {
   const { RunOptions: _sent, ...template } = spec.TaskTemplate
-  const options = isSupported ? parseRunOptions(spec.Labels ?? {}) : {}
+  const labels = spec.Labels ?? {}
+  const identity = labels[IDENTITY_LABEL] === 'on' ? identityPath(spec) : undefined
+  const options = isSupported ? withoutUndefined({ ...parseRunOptions(labels), identity }) : {}
   const isEmpty = Object.keys(options).length === 0
   return { ...spec, TaskTemplate: isEmpty ? template : { ...template, RunOptions: options } }
 }
@@ -38,7 +41,6 @@ export function parseRunOptions(labels: Labels): RunOptions {
   return withoutUndefined({
     runtime: runtime !== undefined && isRuntimeName(runtime) ? runtime : undefined,
     userns: parseUsernsMode(labels[USERNS_LABEL]),
-    identity: labels[IDENTITY_LABEL] === 'on' ? (true as const) : undefined,
     ...deviceOptions(labels),
   })
 }

@@ -253,8 +253,8 @@ export interface RunOptions extends HostAccess {
   readonly runtime?: string
   /** Whether the task runs in a user namespace. Defaults to the node's setting. */
   readonly userns?: 'remap' | 'host'
-  /** Whether the task gets a SPIFFE identity. Requires the `identities` feature. */
-  readonly identity?: true
+  /** The path of the task's SPIFFE ID, such as `/shop/web`. Requires the `identities` feature. */
+  readonly identity?: string
 }
 
 /** The template of a service's tasks. */
