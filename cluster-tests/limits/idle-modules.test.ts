@@ -45,7 +45,9 @@ const LOADED_ON_DEMAND = [
   'src/control/prediction/',
   'src/control/schedules/',
   'src/daemon/doctor/',
+  'src/image/oci/cosign-signature.ts',
   'src/image/registry/transport/http-transport.ts',
+  'src/image/signatures/',
   'src/monitoring/alerts/',
   'src/monitoring/metrics/',
   'src/monitoring/serving/',
@@ -57,6 +59,7 @@ const LOADED_ON_DEMAND = [
   'src/runtime/sandbox/',
   'src/stack/posted/',
   'src/trace/',
+  'src/trust/cosign/',
 ]
 
 /** Makes the daemon log the URL of every module that it loads. */

@@ -20,6 +20,7 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventSink } from '../base/event-log.ts'
+import { Lazy } from '../base/lazy.ts'
 import { ReadWriteLock } from '../base/read-write-lock.ts'
 import { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
@@ -41,7 +42,7 @@ import { hostPlatform, parsePlatform } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
 import type { ImagePeers, ImagePlatform, ImageSummary, Images, ReadyImage } from './ports.ts'
 import type { RegistryImages, RegistryOptions, ResolvedImage, TransferOptions } from './ports.ts'
-import type { LookupOptions } from './ports.ts'
+import type { FoundSignatures, LookupOptions, SignatureQuery } from './ports.ts'
 import { PullPolicy } from './pull-policy.ts'
 import { publishNames } from './publish-names.ts'
 import type { RegistrySettings } from './registry/endpoints.ts'
@@ -55,6 +56,8 @@ import type { RequiredReferences } from './gc/retention.ts'
 import { NO_PULL_RULES, NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
 import type { ImageAccess, SwarmNames, SwarmPullRules } from './swarm-ports.ts'
 import { ImageEvents } from './image-events.ts'
+import type { FinderComponents, SignatureFinder } from './signatures/signature-finder.ts'
+import { SignatureStore } from './storage/signature-store.ts'
 import { TagTable } from './storage/tag-table.ts'
 import type { Tag } from './storage/tag-table.ts'
 import { DEFAULT_UNPACK_LIMITS } from './unpack/layer-unpacker.ts'
@@ -115,6 +118,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly #lookup: NameLookup
   readonly #registries: Registries | undefined
   readonly #preparer: ImagePreparer
+  readonly #signatures: Lazy<SignatureFinder>
   /** Newly added blobs are not referenced yet, so garbage collection must wait for them. */
   readonly #lock = new ReadWriteLock()
   readonly #closing = new AbortController()
@@ -136,7 +140,10 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#local = local
     this.#names = names
     this.#events = new ImageEvents(components.events, local)
-    const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
+    const onSignatures: SignatureFinder['keepFromPeer'] = async (...args) =>
+      (await this.#signatures.get()).keepFromPeer(...args)
+    const transfer =
+      peers && new PeerTransfer({ ...components, peers, access, onSignatures }, parts, directory)
     this.#lookup = new NameLookup({ local, names, fetcher: transfer?.fetcher })
     const { fetch = lazyTransport(clock), pullRules: rules = NO_PULL_RULES } = components
     this.#registries = registries && new Registries({ ...parts, clock, log, fetch }, registries)
@@ -153,24 +160,17 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     })
     this.pullPolicy = new PullPolicy({ tags: parts.tags, rules }, { registries, isOffline })
     this.fetches = transfer?.fetches
-    this.#preparer = new ImagePreparer({
+    const sources = {
       ...common,
       fetcher: transfer?.fetcher,
       fetches: this.fetches,
       lookup: this.#lookup,
       registries: this.#registries,
       policy: this.pullPolicy,
-      collector: this.#collector,
-    })
-    const shared: CommandComponents = {
-      ...common,
-      names,
-      lookup: this.#lookup,
-      naming: () => this.#namingOptions(),
-      publish: (...args) => this.#publishTags(...args),
-      costs: transfer && ((...args) => transfer.estimateCosts(...args)),
-      collect: () => this.#collector.collect(),
     }
+    this.#preparer = new ImagePreparer({ ...sources, collector: this.#collector })
+    this.#signatures = lazySignatureFinder(sources)
+    const shared = this.#commandComponents(common, transfer)
     this.commands = new LocalImageCommands(shared)
     this.endpoint = new ImageEndpoint({
       ...shared,
@@ -195,6 +195,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       content: await ContentStore.open({ ...components, layers }, { directory }),
       layers,
       tags: await TagTable.open(components.clock, directory),
+      signatures: await SignatureStore.open(directory),
       host: options.platform ?? hostPlatform(),
     }
     const opened = {
@@ -249,6 +250,15 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const platforms =
       resolution.platforms ?? availablePlatforms(await this.#local.tree(resolution.digest))
     return { digest, platforms, ...withoutUndefined({ origin, manifest, source }) }
+  }
+
+  async signatures(
+    reference: string,
+    options: SignatureQuery & LookupOptions,
+  ): Promise<FoundSignatures> {
+    this.#checkOpen()
+    const signal = this.#withCloseSignal(options.signal)
+    return await (await this.#signatures.get()).find(reference, { ...options, signal })
   }
 
   async list(): Promise<ImageSummary[]> {
@@ -365,6 +375,24 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     })
   }
 
+  #commandComponents(
+    common: Omit<
+      CommandComponents,
+      'names' | 'lookup' | 'naming' | 'publish' | 'costs' | 'collect'
+    >,
+    transfer: PeerTransfer | undefined,
+  ): CommandComponents {
+    return {
+      ...common,
+      names: this.#names,
+      lookup: this.#lookup,
+      naming: () => this.#namingOptions(),
+      publish: (...args) => this.#publishTags(...args),
+      costs: transfer && ((...args) => transfer.estimateCosts(...args)),
+      collect: () => this.#collector.collect(),
+    }
+  }
+
   /** A load or a pull publishes its names too, but Docker reports no `tag` event for them. */
   async #publishTags(
     named: ReadonlyMap<string, Digest>,
@@ -409,6 +437,13 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     if (this.#closing.signal.aborted)
       throw new SwarmError('SHUTTING_DOWN', 'images: the store is closed')
   }
+}
+
+function lazySignatureFinder(components: FinderComponents): Lazy<SignatureFinder> {
+  return new Lazy(async () => {
+    const loaded = await import('./signatures/signature-finder.ts')
+    return new loaded.SignatureFinder(components)
+  })
 }
 
 /** Extends the required references with the digests of the managers' images. */

@@ -7,10 +7,11 @@ import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
 import type { ShortNameLookup } from './policy-ports.ts'
+import type { ReadyImage } from './ready-image.ts'
+import type { FoundSignatures, SignatureQuery } from './signature-ports.ts'
 
 export type { ImagePullPolicy, ShortNameLookup } from './policy-ports.ts'
-import type { ReadyImage } from './ready-image.ts'
-
+export type { FoundSignatures, SignatureQuery } from './signature-ports.ts'
 export type { DirectoryAttributes, LayerCopier, ReadyImage } from './ready-image.ts'
 
 /** One image in a listing. */
@@ -311,6 +312,8 @@ export interface Images {
   find(reference: string): Promise<ImageSummary | undefined>
   /** Like `find`, but also queries peers and then a registry. The content need not be local. */
   resolve(reference: string, options?: LookupOptions): Promise<ResolvedImage | undefined>
+  /** Searches this node, its peers and then the image's registry for a trusted signature. */
+  signatures(reference: string, options: SignatureQuery & LookupOptions): Promise<FoundSignatures>
   list(): Promise<ImageSummary[]>
   /**
    * Reads a docker-archive or OCI layout tar (plain, gzip, zstd, xz or bzip2). Yields one line per

@@ -35,6 +35,10 @@ export class MemoryImages implements Images {
     return { digest: image.digest, platforms: [image.platform] }
   }
 
+  signatures(): ReturnType<Images['signatures']> {
+    return Promise.resolve({ signatures: [], problems: [] })
+  }
+
   list(): Promise<ImageSummary[]> {
     return Promise.resolve([...this.#images.values()])
   }

@@ -65,6 +65,9 @@ export async function collectGarbage(
   const sizeBytes = sizes.reduce((sum, size) => sum + size, partialBytes)
   for (const digest of blobs) await storage.content.delete(digest)
   for (const diffId of layers) await storage.layers.delete(diffId)
+  await storage.signatures.collect(
+    (digest) => live.blobs.has(digest) || options.recent.includes(digest),
+  )
   await options.partialLayers?.collect((diffId) => live.layers.has(diffId))
   const collected = { blobs: blobs.length, layers: layers.length, sizeBytes }
   if (blobs.length + layers.length > 0) options.log.info(collected, 'image garbage collected')

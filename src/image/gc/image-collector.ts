@@ -152,8 +152,9 @@ export class ImageCollector {
     const { parts, local, log, access, retention, partialLayers, onCollection } = this.#components
     onCollection()
     const hasSpace = await retention.hasFreeSpace()
+    // A signed image needs its original blobs to be pushed under the digest that was signed.
     const needsBlobs = (image: Digest): boolean =>
-      access.needsBlobs || (hasSpace && parts.tags.isServed(image))
+      access.needsBlobs || (hasSpace && (parts.tags.isServed(image) || parts.signatures.has(image)))
     const options = { log, recent, partialLayers, needsBlobs }
     return (await collectGarbage(parts, local, options)).sizeBytes
   }

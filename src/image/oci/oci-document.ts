@@ -28,6 +28,12 @@ export const WASM_TYPES = {
   layer: 'application/wasm',
 } as const
 
+/** The layer types of cosign's signatures (`cosign-signature.ts`). */
+export const SIGNATURE_TYPES = {
+  simple: 'application/vnd.dev.cosign.simplesigning.v1+json',
+  bundle: 'application/vnd.dev.sigstore.bundle.v0.3+json',
+} as const
+
 /** The path of a Wasm artifact's module in a container. */
 export const WASM_MODULE_PATH = '/module.wasm'
 

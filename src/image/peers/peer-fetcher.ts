@@ -33,12 +33,14 @@ import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
 import { RESUME_TIMEOUT_MS, StallWatchdog } from '../stall-watchdog.ts'
 
-interface FetcherComponents {
+export interface FetcherComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
   readonly peers: ImagePeers
-  readonly access: Pick<ImageAccess, 'index' | 'needsBlobs'>
+  readonly access: ImageAccess
+  /** Receives the unchecked signatures that a peer has for a fetched document. */
+  readonly onSignatures: (digest: Digest, values: readonly unknown[]) => Promise<void>
 }
 
 const REQUEST_TIMEOUT_MS = 3000
@@ -173,6 +175,7 @@ export class PeerFetcher implements ImageSource {
       return true
     }
     let bytes: Uint8Array | undefined
+    const signedOn: string[] = []
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
       const request = { digest, index: this.#components.access.index }
@@ -181,6 +184,7 @@ export class PeerFetcher implements ImageSource {
       if (found === null) return false
       if (sha256(found.bytes) !== digest) throw corrupted(digest, peer)
       bytes = found.bytes
+      if (found.isSigned === true) signedOn.push(peer)
       return true
     }
     const isEnough = (): boolean => bytes !== undefined
@@ -190,7 +194,51 @@ export class PeerFetcher implements ImageSource {
       return false
     }
     await this.#store.add(bytes)
+    // If this fails, the signatures are searched for when they are needed.
+    await this.#queryAll(signedOn, 1, {
+      query: async (peer, querySignal) => {
+        await this.#components.onSignatures(
+          digest,
+          await this.#signatures(peer, digest, querySignal),
+        )
+        return true
+      },
+      isEnough: () => false,
+      signal,
+    })
     return true
+  }
+
+  /**
+   * Passes each peer's unchecked signatures of `digest` to `examine`, until that returns true.
+   * Returns the failures.
+   */
+  async searchSignatures(
+    digest: Digest,
+    signal: AbortSignal,
+    examine: (values: readonly unknown[]) => boolean,
+  ): Promise<readonly unknown[]> {
+    const { peers, access } = this.#components
+    const asked = new Set<string>()
+    let isFound = false
+    const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
+      asked.add(peer)
+      if (examine(await this.#signatures(peer, digest, querySignal))) isFound = true
+      return isFound
+    }
+    const peerQuery = { query, isEnough: () => isFound, signal }
+    const failures = await this.#search({ digest }, peerQuery)
+    if (peerQuery.isEnough()) return failures
+    // The manager that admitted a service has the signature, even if it does not have the image.
+    const managers = peers.peers().filter((id) => !asked.has(id) && !access.neededBy(id))
+    return [...failures, ...(await this.#queryAll(managers, MAX_CONCURRENT_DIALS, peerQuery))]
+  }
+
+  async #signatures(peer: string, digest: Digest, signal: AbortSignal): Promise<unknown[]> {
+    const request = { digest, index: this.#components.access.index }
+    const options = { signal, timeoutMs: REQUEST_TIMEOUT_MS }
+    const response = await this.#request(peer, METHODS.signatures, request, options)
+    return decodeBody('signaturesResponse', response)
   }
 
   /** Whether a responding node is pulling this image from a registry, or has priority to do so. */

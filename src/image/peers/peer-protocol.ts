@@ -1,8 +1,9 @@
 /**
- * The peer protocol for images: four methods, whose bodies are validated on receipt.
+ * The peer protocol for images: five methods, whose bodies are validated on receipt.
  *
  * - `image.resolve` (request): returns the digest that a reference resolves to on the peer.
  * - `image.manifest` (request): returns the bytes of one index, manifest or config by digest.
+ * - `image.signatures` (request): returns the cosign signatures of an index or manifest.
  * - `image.blob` (download): streams one blob from an offset.
  * - `image.pulling` (request): returns whether the peer is about to pull an image from a registry.
  *   Peers on a release without this method count as not pulling (`registry/service-images.ts`).
@@ -19,6 +20,7 @@ import { bodyDecoder } from './peer-body.ts'
 export const METHODS = {
   resolve: 'image.resolve',
   manifest: 'image.manifest',
+  signatures: 'image.signatures',
   blob: 'image.blob',
   pulling: 'image.pulling',
 } as const
@@ -56,7 +58,11 @@ const schemas = {
     })
     .nullable(),
   manifestRequest: z.object({ digest: digestSchema, index }),
-  manifestResponse: z.object({ bytes }).nullable(),
+  /** `isSigned` is set if the peer has signatures of the document. Older releases ignore it. */
+  manifestResponse: z.object({ bytes, isSigned: z.boolean().optional() }).nullable(),
+  signaturesRequest: z.object({ digest: digestSchema, index }),
+  /** The members are validated one by one (`oci/cosign-signature.ts`). */
+  signaturesResponse: z.array(z.unknown()),
   pullingRequest: z.object({
     digest: digestSchema,
     ticket: z.int().nonnegative(),

@@ -10,11 +10,13 @@ import type { Digest } from '../oci/digest.ts'
 import type { FetchGuard } from './fetch-guard.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
+import type { SignatureStore } from '../storage/signature-store.ts'
 import type { ImagePeers } from '../ports.ts'
 
 export interface ServerComponents {
   readonly peers: ImagePeers
   readonly content: ContentStore
+  readonly signatures: SignatureStore
   readonly local: LocalImages
   readonly guard: Pick<FetchGuard, 'assertMayFetch'>
   /** Called when a peer requests an image, which suggests that the peer needs that image. */
@@ -25,6 +27,7 @@ export interface ServerComponents {
 export function serveImages({
   peers,
   content,
+  signatures,
   local,
   guard,
   onPeerRequest,
@@ -47,7 +50,14 @@ export function serveImages({
     if (size === undefined || size > MAX_RESPONSE_BYTES) return null
     await guard.assertMayFetch(nodeId, request)
     onPeerRequest(digest)
-    return { bytes: await content.document(digest) }
+    const bytes = await content.document(digest)
+    return signatures.has(digest) ? { bytes, isSigned: true } : { bytes }
+  })
+  peers.handle(METHODS.signatures, async (body, nodeId) => {
+    const request = decodeBody('signaturesRequest', body)
+    if (!signatures.has(request.digest)) return []
+    await guard.assertMayFetch(nodeId, request)
+    return await signatures.read(request.digest)
   })
   peers.handleDownload(METHODS.blob, async function* (body, nodeId) {
     const request = decodeBody('blobRequest', body)

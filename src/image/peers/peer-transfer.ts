@@ -11,23 +11,21 @@ import { estimateTransferCosts } from './image-costs.ts'
 import { serveProximityQueries } from './links.ts'
 import type { ImageStorage } from '../storage/local-images.ts'
 import { PeerFetcher } from './peer-fetcher.ts'
+import type { FetcherComponents } from './peer-fetcher.ts'
 import { serveImages } from './peer-server.ts'
 import type { ServerComponents } from './peer-server.ts'
-import type { ImageAccess } from '../swarm-ports.ts'
+
+type TransferComponents = ExchangeComponents & FetcherComponents
 
 export class PeerTransfer {
   readonly exchange: LayerExchange
   readonly fetcher: PeerFetcher
   readonly fetches: ActiveFetches
-  readonly #components: ExchangeComponents & { readonly access: ImageAccess }
+  readonly #components: TransferComponents
   readonly #storage: ImageStorage
 
   /** Partial layers are stored under `directory`. */
-  constructor(
-    components: ExchangeComponents & { readonly access: ImageAccess },
-    storage: ImageStorage,
-    directory: string,
-  ) {
+  constructor(components: TransferComponents, storage: ImageStorage, directory: string) {
     this.#components = components
     this.#storage = storage
     const { content, layers } = storage
@@ -52,9 +50,9 @@ export class PeerTransfer {
     onPeerRequest: ServerComponents['onPeerRequest'],
   ): void {
     const { peers, access } = this.#components
-    const { content } = this.#storage
+    const { content, signatures } = this.#storage
     const guard = new FetchGuard({ content, access, local, lookup })
-    serveImages({ peers, content, guard, onPeerRequest, local })
+    serveImages({ peers, content, signatures, guard, onPeerRequest, local })
     serveProximityQueries(peers)
     serveSearches(this.#components, (digest) => content.has(digest))
     this.exchange.serve(

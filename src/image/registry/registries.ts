@@ -66,10 +66,7 @@ export class Registries {
     reference: string,
     options: RequestOptions & { readonly isMirrorOnly: boolean },
   ): Promise<RemoteImage> {
-    const { host } = splitName(parseReference(reference).name)
-    const endpoints = endpointsFor(host, this.#options).filter(
-      (endpoint) => !options.isMirrorOnly || !endpoint.allowsCredentials,
-    )
+    const endpoints = this.#serviceEndpoints(reference, options.isMirrorOnly)
     try {
       return await this.#findFirst(endpoints, reference, { ...options, retryMs: SERVICE_RETRY_MS })
     } catch (error) {
@@ -77,6 +74,16 @@ export class Registries {
       const advice = 'then create or update the service with --with-registry-auth'
       throw new SwarmError(error.code, `${error.message}, ${advice}`)
     }
+  }
+
+  /** Returns the repositories that {@link findForService} tries, in the same order. */
+  repositories(
+    reference: string,
+    options: Pick<RequestOptions, 'credentials'> & { readonly isMirrorOnly: boolean },
+  ): readonly Repository[] {
+    return this.#serviceEndpoints(reference, options.isMirrorOnly).map((endpoint) =>
+      this.#openRepository(endpoint, reference, options.credentials),
+    )
   }
 
   /** The repository that an image is pushed to. */
@@ -100,6 +107,13 @@ export class Registries {
     }
     const config = { endpoint, path: '', subject: 'login', credentials, options: this.#options }
     return await new Repository(this.#components, config).login(signal)
+  }
+
+  #serviceEndpoints(reference: string, isMirrorOnly: boolean): readonly Endpoint[] {
+    const { host } = splitName(parseReference(reference).name)
+    return endpointsFor(host, this.#options).filter(
+      (endpoint) => !isMirrorOnly || !endpoint.allowsCredentials,
+    )
   }
 
   /**

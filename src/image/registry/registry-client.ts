@@ -42,6 +42,8 @@ const TIMEOUT_MS = 20_000
  */
 const WRITE_TIMEOUT_MS = 5 * 60_000
 const INCONCLUSIVE_HEAD_STATUSES = [400, 403, 404, 405, 501]
+/** The specification says 404, but registries and proxies reject unknown paths in many ways. */
+const NO_REFERRERS_STATUSES = [400, 401, 403, 404, 405, 406, 501]
 
 /** Accept both OCI and Docker types, so that the registry does not convert the manifest. */
 const MANIFEST_HEADERS = {
@@ -110,6 +112,16 @@ export class Repository {
     const digest = isDigest(reference) ? reference : response.headers.get('docker-content-digest')
     if (!response.ok || !isDigest(digest)) return undefined
     return { digest, mediaType: mediaTypeOf(response) }
+  }
+
+  /** Returns the index of a manifest's referrers, or undefined if the registry has no such API. */
+  async referrers(digest: Digest, signal: AbortSignal): Promise<Uint8Array | undefined> {
+    using watch = this.#watchdog(signal)
+    const request = { headers: MANIFEST_HEADERS, tolerates: NO_REFERRERS_STATUSES, watch }
+    const { response } = await this.#request(`referrers/${digest}`, request)
+    if (response.ok) return await this.#session.read(response, MAX_DOCUMENT_BYTES, watch)
+    await discardBody(response)
+    return undefined
   }
 
   /** Fetches and verifies a small blob. */

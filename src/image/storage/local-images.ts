@@ -17,6 +17,7 @@ import type { Platform } from '../oci/platform.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
 import type { ImageDetails, ImageHistoryEntry, ImageSummary, ReadyImage } from '../ports.ts'
 import { canonicalTag, familiarName, tryParseReference } from '../oci/reference.ts'
+import type { SignatureStore } from './signature-store.ts'
 import type { Tag, TagTable } from './tag-table.ts'
 
 /** The storage components of the image store. */
@@ -24,6 +25,7 @@ export interface ImageStorage {
   readonly content: ContentStore
   readonly layers: LayerStore
   readonly tags: TagTable
+  readonly signatures: SignatureStore
   readonly host: Platform
 }
 

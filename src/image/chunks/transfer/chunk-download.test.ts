@@ -7,6 +7,7 @@ import { seededRandom } from '../../../base/random.ts'
 import { ContentStore, StagedBlob } from '../../storage/content-store.ts'
 import { sha256 } from '../../oci/digest.ts'
 import { DiskReserve } from '../../storage/disk-reserve.ts'
+import { OPEN_ACCESS } from '../../swarm-ports.ts'
 import { PeerFetcher } from '../../peers/peer-fetcher.ts'
 import { METHODS } from '../../peers/peer-protocol.ts'
 import { temporaryDirectory } from '../../testing/image-fixtures.ts'
@@ -133,7 +134,8 @@ test('a blob download is not resumed after a failed write, which would leave a h
   const content = await ContentStore.open(nodes.here.components, { directory: nodes.directory })
   const stage = content.stage.bind(content)
   content.stage = async () => withFailingWrite(await stage(), nodes.here.reserve)
-  const fetcher = new PeerFetcher(nodes.here.components, { content, exchange: nodes.here.exchange })
+  const components = { ...nodes.here.components, access: OPEN_ACCESS, onSignatures: async () => {} }
+  const fetcher = new PeerFetcher(components, { content, exchange: nodes.here.exchange })
   const fetched = fetcher.fetchBlob(sha256(LAYER), LAYER.length, signal)
   await t.throwsAsync(fetched, { message: 'blob: storage operation failed' })
   t.false(content.has(sha256(LAYER)))
