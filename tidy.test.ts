@@ -152,6 +152,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'formats',
     'host',
     'store/specs',
+    'policy/document',
     'api',
     'compose',
     'client',

@@ -15,6 +15,7 @@ import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
 import type { EventLog } from '../base/event-log.ts'
 import type { ImageCommands, Images, RegistryImages, ImagePullPolicy } from '../image/ports.ts'
+import type { Refusals } from '../policy/refusals.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { ContainerLifecycle, StopOptions } from '../runtime/standalone-container.ts'
@@ -338,6 +339,8 @@ export interface ApiComponents {
   readonly dashboard?: Dashboard
   /** If omitted, alerts cannot be tested. */
   readonly alerts?: Alerts
+  /** Records policy violations in the audit log. A dry run has none. */
+  readonly refusals?: Refusals | undefined
   /** If omitted, the log endpoints return 501. */
   readonly logs?: LogReader
   readonly tracer?: Tracer

@@ -161,6 +161,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./swarm/audit-routes.ts')).auditRoutes,
   },
   {
+    areas: ['skein/policy'],
+    load: async () => (await import('./policy/policy-routes.ts')).policyRoutes,
+  },
+  {
     areas: ['skein/backup', 'skein/services'],
     needsDataKey: true,
     load: async () => (await import('./swarm/backup-routes.ts')).backupRoutes,

@@ -11,6 +11,7 @@ import {
   system,
   volume,
 } from './groups/node-commands.ts'
+import { policy } from './groups/policy-commands.ts'
 import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
 
 /** Command groups, such as `skein service`. */
@@ -22,6 +23,7 @@ export const GROUPS: Readonly<Record<string, Group>> = {
   image,
   network,
   node,
+  policy,
   registry,
   secret: secretOrConfigGroup('secret'),
   service,

@@ -17,7 +17,7 @@ import { commandHelp, commandList, groupHelp, optionsText, usageLine } from './p
 import { suggestContext } from './client/contexts.ts'
 import { hostFlag, resolveHost } from './client/hosts.ts'
 import { isDestructive, isDestructiveVerb } from './parser/destructive-commands.ts'
-import { suggestionText } from './parser/suggestions.ts'
+import { suggestionText } from '../base/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
 import { processEnvironment } from './environment.ts'
 import type { CliEnvironment } from './environment.ts'

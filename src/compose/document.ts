@@ -52,10 +52,26 @@ const TOO_MANY_VALUES = `the file has more than ${VALUES_MAX} values after expan
 /** Unicode spaces that look like an ordinary space. */
 export const NO_BREAK_SPACE = /[\u00A0\u2007\u202F\u3000]/
 
+/** A value such as `[::1]:80`, which YAML takes for a list. */
+const UNQUOTED_IPV6 = /(?:^|[\s,[])\[[\da-f]*:[\da-f]*:[\da-f:/]*\][:/]\d/i
+
 const MERGE_KEY = '<<'
 
+/** The parts of error messages that depend on the kind of file. */
+export interface FileKind {
+  /** The keys that the file should start with. */
+  readonly expected: string
+  /** What to do instead of putting several documents in one file. */
+  readonly severalDocuments: string
+}
+
+const STACK_FILE: FileKind = {
+  expected: 'a "services:" key',
+  severalDocuments: 'use separate files, each with its own -c',
+}
+
 /** @throws INVALID_ARGUMENT with file and line */
-export function parseSource(text: string, file: string): Source {
+export function parseSource(text: string, file: string, kind: FileKind = STACK_FILE): Source {
   if (hasTooManyValues(text)) throw fileError(file, TOO_MANY_VALUES)
   const lines = new LineCounter()
   const document = parseDocument(text, {
@@ -70,16 +86,13 @@ export function parseSource(text: string, file: string): Source {
   if (error !== undefined) {
     const location = reader.locationAt(error.pos[0])
     const line = text.split('\n')[location.line - 1] ?? ''
-    throw sourceError(location, syntaxMessage(error.code, error.message, line))
+    throw sourceError(location, syntaxMessage(error.code, error.message, line, kind))
   }
   const tree = reader.read(document.contents, [])
   if (tree?.kind === 'mapping') return { file, tree, cleared: reader.cleared }
   const isEmpty = tree === undefined || (tree.kind === 'leaf' && tree.text === null)
   const found = isEmpty ? 'is empty' : 'does not contain a mapping'
-  throw sourceError(
-    { file, line: tree?.line ?? 1 },
-    `the file ${found}: expected a "services:" key`,
-  )
+  throw sourceError({ file, line: tree?.line ?? 1 }, `the file ${found}: expected ${kind.expected}`)
 }
 
 /**
@@ -99,14 +112,15 @@ function hasTooManyValues(text: string): boolean {
 }
 
 /** Rewords a YAML syntax error, with advice for the most common mistakes. */
-function syntaxMessage(code: string, message: string, line: string): string {
+function syntaxMessage(code: string, message: string, line: string, kind: FileKind): string {
   if (line.startsWith('```')) return 'this line is a Markdown code fence: remove it'
   if (NO_BREAK_SPACE.test(line)) {
     return 'this line contains a non-breaking space, perhaps copied from a web page: retype it'
   }
+  if (UNQUOTED_IPV6.test(line)) return 'an IPv6 address in brackets must be in quotes'
   if (code === 'TAB_AS_INDENT') return 'a tab is used for indentation: use spaces'
   if (code === 'MULTIPLE_DOCS') {
-    return 'a second YAML document starts here ("---"): use separate files, each with its own -c'
+    return `a second YAML document starts here ("---"): ${kind.severalDocuments}`
   }
   const text = message.charAt(0).toLowerCase() + message.slice(1)
   return `invalid YAML: ${text}`

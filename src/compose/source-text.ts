@@ -12,20 +12,20 @@ const FILE_BYTES_MAX = 16 * 1024 * 1024
  * Reads and decodes a file, or standard input for `-`.
  * @throws INVALID_ARGUMENT
  */
-export function readSource(path: string): string {
-  return decodeSource(readBytes(path), path === '-' ? 'standard input' : path)
+export function readSource(path: string, maxBytes = FILE_BYTES_MAX): string {
+  return decodeSource(readBytes(path, maxBytes), path === '-' ? 'standard input' : path)
 }
 
 /** @throws INVALID_ARGUMENT if the file cannot be read or is too large */
-export function readBytes(path: string): Buffer {
+export function readBytes(path: string, maxBytes = FILE_BYTES_MAX): Buffer {
   let bytes: Buffer
   try {
-    bytes = readAtMost(path, FILE_BYTES_MAX + 1)
+    bytes = readAtMost(path, maxBytes + 1)
   } catch (error) {
     throw fileError(path, describeFileError(error as NodeJS.ErrnoException))
   }
-  if (bytes.length <= FILE_BYTES_MAX) return bytes
-  throw fileError(path, `file is too large (the limit is ${FILE_BYTES_MAX} bytes)`)
+  if (bytes.length <= maxBytes) return bytes
+  throw fileError(path, `file is too large (the limit is ${maxBytes} bytes)`)
 }
 
 /** Reads at most `maxBytes` bytes, because the file may be a pipe that never ends. */

@@ -46,6 +46,7 @@ import type { MembershipNetworkComponents } from './adapters/network/membership-
 import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 import { LazyAuthority } from './adapters/lazy-authority.ts'
+import { LazyRefusals } from './adapters/lazy-refusals.ts'
 import { LazyTracer } from './adapters/lazy-tracer.ts'
 import type { MemberHooks } from './member-hooks.ts'
 
@@ -89,6 +90,7 @@ export class MemberServices implements AttachedServices {
   readonly logs: SwarmLogReader
   readonly tracer: LazyTracer
   readonly authority: LazyAuthority
+  readonly refusals: LazyRefusals
   readonly #logServer: LogServer
   readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
@@ -107,6 +109,7 @@ export class MemberServices implements AttachedServices {
     const { nodeId, store, proposer, mesh } = member
     const { dataDirectory } = options
     const shared = { store, proposer, clock, random, log }
+    this.refusals = new LazyRefusals(shared, { nodeId, dataDirectory })
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
     this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
@@ -262,6 +265,7 @@ export class MemberServices implements AttachedServices {
       await kernel.leaveOrWarn()
     }
     this.#drainBarrier.close()
+    await this.refusals.close()
     await this.#imageReplicator.stop()
     imagePeers.detach()
     await imageNames.detach()

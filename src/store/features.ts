@@ -72,6 +72,8 @@ const FIRST_FORMATS = {
   volumeOptions: 2,
   /** The store has the webhooks that receive alerts, and the state of each alert. */
   alerts: 3,
+  /** Each audit event names its predecessor, so that a reader notices dropped events. */
+  auditLinks: 3,
   /** Leaders scale services by their load. Older leaders would ignore the label. */
   autoscaling: 3,
   /**

@@ -31,6 +31,7 @@ test('each feature is available in its own format and all later ones, even unkno
   t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
   t.deepEqual(missingFeatures(2), [
     'alerts',
+    'auditLinks',
     'autoscaling',
     'compatiblePlatforms',
     'hubNames',

@@ -10,8 +10,7 @@ import { BoundedMap } from '../base/bounded-map.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
 import { performAction } from './transactions/actions.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
-import { appendAuditEvent, buildAuditEvent } from './audit/audit.ts'
-import { featuresAt } from './features.ts'
+import { recordAuditEvent } from './audit/audit.ts'
 import { FIRST_FORMAT } from './format.ts'
 import { OBJECTS_PER_TURN, byId } from './id-order.ts'
 import { Staging } from './transactions/staging.ts'
@@ -58,7 +57,7 @@ export class Store implements StoreView {
   #tables: ReadonlyMap<TableName, Table<AnyObject>>
   /** Results by request ID, oldest first. Holds at most REQUEST_HISTORY_MAX. */
   #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
-  /** The audit events, oldest first. `appendAuditEvent` limits their number. */
+  /** The audit events, oldest first. `recordAuditEvent` limits their number. */
   #audit: AuditEvent[] = []
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #waiters = new Set<Waiter>()
@@ -150,11 +149,7 @@ export class Store implements StoreView {
     const { result, changes } = this.#stage(transaction, { index, at: transaction.at, format })
     this.#requests.set(transaction.requestId, result)
     for (const change of changes) this.#commit(change)
-    if (transaction.origin !== undefined && featuresAt(format).auditEvents) {
-      const { at, actions } = transaction
-      const event = buildAuditEvent(transaction.origin, { index, at, changes, actions }, this)
-      if (event !== undefined) appendAuditEvent(this.#audit, event)
-    }
+    recordAuditEvent(this.#audit, { ...transaction, index, format, changes }, this)
     this.#advance(index)
     if (changes.length > 0) this.#notify({ type: 'changes', index, changes })
     return result

@@ -1,5 +1,6 @@
 /** `GET /skein/audit`, a Skein extension: lists who changed what, oldest first. */
 import type { AuditEvent, AuditedChange } from '../../store/audit/audit-event.ts'
+import type { ViolationReport } from '../../store/audit/violation-report.ts'
 import { shortName } from '../images/image-json.ts'
 import { Filters } from '../http/filters.ts'
 import { requireManager } from '../access/manager.ts'
@@ -11,6 +12,7 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { scalingJson } from '../services/scaling-json.ts'
+import type { ViolationJson } from './audit-text.ts'
 
 const AUDIT_FILTERS = ['user', 'node', 'command', 'type', 'name'] as const
 
@@ -70,6 +72,7 @@ function eventJson({
   changes,
   more,
   scaling,
+  violation,
 }: AuditEvent): object {
   return {
     Index: index,
@@ -87,7 +90,18 @@ function eventJson({
     })),
     More: more,
     Scaling: scaling && scalingJson(scaling),
+    Violation: violation && violationJson(violation),
   }
+}
+
+function violationJson(report: ViolationReport): ViolationJson {
+  const { outcome, kind, name, rules, count, dropped } = report
+  const Rules = rules.map(({ rule, field, reason }) => ({
+    Rule: rule,
+    Field: field,
+    Reason: reason,
+  }))
+  return { Outcome: outcome, Type: kind, Name: name, Rules, Count: count, Dropped: dropped }
 }
 
 /** Returns the object's name, shortening images to their familiar form: `web:1`. */
@@ -98,5 +112,5 @@ function nameOf({ table, name }: AuditedChange): string {
 
 /** Returns the object type for a table, such as `service` for `services`. */
 function typeOf({ table }: AuditedChange): string {
-  return DISPLAY_NAMES[table] ?? table.replace(/s$/, '')
+  return DISPLAY_NAMES[table] ?? table.replace(/ies$/, 'y').replace(/s$/, '')
 }

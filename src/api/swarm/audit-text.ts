@@ -17,6 +17,23 @@ export interface AuditEventJson {
   }[]
   readonly More: number
   readonly Scaling?: ScalingJson
+  readonly Violation?: ViolationJson
+}
+
+/** A workload that violated the policy. */
+export interface ViolationJson {
+  readonly Outcome: 'refused' | 'warned'
+  readonly Type: 'service' | 'container' | 'build'
+  readonly Name: string
+  readonly Rules: readonly {
+    readonly Rule: string
+    readonly Field: string
+    readonly Reason: string
+  }[]
+  /** The number of occurrences that the event stands for. */
+  readonly Count: number
+  /** The number of other violations that the node could not record. */
+  readonly Dropped: number
 }
 
 const PAST_TENSE: Readonly<Record<string, string>> = {
@@ -34,15 +51,28 @@ export function changeText({
   Changes: changes,
   More: more,
   Scaling: scaling,
+  Violation: violation,
 }: AuditEventJson): string {
+  if (violation !== undefined) return violationText(violation)
   if (scaling !== undefined) {
     const { From, To, Reason } = scaling
     return `service ${changes[0]?.Name} scaled from ${From} to ${To}: ${Reason}`
   }
   const summaries = changes.map(({ Type, ID, Name, Action, Members }) => {
     const verb = Type === 'node' && Action === 'create' ? 'joined' : (PAST_TENSE[Action] ?? Action)
-    const summary = `${Type === 'swarm' ? Type : `${Type} ${Name || ID}`} ${verb}`
+    const subject = Type === 'swarm' || Type === 'policy' ? Type : `${Type} ${Name || ID}`
+    const summary = `${subject} ${verb}`
     return Members.length === 0 ? summary : `${summary} (${Members.join(', ')})`
   })
   return [...summaries, ...(more === 0 ? [] : [`${more} more`])].join('; ')
+}
+
+/** Returns, for example, `container db refused by privileged (HostConfig.Privileged), 3 times`. */
+function violationText({ Outcome, Type, Name, Rules, Count, Dropped }: ViolationJson): string {
+  const subject = Name === '' ? Type : `${Type} ${Name}`
+  const verb = Outcome === 'refused' ? 'refused by' : 'allowed with a warning from'
+  const rules = Rules.map(({ Rule, Field }) => `${Rule} (${Field})`).join(', ')
+  const repeats = Count > 1 ? `, ${Count} times` : ''
+  const dropped = Dropped > 0 ? `; other violations not recorded: ${Dropped}` : ''
+  return `${subject} ${verb} ${rules}${repeats}${dropped}`
 }

@@ -15,7 +15,7 @@ export const READER_ROUTES = `
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
   /plugins /plugins/{name*}/json
-  /skein/alerts /skein/ui/caller
+  /skein/alerts /skein/policy /skein/ui/caller
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
   /skein/status /skein/changes`
   .trim()

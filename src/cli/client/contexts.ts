@@ -8,7 +8,7 @@ import { dirname, isAbsolute, join } from 'node:path'
 import { decodeSource } from '../../compose/source-text.ts'
 import { CommandError } from '../parser/command.ts'
 import { defaultSocketPath } from '../default-paths.ts'
-import { suggestionText } from '../parser/suggestions.ts'
+import { suggestionText } from '../../base/suggestions.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
 

@@ -16,7 +16,7 @@ import {
 } from '../../formats/go-template/value.ts'
 import type { Value } from '../../formats/go-template/value.ts'
 import { CommandError } from '../parser/command.ts'
-import { suggestionText } from '../parser/suggestions.ts'
+import { suggestionText } from '../../base/suggestions.ts'
 
 /** The fields of one row in a listing. */
 type Fields = Readonly<Record<string, string | boolean>>

@@ -2,7 +2,7 @@
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import type { ApiClient } from '../../client/connection.ts'
-import { suggestionText } from './suggestions.ts'
+import { suggestionText } from '../../base/suggestions.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 
 /** Fetches the names of each kind of object. */

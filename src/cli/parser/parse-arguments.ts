@@ -8,7 +8,7 @@ import { Arguments } from './arguments.ts'
 import { CommandError, EXIT_INVALID_FLAG, allFlags } from './command.ts'
 import type { Command, Flag } from './command.ts'
 import { QUANTITIES } from '../../formats/quantity.ts'
-import { suggestionText } from './suggestions.ts'
+import { suggestionText } from '../../base/suggestions.ts'
 
 /** Accepted both before and after the command. */
 export const NO_COLOUR_FLAG: Flag = {

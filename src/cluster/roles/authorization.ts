@@ -70,6 +70,9 @@ function assertSize(store: StoreView, action: Action): void {
   if (action.type === 'recordRepositories') {
     assertBytes('the list of image repositories', action, STATUS_BYTES_MAX)
   }
+  if (action.type === 'reportViolation') {
+    assertBytes(`node ${action.nodeId}: a policy violation`, action, STATUS_BYTES_MAX)
+  }
   if (action.type === 'observeTask') assertStatus(store, action.id, action.status)
   if (action.type !== 'restartTask') return
   assertStatus(store, action.predecessor, action.status)
@@ -100,6 +103,7 @@ function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean 
     case 'observeCopy':
       return action.nodeId === nodeId && isOwn(store.get('imageCopies', action.id), nodeId)
     case 'attachContainer':
+    case 'reportViolation':
       return action.nodeId === nodeId
     case 'recordRepositories':
       // This only stops the swarm from looking up names outside; it cannot choose an image.

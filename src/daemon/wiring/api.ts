@@ -114,6 +114,7 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     describe: nodeDescriber(options, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },
     tracer: { trace: (...request) => memberTracer(node).trace(...request) },
+    refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },
     context: () => swarm.member?.context,
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),

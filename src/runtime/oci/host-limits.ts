@@ -5,7 +5,8 @@
  */
 import { accessSync, constants, existsSync, readFileSync, readdirSync } from 'node:fs'
 import { hasErrno } from '../../base/json-file.ts'
-import { ALL_CAPABILITIES, decodeCapabilityMask } from './security/capabilities.ts'
+import { ALL_CAPABILITIES } from '../../formats/capabilities.ts'
+import { decodeCapabilityMask } from './security/capabilities.ts'
 
 /** A resource limit in OCI form. */
 interface ResourceLimit {

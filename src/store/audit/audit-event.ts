@@ -1,10 +1,20 @@
 /** The types of audit events, which record changes that users request. `audit.ts` builds them. */
 import type { Requester } from '../../identity/requester.ts'
-import { fields, identifier, listOf, maybe, natural, text } from '../transactions/shape.ts'
+import {
+  fields,
+  identifier,
+  listOf,
+  maybe,
+  natural,
+  text,
+  textUpTo,
+} from '../transactions/shape.ts'
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
 import { scalingDecision } from './scaling-decision.ts'
 import type { ScalingDecision } from './scaling-decision.ts'
+import { violationReport } from './violation-report.ts'
+import type { ViolationReport } from './violation-report.ts'
 
 /**
  * Number of events that are kept before the oldest is dropped. Together they take up about 300 KB
@@ -14,6 +24,10 @@ export const AUDIT_EVENTS_MAX = 1_000
 
 /** Number of the autoscaler's events that are kept in addition, so that they displace no others. */
 export const SCALING_EVENTS_MAX = 200
+
+/** Numbers of policy refusals and warnings that are kept in addition, for the same reason. */
+export const REFUSAL_EVENTS_MAX = 500
+export const WARNING_EVENTS_MAX = 200
 
 /** Maximum length of a user name or command, in characters. */
 export const ORIGIN_CHARACTERS_MAX = 120
@@ -36,7 +50,7 @@ export interface AuditedChange {
   readonly members: readonly string[]
 }
 
-/** One transaction that a user or the autoscaler requested. */
+/** One transaction that a user or the autoscaler requested, or one violation of the policy. */
 export interface AuditEvent extends Origin {
   readonly index: number
   /** RFC 3339 time from the clock of the node that received the request. */
@@ -48,10 +62,16 @@ export interface AuditEvent extends Origin {
   readonly more: number
   /** Present if the autoscaler made the change. Its service is the only entry of `changes`. */
   readonly scaling?: ScalingDecision
+  /** Present if a workload violated the policy. `changes` is then empty. */
+  readonly violation?: ViolationReport
+  /**
+   * The index of the preceding event, or 0 for the first one. It shows a reader whether events have
+   * been dropped in between. Requires the `auditLinks` feature.
+   */
+  readonly previous?: number
 }
 
-const shortText: Rule = (value) =>
-  text(value) ?? (String(value).length > ORIGIN_CHARACTERS_MAX ? 'is too long' : undefined)
+const shortText = textUpTo(ORIGIN_CHARACTERS_MAX)
 
 const requesterShape: Rule = fields({ user: shortText, command: shortText })
 
@@ -81,4 +101,6 @@ export const auditEventShape: Rule = fields({
   ),
   more: natural,
   scaling: maybe(scalingDecision),
+  violation: maybe(violationReport),
+  previous: maybe(natural),
 })

@@ -2,15 +2,23 @@
  * The audit log. The state machine records an event for each user-requested transaction that
  * changed something, and keeps the most recent events, including in snapshots. Writes that the
  * control plane and the agents initiate have no origin and are not recorded, except for the
- * autoscaler's decisions.
+ * autoscaler's decisions and the nodes' reports of policy violations.
  *
- * Events name the objects and fields that changed, but never a user's values, which may be secret.
+ * Events name the objects and fields that changed, but not their values, which may be secret.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { AUDIT_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
+import {
+  AUDIT_EVENTS_MAX,
+  REFUSAL_EVENTS_MAX,
+  SCALING_EVENTS_MAX,
+  WARNING_EVENTS_MAX,
+} from './audit-event.ts'
 import type { AuditEvent, AuditedChange, Origin } from './audit-event.ts'
+import { changedRules } from './policy-changes.ts'
+import { knownFields } from './violation-report.ts'
+import { featuresAt } from '../features.ts'
 import { isRecord } from '../plain-value.ts'
-import type { Action } from '../transactions/transaction.ts'
+import type { Action, ReportViolationAction, Transaction } from '../transactions/transaction.ts'
 import type { Change, StoreView } from '../view.ts'
 
 /**
@@ -19,15 +27,37 @@ import type { Change, StoreView } from '../view.ts'
 const OBJECTS_MAX = 10
 const FIELDS_MAX = 8
 
-/** Builds a transaction's event. Returns undefined if nothing that users control has changed. */
-export function buildAuditEvent(
+/** Maximum number of changed policy rules per event. The rest are counted. */
+const RULES_MAX = 20
+
+/** A transaction that has been applied. It has no changes if it was rejected. */
+interface AppliedEntry extends Transaction {
+  readonly index: number
+  readonly format: number
+  readonly changes: readonly Change[]
+}
+
+/** Adds the entry's event to `log`, if it has one. */
+export function recordAuditEvent(
+  log: AuditEvent[],
+  entry: AppliedEntry,
+  store: Pick<StoreView, 'get'>,
+): void {
+  const { auditEvents, auditLinks } = featuresAt(entry.format)
+  if (!auditEvents) return
+  const report = entry.actions.find((action) => action.type === 'reportViolation')
+  const event =
+    (entry.origin && buildChangeEvent(entry.origin, entry, store)) ??
+    (report && buildViolationEvent(report, entry.index, store))
+  if (event === undefined) return
+  const previous = log.at(-1)?.index ?? 0
+  appendAuditEvent(log, Object.freeze(auditLinks ? { ...event, previous } : event))
+}
+
+/** Returns undefined if nothing that users control has changed. */
+function buildChangeEvent(
   origin: Origin,
-  entry: {
-    readonly index: number
-    readonly at: string
-    readonly changes: readonly Change[]
-    readonly actions: readonly Action[]
-  },
+  entry: AppliedEntry,
   store: Pick<StoreView, 'get'>,
 ): AuditEvent | undefined {
   // Network attachments are not listed, because they are removed together with their node.
@@ -35,8 +65,11 @@ export function buildAuditEvent(
   const relevant = entry.changes.filter(
     ({ table }) => table !== 'attachments' && table !== 'localRepositories',
   )
+  const described = relevant.flatMap((change) =>
+    change.table === 'policies' ? describePolicyChange(change) : (describeChange(change) ?? []),
+  )
   const changes = [
-    ...deduplicateImages(relevant.flatMap((change) => describeChange(change) ?? [])),
+    ...deduplicateImages(described),
     ...entry.actions.flatMap((action) => describeTaskAccess(action, store) ?? []),
   ]
   if (changes.length === 0) return undefined
@@ -47,20 +80,49 @@ export function buildAuditEvent(
   const listed = changes.slice(0, OBJECTS_MAX)
   const event = { index, at, user, nodeId, nodeName, command, changes: listed, more }
   const scaling = entry.actions.find((action) => action.type === 'scaleService')?.decision
-  return Object.freeze(scaling === undefined ? event : { ...event, scaling })
+  return scaling === undefined ? event : { ...event, scaling }
+}
+
+function buildViolationEvent(
+  { nodeId, report }: ReportViolationAction,
+  index: number,
+  store: Pick<StoreView, 'get'>,
+): AuditEvent {
+  const violation = knownFields(report)
+  const { at, user, command } = violation
+  const nodeName = store.get('nodes', nodeId)?.description.hostname ?? ''
+  return { index, at, user, nodeId, nodeName, command, changes: [], more: 0, violation }
+}
+
+/** How many events of each kind are kept. */
+const EVENTS_MAX = {
+  change: AUDIT_EVENTS_MAX,
+  scaling: SCALING_EVENTS_MAX,
+  refused: REFUSAL_EVENTS_MAX,
+  warned: WARNING_EVENTS_MAX,
+} as const
+
+function kindOf({ scaling, violation }: AuditEvent): keyof typeof EVENTS_MAX {
+  return violation?.outcome ?? (scaling === undefined ? 'change' : 'scaling')
+}
+
+/** Returns the service that was scaled, or the node that reported a violation. */
+function sourceOf({ scaling, violation, changes, nodeId }: AuditEvent): string | undefined {
+  if (violation !== undefined) return nodeId
+  return scaling === undefined ? '' : changes[0]?.id
 }
 
 /**
- * Appends `event` to `log`, and drops an event of the same kind if there are too many. Among the
- * autoscaler's events it drops the oldest one of the service that has the most, so that a busy
- * service does not erase the history of the others.
+ * Appends `event` to `log`, and drops an event of the same kind if there are too many. It drops the
+ * oldest one from the source that has the most, so that a busy service or node does not erase the
+ * history of the others.
  */
-export function appendAuditEvent(log: AuditEvent[], event: AuditEvent): void {
+function appendAuditEvent(log: AuditEvent[], event: AuditEvent): void {
   log.push(event)
-  const isScaling = event.scaling !== undefined
-  const sameKind = log.filter(({ scaling }) => (scaling !== undefined) === isScaling)
-  if (sameKind.length <= (isScaling ? SCALING_EVENTS_MAX : AUDIT_EVENTS_MAX)) return
-  const groups = Map.groupBy(sameKind, ({ changes }) => (isScaling ? changes[0]?.id : ''))
+  const kind = kindOf(event)
+  const sameKind = log.filter((other) => kindOf(other) === kind)
+  if (sameKind.length <= EVENTS_MAX[kind]) return
+  const groups = Map.groupBy(sameKind, sourceOf)
   const [oldest = event] = groups.values().reduce((a, b) => (b.length > a.length ? b : a))
   log.splice(log.indexOf(oldest), 1)
 }
@@ -83,6 +145,20 @@ function deduplicateImages(changes: readonly AuditedChange[]): readonly AuditedC
     if (table !== 'imageCopies') return true
     return !seen.has(key) && seen.add(key)
   })
+}
+
+function describePolicyChange({
+  table,
+  id,
+  before,
+  after,
+}: Change & { table: 'policies' }): AuditedChange {
+  const rules = changedRules(before?.spec, after?.spec).map(
+    ({ rule, change }) => `${rule} ${change}`,
+  )
+  const rest = rules.length > RULES_MAX ? [`${rules.length - RULES_MAX} more`] : []
+  const action = after === undefined ? 'remove' : before === undefined ? 'create' : 'update'
+  return { table, id, name: '', action, members: [...rules.slice(0, RULES_MAX), ...rest] }
 }
 
 function describeChange({ table, id, before, after }: Change): AuditedChange | undefined {

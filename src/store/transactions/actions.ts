@@ -62,6 +62,7 @@ export function performAction(staging: Staging, action: Action): void {
       scaleService(staging, action)
       return
     case 'useTask':
+    case 'reportViolation':
       return
     case 'raiseFormat':
       raiseFormat(staging, action)

@@ -24,6 +24,11 @@ export const identifier: Rule = (value) =>
     ? undefined
     : 'is not an identifier'
 
+/** Accepts a string of at most `length` characters. */
+export function textUpTo(length: number): Rule {
+  return (value) => text(value) ?? (String(value).length > length ? 'is too long' : undefined)
+}
+
 /** Accepts one of the given strings. */
 export function oneOf(values: readonly string[]): Rule {
   return (value) =>

@@ -2,6 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { origin } from '../audit/audit-event.ts'
 import { scalingDecision } from '../audit/scaling-decision.ts'
+import { violationReport } from '../audit/violation-report.ts'
 import { featuresAt } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import type { PlainRecord } from '../plain-value.ts'
@@ -58,6 +59,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
   attachContainer: fields(ENDPOINT_FIELDS),
   scaleService: fields({ id: identifier, specVersion: natural, decision: scalingDecision }),
   useTask: fields({ id: identifier }),
+  reportViolation: fields({ nodeId: identifier, report: violationReport }),
   raiseFormat: fields({ cluster: identifier, format: natural, release: text }),
 }
 
@@ -70,6 +72,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   useTask: 2,
   attachContainer: 2,
   recordRepositories: 3,
+  reportViolation: 3,
   scaleService: 3,
 }
 

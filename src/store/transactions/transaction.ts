@@ -12,6 +12,7 @@ import type { ErrorCode } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../audit/audit-event.ts'
 import type { ScalingDecision } from '../audit/scaling-decision.ts'
+import type { ViolationReport } from '../audit/violation-report.ts'
 import type { SealedPart } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'
 import type { TableName, Tables } from '../tables.ts'
@@ -154,6 +155,16 @@ interface UseTaskAction {
 }
 
 /**
+ * A node's report that a workload violated the policy. It becomes an audit event, and changes no
+ * object. An entry has at most one event, so a transaction should hold no other action.
+ */
+export interface ReportViolationAction {
+  readonly type: 'reportViolation'
+  readonly nodeId: string
+  readonly report: ViolationReport
+}
+
+/**
  * Raises the swarm's format (`format.ts`). No other entry may use a format newer than the swarm's.
  */
 export interface RaiseFormatAction {
@@ -216,6 +227,7 @@ export type Action =
   | ReloadTaskAction
   | ScaleServiceAction
   | UseTaskAction
+  | ReportViolationAction
   | AttachContainerAction
 
 /** The content of one Raft entry. */

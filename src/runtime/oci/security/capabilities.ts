@@ -4,6 +4,7 @@
  * ambient sets (CVE-2022-29162).
  */
 import { SwarmError } from '../../../base/errors.ts'
+import { ALL_CAPABILITIES, capabilityName } from '../../../formats/capabilities.ts'
 
 export const DEFAULT_CAPABILITIES: readonly string[] = [
   'CAP_AUDIT_WRITE',
@@ -20,51 +21,6 @@ export const DEFAULT_CAPABILITIES: readonly string[] = [
   'CAP_SETPCAP',
   'CAP_SETUID',
   'CAP_SYS_CHROOT',
-]
-
-/** All capabilities, indexed by bit number, as in `linux/capability.h` of Linux 5.9 and later. */
-export const ALL_CAPABILITIES: readonly string[] = [
-  'CAP_CHOWN',
-  'CAP_DAC_OVERRIDE',
-  'CAP_DAC_READ_SEARCH',
-  'CAP_FOWNER',
-  'CAP_FSETID',
-  'CAP_KILL',
-  'CAP_SETGID',
-  'CAP_SETUID',
-  'CAP_SETPCAP',
-  'CAP_LINUX_IMMUTABLE',
-  'CAP_NET_BIND_SERVICE',
-  'CAP_NET_BROADCAST',
-  'CAP_NET_ADMIN',
-  'CAP_NET_RAW',
-  'CAP_IPC_LOCK',
-  'CAP_IPC_OWNER',
-  'CAP_SYS_MODULE',
-  'CAP_SYS_RAWIO',
-  'CAP_SYS_CHROOT',
-  'CAP_SYS_PTRACE',
-  'CAP_SYS_PACCT',
-  'CAP_SYS_ADMIN',
-  'CAP_SYS_BOOT',
-  'CAP_SYS_NICE',
-  'CAP_SYS_RESOURCE',
-  'CAP_SYS_TIME',
-  'CAP_SYS_TTY_CONFIG',
-  'CAP_MKNOD',
-  'CAP_LEASE',
-  'CAP_AUDIT_WRITE',
-  'CAP_AUDIT_CONTROL',
-  'CAP_SETFCAP',
-  'CAP_MAC_OVERRIDE',
-  'CAP_MAC_ADMIN',
-  'CAP_SYSLOG',
-  'CAP_WAKE_ALARM',
-  'CAP_BLOCK_SUSPEND',
-  'CAP_AUDIT_READ',
-  'CAP_PERFMON',
-  'CAP_BPF',
-  'CAP_CHECKPOINT_RESTORE',
 ]
 
 /**
@@ -98,8 +54,7 @@ function isAll(name: string): boolean {
 }
 
 function normalise(name: string): string {
-  const upper = name.toUpperCase()
-  const full = upper.startsWith('CAP_') ? upper : `CAP_${upper}`
+  const full = capabilityName(name)
   if (ALL_CAPABILITIES.includes(full)) return full
   throw new SwarmError('INVALID_ARGUMENT', `capability "${name}": no such capability`)
 }

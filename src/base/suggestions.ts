@@ -1,7 +1,7 @@
 /** "Did you mean" suggestions for mistyped words. */
 
 /** Returns the closest of the valid words, or undefined if none is close enough. */
-function findClosest(word: string, validWords: Iterable<string>): string | undefined {
+export function findClosest(word: string, validWords: Iterable<string>): string | undefined {
   const input = word.toLowerCase()
   const candidates = [...new Set(validWords)].filter((candidate) => candidate !== word)
   const prefixMatches = candidates.filter((candidate) => candidate.toLowerCase().startsWith(input))

@@ -1,0 +1,27 @@
+/** The responses of `/skein/policy`. */
+import type { PolicyDocument } from '../../policy/document/policy-document.ts'
+
+export interface PolicyJson {
+  /** The document, in the form in which it can be applied. Null if the swarm has no policy. */
+  readonly Policy: PolicyDocument | null
+}
+
+export interface PolicyViolationJson {
+  /** `service`, or `container` for a standalone container on the node that answers. */
+  readonly Type: string
+  readonly Name: string
+  readonly Rule: string
+  readonly Mode: 'warn' | 'enforce'
+  readonly Field: string
+  readonly Reason: string
+}
+
+export interface PolicyCheckJson {
+  readonly Violations: readonly PolicyViolationJson[]
+  readonly Warnings: readonly string[]
+}
+
+export interface PolicyChangeJson extends PolicyCheckJson {
+  /** Empty if the swarm already had this policy. */
+  readonly Changes: readonly { readonly Rule: string; readonly Change: string }[]
+}

@@ -1,0 +1,83 @@
+/** `/skein/policy`, a Skein extension: reads, replaces and checks the swarm's policy. */
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { PathError, formatPath } from '../../formats/value-path.ts'
+import { parsePolicy } from '../../policy/document/parse-policy.ts'
+import { policyDocument } from '../../policy/document/policy-document.ts'
+import { changedRules } from '../../store/audit/policy-changes.ts'
+import type { RuleChange } from '../../store/audit/policy-changes.ts'
+import { requiredFormat } from '../../store/features.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
+import type { Policy, PolicySpec } from '../../store/tables/policy.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { jsonBody } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { PolicyChangeJson, PolicyJson } from './policy-json.ts'
+
+export function policyRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/policy', 'read', () => show(components)),
+    route('POST', '/skein/policy', 'change', async (request) =>
+      replace(components, request, await postedPolicy(request)),
+    ),
+    route('DELETE', '/skein/policy', 'change', (request) => replace(components, request)),
+  ]
+}
+
+function show(components: ApiComponents): Reply {
+  const policy = requireManager(components).store.get('policies', POLICY_ID)
+  return json({ Policy: policy ? policyDocument(policy.spec) : null } satisfies PolicyJson)
+}
+
+async function postedPolicy(request: ApiRequest): Promise<PolicySpec> {
+  const document = await jsonBody(request)
+  try {
+    return parsePolicy(document)
+  } catch (error) {
+    if (!(error instanceof PathError)) throw error
+    const subject = formatPath(error.path) || 'request body'
+    throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${error.message}`)
+  }
+}
+
+/** Replaces the whole policy, or removes it. Of two concurrent requests, the later one wins. */
+async function replace(
+  components: ApiComponents,
+  request: ApiRequest,
+  spec?: PolicySpec,
+): Promise<Reply> {
+  const options = spec === undefined ? {} : { minimumFormat: requiredFormat('policy') }
+  const { store, propose, change } = requireWriter(components, request, options)
+  // An empty transaction brings this replica up to date. Without it, a manager that is cut off
+  // could answer that nothing needs to change, although the swarm has another policy by now.
+  await propose([], BARRIER_PART)
+  let changes: readonly RuleChange[] = []
+  const derive = (): readonly Action[] => {
+    const current = store.get('policies', POLICY_ID)
+    changes = changedRules(current?.spec, spec)
+    return changes.length === 0 ? [] : [writeAction(current, spec)]
+  }
+  await change(derive).catch(async (error: unknown) => {
+    // Another request has created or removed the policy in the meantime.
+    if (!isSwarmError(error, 'ALREADY_EXISTS') && !isSwarmError(error, 'NOT_FOUND')) throw error
+    await change(derive)
+  })
+  const Changes = changes.map(({ rule, change: text }) => ({ Rule: rule, Change: text }))
+  return json({ Changes, Violations: [], Warnings: [] } satisfies PolicyChangeJson)
+}
+
+/** `change` numbers its transactions from 0. */
+const BARRIER_PART = -1
+
+function writeAction(current: Policy | undefined, spec: PolicySpec | undefined): Action {
+  const table = 'policies'
+  if (spec === undefined) return { type: 'remove', table, id: POLICY_ID }
+  const object = { id: POLICY_ID, spec }
+  if (current === undefined) return { type: 'create', table, object }
+  return { type: 'update', table, object, version: current.meta.version }
+}

@@ -1,0 +1,223 @@
+/**
+ * Sends a node's policy violations to the audit log, in the background. The first occurrence is
+ * reported at once, and its repeats are counted and reported once per window. Unsent reports are
+ * kept in a file, so that they outlast a restart of a node that is cut off. Each has a request ID,
+ * so sending it again does not record it twice.
+ */
+import { rm } from 'node:fs/promises'
+import { delay, wallTimeText } from '../base/clock.ts'
+import type { Clock, Timer } from '../base/clock.ts'
+import { errorText } from '../base/errors.ts'
+import { newIdentifier } from '../base/identifiers.ts'
+import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
+import { LatestTask } from '../base/latest-task.ts'
+import type { Logger } from '../base/log.ts'
+import type { Random } from '../base/random.ts'
+import { RetryLoop } from '../base/retry-loop.ts'
+import { truncate } from '../base/wording.ts'
+import {
+  REPORTED_RULES_MAX,
+  REPORT_NAME_MAX,
+  REPORT_REASON_MAX,
+} from '../store/audit/violation-report.ts'
+import {
+  REPORT_BURST,
+  REPORT_INTERVAL_MS,
+  violationReport,
+} from '../store/audit/violation-report.ts'
+import type { ViolationReport } from '../store/audit/violation-report.ts'
+import { fields, identifier, listOf } from '../store/transactions/shape.ts'
+import type { Proposer } from '../store/transactions/transaction.ts'
+import type { Refusal, Refusals } from './refusals.ts'
+
+/** The same violation is reported at most once in this time. */
+export const REPEAT_WINDOW_MS = 10 * 60_000
+
+/** Maximum number of distinct violations that a node tracks. Further ones are only counted. */
+export const TRACKED_MAX = 100
+
+const BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
+
+export interface ReporterComponents {
+  readonly proposer: Proposer
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+}
+
+interface Unsent {
+  readonly requestId: string
+  readonly report: ViolationReport
+}
+
+const unsentList = listOf(fields({ requestId: identifier, report: violationReport }))
+
+/** A violation that is waiting to be sent, or whose window is open. */
+interface Tracked {
+  /** The occurrences since the last report was queued. */
+  repeats?: ViolationReport | undefined
+  /** Ends the window. It starts when the report has been recorded. */
+  timer?: Timer | undefined
+}
+
+export class RefusalReporter implements Refusals {
+  readonly #components: ReporterComponents
+  readonly #nodeId: string
+  readonly #tracked = new Map<string, Tracked>()
+  readonly #queue: Unsent[] = []
+  readonly #loop: RetryLoop
+  readonly #saving: LatestTask<readonly Unsent[]>
+  readonly #closed = new AbortController()
+  #dropped = 0
+  /** The monotonic time at which the rate limit allows a full burst again. */
+  #refilledAtMs = 0
+
+  private constructor(components: ReporterComponents, nodeId: string, path: string) {
+    this.#components = components
+    this.#nodeId = nodeId
+    this.#loop = new RetryLoop(components, BACKOFF, {
+      isNeeded: () => this.#queue.length > 0,
+      attempt: (failures) => this.#send(failures),
+    })
+    this.#saving = new LatestTask(
+      (queue) => (queue.length > 0 ? writeJsonFile(path, queue) : rm(path, { force: true })),
+      (error) => components.log.warn({ err: errorText(error) }, 'cannot save policy violations'),
+    )
+  }
+
+  /** Resumes sending the reports in the file at `path`, if there is one. */
+  static async open(
+    components: ReporterComponents,
+    { nodeId, path }: { readonly nodeId: string; readonly path: string },
+  ): Promise<RefusalReporter> {
+    const reporter = new RefusalReporter(components, nodeId, path)
+    const saved = await readJsonFile(path)
+    if (unsentList(saved) !== undefined) return reporter
+    for (const unsent of (saved as readonly Unsent[]).slice(0, TRACKED_MAX)) {
+      reporter.#tracked.set(keyOf(unsent.report), {})
+      reporter.#queue.push(unsent)
+    }
+    reporter.#loop.schedule(0)
+    return reporter
+  }
+
+  record(refusal: Refusal): void {
+    if (refusal.violations.length === 0 || this.#closed.signal.aborted) return
+    const report = buildReport(refusal, wallTimeText(this.#components.clock.wallMs()))
+    const tracked = this.#tracked.get(keyOf(report))
+    if (tracked !== undefined) {
+      tracked.repeats = { ...report, count: (tracked.repeats?.count ?? 0) + 1 }
+    } else if (this.#makeRoom()) {
+      this.#enqueue(report)
+    } else {
+      this.#dropped += 1
+    }
+  }
+
+  /** Saves the unsent reports and the counted repeats for the next daemon. */
+  async close(): Promise<void> {
+    this.#loop.stop()
+    this.#closed.abort()
+    await this.#loop.settled()
+    for (const { repeats, timer } of this.#tracked.values()) {
+      timer?.cancel()
+      if (repeats !== undefined && this.#queue.length < TRACKED_MAX) this.#enqueue(repeats)
+    }
+    await this.#saving.settled()
+  }
+
+  /** If the table is full, forgets a violation that has nothing left to report. */
+  #makeRoom(): boolean {
+    if (this.#tracked.size < TRACKED_MAX) return true
+    for (const [key, { timer, repeats }] of this.#tracked) {
+      if (timer === undefined || repeats !== undefined) continue
+      timer.cancel()
+      return this.#tracked.delete(key)
+    }
+    return false
+  }
+
+  #enqueue(report: ViolationReport): void {
+    this.#tracked.set(keyOf(report), {})
+    this.#queue.push({ requestId: newIdentifier(this.#components.random), report })
+    this.#saving.request(this.#queue)
+    if (this.#queue.length === 1) this.#loop.restart(0)
+  }
+
+  async #send(failures: number): Promise<void> {
+    const { proposer, log } = this.#components
+    const { signal } = this.#closed
+    try {
+      for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
+        await this.#pace()
+        const { requestId } = next
+        const dropped = this.#dropped
+        const report = { ...next.report, dropped }
+        const action = { type: 'reportViolation', nodeId: this.#nodeId, report } as const
+        await proposer.propose([action], { requestId, signal })
+        this.#dropped -= dropped
+        this.#queue.shift()
+        this.#saving.request(this.#queue)
+        this.#openWindow(keyOf(report))
+      }
+    } catch (error) {
+      if (signal.aborted || failures > 0) return
+      log.warn({ err: errorText(error) }, 'cannot record a policy violation yet; retrying')
+    }
+  }
+
+  /** Waits until the rate limit allows another report. */
+  async #pace(): Promise<void> {
+    const { clock } = this.#components
+    const nowMs = clock.monotonicMs()
+    this.#refilledAtMs = Math.max(this.#refilledAtMs, nowMs) + REPORT_INTERVAL_MS
+    const waitMs = this.#refilledAtMs - nowMs - REPORT_BURST * REPORT_INTERVAL_MS
+    if (waitMs > 0) await delay(clock, waitMs, this.#closed.signal)
+  }
+
+  #openWindow(key: string): void {
+    const tracked = this.#tracked.get(key) ?? {}
+    this.#tracked.set(key, tracked)
+    tracked.timer?.cancel()
+    tracked.timer = this.#components.clock.after(REPEAT_WINDOW_MS, () => {
+      this.#tracked.delete(key)
+      if (tracked.repeats !== undefined) this.#enqueue(tracked.repeats)
+    })
+  }
+}
+
+function buildReport({ workload, violations, requester }: Refusal, at: string): ViolationReport {
+  const enforced = violations.filter(({ mode }) => mode === 'enforce')
+  const relevant = enforced.length > 0 ? enforced : violations
+  // Many violations of one rule must not hide the other rules.
+  const firstOfEach = [...Map.groupBy(relevant, ({ rule }) => rule).values()].flatMap((group) =>
+    group.slice(0, 1),
+  )
+  const rules = [...new Set([...firstOfEach, ...relevant])]
+    .slice(0, REPORTED_RULES_MAX)
+    .map(({ rule, field, reason }) => ({
+      rule: short(rule),
+      field: short(field),
+      reason: short(reason, REPORT_REASON_MAX),
+    }))
+  return {
+    at,
+    user: short(requester?.user),
+    command: short(requester?.command),
+    outcome: enforced.length > 0 ? 'refused' : 'warned',
+    kind: workload.kind,
+    name: short(workload.name),
+    rules,
+    count: 1,
+    dropped: 0,
+  }
+}
+
+function short(text = '', length = REPORT_NAME_MAX): string {
+  return truncate(text, length).toWellFormed()
+}
+
+/** Reports with the same key are repeats of each other. */
+function keyOf({ user, command, outcome, kind, name, rules }: ViolationReport): string {
+  return JSON.stringify([user, command, outcome, kind, name, rules])
+}

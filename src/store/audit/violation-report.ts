@@ -1,0 +1,58 @@
+/** A node's report that a workload violated the policy, as the audit log stores it. */
+import { fields, listOf, natural, oneOf, textUpTo } from '../transactions/shape.ts'
+import type { Rule } from '../transactions/shape.ts'
+
+/** Maximum number of rules in one report. */
+export const REPORTED_RULES_MAX = 5
+
+/** Maximum lengths of a report's strings, in characters. */
+export const REPORT_NAME_MAX = 120
+export const REPORT_REASON_MAX = 240
+
+/** A node may send this many reports at once, and then one per interval. */
+export const REPORT_BURST = 30
+export const REPORT_INTERVAL_MS = 10_000
+
+export interface ViolationReport {
+  /** RFC 3339 time from the node's clock. A node that was cut off reports much later. */
+  readonly at: string
+  /** Both are empty if the node refused a task, which no user requested directly. */
+  readonly user: string
+  readonly command: string
+  readonly outcome: 'refused' | 'warned'
+  readonly kind: 'service' | 'container' | 'build'
+  readonly name: string
+  readonly rules: readonly {
+    readonly rule: string
+    readonly field: string
+    readonly reason: string
+  }[]
+  /** The number of occurrences since the last report. `at` is the time of the latest one. */
+  readonly count: number
+  /** Number of other violations that the node could not keep, because its queue was full. */
+  readonly dropped: number
+}
+
+const name = textUpTo(REPORT_NAME_MAX)
+const rules = listOf(fields({ rule: name, field: name, reason: textUpTo(REPORT_REASON_MAX) }))
+
+/** Workers send these reports, so every field has a limit. */
+export const violationReport: Rule = fields({
+  at: textUpTo(40),
+  user: name,
+  command: name,
+  outcome: oneOf(['refused', 'warned']),
+  kind: oneOf(['service', 'container', 'build']),
+  name,
+  rules: (value) =>
+    Array.isArray(value) && value.length > REPORTED_RULES_MAX ? 'is too long' : rules(value),
+  count: natural,
+  dropped: natural,
+})
+
+/** Copies only the known fields, because the shape accepts others. */
+export function knownFields(report: ViolationReport): ViolationReport {
+  const { at, user, command, outcome, kind, count, dropped } = report
+  const listed = report.rules.map(({ rule, field, reason }) => ({ rule, field, reason }))
+  return { at, user, command, outcome, kind, name: report.name, rules: listed, count, dropped }
+}
