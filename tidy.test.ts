@@ -148,6 +148,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
   cli: [
     'runtime/classes/runtime-definition.ts',
+    'image/oci/reference.ts',
+    'store/tables/trust.ts',
+    'trust/tuf',
     'base',
     'formats',
     'host',

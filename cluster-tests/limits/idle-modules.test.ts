@@ -7,8 +7,10 @@ import { TestSwarm } from '../harness/swarm.ts'
 /** Paths, or their beginnings, relative to the repository. */
 const LOADED_ON_DEMAND = [
   'node_modules/@prometheus-io/',
+  'node_modules/@tufjs/',
   'node_modules/croner/',
   'node_modules/protobufjs/',
+  'node_modules/tuf-js/',
   'node_modules/ws/',
   'node_modules/yaml/',
   'src/agent/devices/',
@@ -32,6 +34,7 @@ const LOADED_ON_DEMAND = [
   'src/api/stacks/',
   'src/api/stats/stats-routes.ts',
   'src/api/swarm/',
+  'src/api/trust/',
   'src/api/volumes/',
   'src/builder/node-builder.ts',
   // The CLI's entry point, which also starts the daemon, always loads `client/connection.ts`.
@@ -59,6 +62,7 @@ const LOADED_ON_DEMAND = [
   'src/runtime/sandbox/',
   'src/stack/posted/',
   'src/trace/',
+  'src/trust/tuf/',
   'src/trust/cosign/',
 ]
 

@@ -191,6 +191,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./alerts/alert-routes.ts')).alertRoutes,
   },
   {
+    areas: ['skein/trust'],
+    load: async () => (await import('./trust/trust-routes.ts')).trustRoutes,
+  },
+  {
     areas: ['skein/ui'],
     load: async () => (await import('./dashboard/dashboard-routes.ts')).dashboardRoutes,
   },

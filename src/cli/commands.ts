@@ -13,6 +13,7 @@ import {
 } from './groups/node-commands.ts'
 import { policy } from './groups/policy-commands.ts'
 import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
+import { trust } from './groups/trust-commands.ts'
 
 /** Command groups, such as `skein service`. */
 export const GROUPS: Readonly<Record<string, Group>> = {
@@ -30,6 +31,7 @@ export const GROUPS: Readonly<Record<string, Group>> = {
   stack,
   swarm,
   system,
+  trust,
   volume,
 }
 

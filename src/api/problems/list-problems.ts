@@ -7,6 +7,7 @@ import { localReport, swarmReport, workerReport } from './status-report.ts'
 import type { StatusReport, SwarmFacts } from './status-report.ts'
 import { localFacts, nodeFacts } from './store-facts.ts'
 import type { ProblemSources } from './store-facts.ts'
+import { trustProblems } from './trust-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -38,5 +39,5 @@ function swarmFacts({ swarm, clock, pullPolicy }: ProblemSources, store: StoreVi
   const services = cache.services()
   const nodes = store.list('nodes').map((node) => nodeFacts(node, swarm))
   const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)
-  return { nodes, services, imageProblems: images }
+  return { nodes, services, imageProblems: [...images, ...trustProblems(store, clock.wallMs())] }
 }

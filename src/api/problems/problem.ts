@@ -11,6 +11,7 @@ export const PROBLEM_KINDS = [
   'node-unavailable',
   'disk-nearly-full',
   'last-image-copy',
+  'trust-expiry',
   'volume-moved',
   'service-held',
   'rollout-failed',

@@ -17,9 +17,12 @@ import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { FIRST_FORMAT } from '../../store/format.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
+import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
+import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
+import type { Writer } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -43,6 +46,9 @@ const PER_OBJECT_ERRORS: readonly ErrorCode[] = [
   'PERMISSION_DENIED',
   'UNIMPLEMENTED',
 ]
+
+/** The other parts of a restore are numbered from 0. */
+const TRUST_PART = -1
 
 type RestoreResult = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
 
@@ -87,13 +93,14 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const { objects, repositories, webhooks } = parseDefinitions(content)
+  const { objects, repositories, trust, webhooks } = parseDefinitions(content)
   const records = restoreRepositories(store, repositories)
   // The lower part numbers belong to the objects.
   if (records.length > 0) await requireWriter(components, request).propose(records, objects.length)
   const ids = new Map<string, string>()
   const at = wallTimeText(components.clock.wallMs())
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }
+  if (trust !== undefined) await restoreTrust(requireWriter(components, request), trust, result)
   for (const [part, saved] of objects.entries()) {
     const name = `${saved.table.slice(0, -1)} ${saved.spec.Name}`
     await recordOutcome(result, name, async () => {
@@ -117,6 +124,23 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
     })
   }
   return json(result)
+}
+
+/** An existing repository is always kept, because a backup must not undo a revocation. */
+async function restoreTrust(
+  { store, propose }: Writer,
+  files: RepositoryFiles,
+  result: RestoreResult,
+): Promise<void> {
+  await recordOutcome(result, 'trust repository', async () => {
+    if (store.get('trust', TRUST_REPOSITORY_ID) !== undefined) return 'Kept'
+    const { acceptUpdate } = await import('../../trust/tuf/accept-update.ts')
+    await propose([acceptUpdate(store, files, undefined)], TRUST_PART)
+    result.Notes.push(
+      'trust repository: to add later signatures and revocations, run: skein trust publish',
+    )
+    return 'Restored'
+  })
 }
 
 /** Restores one object, and adds its name to the matching list of `result`. */

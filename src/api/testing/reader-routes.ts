@@ -14,6 +14,7 @@ export const READER_ROUTES = `
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
+  /skein/trust /skein/trust/resolve /skein/trust/verify
   /plugins /plugins/{name*}/json
   /skein/alerts /skein/policy /skein/ui/caller
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain

@@ -29,10 +29,17 @@ interface Contexts {
 
 const NO_CONTEXTS: Contexts = { current: DEFAULT_CONTEXT, contexts: {} }
 
-function contextsPath({ XDG_CONFIG_HOME: configHome = '', HOME: home = '' }: Environment): string {
+export function configDirectory({
+  XDG_CONFIG_HOME: configHome = '',
+  HOME: home = '',
+}: Environment): string {
   // The XDG Base Directory Specification says to ignore a relative path.
   const base = isAbsolute(configHome) ? configHome : join(home === '' ? homedir() : home, '.config')
-  return join(base, 'skein/contexts.json')
+  return join(base, 'skein')
+}
+
+function contextsPath(environment: Environment): string {
+  return join(configDirectory(environment), 'contexts.json')
 }
 
 /** @throws CommandError if the file is not valid JSON */

@@ -19,6 +19,8 @@ import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
+import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
+import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
@@ -65,6 +67,7 @@ interface Definitions {
   readonly repositories: readonly string[]
   /** Kept apart from `objects`, where release 0.2.0 would fail on them. */
   readonly webhooks: readonly WebhookDefinition[]
+  readonly trust: RepositoryFiles | undefined
 }
 
 /**
@@ -89,7 +92,8 @@ export function saveDefinitions(store: StoreView): Uint8Array {
   const webhooks = store
     .list('webhooks')
     .map((webhook) => ({ id: webhook.id, spec: webhook.spec, url: webhookUrl(webhook) }))
-  return pack({ version: VERSION, objects, repositories, webhooks })
+  const trust = store.get('trust', TRUST_REPOSITORY_ID)?.files ?? null
+  return pack({ version: VERSION, objects, repositories, trust, webhooks })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -115,7 +119,8 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
     // The casts are safe: only `saveDefinitions` writes this data, and a backup is encrypted.
     const repositories = (value['repositories'] ?? []) as readonly string[]
     const webhooks = (value['webhooks'] ?? []) as readonly WebhookDefinition[]
-    return { objects: value['objects'] as readonly SavedObject[], repositories, webhooks }
+    const trust = (value['trust'] ?? undefined) as RepositoryFiles | undefined
+    return { objects: value['objects'] as readonly SavedObject[], repositories, trust, webhooks }
   }
   throw new SwarmError(
     'NEWER_FORMAT',

@@ -65,9 +65,12 @@ function buildChangeEvent(
   const relevant = entry.changes.filter(
     ({ table }) => table !== 'attachments' && table !== 'localRepositories',
   )
-  const described = relevant.flatMap((change) =>
-    change.table === 'policies' ? describePolicyChange(change) : (describeChange(change) ?? []),
-  )
+  const described = relevant.flatMap((change) => {
+    if (change.table === 'trust') return describeTrustChange(change)
+    return change.table === 'policies'
+      ? describePolicyChange(change)
+      : (describeChange(change) ?? [])
+  })
   const changes = [
     ...deduplicateImages(described),
     ...entry.actions.flatMap((action) => describeTaskAccess(action, store) ?? []),
@@ -159,6 +162,16 @@ function describePolicyChange({
   const rest = rules.length > RULES_MAX ? [`${rules.length - RULES_MAX} more`] : []
   const action = after === undefined ? 'remove' : before === undefined ? 'create' : 'update'
   return { table, id, name: '', action, members: [...rules.slice(0, RULES_MAX), ...rest] }
+}
+
+function describeTrustChange({
+  table,
+  id,
+  before,
+  after,
+}: Change & { table: 'trust' }): AuditedChange {
+  const action = after === undefined ? 'remove' : before === undefined ? 'create' : 'update'
+  return { table, id, name: 'repository', action, members: after?.changes ?? [] }
 }
 
 function describeChange({ table, id, before, after }: Change): AuditedChange | undefined {

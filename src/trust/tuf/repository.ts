@@ -28,11 +28,15 @@ const verified = new WeakMap<RepositoryFiles, Repository>()
 
 /** Returns the swarm's repository, if it has one. @throws as {@link verifyRepository} */
 export function readRepository(store: Pick<StoreView, 'get'>): Repository | undefined {
-  const files = store.get('trust', TRUST_REPOSITORY_ID)?.files
-  if (files === undefined) return undefined
+  const stored = store.get('trust', TRUST_REPOSITORY_ID)
+  if (stored === undefined) return undefined
+  const { files, version } = stored
   const repository = verified.get(files) ?? verifyRepository(files)
   verified.set(files, repository)
-  return repository
+  // The store only compares its own copy of the version, which is not signed.
+  if (repository.version === version) return repository
+  const message = `trust repository: version ${repository.version} is stored as version ${version}`
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /** Verifies the files, starting from their first root. @throws INVALID_ARGUMENT */

@@ -15,6 +15,8 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
   'last-image-copy': (image, state) => `Image ${image} is ${state}`,
+  'trust-expiry': (_subject, state) =>
+    `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
   'volume-moved': (service) => `Service ${service} has moved without its data`,
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,

@@ -1,0 +1,181 @@
+/** The commands of `skein trust` that need a signing key: `sign`, `revoke`, `rm` and `publish`. */
+import type { ResolvedJson } from '../../../api/trust/trust-json.ts'
+import { nameList } from '../../../base/wording.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import { parseReference } from '../../../image/oci/reference.ts'
+import { DIGEST_PATTERN } from '../../../trust/tuf/catalogue.ts'
+import type { Catalogue } from '../../../trust/tuf/catalogue.ts'
+import { digestsOf, withSignature, withoutPath } from '../../../trust/tuf/catalogue-changes.ts'
+import { displayName, imagePath, shortDigest } from '../../../trust/tuf/image-paths.ts'
+import { timeText } from '../../../trust/tuf/repository.ts'
+import { registryAuthHeader } from '../../client/docker-credentials.ts'
+import { CommandError, invalidFlag } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import { ORPHANED_FLAG, SIGNING_FLAGS } from './flags.ts'
+import { Publisher, fetchRepository } from './publisher.ts'
+
+const REASON_PATTERN = /^\P{C}{0,100}$/u
+
+export const sign: Command = {
+  usage: '[OPTIONS] IMAGE[:TAG][@DIGEST] [IMAGE...]',
+  short: 'Sign the digest that each tag refers to, or the given digest',
+  minimum: 1,
+  flags: SIGNING_FLAGS,
+  async run(context, args) {
+    const publisher = new Publisher(context, args)
+    const digests = new Map<string, string>()
+    for (const image of args.positionals) {
+      const path = tagPath(image)
+      const digest = parseReference(image).digest ?? (await resolveDigest(context, image))
+      if ((digests.get(path) ?? digest) !== digest) {
+        throw new CommandError(`${displayName(path)} is given with two different digests`)
+      }
+      digests.set(path, digest)
+    }
+    const signedAt = timeText(context.now())
+    await publisher.publish({
+      isGrowing: true,
+      change: (catalogue, serial) =>
+        [...digests].reduce(
+          (result, [path, digest]) => withSignature(result, path, { digest, serial, signedAt }),
+          catalogue,
+        ),
+    })
+    for (const [path, digest] of digests) context.console.write(`${displayName(path)}@${digest}\n`)
+    return 0
+  },
+}
+
+export const revoke: Command = {
+  usage: '[OPTIONS] IMAGE|DIGEST [IMAGE|DIGEST...]',
+  short: 'Permanently refuse the digest that each tag is signed for, or the given digest',
+  minimum: 1,
+  flags: [
+    { name: 'reason', kind: 'string', help: 'Reason to show when the image is refused' },
+    ...SIGNING_FLAGS,
+  ],
+  async run(context, args) {
+    const reason = args.text('reason')?.trim() ?? ''
+    if (!REASON_PATTERN.test(reason)) {
+      throw invalidFlag('reason', reason, 'must be one line of at most 100 characters')
+    }
+    const publisher = new Publisher(context, args)
+    const { catalogue: current } = await fetchRepository(context)
+    const digests = new Set<string>()
+    for (const image of args.positionals) digests.add(await digestToRevoke(context, current, image))
+    const revocation = { revokedAt: timeText(context.now()), reason }
+    const added = [...digests].map((digest) => [digest, revocation] as const)
+    const published = await publisher.publish({
+      change: (catalogue) => ({ ...catalogue, revoked: new Map([...added, ...catalogue.revoked]) }),
+    })
+    const signed = new Set([...published.entries.values()].flatMap(digestsOf))
+    for (const digest of digests) {
+      context.console.write(`${digest}\n`)
+      if (signed.has(digest)) continue
+      context.console.writeError(
+        `WARNING: no tag is signed for ${shortDigest(digest)}. It is revoked anyway; make sure ` +
+          'that it is a digest (skein images --digests) and not an image ID.\n',
+      )
+    }
+    await warnAboutServices(context, [...digests], 'revoked')
+    return 0
+  },
+}
+
+export const remove: Command = {
+  usage: '[OPTIONS] IMAGE[:TAG] [IMAGE...]',
+  short: 'Remove the signatures of tags that are no longer used, without revoking them',
+  minimum: 1,
+  flags: SIGNING_FLAGS,
+  async run(context, args) {
+    const pinned = args.positionals.find((image) => image.includes('@'))
+    if (pinned !== undefined) {
+      throw new CommandError(`${pinned}: give only the tag, or use skein trust revoke`)
+    }
+    const paths = [...new Set(args.positionals.map(tagPath))]
+    let removed: readonly string[] = []
+    const published = await new Publisher(context, args).publish({
+      change(catalogue, serial) {
+        const missing = paths.filter((path) => !catalogue.entries.has(path)).map(displayName)
+        if (missing.length > 0) throw new CommandError(`not signed: ${missing.join(', ')}`)
+        removed = paths.flatMap((path) => digestsOf(catalogue.entries.get(path)))
+        return paths.reduce((result, path) => withoutPath(result, path, serial), catalogue)
+      },
+    })
+    for (const path of paths) context.console.write(`${displayName(path)}\n`)
+    const kept = new Set([...published.entries.values()].flatMap(digestsOf))
+    const unsigned = removed.filter((digest) => !kept.has(digest))
+    await warnAboutServices(context, unsigned, 'unsigned')
+    return 0
+  },
+}
+
+export const publish: Command = {
+  usage: '[OPTIONS]',
+  short: "Merge this machine's copy of the repository with the swarm's, and renew it",
+  minimum: 0,
+  maximum: 0,
+  flags: [ORPHANED_FLAG, ...SIGNING_FLAGS],
+  async run(context, args) {
+    await new Publisher(context, args).publish({})
+    return 0
+  },
+}
+
+function tagPath(image: string): string {
+  const reference = parseReference(image)
+  if (DIGEST_PATTERN.test(image) || (reference.digest && reference.tag === undefined)) {
+    throw new CommandError(`${image}: a signature needs a name and a tag, such as web:1@sha256:…`)
+  }
+  return imagePath(reference)
+}
+
+async function resolveDigest(context: CommandContext, image: string): Promise<string> {
+  const { Digest, Source, Unconfirmed } = (await context.client.call(
+    'GET',
+    '/skein/trust/resolve',
+    {
+      query: { image },
+      headers: registryAuthHeader(image, context.environment),
+    },
+  )) as ResolvedJson
+  if (Unconfirmed) {
+    throw new CommandError(
+      `no manager has ${image}, and a worker could give that name to any image; load it on a ` +
+        `manager, or add its digest after checking it: ${Digest}`,
+    )
+  }
+  if (Source !== undefined) context.console.writeError(`Image ${image} comes from ${Source}.\n`)
+  return Digest
+}
+
+async function digestToRevoke(
+  context: CommandContext,
+  { entries }: Catalogue,
+  image: string,
+): Promise<string> {
+  if (DIGEST_PATTERN.test(image)) return image
+  if (image.startsWith('sha256:')) {
+    throw new CommandError(`${image}: give the whole digest; see: skein trust ls --no-trunc`)
+  }
+  const reference = parseReference(image)
+  const digest = reference.digest ?? entries.get(imagePath(reference))?.digest
+  return digest ?? (await resolveDigest(context, image))
+}
+
+async function warnAboutServices(
+  { client, console }: CommandContext,
+  digests: readonly string[],
+  state: string,
+): Promise<void> {
+  const names = (await new SwarmApi(client).services())
+    .filter(({ Spec }) =>
+      digests.includes(Spec.TaskTemplate.ContainerSpec.Image.split('@')[1] ?? ''),
+    )
+    .map(({ Spec }) => Spec.Name)
+  if (names.length === 0) return
+  console.writeError(
+    `WARNING: the ${state} image is still used by ${nameList(names, 10)}. ` +
+      'Running tasks are not stopped, so update or remove each service.\n',
+  )
+}

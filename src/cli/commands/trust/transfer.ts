@@ -1,0 +1,108 @@
+/** `skein trust export`, `import` and `reset`, which handle the whole repository. */
+import { mkdir, readdir, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { repositoryJson } from '../../../api/trust/trust-json.ts'
+import { errorText, isSwarmError } from '../../../base/errors.ts'
+import { byName, pluralise, shellWord } from '../../../base/wording.ts'
+import { targetContent } from '../../../trust/tuf/catalogue.ts'
+import { emptyCatalogue } from '../../../trust/tuf/catalogue-changes.ts'
+import { displayName } from '../../../trust/tuf/image-paths.ts'
+import { parseRoot, verifyRepository } from '../../../trust/tuf/repository.ts'
+import { extendRoots } from '../../../trust/tuf/root-chain.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { fetchFiles, fetchRepository } from './publisher.ts'
+import { readText } from './trust-directory.ts'
+
+export const exportRepository: Command = {
+  usage: 'DIRECTORY',
+  short: "Write the swarm's repository to a directory, for other swarms or any TUF client",
+  minimum: 1,
+  maximum: 1,
+  flags: [],
+  async run(context, { positionals: [directory = ''] }) {
+    const { files, version, catalogue } = await fetchRepository(context)
+    const contents = [
+      ...[...catalogue.entries].map(([path, entry]) => [`targets/${path}`, targetContent(entry)]),
+      ...files.roots.map((root) => [`${parseRoot(root).signed.version}.root.json`, root]),
+      ['root.json', files.roots.at(-1)],
+      ['targets.json', files.targets],
+      ['snapshot.json', files.snapshot],
+      ['timestamp.json', files.timestamp],
+    ]
+    try {
+      await mkdir(directory, { recursive: true })
+      for (const [name = '', content = ''] of contents) {
+        const path = join(directory, name)
+        await mkdir(dirname(path), { recursive: true })
+        await writeFile(path, content)
+      }
+    } catch (error) {
+      throw new CommandError(`cannot write to ${directory}: ${errorText(error)}`)
+    }
+    context.console.write(`Exported version ${version} to ${directory}.\n`)
+    return 0
+  },
+}
+
+export const importRepository: Command = {
+  usage: 'DIRECTORY',
+  short: "Make an exported repository the swarm's, without needing a key",
+  minimum: 1,
+  maximum: 1,
+  flags: [],
+  async run(context, { positionals: [directory = ''] }) {
+    const read = (name: string): Promise<string> => readText(join(directory, name))
+    const timestamp = await read('timestamp.json')
+    const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
+    const exported = await Promise.all(names.toSorted(byName).map(read))
+    const snapshot = await read('snapshot.json')
+    const targets = await read('targets.json')
+    const { version } = verifyRepository({ roots: exported, timestamp, snapshot, targets })
+    // The two chains may start at different versions, and the swarm keeps its own start.
+    const roots = extendRoots((await fetchFiles(context))?.roots ?? [], exported)
+    const body = repositoryJson({ roots, timestamp, snapshot, targets })
+    await context.client.call('POST', '/skein/trust', { body })
+    context.console.write(`The swarm has version ${version}.\n`)
+    return 0
+  },
+}
+
+export const reset: Command = {
+  usage: '[OPTIONS]',
+  short: "Remove the swarm's trust repository, to start over after losing the root keys",
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    { name: 'force', short: 'f', kind: 'boolean', help: 'Discard all signatures and revocations' },
+  ],
+  async run(context, args) {
+    const { catalogue } = await fetchRepository(context).catch((error: unknown) => {
+      if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
+      // A reset is also the way to replace metadata that fails verification.
+      context.console.writeError(`WARNING: ${error.message}\n`)
+      return { catalogue: emptyCatalogue(0) }
+    })
+    const { entries, revoked } = catalogue
+    if (!args.flag('force')) {
+      throw new CommandError(
+        `this discards the root, ${pluralise(entries.size, 'signed tag')} and ` +
+          `${pluralise(revoked.size, 'revocation')}; to go ahead, add --force`,
+      )
+    }
+    await context.client.call('DELETE', '/skein/trust')
+    context.console.writeError(
+      'Removed the trust repository. After skein trust init, repeat those of the following ' +
+        'commands that you still trust.\n',
+    )
+    for (const [digest, { reason }] of revoked) {
+      const flag = reason === '' ? '' : ` --reason=${shellWord(reason)}`
+      context.console.write(`skein trust revoke${flag} ${digest}\n`)
+    }
+    for (const [path, { digest }] of entries) {
+      if (revoked.has(digest)) continue
+      context.console.write(`skein trust sign ${shellWord(`${displayName(path)}@${digest}`)}\n`)
+    }
+    return 0
+  },
+}

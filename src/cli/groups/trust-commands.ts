@@ -1,0 +1,65 @@
+import type { Group } from '../parser/entry.ts'
+
+export const trust: Group = {
+  short: 'Sign and verify images',
+  entries: {
+    export: {
+      short: 'Write the repository to a directory',
+      load: async () => (await import('../commands/trust/transfer.ts')).exportRepository,
+    },
+    import: {
+      short: 'Update the repository from an exported directory',
+      load: async () => (await import('../commands/trust/transfer.ts')).importRepository,
+    },
+    info: {
+      short: "Show the repository's version, expiry and keys",
+      load: async () => (await import('../commands/trust/show.ts')).info,
+    },
+    init: {
+      short: 'Create the trust repository, or share an existing root',
+      load: async () => (await import('../commands/trust/init.ts')).init,
+    },
+    keygen: {
+      short: 'Create a signing key for another operator or a CI job',
+      load: async () => (await import('../commands/trust/init.ts')).keygen,
+    },
+    ls: {
+      short: 'List signed tags and revoked digests',
+      aliases: ['list'],
+      load: async () => (await import('../commands/trust/show.ts')).list,
+    },
+    publish: {
+      short: "Bring the swarm up to date with this machine's signatures",
+      load: async () => (await import('../commands/trust/sign.ts')).publish,
+    },
+    renew: {
+      short: 'Extend the expiry of the repository',
+      load: async () => (await import('../commands/trust/sign.ts')).publish,
+    },
+    reset: {
+      short: 'Remove the repository, to start over',
+      load: async () => (await import('../commands/trust/transfer.ts')).reset,
+    },
+    revoke: {
+      short: 'Permanently refuse one or more images',
+      load: async () => (await import('../commands/trust/sign.ts')).revoke,
+    },
+    rm: {
+      short: 'Remove the signatures of one or more tags',
+      aliases: ['remove'],
+      load: async () => (await import('../commands/trust/sign.ts')).remove,
+    },
+    rotate: {
+      short: 'Replace, add or remove keys',
+      load: async () => (await import('../commands/trust/rotate.ts')).rotate,
+    },
+    sign: {
+      short: 'Sign one or more images',
+      load: async () => (await import('../commands/trust/sign.ts')).sign,
+    },
+    verify: {
+      short: 'Check the signatures of one or more images',
+      load: async () => (await import('../commands/trust/show.ts')).verify,
+    },
+  },
+}
