@@ -65,12 +65,7 @@ function buildChangeEvent(
   const relevant = entry.changes.filter(
     ({ table }) => table !== 'attachments' && table !== 'localRepositories',
   )
-  const described = relevant.flatMap((change) => {
-    if (change.table === 'trust') return describeTrustChange(change)
-    return change.table === 'policies'
-      ? describePolicyChange(change)
-      : (describeChange(change) ?? [])
-  })
+  const described = relevant.flatMap((change) => describeAnyChange(change) ?? [])
   const changes = [
     ...deduplicateImages(described),
     ...entry.actions.flatMap((action) => describeTaskAccess(action, store) ?? []),
@@ -148,6 +143,11 @@ function deduplicateImages(changes: readonly AuditedChange[]): readonly AuditedC
     if (table !== 'imageCopies') return true
     return !seen.has(key) && seen.add(key)
   })
+}
+
+function describeAnyChange(change: Change): AuditedChange | undefined {
+  if (change.table === 'policies') return describePolicyChange(change)
+  return change.table === 'trust' ? describeTrustChange(change) : describeChange(change)
 }
 
 function describePolicyChange({
