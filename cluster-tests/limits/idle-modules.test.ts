@@ -6,9 +6,11 @@ import { TestSwarm } from '../harness/swarm.ts'
 
 /** Paths, or their beginnings, relative to the repository. */
 const LOADED_ON_DEMAND = [
+  'node_modules/@peculiar/x509/',
   'node_modules/@prometheus-io/',
   'node_modules/@tufjs/',
   'node_modules/croner/',
+  'node_modules/jose/',
   'node_modules/protobufjs/',
   'node_modules/tuf-js/',
   'node_modules/ws/',
@@ -22,6 +24,7 @@ const LOADED_ON_DEMAND = [
   'src/api/dashboard/',
   'src/api/dry-run/',
   'src/api/http/network-port.ts',
+  'src/api/identity/',
   'src/api/images/image-routes.ts',
   'src/api/metrics/',
   'src/api/networks/',
@@ -60,6 +63,7 @@ const LOADED_ON_DEMAND = [
   'src/runtime/wasm/',
   'src/runtime/oci/registered-runtime.ts',
   'src/runtime/sandbox/',
+  'src/spiffe/authority/',
   'src/stack/posted/',
   'src/trace/',
   'src/trust/tuf/',

@@ -25,6 +25,7 @@ import type { Commit, StoreView } from '../store/view.ts'
 import type { Alerts } from './alerts/ports.ts'
 import type { Dashboard } from './dashboard/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
+import type { NodeRevocation } from './nodes/node-revocation.ts'
 import type { NodeSurvey } from './nodes/ports.ts'
 import type { SwarmUsage } from './stats/ports.ts'
 import type { Caller, Callers } from './access/callers.ts'
@@ -89,29 +90,7 @@ export interface SwarmUpgrade {
   readonly without: readonly string[]
 }
 
-/** The sensitive data that a revoked node had access to. */
-export interface NodeRevocation {
-  readonly name: string
-  readonly wasManager: boolean
-  /**
-   * True if only the join tokens were replaced and the keys were kept, because the swarm lacks the
-   * `managerKeys` feature.
-   */
-  readonly keepsKeys?: boolean
-  /** Names of the secrets that the node could read. */
-  readonly secrets: readonly string[]
-  /** Names of the webhooks whose URLs the node could read. */
-  readonly webhooks?: readonly string[]
-  /** The services whose sensitive settings the node could read. */
-  readonly services: readonly {
-    readonly name: string
-    readonly variables: readonly string[]
-    /** Registries for which the service has credentials. */
-    readonly registries: readonly string[]
-    /** Volumes whose options include a password. */
-    readonly volumes: readonly string[]
-  }[]
-}
+export type { NodeRevocation }
 
 /**
  * Operations on the swarm itself. The requester is recorded in the audit log. Every method throws
@@ -344,6 +323,8 @@ export interface ApiComponents {
   /** If omitted, the log endpoints return 501. */
   readonly logs?: LogReader
   readonly tracer?: Tracer
+  /** Finds the IDs of the nodes that a rotation of the SPIFFE authority is waiting for. */
+  readonly identities?: { laggingNodes(): Promise<readonly string[]> }
   /** Describes this node. Works outside a swarm too. */
   describe(): NodeDescription
   readonly containers: NodeContainers

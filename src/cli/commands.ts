@@ -2,6 +2,7 @@
 import { findEntry } from './parser/entry.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import { alert } from './groups/alert-commands.ts'
+import { identity } from './groups/identity-commands.ts'
 import {
   builder,
   context,
@@ -21,6 +22,7 @@ export const GROUPS: Readonly<Record<string, Group>> = {
   builder,
   config: secretOrConfigGroup('config'),
   context,
+  identity,
   image,
   network,
   node,

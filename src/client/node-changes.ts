@@ -54,6 +54,15 @@ export async function revokeNode(
   return revocationText((await client.call('POST', path, { query })) as RevocationJson)
 }
 
+const IDENTITY_TEXTS = {
+  rotated:
+    "Rotated the identity authority, so the node's SPIFFE certificates and tokens are no longer " +
+    'trusted. Give outside systems the new bundle: skein identity bundle',
+  pending:
+    "WARNING: the node's SPIFFE identities are still trusted, because the leader has not " +
+    'finished rotating the authority. It continues by itself. To follow it: skein identity show',
+} as const
+
 interface RevocationJson {
   readonly Name: string
   readonly WasManager: boolean
@@ -63,6 +72,8 @@ interface RevocationJson {
   readonly Secrets?: readonly string[]
   /** Names of the webhooks whose URLs the node had access to. Older daemons omit this field. */
   readonly Webhooks?: readonly string[]
+  /** Absent if the swarm has no SPIFFE authority. */
+  readonly Identities?: keyof typeof IDENTITY_TEXTS
   readonly Services: readonly {
     readonly Name: string
     readonly Variables: readonly string[]
@@ -92,6 +103,7 @@ function revocationText(revocation: RevocationJson): string {
   } = revocation
   const lines = [
     `${name} was removed from the swarm. ${rotationText(revocation)}`,
+    ...(revocation.Identities === undefined ? [] : [IDENTITY_TEXTS[revocation.Identities]]),
     ...(secrets.length === 0
       ? []
       : [`It had access to these secrets, which you should replace: ${secrets.join(', ')}`]),

@@ -75,6 +75,7 @@ export interface ServiceJson extends ObjectJson {
   /** Present if a rebalance has been requested, or one has run since the last update. */
   readonly SkeinRebalance?: RebalanceJson
   readonly SkeinSchedule?: ScheduleJson
+  readonly SkeinSpiffeID?: string
 }
 
 export interface TaskJson extends ObjectJson {

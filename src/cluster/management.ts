@@ -5,6 +5,7 @@ import { updateCluster } from '../control/commands/commands.ts'
 import type { Requester } from '../identity/requester.ts'
 import { onBehalfOf } from '../store/transactions/transaction.ts'
 import type { Action } from '../store/transactions/transaction.ts'
+import { retireRoots } from '../store/spiffe-authority.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { proposeContended } from '../store/transactions/contended-proposal.ts'
@@ -59,7 +60,10 @@ export class Management implements SwarmManagement {
   }
 
   async rotateRoot(requester?: Requester): Promise<void> {
-    await this.#change(requester, (keys, store) => keys.rotateDataKey(store, { root: true }))
+    await this.#change(requester, (keys, store) => [
+      ...keys.rotateDataKey(store, { root: true }),
+      ...retireRoots(store, { urgency: 'planned', areKeysExposed: true }),
+    ])
   }
 
   revoke(

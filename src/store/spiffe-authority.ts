@@ -2,6 +2,7 @@
  * Reads and changes the SPIFFE authority. Any manager can mark its roots as retiring, in the same
  * transaction as the reason for it. The leader then replaces them (`spiffe/authority/rotation.ts`).
  */
+import type { Clock } from '../base/clock.ts'
 import { identifierFrom } from '../base/identifiers.ts'
 import type { StoredObject } from './table-definition.ts'
 import type {
@@ -12,11 +13,15 @@ import type {
 } from './tables/identity-authority.ts'
 import type { Action } from './transactions/transaction.ts'
 import type { StoreView } from './view.ts'
+import { waitUntil } from './wait-until.ts'
 
 const AUTHORITY_ID = identifierFrom('identity authority', '')
 
 /** Nodes renew at half of this, so a site can be offline for at least 45 days. */
 const DEFAULT_LIFETIME_MS = 90 * 24 * 3_600_000
+
+/** Covers both steps of an urgent rotation and a leader election. */
+const URGENT_ROTATION_TIMEOUT_MS = 20_000
 
 export function readAuthority(store: Pick<StoreView, 'get'>): IdentityAuthority | undefined {
   return store.get('identityAuthority', AUTHORITY_ID)
@@ -70,7 +75,21 @@ export function retireRoots(
   return [writeAuthority(store, { roots })]
 }
 
+/** Waits until the urgently retired roots have left the bundle. Returns false after a timeout. */
+export function waitForUrgentRotation(components: {
+  readonly store: Pick<StoreView, 'get' | 'onCommit'>
+  readonly clock: Clock
+}): Promise<boolean> {
+  return waitUntil(components, URGENT_ROTATION_TIMEOUT_MS, () => {
+    const authority = readAuthority(components.store)
+    return authority === undefined || !isUrgent(authority)
+  })
+}
+
 /** Returns a root's public key for tokens as a JWK, in the form that SPIFFE bundles use. */
-export function tokenJwk({ id, tokenKey }: AuthorityRoot): Readonly<Record<string, string>> {
+export function tokenJwk({
+  id,
+  tokenKey,
+}: AuthorityRoot): Readonly<Record<'use' | 'kid' | 'kty' | 'crv' | 'x' | 'y', string>> {
   return { use: 'jwt-svid', kid: id, kty: 'EC', crv: 'P-256', ...tokenKey }
 }

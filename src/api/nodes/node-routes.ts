@@ -131,6 +131,7 @@ async function revoke(components: ApiComponents, request: ApiRequest): Promise<R
     KeepsKeys: keepsKeys,
     Secrets: secrets,
     Webhooks: webhooks,
+    Identities: revocation.identities,
     Services: services.map((service) => ({
       Name: service.name,
       Variables: service.variables,

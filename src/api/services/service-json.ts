@@ -14,6 +14,8 @@ import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import { effectiveTemplate } from '../../store/specs/job-schedule.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import { spiffeId } from '../../store/specs/spiffe-id.ts'
+import { identitySettings } from '../../store/spiffe-authority.ts'
 import type { StoreView } from '../../store/view.ts'
 import { rebalanceJson } from './rebalance-routes.ts'
 import { scheduleJson } from './schedule-json.ts'
@@ -33,6 +35,7 @@ export function serviceJson(
   // anything, so the two must be equal after a no-op update.
   const previousSpec = service.updatedFrom === service.specVersion ? spec : service.previousSpec
   const visibleSpec = options.insertDefaults === true ? withServiceDefaults(spec) : spec
+  const path = spec.TaskTemplate.RunOptions?.identity
   return {
     ID: service.id,
     Version: { Index: versionOfSpec(service) },
@@ -47,6 +50,7 @@ export function serviceJson(
     SkeinHold: holdJson(service),
     SkeinRebalance: rebalanceJson(service),
     SkeinSchedule: scheduleJson(service),
+    SkeinSpiffeID: path && spiffeId(identitySettings(store).trustDomain, path),
   }
 }
 

@@ -19,6 +19,10 @@ const AUDIT_FILTERS = ['user', 'node', 'command', 'type', 'name'] as const
 /** User-facing names of tables and fields. */
 const DISPLAY_NAMES: Readonly<Record<string, string>> = {
   cluster: 'swarm',
+  identityAuthority: 'identity',
+  trustDomain: 'TrustDomain',
+  lifetimeMs: 'Lifetime',
+  roots: 'Roots',
   imageNames: 'image',
   imageCopies: 'prefetch',
   sealedSecrets: 'KeysAndTokens',

@@ -17,6 +17,8 @@ import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { FIRST_FORMAT } from '../../store/format.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
+import { readAuthority, writeAuthority } from '../../store/spiffe-authority.ts'
+import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
@@ -49,6 +51,7 @@ const PER_OBJECT_ERRORS: readonly ErrorCode[] = [
 
 /** The other parts of a restore are numbered from 0. */
 const TRUST_PART = -1
+const IDENTITY_PART = -3
 
 type RestoreResult = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
 
@@ -93,7 +96,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const { objects, repositories, trust, webhooks } = parseDefinitions(content)
+  const { objects, repositories, trust, webhooks, identity } = parseDefinitions(content)
   const records = restoreRepositories(store, repositories)
   // The lower part numbers belong to the objects.
   if (records.length > 0) await requireWriter(components, request).propose(records, objects.length)
@@ -101,6 +104,12 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const at = wallTimeText(components.clock.wallMs())
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }
   if (trust !== undefined) await restoreTrust(requireWriter(components, request), trust, result)
+  if (identity !== undefined) {
+    const writer = requireWriter(components, request)
+    await recordOutcome(result, 'identity settings', () =>
+      restoreIdentity(writer, identity, result),
+    )
+  }
   for (const [part, saved] of objects.entries()) {
     const name = `${saved.table.slice(0, -1)} ${saved.spec.Name}`
     await recordOutcome(result, name, async () => {
@@ -141,6 +150,24 @@ async function restoreTrust(
     )
     return 'Restored'
   })
+}
+
+/** Must run before the services are restored, so that they keep their SPIFFE IDs. */
+async function restoreIdentity(
+  { store, propose }: Writer,
+  spec: IdentitySettings,
+  { Notes: notes }: RestoreResult,
+): Promise<'Restored' | 'Kept'> {
+  const existing = readAuthority(store)?.spec.trustDomain
+  if (existing === undefined) {
+    await propose([writeAuthority(store, { spec })], IDENTITY_PART)
+    notes.push('identity settings: the roots are new; outside systems need: skein identity bundle')
+    return 'Restored'
+  }
+  if (existing !== spec.trustDomain) {
+    notes.push(`identity settings: the trust domain is ${existing}, not ${spec.trustDomain}`)
+  }
+  return 'Kept'
 }
 
 /** Restores one object, and adds its name to the matching list of `result`. */

@@ -18,6 +18,7 @@ export const READER_ROUTES = `
   /plugins /plugins/{name*}/json
   /skein/alerts /skein/policy /skein/ui/caller
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
+  /skein/identity /skein/identity/bundle
   /skein/status /skein/changes`
   .trim()
   .split(/\s+/)

@@ -15,7 +15,7 @@ export function serviceText(service: ServiceJson): string {
   const { Spec: spec, UpdateStatus: update, Endpoint: endpoint } = service
   const { Placement: placement, Resources: resources, Networks: networks } = spec.TaskTemplate
   return [
-    ...fieldLines({ ID: service.ID, Name: spec.Name }),
+    ...fieldLines({ ID: service.ID, Name: spec.Name, 'SPIFFE ID': service.SkeinSpiffeID }),
     ...labelLines('Labels', spec.Labels ?? {}),
     ...fieldLines(modeFields(spec)),
     ...section('Schedule', scheduleFields(service)),

@@ -2,11 +2,12 @@
  * Revokes a node that can no longer be trusted, for example because it was stolen or given away. A
  * manager first loses its vote (`vote-removal.ts`). Then the node is removed, and the shared keys
  * and tokens that it knew are replaced. Without the `managerKeys` feature, only the join tokens are
- * replaced.
+ * replaced. The same transaction retires the SPIFFE roots, so any leader can finish their rotation.
  */
 import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
+import { readAuthority, retireRoots, waitForUrgentRotation } from '../../store/spiffe-authority.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { Requester } from '../../identity/requester.ts'
@@ -45,8 +46,11 @@ export async function revokeNode(
   }
   const revocation = assessExposure(member, id)
   if (revocation.wasManager) await removeVote(swarm, request)
-  await expel(swarm.manager(), id, requester)
-  return revocation
+  await expel(swarm.manager(), { id, wasManager: revocation.wasManager }, requester)
+  const { store } = swarm.manager()
+  if (readAuthority(store) === undefined) return revocation
+  const isRotated = await waitForUrgentRotation({ store, clock: swarm.clock })
+  return { ...revocation, identities: isRotated ? 'rotated' : 'pending' }
 }
 
 /** Lists the secret data that the node could read. @throws NOT_FOUND */
@@ -75,7 +79,7 @@ function assessExposure(member: Revoker, id: string): NodeRevocation {
 /** Removes a node that the quorum does not need, and replaces the data key and the join tokens. */
 export async function expel(
   member: Pick<Revoker, 'nodeId' | 'store' | 'keys' | 'proposer'>,
-  id: string,
+  { id, wasManager }: { readonly id: string; readonly wasManager: boolean },
   requester: Requester | undefined,
 ): Promise<void> {
   const { store, keys, nodeId } = member
@@ -86,6 +90,7 @@ export async function expel(
     const buildActions = (): readonly Action[] => [
       ...(store.get('nodes', id) === undefined ? [] : [removal]),
       ...keys.rotateDataKey(store, rotation),
+      ...retireRoots(store, { urgency: 'urgent', areKeysExposed: wasManager }),
     ]
     await proposeContended(proposer, buildActions, isKeyContention)
   } else {

@@ -16,6 +16,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion, withRole } from '../../store/demotion.ts'
+import { retireRoots } from '../../store/spiffe-authority.ts'
 import { onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
@@ -111,8 +112,8 @@ function assertMayForceNewCluster(member: VoteRemover, { id, force }: RevokeRequ
 }
 
 /**
- * Demotes the nodes and replaces the root key in the same transaction. The key cannot be replaced
- * later, because a retried command would see the revoked node as a worker.
+ * Demotes the nodes, replaces the root key and retires the SPIFFE roots in the same transaction.
+ * This cannot be done later, because a retried command would see the revoked node as a worker.
  */
 function demote(
   { store, keys, proposer, nodeId }: VoteRemover,
@@ -124,6 +125,7 @@ function demote(
     ...(features(store).managerKeys
       ? keys.rotateDataKey(store, { without: ids, root: true, tokens: true })
       : []),
+    ...retireRoots(store, { urgency: 'urgent', areKeysExposed: true }),
   ]
   return proposeContended(onBehalfOf(proposer, requester, nodeId), derive, isKeyContention)
 }

@@ -16,6 +16,8 @@ import { features } from '../../store/features.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
+import { readAuthority } from '../../store/spiffe-authority.ts'
+import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
@@ -68,6 +70,8 @@ interface Definitions {
   /** Kept apart from `objects`, where release 0.2.0 would fail on them. */
   readonly webhooks: readonly WebhookDefinition[]
   readonly trust: RepositoryFiles | undefined
+  /** The SPIFFE authority's keys are not saved, so a restore cannot revive revoked ones. */
+  readonly identity: IdentitySettings | undefined
 }
 
 /**
@@ -93,7 +97,8 @@ export function saveDefinitions(store: StoreView): Uint8Array {
     .list('webhooks')
     .map((webhook) => ({ id: webhook.id, spec: webhook.spec, url: webhookUrl(webhook) }))
   const trust = store.get('trust', TRUST_REPOSITORY_ID)?.files ?? null
-  return pack({ version: VERSION, objects, repositories, trust, webhooks })
+  const identity = readAuthority(store)?.spec ?? null
+  return pack({ version: VERSION, objects, repositories, trust, webhooks, identity })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -119,8 +124,15 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
     // The casts are safe: only `saveDefinitions` writes this data, and a backup is encrypted.
     const repositories = (value['repositories'] ?? []) as readonly string[]
     const webhooks = (value['webhooks'] ?? []) as readonly WebhookDefinition[]
+    const identity = (value['identity'] ?? undefined) as IdentitySettings | undefined
     const trust = (value['trust'] ?? undefined) as RepositoryFiles | undefined
-    return { objects: value['objects'] as readonly SavedObject[], repositories, trust, webhooks }
+    return {
+      objects: value['objects'] as readonly SavedObject[],
+      repositories,
+      trust,
+      webhooks,
+      identity,
+    }
   }
   throw new SwarmError(
     'NEWER_FORMAT',

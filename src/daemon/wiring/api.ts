@@ -115,6 +115,9 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     logs: { read: (...request) => memberLogs(node).read(...request) },
     tracer: { trace: (...request) => memberTracer(node).trace(...request) },
     refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },
+    identities: {
+      laggingNodes: async () => (await swarm.attachment?.authority.laggingNodes()) ?? [],
+    },
     context: () => swarm.member?.context,
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),

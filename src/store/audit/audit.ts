@@ -187,7 +187,7 @@ function describeChange({ table, id, before, after }: Change): AuditedChange | u
 /** Fields that are derived from others or written automatically. */
 const DERIVED_FIELDS: ReadonlySet<string> = new Set(
   'meta specVersion previousSpec previousSpecVersion updateStatus raisedVersion generation '
-    .concat('rebalanceStatus scheduleStatus ')
+    .concat('rebalanceStatus scheduleStatus signerId ')
     .concat('updatedFrom description addresses advertiseHost message certificate rootSuccessions')
     .split(' '),
 )
@@ -216,6 +216,7 @@ function nameOf(object: Change['after']): string {
   if (object === undefined) return ''
   if ('description' in object) return object.description.hostname
   if ('spec' in object && 'Name' in object.spec) return object.spec.Name
+  if ('signerId' in object) return object.spec.trustDomain
   if ('image' in object) return object.image
   return 'name' in object ? object.name : ''
 }

@@ -199,7 +199,7 @@ test('revoking a compromised manager removes the names it published', async (t) 
     rotateDataKey: () => [],
     rotateTokens: () => t.fail('only format 1 rotates tokens alone'),
   }
-  await expel({ nodeId: 'm1', store, proposer, keys }, 'm2', undefined)
+  await expel({ nodeId: 'm1', store, proposer, keys }, { id: 'm2', wasManager: true }, undefined)
   t.is(await resolveOnAll('web:1', m1), await digestOf(m1, 'web:1'))
   t.is(store.list('imageNames').length, 1)
 })

@@ -1,0 +1,73 @@
+/**
+ * Checks which SPIFFE identities the holder of a node's disk can obtain. The node's daemon is
+ * stopped, and its data directory is opened as a swarm member in the test's own process.
+ */
+import { X509Certificate, generateKeyPairSync } from 'node:crypto'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { systemClock } from '../../src/base/clock.ts'
+import { isSwarmError } from '../../src/base/errors.ts'
+import type { SwarmMember } from '../../src/cluster/member.ts'
+import { LiveNode } from '../../src/cluster/testing/live-swarm.ts'
+import { AuthorityClient } from '../../src/spiffe/authority/authority-client.ts'
+import { readAuthority } from '../../src/store/spiffe-authority.ts'
+import { CONTENT } from '../../src/store/tables/secrets.ts'
+
+/** Calls `use` with the node's membership, if it has one, and then starts its daemon again. */
+export async function withMember<T>(
+  daemon: Daemon,
+  use: (member: SwarmMember) => Promise<T> | T,
+): Promise<T | undefined> {
+  const { name, listenAddress: address } = daemon.options
+  const node = new LiveNode(name, { address, directory: daemon.dataDirectory })
+  await daemon.kill('SIGTERM')
+  await node.start()
+  try {
+    return node.swarm.member && (await use(node.swarm.member))
+  } finally {
+    await node.stop()
+    await daemon.start()
+  }
+}
+
+/** Returns the private keys of each root that the member can decrypt. */
+export function readableRootKeys({ store, sealedSpecs }: SwarmMember): readonly Uint8Array[] {
+  const { roots = [] } = readAuthority(store) ?? {}
+  return roots.flatMap((root) => sealedSpecs.decryptSecret(root)[CONTENT] ?? [])
+}
+
+/** Asks the other managers for a task's certificate. Returns undefined if they refuse. */
+export async function requestCertificate(
+  { store, mesh, nodeId }: SwarmMember,
+  taskId: string,
+): Promise<X509Certificate | undefined> {
+  const isManager = (id: string): boolean => store.get('nodes', id)?.spec.Role === 'manager'
+  await until('a link to a manager', () =>
+    Promise.resolve(mesh.peers().some((peer) => peer.link === 'up' && isManager(peer.nodeId))),
+  )
+  const request = mesh.request.bind(mesh)
+  const client = new AuthorityClient({ store, mesh, request, clock: systemClock }, nodeId)
+  const keys = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const publicKey = keys.publicKey.export({ type: 'spki', format: 'der' })
+  try {
+    return new X509Certificate((await client.x509({ taskId, publicKey })).certificate)
+  } catch (error) {
+    if (isSwarmError(error, 'PERMISSION_DENIED')) return undefined
+    throw error
+  }
+}
+
+/** Whether the node can sign identities itself, or is given a certificate for the task. */
+export async function canObtainIdentity(daemon: Daemon, taskId: string): Promise<boolean> {
+  const canObtain = await withMember(daemon, async (member) => {
+    if (readableRootKeys(member).length > 0) return true
+    return (await requestCertificate(member, taskId)) !== undefined
+  })
+  return canObtain === true
+}
+
+/** Whether a root in the output of `skein identity bundle` has signed the certificate. */
+export async function isInBundle(manager: Daemon, certificate: X509Certificate): Promise<boolean> {
+  const roots = (await skeinOk(manager, 'identity', 'bundle')).split(/(?=-----BEGIN)/)
+  return roots.some((pem) => certificate.verify(new X509Certificate(pem).publicKey))
+}

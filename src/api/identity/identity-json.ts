@@ -1,0 +1,29 @@
+/** The responses of `/skein/identity`. */
+
+export interface IdentityJson {
+  readonly TrustDomain: string
+  /** The lifetime of new certificates, in nanoseconds. */
+  readonly Lifetime: number
+  /** Empty until the authority has been created. */
+  readonly Roots: readonly {
+    readonly ID: string
+    readonly State: 'signing' | 'next' | 'retiring'
+    /** The SHA-256 hash of the certificate. */
+    readonly Fingerprint: string
+  }[]
+  readonly Rotation: 'none' | 'planned' | 'urgent'
+  /** The names of the nodes that a rotation is waiting for. */
+  readonly WaitingFor: readonly string[]
+  readonly Services: readonly { readonly Name: string; readonly SpiffeID: string }[]
+}
+
+/** Source: spiffe/spiffe `standards/SPIFFE_Trust_Domain_and_Bundle.md` §4. */
+export interface SpiffeBundleJson {
+  readonly spiffe_sequence: number
+  /** In seconds. */
+  readonly spiffe_refresh_hint: number
+  readonly keys: readonly {
+    readonly use: string
+    readonly x5c?: readonly string[]
+  }[]
+}
