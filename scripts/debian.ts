@@ -137,7 +137,7 @@ Section: admin
 Priority: optional
 Depends: libc6 (>= 2.28), libstdc++6, passwd, crun, conmon, iproute2, nftables, mount
 Recommends: apparmor
-Suggests: buildah (>= 1.28), libbpf1, qemu-user-static
+Suggests: buildah (>= 1.28), libbpf1, qemu-user-static, tpm2-tools (>= 5.4)
 Description: container orchestrator for unattended machines
  Skein runs containers as replicated services on a cluster of Linux machines,
  such as those at edge sites or on offline networks. Every machine runs the

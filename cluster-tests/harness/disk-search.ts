@@ -6,7 +6,7 @@ import { join } from 'node:path'
  * Lists the files under `directory` that contain `text`. Files deleted during the search are
  * skipped.
  */
-export function findFilesContaining(text: string, directory: string): string[] {
+export function findFilesContaining(text: string | Buffer, directory: string): string[] {
   const entries = readdirSync(directory, { recursive: true, withFileTypes: true })
   const files = entries.filter((entry) => entry.isFile())
   return files

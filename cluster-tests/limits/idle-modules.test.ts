@@ -44,6 +44,7 @@ const LOADED_ON_DEMAND = [
   'src/client/node-changes.ts',
   'src/client/service-changes.ts',
   'src/client/swarm-api.ts',
+  'src/cluster/tpm/',
   'src/compose/schema.ts',
   'src/dashboard/',
   'src/control/autoscaling/',

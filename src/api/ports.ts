@@ -4,7 +4,6 @@
  */
 import type { Duplex } from 'node:stream'
 import type { Clock } from '../base/clock.ts'
-import type { SwarmError } from '../base/errors.ts'
 import type { Builder } from './build/ports.ts'
 import type { Stacks } from './stacks/ports.ts'
 import type { AutoscalingStatus } from '../control/autoscaling/ports.ts'
@@ -34,25 +33,9 @@ import type { LogOptions, LogRecord } from './services/log-ports.ts'
 import type { Tracer } from './services/trace-ports.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
 import type { ContainerInspector } from './containers/inspector-ports.ts'
+import type { SwarmStatus } from './swarm-status.ts'
 
-/** This node's swarm membership. */
-export interface SwarmStatus {
-  readonly state: 'inactive' | 'pending' | 'active' | 'error' | 'locked'
-  /** Empty when inactive. */
-  readonly nodeId: string
-  /** Host part of this node's advertised address; empty when inactive. */
-  readonly nodeAddress: string
-  /** True if this node is a manager. */
-  readonly controlAvailable: boolean
-  /** A human-readable error. Also set if the node was removed or is unknown to a restored swarm. */
-  readonly error: string
-  /**
-   * In state `error`, the reason why this node is not participating in the swarm. The node's
-   * replica is then stale and must not be shown.
-   */
-  readonly failure?: SwarmError | undefined
-  readonly remoteManagers: readonly { readonly nodeId: string; readonly address: string }[]
-}
+export type { SwarmStatus, TpmStatus } from './swarm-status.ts'
 
 /** Docker's `POST /swarm/init`. */
 export interface InitRequest {

@@ -35,6 +35,7 @@ import { PORT_MAX, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
 import { UI_FLAGS, parseUiPort } from './flags/ui-flags.ts'
+import { UNLOCK_FLAGS, parseUnlockTpm } from './flags/unlock-flags.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253
@@ -149,14 +150,7 @@ export const daemon: Command = {
         'Advertise a user-defined resource that services can reserve, either as a count (radio=2) ' +
         'or by name, repeating the flag for each unit (gpu=UUID1)',
     },
-    {
-      name: 'unlock-key-file',
-      kind: 'string',
-      value: 'path',
-      help:
-        'Unlock this manager with the key in this file, for example on a USB drive; ' +
-        'the daemon waits for the file if it does not exist',
-    },
+    ...UNLOCK_FLAGS,
     {
       name: 'insecure-registry',
       kind: 'list',
@@ -285,6 +279,7 @@ export function daemonOptions(
     noNewPrivileges: parseBoolean('no-new-privileges', option('no-new-privileges')),
     genericResources: parseGenericResourceFlags(options('node-generic-resource')),
     unlockKeyFile: option('unlock-key-file'),
+    unlockTpm: parseUnlockTpm(option, environment['TPM2TOOLS_TCTI']),
     insecureRegistries: options('insecure-registry').map(validateInsecureRegistry),
     registryMirrors: options('registry-mirror').map(parseMirrorUrl),
     offline: parseBoolean('offline', option('offline')),

@@ -1,4 +1,5 @@
 /** The API's responses. The types list only the fields that the CLI reads. */
+import type { TpmJson } from '../api/system/tpm-json.ts'
 import type {
   ClusterSpec,
   Labels,
@@ -119,6 +120,8 @@ export interface InfoJson {
   readonly ServerVersion: string
   /** Missing in release 0.1.0, which reports its version in `ServerVersion`. */
   readonly SkeinVersion?: string
+  /** Present if the daemon runs with `--unlock-tpm`. */
+  readonly SkeinTpm?: TpmJson
   readonly Containers: number
   readonly ContainersRunning: number
   readonly ContainersPaused: number

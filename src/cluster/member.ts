@@ -75,6 +75,7 @@ import { RemovalWatch } from './join/removal.ts'
 import { outageError } from './resumption.ts'
 import { DuplicateNotices } from './links/duplicate-notices.ts'
 import { StepDownNotices } from './links/step-down-notices.ts'
+import type { TpmUnlock } from './tpm/tpm-unlock.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
 import { assertLogExists, assertUndamaged, raftStores, recordDamage } from './swarm-directory.ts'
 
@@ -86,6 +87,7 @@ export interface MemberComponents {
   readonly mesh: MeshHost
   readonly keys: ClusterKeys
   readonly keyFile: NodeKeyFileState
+  readonly tpm?: TpmUnlock | undefined
   readonly describe: () => NodeDescription
   /** If this is omitted, changes to the host are only detected by polling. */
   readonly onHostChange?: OnHostChange
@@ -185,7 +187,7 @@ export class SwarmMember {
     this.#removalWatch = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
       this.#onRemoved?.(manager)
     })
-    this.#keyLock = new KeyLock(shared, components.keyFile, nodeId)
+    this.#keyLock = new KeyLock({ ...shared, tpm: components.tpm }, components.keyFile, nodeId)
     this.#replicaWatchers = [
       this.#removalWatch,
       new DataKeyExchange(shared, nodeId),

@@ -2,6 +2,7 @@
  * The contents of `<data>/swarm`, and how they are removed:
  *
  *   node.key         the node's identity
+ *   unlock-key.tpm   the unlock key, sealed to the TPM (`--unlock-tpm`)
  *   data.key         the cluster's data key, on managers
  *   membership.json  exists while this node is in a swarm
  *   raft, snapshots  the node's replica
@@ -14,18 +15,20 @@
  * receiving the reply, and the key lets the manager recognise the node when it retries with a
  * one-time token.
  */
+import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import { readPrivateFile } from '../identity/key-file.ts'
+import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
 import { FileSnapshotStore, LevelLogStore } from '../raft/index.ts'
 import type { Stores } from '../raft/index.ts'
 import { MEMBERSHIP_FILE } from './membership-file.ts'
 
 export const NODE_KEY_FILE = 'node.key'
+export const SEALED_KEY_FILE = 'unlock-key.tpm'
 const RAFT_DIRECTORY = 'raft'
 const SNAPSHOTS_DIRECTORY = 'snapshots'
 
@@ -111,7 +114,16 @@ export async function assertLogExists(directory: string): Promise<void> {
 export async function removeSwarmDirectory(directory: string): Promise<void> {
   await removeDurably(join(directory, MEMBERSHIP_FILE))
   await removeDurably(join(directory, NODE_KEY_FILE))
+  await removeSealedKey(directory)
   await removeDurably(directory)
+}
+
+/** Erases the unlock key that is sealed to the TPM. Returns false if there is none. */
+export async function removeSealedKey(directory: string): Promise<boolean> {
+  const path = join(directory, SEALED_KEY_FILE)
+  if (!existsSync(path)) return false
+  await erasingOldContent(path, () => removeDurably(path))
+  return true
 }
 
 async function listDirectory(directory: string): Promise<readonly string[]> {

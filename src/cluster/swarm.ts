@@ -31,7 +31,7 @@ import type {
 } from '../api/ports.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import { parseUnlockKey, readUnlockKey } from '../identity/unlock-key.ts'
+import { parseUnlockKey } from '../identity/unlock-key.ts'
 import type { PeerState } from '../mesh/ports.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { Commit } from '../store/view.ts'
@@ -39,6 +39,7 @@ import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
 import { assertCanForceNewCluster, forceNewCluster } from './join/force-new-cluster.ts'
 import { initCluster } from './join/init-cluster.ts'
+import { Unlocker } from './keys/unlocker.ts'
 import { reportLinks } from './links/link-report.ts'
 import { joinCluster, describeJoinProgress, untilCaughtUp } from './join/join-cluster.ts'
 import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
@@ -91,20 +92,17 @@ interface SwarmOptions {
   readonly unlockKeyFile?: string | undefined
 }
 
-interface LeaveOptions {
-  readonly force: boolean
-}
+type LeaveOptions = Parameters<SwarmControl['leave']>[0]
 
 /** This node's membership. */
 export class Swarm<A extends AttachedServices> implements SwarmControl {
   readonly #components: SwarmComponents<A>
   readonly #options: SwarmOptions
   readonly #resumption: Resumption
+  readonly #unlocker: Unlocker
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly management: Management
   #state: State<A> = { type: 'inactive' }
-  /** The most recent unlock key that this node received or used. */
-  #unlockKey: Uint8Array | undefined
   /** The manager addresses of the join in progress. */
   #joinTargets: readonly string[] | undefined
   /** The clean-up that started when the swarm removed this node. */
@@ -113,6 +111,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   private constructor(components: SwarmComponents<A>, options: SwarmOptions) {
     this.#components = components
     this.#options = options
+    this.#unlocker = new Unlocker(components, { ...options, directory: this.#directory })
     this.management = new Management({
       manager: () => this.#manager(),
       forceNewCluster: (requester) =>
@@ -170,6 +169,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       controlAvailable: failure === undefined && member?.role === 'manager',
       error: failure === undefined ? this.#notice : errorText(failure),
       failure,
+      ...this.#unlocker.status,
       remoteManagers: member === undefined ? [] : remoteManagers(member.store),
     }
   }
@@ -200,9 +200,14 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     if (this.#failure?.code !== 'LOCKED') {
       throw new SwarmError('FAILED_PRECONDITION', 'swarm is not locked')
     }
-    this.#unlockKey = parseUnlockKey(text)
-    await this.#resumption.suspendFor(() => this.#resume(this.#components.log))
+    const key = parseUnlockKey(text)
+    await this.#resumption.suspendFor(async () => {
+      // An automatic attempt may have succeeded in the meantime.
+      if (this.#failure !== undefined) await this.#resume(this.#components.log, key)
+    })
     if (this.status().state === 'locked') throw wrongUnlockKey()
+    // Wait until the key is sealed to the TPM, because the caller may reboot next.
+    await this.member?.untilKeyStored()
   }
 
   async reach(nodeId: string, address: string): Promise<boolean> {
@@ -364,8 +369,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   #isRetryable(failure: SwarmError): boolean {
-    const awaitsKey = failure.code === 'LOCKED' && this.#options.unlockKeyFile !== undefined
-    return isTransient(failure) || awaitsKey
+    return isTransient(failure) || (failure.code === 'LOCKED' && this.#unlocker.isAutomatic)
   }
 
   get #directory(): string {
@@ -464,7 +468,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Resumes the membership on disk, if there is one. A failure moves the node to `error`. */
-  async #resume(log: Logger): Promise<void> {
+  async #resume(log: Logger, enteredKey?: Uint8Array): Promise<void> {
     const isFirstAttempt = this.#state.type === 'inactive'
     let nodeId = isFirstAttempt ? '' : this.status().nodeId
     try {
@@ -479,11 +483,8 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       await this.#components.assertSpace()
       // Release the old member's files and port.
       await this.member?.close({ transfer: false })
-      this.#unlockKey =
-        this.member?.unlockKey ??
-        (await readUnlockKey(this.#options.unlockKeyFile)) ??
-        this.#unlockKey
-      const options = { addresses: addressesIn(record), unlockKey: this.#unlockKey }
+      const unlockKey = await this.#unlocker.findKey(enteredKey ?? this.member?.unlockKey)
+      const options = { addresses: addressesIn(record), unlockKey }
       if (!isDeepStrictEqual(record, stored)) await writeMembership(this.#directory, record)
       const start = await this.#openStartContext(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))

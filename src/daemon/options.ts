@@ -2,6 +2,7 @@
 
 import type { RuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import type { DashboardPortOptions } from '../api/dashboard/ports.ts'
+import type { TpmOptions } from '../cluster/tpm/tpm.ts'
 import type { MetricsPortOptions } from '../monitoring/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
@@ -74,8 +75,10 @@ export interface DaemonOptions {
   readonly noNewPrivileges?: boolean
   /** Resources that the node offers besides CPU and memory. */
   readonly genericResources?: readonly GenericResource[]
-  /** File containing this manager's unlock key. Without it, an operator must unlock the manager. */
+  /** File containing this manager's unlock key. */
   readonly unlockKeyFile?: string | undefined
+  /** The TPM to which this manager seals its unlock key. Disabled if undefined. */
+  readonly unlockTpm?: TpmOptions | undefined
   /** Registries that may be contacted without TLS, as `host` or `host:port`. */
   readonly insecureRegistries?: readonly string[]
   /** The ranges from which node-local networks get their subnets. Empty selects the defaults. */

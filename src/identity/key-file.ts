@@ -1,7 +1,7 @@
-/** Reads small private files, such as keys. `base/durable-file.ts` writes them. */
-import { readFile } from 'node:fs/promises'
+/** Reads and erases small private files, such as keys. `base/durable-file.ts` writes them. */
+import { open, readFile } from 'node:fs/promises'
 import { SwarmError } from '../base/errors.ts'
-import { systemErrorCode } from '../base/storage-error.ts'
+import { asStorageError, systemErrorCode } from '../base/storage-error.ts'
 
 /** Returns undefined if the file does not exist. @throws INTERNAL */
 export async function readPrivateFile(path: string): Promise<Uint8Array | undefined> {
@@ -29,4 +29,28 @@ export async function readKeyFile(
     )
   }
   return content
+}
+
+/**
+ * Calls `replace`, which must durably replace or remove the file, and then overwrites the old
+ * content, which would otherwise stay readable in the disk's free blocks. This has no effect on
+ * copy-on-write file systems, and flash storage may keep copies of its own.
+ * @throws STORAGE_FULL, INTERNAL
+ */
+export async function erasingOldContent(path: string, replace: () => Promise<void>): Promise<void> {
+  const ignore = (code: string) => (error: unknown) => {
+    if (systemErrorCode(error) === code) return undefined
+    throw asStorageError(`file ${path}`, error)
+  }
+  await using old = await open(path, 'r+').catch(ignore('ENOENT'))
+  await replace()
+  if (old === undefined) return
+  const { size, nlink } = await old.stat()
+  // Another link to the file is probably part of a backup.
+  if (nlink > 0) return
+  // Only a copy-on-write file system needs space for this.
+  await old
+    .writeFile(new Uint8Array(size))
+    .then(() => old.sync())
+    .catch(ignore('ENOSPC'))
 }

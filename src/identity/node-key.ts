@@ -4,10 +4,10 @@
  * directory.
  */
 import { writeFileDurably } from '../base/durable-file.ts'
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
 import { ED25519_KEY_BYTES, signingKey, type SigningKey } from './ed25519.ts'
-import { readPrivateFile } from './key-file.ts'
+import { erasingOldContent, readPrivateFile } from './key-file.ts'
 import { nodeIdOf, peerIdOf } from './peer-id.ts'
 import { SEALING_OVERHEAD_BYTES, unseal, seal } from './sealing.ts'
 
@@ -56,7 +56,27 @@ export async function storeNodeKey(
   seed: Uint8Array,
 ): Promise<void> {
   const content = unlockKey === undefined ? seed : seal(components, unlockKey, PURPOSE, seed)
-  await writeFileDurably(path, content)
+  await erasingOldContent(path, () => writeFileDurably(path, content))
+}
+
+/**
+ * Returns a function that tests whether an unlock key decrypts the key file, or undefined if the
+ * file is not encrypted. @throws INTERNAL
+ */
+export async function readUnlockKeyTest(
+  path: string,
+): Promise<((unlockKey: Uint8Array) => boolean) | undefined> {
+  const stored = await readPrivateFile(path)
+  if (stored?.length !== ED25519_KEY_BYTES + SEALING_OVERHEAD_BYTES) return undefined
+  return (unlockKey) => {
+    try {
+      decryptSeed({ path, unlockKey }, stored)
+      return true
+    } catch (error) {
+      if (isSwarmError(error, 'LOCKED')) return false
+      throw error
+    }
+  }
 }
 
 function decryptSeed({ path, unlockKey }: NodeKeyFile, stored: Uint8Array): Uint8Array {

@@ -36,9 +36,14 @@ export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
 }
 
 /** Docker's error for a manager that is waiting for its unlock key. */
-export const LOCKED_TEXT =
+const LOCKED_TEXT =
   'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm ' +
   'unlock" to unlock it.'
+
+/** Describes a locked manager, with the reason why it could not unlock itself. */
+export function lockedText(obstacle: string | undefined): string {
+  return obstacle === undefined ? LOCKED_TEXT : `${LOCKED_TEXT} (${obstacle})`
+}
 
 /**
  * Docker's messages for errors that clients recognise by text. Other errors keep Skein's message.

@@ -32,6 +32,8 @@ export interface NodeFacts {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string } | undefined
   /** Daemon only. */
   readonly isLowOnDisk?: boolean
+  /** Daemon only. */
+  readonly unlockProblem?: string | undefined
 }
 
 export interface ServiceFacts {

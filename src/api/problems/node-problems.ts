@@ -145,6 +145,7 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
   const problems = [
     ...(problem === undefined ? [] : [{ ...problem, ...subject }]),
     ...diskProblems(subject, { isLow: node.isLowOnDisk, error: node.Status.Message }),
+    ...unlockProblems(subject, node),
   ]
   // The store records when the node last changed, but not which field did.
   return problems.map((found) => ({ ...found, ...since(context.nowMs, [node.UpdatedAt]) }))
@@ -174,6 +175,16 @@ function stateProblem(
       ? 'the node is drained, so it runs no tasks'
       : 'the node is paused, so it accepts no new tasks'
   return { Kind: 'node-unavailable', State: Spec.Availability, Reason, Advice, Intended: true }
+}
+
+function unlockProblems(
+  subject: Pick<Problem, 'SubjectID' | 'Subject'>,
+  { Spec, unlockProblem }: NodeFacts,
+): Problem[] {
+  if (unlockProblem === undefined || Spec.Role !== 'manager') return []
+  const Reason = `this manager may stay locked after a restart: ${unlockProblem}`
+  const Advice = `keep the unlock key at hand, and run skein doctor on ${subject.Subject}`
+  return [{ Kind: 'tpm-unlock-failing', ...subject, State: 'at risk', Reason, Advice }]
 }
 
 function diskProblems(

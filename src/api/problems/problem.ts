@@ -10,6 +10,7 @@ export const PROBLEM_KINDS = [
   'node-refuses-tasks',
   'node-unavailable',
   'disk-nearly-full',
+  'tpm-unlock-failing',
   'last-image-copy',
   'trust-expiry',
   'volume-moved',

@@ -7,7 +7,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { LOCKED_TEXT } from '../http/status.ts'
+import { lockedText } from '../http/status.ts'
 import { nodeStatusJson } from '../nodes/node-json.ts'
 import type { ApiComponents, SwarmControl } from '../ports.ts'
 import { scheduleJson } from '../services/schedule-json.ts'
@@ -24,7 +24,7 @@ export interface ProblemSources extends Pick<ApiComponents, 'describe' | 'clock'
 }
 
 export function localFacts(components: ProblemSources): LocalFacts {
-  const { state, nodeId, error, remoteManagers } = components.swarm.status()
+  const { state, nodeId, error, remoteManagers, unlockObstacle } = components.swarm.status()
   const { hostname, isLowOnDisk } = components.describe()
   // The reported condition lasts longer than the current one, because of its hysteresis.
   const reported = components.context()?.store.get('nodes', nodeId)?.description
@@ -33,7 +33,7 @@ export function localFacts(components: ProblemSources): LocalFacts {
     Swarm: {
       NodeID: nodeId,
       LocalNodeState: state,
-      Error: state === 'locked' ? LOCKED_TEXT : error,
+      Error: state === 'locked' ? lockedText(unlockObstacle) : error,
       RemoteManagers: remoteManagers.map(({ address }) => ({ Addr: address })),
     },
     isLowOnDisk: isLowOnDisk === true || reported?.isLowOnDisk === true,
@@ -51,6 +51,7 @@ export function nodeFacts(node: Node, swarm: Swarm): NodeFacts {
       ? { Leader: swarm.leaderId() === node.id, Reachability: swarm.reachability(node.id) }
       : undefined,
     isLowOnDisk: node.description.isLowOnDisk === true,
+    unlockProblem: node.description.unlockProblem,
   }
 }
 

@@ -19,9 +19,10 @@ import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
 import { builtinRuntimeName, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
 import { runtimeStatus, usableRuntimes } from '../nodes/runtime-labels.ts'
 import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
-import { LOCKED_TEXT } from '../http/status.ts'
+import { lockedText } from '../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../http/version.ts'
 import { PLUGINS } from './plugins.ts'
+import { tpmJson } from './tpm-json.ts'
 
 export function infoJson(
   components: ApiComponents,
@@ -32,6 +33,7 @@ export function infoJson(
   },
 ): object {
   const description = components.describe()
+  const tpm = tpmJson(components.swarm.status())
   return {
     ID: components.swarm.status().nodeId,
     ...containerCounts(options.containers),
@@ -49,6 +51,7 @@ export function infoJson(
       ...dashboardStatus(components),
       ...imageRates(components),
       ...offlineStatus(components),
+      ...(tpm === undefined ? [] : [['TPM Unlock', tpm.Summary]]),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
     ],
     Plugins: { ...PLUGINS, Authorization: null },
@@ -61,6 +64,7 @@ export function infoJson(
     ),
     ServerVersion: DOCKER_VERSION,
     SkeinVersion: description.engineVersion,
+    ...(tpm && { SkeinTpm: tpm }),
     ...runtimesJson(description),
     OSType: description.platform.os,
     Architecture: description.platform.architecture,
@@ -255,7 +259,7 @@ function swarmInfo(components: ApiComponents): object {
     NodeAddr: status.nodeAddress,
     LocalNodeState: status.state,
     ControlAvailable: status.controlAvailable,
-    Error: status.state === 'locked' ? LOCKED_TEXT : status.error,
+    Error: status.state === 'locked' ? lockedText(status.unlockObstacle) : status.error,
     RemoteManagers: managers.length === 0 ? null : managers,
     ...(status.controlAvailable ? managerInfo(components) : {}),
   }
@@ -290,6 +294,12 @@ function linkWarnings(components: ApiComponents): readonly string[] {
     const problem = linkProblem(swarm.linkState?.(id))
     return problem === undefined ? [] : [`node ${description.hostname} ${problem}`]
   })
+}
+
+function tpmWarnings({ swarm }: ApiComponents): readonly string[] {
+  const { State, Problem = '' } = tpmJson(swarm.status()) ?? {}
+  // A locked manager shows the problem as its error.
+  return Problem === '' || State === 'locked' ? [] : [`--unlock-tpm: ${Problem}`]
 }
 
 /** Warns about swarm settings that are accepted because they are harmless, but have no effect. */
@@ -327,6 +337,7 @@ function warnings(components: ApiComponents): string[] | null {
       ? [`tasks run as plain processes on this host: ${executor.reason}`]
       : []),
     ...linkWarnings(components),
+    ...tpmWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),
     ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),

@@ -49,7 +49,7 @@ export interface StartOptions {
   readonly addresses: NodeAddresses
   /** See `MembershipRecord`. */
   readonly daemonOptions?: AddressOptions | undefined
-  /** Decrypts the node key if it is locked. */
+  /** The key that the node key is encrypted with, if it is encrypted. */
   readonly unlockKey?: Uint8Array | undefined
 }
 

@@ -10,6 +10,7 @@ import type { Random } from '../../base/random.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import { storeNodeKey } from '../../identity/node-key.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { TpmUnlock } from '../tpm/tpm-unlock.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 
@@ -18,6 +19,7 @@ interface Components {
   readonly keys: Pick<ClusterKeys, 'secrets'>
   readonly random: Random
   readonly log: Logger
+  readonly tpm?: TpmUnlock | undefined
 }
 
 /** The node key file and its current state. */
@@ -35,7 +37,10 @@ export class KeyLock {
   readonly #key: NodeKeyFileState
   readonly #unsubscribe: () => void
   readonly #writeTask: LatestTask<Uint8Array | undefined>
+  /** The unlock key that encrypts the file on disk. */
   #currentUnlockKey: Uint8Array | undefined
+  /** The unlock key of the last request. `unknown` before the first one, and after a failure. */
+  #requested: Uint8Array | 'unknown' | undefined = 'unknown'
   /** The error from the last write, if it failed. The write is retried on the next commit. */
   #failure: Error | undefined
 
@@ -45,10 +50,10 @@ export class KeyLock {
     this.#key = key
     this.#currentUnlockKey = key.unlockKey
     this.#writeTask = new LatestTask(
-      (unlockKey: Uint8Array | undefined) => this.#writeKeyFile(unlockKey),
+      (unlockKey: Uint8Array | undefined) => this.#apply(unlockKey),
       (error) => {
         components.log.error({ err: errorText(error) }, "could not lock or unlock this node's key")
-        this.#currentUnlockKey = undefined
+        this.#requested = 'unknown'
         this.#failure = asStorageError("this node's key", error)
       },
     )
@@ -70,6 +75,7 @@ export class KeyLock {
   async stop(): Promise<void> {
     this.#unsubscribe()
     await this.#writeTask.settled()
+    await this.#components.tpm?.suspend()
   }
 
   #reconcile(): void {
@@ -80,8 +86,9 @@ export class KeyLock {
     const isAutolockOn = cluster.spec.EncryptionConfig?.AutoLockManagers === true
     const desired =
       isAutolockOn && node.spec.Role === 'manager' ? this.#swarmUnlockKey() : undefined
-    if (desired === 'unknown' || isSameKey(desired, this.#currentUnlockKey)) return
-    this.#currentUnlockKey = desired
+    if (desired === 'unknown') return
+    if (this.#requested !== 'unknown' && isSameKey(desired, this.#requested)) return
+    this.#requested = desired
     this.#writeTask.request(desired)
   }
 
@@ -96,9 +103,18 @@ export class KeyLock {
     }
   }
 
+  async #apply(unlockKey: Uint8Array | undefined): Promise<void> {
+    const { tpm } = this.#components
+    const write = (): Promise<void> => this.#writeKeyFile(unlockKey)
+    if (tpm === undefined) await write()
+    else await tpm.change({ from: this.#currentUnlockKey, to: unlockKey }, write)
+  }
+
   async #writeKeyFile(unlockKey: Uint8Array | undefined): Promise<void> {
+    if (this.#failure === undefined && isSameKey(unlockKey, this.#currentUnlockKey)) return
     const { path, seed } = this.#key
     await storeNodeKey(this.#components, { path, unlockKey }, seed)
+    this.#currentUnlockKey = unlockKey
     this.#failure = undefined
     this.#components.log.info({ locked: unlockKey !== undefined }, "rewrote this node's key file")
   }

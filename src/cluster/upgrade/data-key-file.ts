@@ -3,8 +3,9 @@
  * is the only place where a manager keeps the key. The first node of a swarm also uses the file
  * until its record is in the log. `data-key-exchange.ts` fetches the key and removes the file.
  */
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { removeDurably } from '../../host/files/durable-directory.ts'
+import { erasingOldContent } from '../../identity/key-file.ts'
 import { readDataKey, writeDataKey } from '../../identity/sealing.ts'
 
 const DATA_KEY_FILE = 'data.key'
@@ -37,7 +38,7 @@ export class DataKeyFile {
 
   /** Called when this node has become a worker, or once the log holds the key for it. */
   async remove(): Promise<void> {
-    await rm(this.#path, { force: true })
+    await erasingOldContent(this.#path, () => removeDurably(this.#path))
     this.#key = undefined
     for (const listener of this.#removeListeners) listener()
   }

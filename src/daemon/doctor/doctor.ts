@@ -14,9 +14,11 @@ import { keeperCheck } from './keeper-check.ts'
 import { networkChecks } from './network-checks.ts'
 import type { NetworkOptions } from './network-checks.ts'
 import { storageChecks } from './storage-checks.ts'
+import { tpmCheck } from './tpm-check.ts'
+import type { TpmCheckOptions } from './tpm-check.ts'
 import { traceCheck } from './trace-check.ts'
 
-interface DoctorOptions extends NetworkOptions {
+interface DoctorOptions extends NetworkOptions, TpmCheckOptions {
   readonly dataDirectory: string
 }
 
@@ -35,6 +37,7 @@ export async function runDoctorChecks(
     keeperCheck(options.dataDirectory),
     buildCheck,
     traceCheck(clock),
+    tpmCheck(clock, options),
   ]
   const findings: Finding[] = []
   // Run the checks one at a time, so that none of them skews the disk latency measurement.

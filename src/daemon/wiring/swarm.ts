@@ -2,10 +2,13 @@
  * The third start-up step: swarm membership, and the services that run while the node is in a
  * swarm.
  */
+import { join } from 'node:path'
 import { Swarm } from '../../cluster/swarm.ts'
+import type { TpmUnlock } from '../../cluster/tpm/tpm-unlock.ts'
 import { RelayListener } from '../../containers/container-relay.ts'
 import { isLowOnDisk } from '../../host/disk-space.ts'
 import type { Executor } from '../../runtime/executor.ts'
+import { truncateReportText } from '../../store/report-limits.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
 import { MemberHooks } from '../member-hooks.ts'
@@ -42,11 +45,13 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
     relayListener,
     hooks,
   }
+  const tpm = await openTpm(startup)
   const swarm = await Swarm.open<MemberServices>(
     {
       ...base,
-      describe: nodeDescriber(options, host, engine),
-      onHostChange: (listener) => onHostChange(host, engine, listener),
+      tpm,
+      describe: nodeDescriber(options, host, engine, tpm),
+      onHostChange: (listener) => onHostChange(host, engine, tpm, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
       attach: (member, addresses) => {
         membership.onAttach(member)
@@ -74,10 +79,17 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
   return { swarm, relayListener, hooks }
 }
 
+async function openTpm({ base, options }: Startup): Promise<TpmUnlock | undefined> {
+  if (options.unlockTpm === undefined) return undefined
+  const { TpmUnlock } = await import('../../cluster/tpm/tpm-unlock.ts')
+  return new TpmUnlock(base, options.unlockTpm, join(options.dataDirectory, 'swarm'))
+}
+
 /** Subscribes to the changes that affect the node's description. The result unsubscribes. */
 function onHostChange(
   { addressWatch, keeper }: Host,
   { runtimes, devices }: Engine,
+  tpm: TpmUnlock | undefined,
   listener: () => void,
 ): () => void {
   const subscriptions = [
@@ -85,6 +97,7 @@ function onHostChange(
     keeper?.onDeadlineProblem(listener),
     runtimes.onChange(listener),
     devices.onChange(listener),
+    tpm?.onChange(listener),
   ]
   return () => {
     for (const unsubscribe of subscriptions) unsubscribe?.()
@@ -110,6 +123,7 @@ export function nodeDescriber(
   { hostname, genericResources, dataDirectory }: DaemonOptions,
   { kernel, deadlines }: Host,
   { runtimes, devices }: Engine,
+  tpm?: TpmUnlock,
 ): (stored?: NodeDescription) => NodeDescription {
   const { driver, reason } = kernel.choice
   const balancer = { name: driver, reason }
@@ -122,11 +136,17 @@ export function nodeDescriber(
     executor: describeExecutor(runtimes.builtin),
     ...runtimes.describe(),
     ...devices.describe(stored),
+    ...describeTpm(tpm),
     // Listing the interfaces is slow on a host with many containers, and few callers need them.
     get addresses() {
       return hostAddresses()
     },
   })
+}
+
+function describeTpm(tpm: TpmUnlock | undefined): Pick<NodeDescription, 'unlockProblem'> {
+  const { state, problem = '' } = tpm?.status ?? {}
+  return state === 'failed' ? { unlockProblem: truncateReportText(problem) } : {}
 }
 
 function describeExecutor(executor: Executor): NodeDescription['executor'] {

@@ -92,6 +92,8 @@ export interface NodeDescription {
    * daemons. The free space itself is not reported, because it changes all the time.
    */
   readonly isLowOnDisk?: boolean
+  /** Why the TPM may not unlock this manager after a restart (`--unlock-tpm`). */
+  readonly unlockProblem?: string
 }
 
 /** A member of the swarm. Its `id` is derived from its key and never changes. */
@@ -133,6 +135,7 @@ export const nodeDescription = fields({
   defaultRuntime: maybe(text),
   devices: maybe(listOf(text)),
   remapProblem: maybe(text),
+  unlockProblem: maybe(text),
 })
 
 export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {

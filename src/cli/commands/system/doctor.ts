@@ -23,6 +23,11 @@ interface PortsJson {
   readonly DataPathPort: number
 }
 
+interface LocalDaemon extends RunningDaemon {
+  readonly dataDirectory: string
+  readonly tpm: InfoJson['SkeinTpm']
+}
+
 export const doctor: Command = {
   usage: '[OPTIONS] [NODE]',
   short: 'Check this host, or its link to a node, for problems. Exits with 1 if a check fails.',
@@ -57,7 +62,8 @@ export const doctor: Command = {
       },
     )
     const { runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
-    return printFindings(context, args, await runDoctorChecks({ ...options, daemon }))
+    const findings = await runDoctorChecks({ ...options, daemon, daemonTpm: daemon?.tpm })
+    return printFindings(context, args, findings)
   },
 }
 
@@ -71,7 +77,7 @@ async function findDaemon({
   console,
   environment,
   hostChoice,
-}: CommandContext): Promise<(RunningDaemon & { readonly dataDirectory: string }) | undefined> {
+}: CommandContext): Promise<LocalDaemon | undefined> {
   const { host } = client
   if (host.startsWith('ssh:')) {
     const advice = `To check ${host}, log in there and run skein doctor.`
@@ -89,6 +95,7 @@ async function findDaemon({
     return {
       nodeId: info.Swarm.NodeID,
       dataDirectory: info.DockerRootDir,
+      tpm: info.SkeinTpm,
       meshPorts: ports.MeshPorts,
       dataPathPort: ports.DataPathPort,
     }
