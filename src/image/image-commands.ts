@@ -105,7 +105,7 @@ export class LocalImageCommands implements ImageCommands {
       images.push({ tree: savedTree, image, names })
     }
     for (const { tree } of images) await this.#components.events.emit('save', tree.digest)
-    return writeArchive(parts.content, images)
+    return writeArchive(parts, images)
   }
 
   async import(

@@ -177,6 +177,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       ...opened,
       random: components.random,
       images: this,
+      signatures: this.#signatures,
       closing: this.#closing.signal,
       retryIfDiskFull: (work) => this.#retryIfDiskFull(work),
     })
@@ -299,7 +300,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const signal = this.#withCloseSignal(options.signal)
     const platform = options.platform === undefined ? undefined : parsePlatform(options.platform)
     const found = await registries.find(reference, { ...options, signal })
-    const parts = { clock: this.#clock, parts: this.#storage, local: this.#local }
+    const signatures = await this.#signatures.get()
+    const parts = { clock: this.#clock, parts: this.#storage, local: this.#local, signatures }
     const settings = { ...this.#namingOptions(), signal, platform, onStep: options.onStep }
     const named = await this.#retryIfDiskFull(() =>
       this.#lock.shared(() =>

@@ -1,5 +1,6 @@
 /** Manifest routes of the registry endpoint, and the lists of repositories and tags. */
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { ServedManifest } from '../../image/endpoint/ports.ts'
 import { shortName } from '../images/image-json.ts'
 import { imagesInUse } from '../images/image-routes.ts'
 import type { Reply } from '../http/reply.ts'
@@ -16,6 +17,11 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
     route('GET', manifest, 'read', (request) => read(components, request)),
     route('PUT', manifest, 'change', (request) => putManifest(components, request)),
     route('DELETE', manifest, 'change', (request) => remove(components, request)),
+    route('GET', '/v2/{name*}/referrers/{digest}', 'read', async (request) => {
+      const options = { signal: request.signal, isLocal: await request.isSelf() }
+      const { digest = '' } = request.parameters
+      return manifestReply(await components.endpoint.referrers(digest, options))
+    }),
     route('GET', '/v2/{name*}/tags/list', 'read', async (request) => {
       const repository = shortName(repositoryOf(request))
       const tags = (await listRepositories(components)).get(repository)
@@ -35,9 +41,11 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
 
 async function read({ endpoint }: RegistryComponents, request: RegistryRequest): Promise<Reply> {
   const reference = parseReference(request)
-  const { signal } = request
+  const { signal, headers } = request
+  // cosign does not download layers, and must sign and verify the digest that services run.
+  const isOriginal = headers['user-agent']?.startsWith('cosign/') === true
   const found = await endpoint
-    .manifest(reference, { signal, isLocal: await request.isSelf() })
+    .manifest(reference, { signal, isOriginal, isLocal: await request.isSelf() })
     .catch((error: unknown) => {
       // The digest belongs to a blob that is not a manifest.
       if (isSwarmError(error, 'INVALID_ARGUMENT')) return undefined
@@ -46,7 +54,10 @@ async function read({ endpoint }: RegistryComponents, request: RegistryRequest):
       throw error
     })
   if (found === undefined) throw notFound(`image ${reference}: not found on any reachable node`)
-  const { digest, mediaType, bytes } = found
+  return manifestReply(found)
+}
+
+function manifestReply({ digest, mediaType, bytes }: ServedManifest): Reply {
   return bytesReply(bytes, {
     headers: { 'Content-Type': mediaType, 'Docker-Content-Digest': digest },
   })
@@ -59,10 +70,11 @@ async function putManifest(
   const { requester, parameters, body } = request
   const reference = parseReference(request)
   const bytes = await readBody(body)
-  const { digest, notes } = await endpoint.accept({ bytes, reference, requester })
+  const { digest, notes, subject } = await endpoint.accept({ bytes, reference, requester })
   return emptyReply(201, {
     Location: `/v2/${parameters['name'] ?? ''}/manifests/${digest}`,
     'Docker-Content-Digest': digest,
+    ...(subject !== undefined && { 'OCI-Subject': subject }),
     ...(notes.length > 0 && { Warning: `299 - ${JSON.stringify(notes.join('; '))}` }),
   })
 }
@@ -72,6 +84,9 @@ async function remove(components: RegistryComponents, request: RegistryRequest):
   const { images } = components
   const { requester } = request
   const reference = parseReference(request)
+  if (/:sha256-[0-9a-f]{64}\.sig$/.test(reference)) {
+    throw new SwarmError('UNIMPLEMENTED', 'signatures are deleted only along with their image')
+  }
   const [, digest] = reference.split('@')
   const repository = shortName(repositoryOf(request))
   const image = (await images.list()).find((entry) => entry.digest === digest)

@@ -12,7 +12,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Archive } from './archive.ts'
 import { documentTooLarge } from '../storage/content-store.ts'
 import type { StagedBlob } from '../storage/content-store.ts'
-import { isDigest } from '../oci/digest.ts'
+import { digestHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { MAGIC_BYTES, detectFormat, decompress } from './decompression.ts'
 import { readImageTree } from '../oci/image-tree.ts'
@@ -28,6 +28,7 @@ import {
 } from '../oci/oci-document.ts'
 import type { Descriptor, DockerArchiveDocument } from '../oci/oci-document.ts'
 import { DEFAULT_TAG, canonicalTag, tryParseReference, parseReference } from '../oci/reference.ts'
+import { isSignatureDocument } from '../oci/signature-documents.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 
 /** An image in an archive. It has been checked to be complete for at least one platform. */
@@ -56,6 +57,34 @@ export const DIGEST_ANNOTATION = 'skein.image.digest'
  * archive.
  */
 export const REFERENCE_ANNOTATION = 'org.opencontainers.image.ref.name'
+
+/** The values of the annotation `kind` with which `cosign save` marks what is not an image. */
+const COSIGN_KINDS = ['dev.cosignproject.cosign/sigs', 'dev.cosignproject.cosign/atts']
+
+/** Returns the path at which Skein's archives hold the signatures of an index or manifest. */
+export function signaturesPath(digest: Digest): string {
+  return `signatures/${digestHex(digest)}.json`
+}
+
+/** Returns the entries of `index.json` that are signatures or attestations from cosign. */
+export async function readAttachments(archive: Archive): Promise<readonly Digest[]> {
+  const bytes = await archive.readFile('index.json')
+  const document = bytes && decodeImageDocument(bytes, 'index.json')
+  const attachments = new Set<Digest>()
+  for (const entry of document?.type === 'index' ? document.index.manifests : []) {
+    if (mayReferenceImage(entry) && (await isAttachment(archive, entry)))
+      attachments.add(entry.digest)
+  }
+  return [...attachments]
+}
+
+async function isAttachment(archive: Archive, descriptor: Descriptor): Promise<boolean> {
+  const { digest, annotations } = descriptor
+  requireBlob(archive, descriptor)
+  if (COSIGN_KINDS.includes(annotations?.['kind'] ?? '')) return true
+  const reference = annotations?.[REFERENCE_ANNOTATION] ?? ''
+  return isSignatureDocument(await archive.document(digest), reference)
+}
 
 /**
  * Returns the images in `archive`.
@@ -86,7 +115,7 @@ async function readLayout(
   if (document.type !== 'index') throw invalidArchive('index.json is not an index')
   const images = new Map<Digest, ArchiveImage>()
   for (const descriptor of document.index.manifests) {
-    if (!mayReferenceImage(descriptor)) continue
+    if (!mayReferenceImage(descriptor) || (await isAttachment(archive, descriptor))) continue
     const image = await readLayoutImage(archive, descriptor, names)
     const tags = new Set([...(images.get(descriptor.digest)?.tags ?? []), ...image.tags])
     images.set(descriptor.digest, { ...image, tags: [...tags] })
@@ -100,7 +129,6 @@ async function readLayoutImage(
   descriptor: Descriptor,
   names: DockerNames,
 ): Promise<ArchiveImage> {
-  requireBlob(archive, descriptor)
   const archivedTree = await readImageTree(archive, descriptor.digest)
   requireComplete(archive, archivedTree)
   const tree = (await readOriginalTree(archive, descriptor)) ?? archivedTree

@@ -7,17 +7,26 @@
  * The index is unchanged, so the image keeps its digest. Layers that are only stored as
  * uncompressed tars are saved in that form, under a new manifest. The original manifests and
  * indexes are included too and are referenced by an annotation, so Skein restores the original
- * digest on load. Sources: OCI image-spec `image-layout.md`; moby `image/tarexport/save.go`.
+ * digest on load.
+ *
+ * Signatures are not listed in `index.json`, where other engines would mistake them for images.
+ * Sources: OCI image-spec `image-layout.md`; moby `image/tarexport/save.go`.
  */
 import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
-import { DIGEST_ANNOTATION, NAME_ANNOTATION, REFERENCE_ANNOTATION } from './archive-images.ts'
+import {
+  DIGEST_ANNOTATION,
+  NAME_ANNOTATION,
+  REFERENCE_ANNOTATION,
+  signaturesPath,
+} from './archive-images.ts'
 import type { ContentStore } from '../storage/content-store.ts'
+import type { ImageStorage } from '../storage/local-images.ts'
 import { digestHex, digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { hasOriginalBlobs, describeStoredLayer, convertImage } from './image-conversion.ts'
 import type { BlobSource } from './image-conversion.ts'
-import { blobsOf, readImageTree } from '../oci/image-tree.ts'
+import { blobsOf, documentsOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
 import type { Descriptor, ManifestDocument } from '../oci/oci-document.ts'
@@ -75,7 +84,7 @@ export function archiveDocuments(images: readonly ListedImage[]): ReadonlyMap<st
  * @throws NOT_FOUND if an image is removed while it is being written, STORAGE_CORRUPT
  */
 export async function* writeArchive(
-  content: ContentStore,
+  { content, signatures }: Pick<ImageStorage, 'content' | 'signatures'>,
   images: readonly SavedImage[],
 ): AsyncGenerator<Uint8Array, void> {
   const listed: ListedImage[] = []
@@ -102,6 +111,10 @@ export async function* writeArchive(
     for (const digest of digests) blobs.set(digest, writable.content)
   }
   for (const [path, bytes] of archiveDocuments(listed)) yield tarMember({ path }, bytes)
+  for (const digest of new Set(images.flatMap(({ tree }) => documentsOf(tree)))) {
+    if (!signatures.has(digest)) continue
+    yield tarMember({ path: signaturesPath(digest) }, encodeJson(await signatures.read(digest)))
+  }
   for (const [digest, source] of blobs) yield* blobMember(source, digest)
   yield tarEnd()
 }

@@ -6,13 +6,13 @@
  * garbage-collects any blobs that were already committed.
  */
 import { Archive } from './archive.ts'
-import { readArchiveImages } from './archive-images.ts'
+import { readArchiveImages, readAttachments, signaturesPath } from './archive-images.ts'
 import type { ArchiveImage } from './archive-images.ts'
 import { digestHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { ImageLayer } from './image-conversion.ts'
-import { layersOf } from '../oci/image-tree.ts'
+import { documentsOf, layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { WASM_TYPES } from '../oci/oci-document.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
@@ -61,10 +61,26 @@ export async function loadArchive(
   const archive = await Archive.stage(storage.content, tar, options.signal)
   try {
     const images = await readArchiveImages(archive)
-    return await commitImages(storage, local, { archive, images }, options)
+    const notes = await commitSignatures(storage, archive, images)
+    const result = await commitImages(storage, local, { archive, images }, options)
+    return { ...result, lines: [...notes, ...result.lines] }
   } finally {
     await archive.discard()
   }
+}
+
+/** Stores the signatures of the archive's images, and returns the lines to print. */
+async function commitSignatures(
+  { signatures }: ImageStorage,
+  archive: Archive,
+  images: readonly ArchiveImage[],
+): Promise<readonly string[]> {
+  const documents = new Set(images.flatMap(({ tree }) => documentsOf(tree)))
+  const attachments = await readAttachments(archive)
+  const hasFiles = documents.values().some((digest) => archive.file(signaturesPath(digest)))
+  if (attachments.length === 0 && !hasFiles) return []
+  const { loadSignatures } = await import('../signatures/archive-signatures.ts')
+  return await loadSignatures(signatures, archive, { documents, attachments })
 }
 
 /** Adds the images of a staged archive to this node and assigns their names. */
@@ -97,6 +113,9 @@ async function commitTree(
       commitLayer(storage, { archive, known }, { layer, signal }),
     )
     for (const pair of layersByPair.keys()) known.add(pair)
+    if (!storage.signatures.has(tree.digest)) continue
+    // A signed image needs its original blobs even for the layers that were already unpacked.
+    for (const { digest } of layersByPair.values()) await archive.commit(digest)
   }
 }
 

@@ -7,6 +7,7 @@
  */
 import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
+import type { Lazy } from '../../base/lazy.ts'
 import type { Digest } from '../oci/digest.ts'
 import { isDigest, sha256 } from '../oci/digest.ts'
 import type { CommandComponents } from '../image-commands.ts'
@@ -27,8 +28,12 @@ import {
 } from '../oci/oci-document.ts'
 import type { Images } from '../ports.ts'
 import { canonicalTag, tryParseReference, parseReference } from '../oci/reference.ts'
+import { isSignatureDocument, signedDigestOf } from '../oci/signature-documents.ts'
+import type { EndpointSignatures } from '../signatures/endpoint-signatures.ts'
+import type { SignatureFinder } from '../signatures/signature-finder.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
-import type { EndpointImages, PushedManifest, ServedManifest } from './ports.ts'
+import type { AcceptedManifest, EndpointImages, PushedManifest } from './ports.ts'
+import type { ReadOptions, ServedManifest } from './ports.ts'
 import { Uploads } from './uploads.ts'
 import type { PendingBlobs } from './pending-blobs.ts'
 
@@ -42,6 +47,7 @@ const IMAGES_MAX = 10_000
 interface EndpointComponents extends CommandComponents {
   readonly random: Random
   readonly images: Pick<Images, 'ensure' | 'resolve'>
+  readonly signatures: Lazy<SignatureFinder>
   readonly pending: PendingBlobs
   /** Aborts when the store is closed. */
   readonly closing: AbortSignal
@@ -73,8 +79,13 @@ export class ImageEndpoint implements EndpointImages {
 
   async manifest(
     reference: string,
-    { signal, isLocal }: Parameters<EndpointImages['manifest']>[1],
+    { signal, isLocal, isOriginal = false }: Parameters<EndpointImages['manifest']>[1],
   ): Promise<ServedManifest | undefined> {
+    const signed = signedDigestOf(reference)
+    if (signed !== undefined) {
+      const bytes = await (await this.#signatures()).simpleManifest(signed, { signal, isLocal })
+      return bytes && toServedManifest(bytes)
+    }
     const digest = await this.#resolve(reference, { signal, isLocal })
     if (digest === undefined) return undefined
     const { parts, pending, images, retention, local } = this.#components
@@ -88,13 +99,31 @@ export class ImageEndpoint implements EndpointImages {
     retention.onUse(digest)
     await this.#markServed(digest)
     const tree = await local.tree(digest)
-    if (hasOriginalBlobs(parts.content, tree)) {
+    if (isOriginal || hasOriginalBlobs(parts.content, tree)) {
       return toServedManifest(await parts.content.document(digest))
     }
     if (parseReference(reference).digest === undefined)
       return await this.#uncompressedManifest(tree)
     const advice = 'its compressed layers are no longer stored; pull it by tag instead'
     throw new SwarmError('NOT_FOUND', `image ${reference}: ${advice}`)
+  }
+
+  async referrers(digest: string, options: ReadOptions): Promise<ServedManifest> {
+    if (!isDigest(digest)) {
+      throw new SwarmError('INVALID_ARGUMENT', `${JSON.stringify(digest)} is not a sha256 digest`)
+    }
+    return toServedManifest(await (await this.#signatures()).referrers(digest, options))
+  }
+
+  async #signatures(): Promise<EndpointSignatures> {
+    const { parts, signatures } = this.#components
+    const loaded = await import('../signatures/endpoint-signatures.ts')
+    const blobs = {
+      has: (digest: Digest) => this.sizeOf(digest) !== undefined,
+      read: (digest: Digest) => this.#document(digest),
+      add: (bytes: Uint8Array) => this.#addPending(bytes),
+    }
+    return new loaded.EndpointSignatures({ parts, blobs, finder: await signatures.get() })
   }
 
   /**
@@ -110,9 +139,7 @@ export class ImageEndpoint implements EndpointImages {
     return toServedManifest(await converted.content.document(converted.root))
   }
 
-  async accept(
-    pushed: PushedManifest,
-  ): Promise<{ readonly digest: string; readonly notes: readonly string[] }> {
+  async accept(pushed: PushedManifest): Promise<AcceptedManifest> {
     const { lock, collect, publish, log } = this.#components
     const digest = sha256(pushed.bytes)
     const expected = parseReference(pushed.reference).digest
@@ -125,6 +152,12 @@ export class ImageEndpoint implements EndpointImages {
     if (expected !== undefined && isAttestation(pushed.bytes)) {
       await this.#addPending(pushed.bytes)
       return { digest, notes: ['attestations are not stored'] }
+    }
+    const { bytes, reference } = pushed
+    if (signedDigestOf(reference) !== undefined || isSignatureDocument(bytes, reference)) {
+      const subject = await (await this.#signatures()).accept(bytes, reference)
+      log.info({ image: reference, subject }, 'signature pushed')
+      return { digest, notes: [], subject }
     }
     try {
       const named = await lock.shared(() => this.#commitImage(digest, pushed))
@@ -214,10 +247,7 @@ export class ImageEndpoint implements EndpointImages {
     )
   }
 
-  async #resolve(
-    reference: string,
-    { signal, isLocal }: { readonly signal: AbortSignal; readonly isLocal: boolean },
-  ): Promise<Digest | undefined> {
+  async #resolve(reference: string, { signal, isLocal }: ReadOptions): Promise<Digest | undefined> {
     const { local, lookup, images } = this.#components
     const pinned = tryParseReference(reference)?.digest
     if (pinned !== undefined) return pinned

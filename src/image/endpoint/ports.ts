@@ -19,6 +19,20 @@ export interface PushedManifest {
   readonly requester: Requester
 }
 
+export interface AcceptedManifest {
+  readonly digest: string
+  /** Warnings for the user. */
+  readonly notes: readonly string[]
+  /** For a signature, the digest of the image that it signs. */
+  readonly subject?: string | undefined
+}
+
+export interface ReadOptions {
+  readonly signal: AbortSignal
+  /** If true, other nodes are not asked. */
+  readonly isLocal: boolean
+}
+
 /** Blob uploads. An interrupted upload can be resumed. */
 export interface EndpointUploads {
   /**
@@ -54,19 +68,23 @@ export interface EndpointImages {
   read(digest: string, offset: number): AsyncIterable<Uint8Array>
   /**
    * Returns the index or manifest of `shop/app:1` or `shop/app@sha256:…`, or undefined if there is
-   * none. A missing image is fetched first, unless `isLocal` is set.
+   * none. A missing image is fetched first, unless `isLocal` is set. If the image's compressed
+   * layers are gone, the manifest is rewritten, unless `isOriginal` is set.
    * @throws UNAVAILABLE, PERMISSION_DENIED, STORAGE_FULL …
    */
   manifest(
     reference: string,
-    options: { readonly signal: AbortSignal; readonly isLocal: boolean },
+    options: ReadOptions & { readonly isOriginal?: boolean },
   ): Promise<ServedManifest | undefined>
   /**
-   * Creates an image from previously pushed blobs. The operation completes even if the client
-   * disconnects. Returns the image's digest and warnings for the user.
+   * Returns the index that lists the signature bundles of an image.
+   * @throws INVALID_ARGUMENT
+   */
+  referrers(digest: string, options: ReadOptions): Promise<ServedManifest>
+  /**
+   * Creates an image or a signature from previously pushed blobs. The operation completes even if
+   * the client disconnects.
    * @throws INVALID_ARGUMENT, NOT_FOUND (a blob is missing), STORAGE_FULL, RESOURCE_EXHAUSTED
    */
-  accept(
-    manifest: PushedManifest,
-  ): Promise<{ readonly digest: string; readonly notes: readonly string[] }>
+  accept(manifest: PushedManifest): Promise<AcceptedManifest>
 }

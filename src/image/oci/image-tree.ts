@@ -107,6 +107,11 @@ export function selectImage(
   return choosePlatform(candidates, targetPlatform(offered, host))
 }
 
+/** The digests of a tree's indexes and manifests, any of which may be signed. */
+export function documentsOf({ indexes, images }: ImageTree): readonly Digest[] {
+  return [...indexes, ...images.map(({ digest }) => digest)]
+}
+
 /** All blobs of one image: manifest, config, layers. */
 export function blobsOf(image: PlatformImage): readonly Digest[] {
   return [image.digest, image.manifest.config.digest, ...image.manifest.layers.map((l) => l.digest)]

@@ -255,7 +255,8 @@ export function mayReferenceImage(entry: Descriptor): boolean {
   return INDEX_TYPES.has(entry.mediaType) || MANIFEST_TYPES.has(entry.mediaType)
 }
 
-function parseJson(bytes: Uint8Array, subject: string): object {
+/** @throws INVALID_ARGUMENT unless `bytes` hold a JSON object */
+export function parseJson(bytes: Uint8Array, subject: string): object {
   try {
     const json: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
     if (typeof json === 'object' && json !== null) return json

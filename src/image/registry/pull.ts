@@ -12,12 +12,14 @@ import { LayerProgress } from './progress.ts'
 import type { ProgressHandler } from '../ports.ts'
 import type { RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
+import type { SignatureFinder } from '../signatures/signature-finder.ts'
 import { splitName } from './endpoints.ts'
 
 interface PullComponents {
   readonly clock: Clock
   readonly parts: ImageStorage
   readonly local: LocalImages
+  readonly signatures: Pick<SignatureFinder, 'pull'>
 }
 
 interface PullImageOptions extends LoadOptions {
@@ -28,11 +30,12 @@ interface PullImageOptions extends LoadOptions {
 }
 
 /**
- * Pulls an image and tags it. Returns the assigned names. A pull by digest assigns none.
+ * Pulls an image and its signatures, and tags it. Returns the assigned names. A pull by digest
+ * assigns none.
  * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
 export async function pullImage(
-  { clock, parts, local }: PullComponents,
+  { clock, parts, local, signatures }: PullComponents,
   reference: string,
   { manifest, repository }: RemoteImage,
   options: PullImageOptions,
@@ -68,6 +71,7 @@ export async function pullImage(
   options.onUse(digest)
   await nameImages(parts, local, [{ tree, tags: names }], { ...options, isPull: true })
 
+  for (const status of await signatures.pull(repository, digest, signal)) onStep({ status })
   onStep({ status: `Digest: ${digest}` })
   const displayName = parsed.digest === undefined ? names.map(familiarName).join() : reference
   const isNew = !isKnown || !hasName || downloaded.size > 0

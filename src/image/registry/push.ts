@@ -18,6 +18,7 @@ import { layersOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
+import type { Descriptor } from '../oci/oci-document.ts'
 import type { ProgressHandler } from '../ports.ts'
 import { canonicalTag, familiarName, parseReference } from '../oci/reference.ts'
 import { splitName } from './endpoints.ts'
@@ -49,7 +50,7 @@ interface PushPlan {
 }
 
 /**
- * Pushes an image to a registry.
+ * Pushes an image and its signatures to a registry.
  * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT, ABORTED
  */
 export async function pushImage(
@@ -91,7 +92,18 @@ export async function pushImage(
   for (const digest of children) {
     if (digest !== root) await putDocument(content, repository, { digest, name: digest, signal })
   }
-  const size = await putDocument(content, repository, { digest: root, name: tag, signal })
+  const pushed = await putDocument(content, repository, { digest: root, name: tag, signal })
+  const { signatures: store } = parts
+  if (store.has(root) || store.has(found.digest)) {
+    const { pushSignatures } = await import('../signatures/push-signatures.ts')
+    const image = {
+      original: found.digest,
+      root: pushed,
+      isConverted: tree.digest !== found.digest,
+    }
+    onStep({ status: await pushSignatures({ clock, store, repository }, image, signal) })
+  }
+  const { size } = pushed
   onStep({ status: `${tag}: digest: ${root} size: ${size}` })
   onStep({ status: '', pushed: { tag, digest: root, size } })
 }
@@ -195,12 +207,12 @@ interface DocumentUpload {
   readonly signal: AbortSignal
 }
 
-/** Uploads an index or manifest and returns its size. */
+/** Uploads an index or manifest and returns its descriptor. */
 async function putDocument(
   content: BlobSource,
   repository: Repository,
   { digest, name, signal }: DocumentUpload,
-): Promise<number> {
+): Promise<Descriptor> {
   const bytes = new Uint8Array(await content.document(digest))
   const document = decodeImageDocument(bytes, `manifest ${digest}`)
   const { mediaType = MEDIA_TYPES[document.type] } =
@@ -209,5 +221,5 @@ async function putDocument(
   await repository
     .failover({ limitMs: TRANSFER_RETRY_MS, signal })
     .run(() => repository.send(`manifests/${name}`, { ...request, signal }))
-  return bytes.length
+  return { mediaType, digest, size: bytes.length }
 }

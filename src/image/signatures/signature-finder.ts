@@ -22,6 +22,7 @@ import { abortError } from '../single-flight.ts'
 import type { ImageStorage } from '../storage/local-images.ts'
 import type { SignatureRank } from './ranking.ts'
 import { RegistrySignatures } from './registry-signatures.ts'
+import { countSignatures } from './signature-manifests.ts'
 
 /** The time limit for each registry or mirror. `service create` waits for the search. */
 const REGISTRY_TIMEOUT_MS = 20_000
@@ -81,11 +82,30 @@ export class SignatureFinder {
     await this.#keep(digest, signaturesOf(digest, values.slice(0, SIGNATURES_MAX)), 'peer')
   }
 
-  /** Fetches the signatures of an image that a user pulls. Returns warnings for the user. */
+  /** Fetches the signatures of an image that a user pulls. Returns the lines to print. */
   async pull(repository: Repository, digest: Digest, signal: AbortSignal): Promise<string[]> {
     const search: Search = { digest, signal, isTrusted: () => false, others: [], problems: [] }
     await this.#searchRepository(repository, search)
-    return search.problems.map((problem) => `could not look for cosign signatures: ${problem}`)
+    const { others, problems } = search
+    return [
+      ...(others.length > 0 ? [`Pulled ${countSignatures(others.length)}`] : []),
+      ...problems.map((problem) => `Warning: cannot look for cosign signatures: ${problem}`),
+    ]
+  }
+
+  /**
+   * Stores signatures. If this node does not have their image, they expire like an unused image.
+   * @throws STORAGE_FULL
+   */
+  async add(
+    digest: Digest,
+    signatures: readonly ImageSignature[],
+    rank: SignatureRank,
+  ): Promise<void> {
+    if (signatures.length === 0) return
+    const { parts, lock, retention } = this.#components
+    retention.onUse(digest)
+    await lock.shared(() => parts.signatures.add(digest, signatures, rank))
   }
 
   async #searchPeers(search: Search): Promise<void> {
@@ -141,16 +161,12 @@ export class SignatureFinder {
     signatures: readonly ImageSignature[],
     rank: SignatureRank,
   ): Promise<void> {
-    if (signatures.length === 0) return
-    const { parts, lock, retention, log } = this.#components
     try {
-      // A manager also keeps, for a while, the signatures of images that it does not have.
-      retention.onUse(digest)
-      await lock.shared(() => parts.signatures.add(digest, signatures, rank))
+      await this.add(digest, signatures, rank)
     } catch (error) {
       // A manager with a full disk can still admit services.
       if (!isSwarmError(error, 'STORAGE_FULL')) throw error
-      log.warn({ image: digest, err: error }, 'failed to store signatures')
+      this.#components.log.warn({ image: digest, err: error }, 'failed to store signatures')
     }
   }
 }

@@ -59,6 +59,10 @@ export function simpleSignaturesTag(digest: Digest): string {
   return `${referrersTag(digest)}.sig`
 }
 
+export function countSignatures(count: number): string {
+  return `${count} cosign ${count === 1 ? 'signature' : 'signatures'}`
+}
+
 export function isBundle({ mediaType }: Pick<ImageSignature, 'mediaType'>): boolean {
   return mediaType === SIGNATURE_TYPES.bundle
 }

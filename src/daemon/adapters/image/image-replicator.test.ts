@@ -31,6 +31,7 @@ class FakeNode implements AsyncDisposable {
       proposer: { propose: (actions) => this.#propose(actions) },
       images: {
         find: (image) => Promise.resolve(this.localImages.has(image) ? ({} as never) : undefined),
+        signatures: () => Promise.reject(new Error('no policy asks for signatures')),
         ensure: (image, { signal } = {}) => this.#ensure(image, signal),
       },
     },

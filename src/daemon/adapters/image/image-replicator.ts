@@ -10,10 +10,12 @@ import type { Clock, Timer } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
-import type { Images } from '../../../image/ports.ts'
+import { Lazy } from '../../../base/lazy.ts'
+import type { Images, LookupOptions } from '../../../image/ports.ts'
 import { features } from '../../../store/features.ts'
 import { truncateReportText } from '../../../store/report-limits.ts'
 import type { ImageCopy } from '../../../store/tables/image-copies.ts'
+import { POLICY_ID } from '../../../store/tables/policy.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 
@@ -41,7 +43,7 @@ const NO_LONGER_NEEDED = new SwarmError('ABORTED', 'image: this node no longer n
 interface Components {
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly images: Pick<Images, 'ensure' | 'find'>
+  readonly images: Pick<Images, 'ensure' | 'find' | 'signatures'>
   /** Returns the free space on the disk that holds the images. */
   readonly freeBytes: () => Promise<number>
   readonly clock: Clock
@@ -67,6 +69,9 @@ export class ImageReplicator {
   readonly #stop = new AbortController()
   readonly #reconciler: LatestTask<'reconcile'>
   readonly #results = new Map<string, CheckResult>()
+  readonly #signatures = new Lazy(
+    async () => new (await import('./signature-copies.ts')).SignatureCopies(this.#components),
+  )
   /** The fetch in progress. It is aborted if the copy is no longer needed. */
   #fetching: { readonly id: string; readonly controller: AbortController } | undefined
   #unsubscribe: () => void = () => {}
@@ -173,12 +178,15 @@ export class ImageReplicator {
     const signal = AbortSignal.any([this.#stop.signal, controller.signal])
     try {
       const isPresent = state === 'present' && (await images.find(image)) !== undefined
+      // With a digest, Docker Hub can only send the image that was chosen.
+      const mayUseHub = features(store).hubNames && image.includes('@')
+      const options: LookupOptions = { signal, lookup: mayUseHub ? 'hub' : undefined }
       if (!isPresent) {
-        // With a digest, Docker Hub can only send the image that was chosen.
-        const mayUseHub = features(store).hubNames && image.includes('@')
-        await images.ensure(image, { signal, lookup: mayUseHub ? 'hub' : undefined })
+        await images.ensure(image, options)
         log.info({ image }, 'fetched image copy')
       }
+      const keys = store.get('policies', POLICY_ID)?.spec.admission.signatures?.cosignKeys ?? []
+      if (keys.length > 0) await (await this.#signatures.get()).fetch(image, keys, options)
       return { state: 'present', message: '' }
     } catch (error) {
       this.#stop.signal.throwIfAborted()
