@@ -79,7 +79,7 @@ test('a pull from a manifest list selects the host platform or the requested one
   registry.add('web', '1', { layout, root: layout.index([foreign, native]) })
   const store = await fixture.store()
   await pull(store, `${registry.host}/web:1`)
-  t.is(registry.count(/manifests\/sha256/), 1)
+  t.is(registry.count(/manifests\/sha256:/), 1)
   t.is((await store.ensure(`${registry.host}/web:1`)).digest, native.digest)
   const second = await fixture.store()
   await pull(second, `${registry.host}/web:1`, { platform: 'linux/riscv64' })

@@ -103,15 +103,15 @@ export class Repository {
     reference: string,
     signal: AbortSignal,
   ): Promise<Omit<RemoteManifest, 'bytes'> | undefined> {
-    const { response } = await this.send(`manifests/${reference}`, {
-      method: 'HEAD',
-      headers: MANIFEST_HEADERS,
-      tolerates: INCONCLUSIVE_HEAD_STATUSES,
-      signal,
-    })
+    const { response } = await this.#headManifest(reference, signal)
     const digest = isDigest(reference) ? reference : response.headers.get('docker-content-digest')
     if (!response.ok || !isDigest(digest)) return undefined
     return { digest, mediaType: mediaTypeOf(response) }
+  }
+
+  /** Whether the registry says that it has no such tag. If not, only a GET can tell. */
+  async lacksManifest(tag: string, signal: AbortSignal): Promise<boolean> {
+    return (await this.#headManifest(tag, signal)).response.status === 404
   }
 
   /** Returns the index of a manifest's referrers, or undefined if the registry has no such API. */
@@ -166,6 +166,15 @@ export class Repository {
   /** Returns an UNAVAILABLE error, given a predicate such as `sent the wrong content`. */
   error(problem: string): SwarmError {
     return this.#session.error(problem)
+  }
+
+  #headManifest(reference: string, signal: AbortSignal): Promise<Reply> {
+    return this.send(`manifests/${reference}`, {
+      method: 'HEAD',
+      headers: MANIFEST_HEADERS,
+      tolerates: INCONCLUSIVE_HEAD_STATUSES,
+      signal,
+    })
   }
 
   #request(target: string, request: RegistryRequest): Promise<Reply> {

@@ -136,7 +136,8 @@ test('a download survives an outage of a minute and a stalled connection', async
     skipWaits(step)
   }
   await (await fixture.store({ clock })).pull(`${registry.host}/library/web:1`, { onStep })
-  t.true(registry.requests.at(-1)?.endsWith(` bytes=${PART_BYTES}-`))
+  const lastDownload = registry.requests.findLast((line) => line.includes('/blobs/'))
+  t.true(lastDownload?.endsWith(` bytes=${PART_BYTES}-`))
 })
 
 test('a registry without ranges that always breaks off does not keep a pull alive', async (t) => {

@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { isSameSignature, signaturesOf } from '../oci/cosign-signature.ts'
 import type { ImageSignature } from '../oci/cosign-signature.ts'
-import { sha256 } from '../oci/digest.ts'
+import { isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import type { Descriptor } from '../oci/oci-document.ts'
@@ -113,7 +113,12 @@ export class RegistrySignatures {
   }
 
   async #document(reference: string): Promise<Uint8Array | undefined> {
-    const request = this.#retry(() => this.#repository.manifest(reference, this.#signal))
+    const [repository, signal] = [this.#repository, this.#signal]
+    // Most images have no signatures. Unlike a GET, a HEAD is exempt from Docker Hub's pull limit.
+    const isAbsent =
+      !isDigest(reference) && (await this.#retry(() => repository.lacksManifest(reference, signal)))
+    if (isAbsent) return undefined
+    const request = this.#retry(() => repository.manifest(reference, signal))
     return (await unlessMissing(request))?.bytes
   }
 
