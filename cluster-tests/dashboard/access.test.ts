@@ -171,6 +171,6 @@ test.serial(
 
     ui.kill('SIGTERM')
     t.deepEqual(await once(ui, 'exit'), [0, null])
-    t.deepEqual(readdirSync(bin), ['ssh'])
+    t.deepEqual(readdirSync(bin), ['skein', 'ssh'])
   },
 )

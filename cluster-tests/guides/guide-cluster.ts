@@ -82,7 +82,6 @@ export class GuideCluster extends TestSwarm {
       symlinkSync(join(ROOT, name), join(this.home(WORKSTATION), name))
     }
     installFakeSsh(join(this.directory, 'bin'), this.daemon('node1'))
-    symlinkSync(SKEIN, join(this.directory, 'bin/skein'))
   }
 
   /**

@@ -22,6 +22,10 @@ const RUN_PARALLEL = 'node cluster-tests/runner/parallel.ts cluster-tests'
 const withDaemons = (config: string): string =>
   `node cluster-tests/runner/prepare-daemons.ts && ${RUN_PARALLEL}/${config}`
 
+/** The single executable starts a daemon with half the CPU time of a checkout. */
+const USE_EXECUTABLE =
+  'SKEIN_TEST_PROGRAM=${SKEIN_TEST_PROGRAM:-$(npm run -s executable)} && export SKEIN_TEST_PROGRAM'
+
 /** The extended tests that CI runs after `npm cit`. */
 export const CI_TESTS: readonly ExtendedTest[] = [
   {
@@ -40,7 +44,7 @@ export const CI_TESTS: readonly ExtendedTest[] = [
     name: 'daemons',
     minutes: 24,
     summary: 'daemons survive kills, partitions, full disks, upgrades and load',
-    command: withDaemons('daemons.config.js'),
+    command: `${USE_EXECUTABLE} && ${withDaemons('daemons.config.js')}`,
   },
   {
     name: 'guests',
