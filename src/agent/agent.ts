@@ -183,6 +183,7 @@ export class Agent {
   async start(): Promise<void> {
     const { records, unreadable } = await this.#directories.list()
     for (const id of unreadable) await this.#removeUnreadable(id)
+    for (const hook of this.#components.taskHooks ?? []) await hook.recover?.(records)
     for (const record of records) this.#launch(record)
     this.#unwatch = this.#components.store.onCommit((commit) => this.#onCommit(commit))
     this.#resync()

@@ -78,7 +78,7 @@ export function successorRecord(
   const isCrashLooping = isShortLived && task.attempt >= ATTEMPTS_BEFORE_THROTTLING
   const delayNs = Math.max(policyNs, isCrashLooping ? CRASH_LOOP_DELAY_NS : 0)
   const accepted = observe(context.clock, 'accepted', { message: 'restarted by its node' })
-  const { networking, imageStopSignal } = ended.record
+  const { networking, imageStopSignal, imageDigest } = ended.record
   return {
     task: { ...buildSuccessor({ ...task, status }, accepted, context.features), meta: task.meta },
     origin: 'local',
@@ -87,7 +87,7 @@ export function successorRecord(
     predecessorStatus: status,
     delayNs,
     isDelayedFirst: ended.ranMs === 0,
-    ...withoutUndefined({ networking, imageStopSignal }),
+    ...withoutUndefined({ networking, imageStopSignal, imageDigest }),
   }
 }
 

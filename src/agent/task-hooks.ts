@@ -3,10 +3,12 @@ import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /**
- * Both methods run before every start of a task, but not when a running task is adopted. An error
- * rejects the task, unless `plan-retries.ts` retries it.
+ * `admit` and `complete` run before every start of a task, but not when a running task is adopted.
+ * An error rejects the task, unless `plan-retries.ts` retries it.
  */
 export interface TaskHook {
+  /** Runs once, before any task starts, with the records that an earlier daemon left. */
+  recover?(records: readonly TaskRecord[]): Promise<void>
   /** Runs before the task's image is fetched. */
   admit?(record: TaskRecord, signal: AbortSignal): Promise<void>
   /** Runs when the image is ready, and returns the plan to use. */

@@ -354,12 +354,10 @@ export class TaskRunner {
 
   /** Records what a restarted agent needs in case the image or the store is unavailable. */
   #recordPlan(plan: TaskPlan): void {
-    const { networking, readiness } = plan
-    const { stopSignal: imageStopSignal } = plan.image.config
-    this.#record = {
-      ...this.#record,
-      ...withoutUndefined({ networking, imageStopSignal, readiness }),
-    }
+    const { networking, readiness, image } = plan
+    const { stopSignal: imageStopSignal } = image.config
+    const details = { networking, imageStopSignal, readiness, imageDigest: image.digest }
+    this.#record = { ...this.#record, ...withoutUndefined(details) }
   }
 
   async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {

@@ -52,9 +52,9 @@ export class BaseImages {
     this.#request = request
   }
 
-  /** @throws the image store's errors */
-  async get(reference: string, platform: Platform): Promise<BaseImage> {
-    const image = this.find(reference, platform) ?? (await this.#obtain(reference, platform))
+  /** `field` says where the name is used. @throws PERMISSION_DENIED, the image store's errors */
+  async get(reference: string, platform: Platform, field: string): Promise<BaseImage> {
+    const image = this.find(reference, platform) ?? (await this.#obtain(reference, platform, field))
     this.#known.set(keyOf(reference, platform), image)
     return image
   }
@@ -64,9 +64,10 @@ export class BaseImages {
     return this.#known.get(keyOf(reference, platform))
   }
 
-  async #obtain(reference: string, platform: Platform): Promise<BaseImage> {
+  async #obtain(reference: string, platform: Platform, field: string): Promise<BaseImage> {
     const { store, images } = this.#sources
-    const { signal, pulls } = this.#request
+    const { signal, pulls, gate } = this.#request
+    warn(this.#request, gate?.admitName({ field, reference }))
     const credentials = credentialsFor(reference, this.#request.credentials)
     const options = { signal, credentials, platform: formatPlatform(platform) }
     if (pulls) await this.#refresh(reference, options)
@@ -75,6 +76,7 @@ export class BaseImages {
       const advice = 'build on a manager, or load or pull the image on this node'
       throw new SwarmError(error.code, `${errorText(error)}; ${advice}`)
     })
+    warn(this.#request, await gate?.admitImage({ field, reference, digest, credentials }))
     const image = await images.open(digest, platform)
     const config = withCompleteHistory(image.config)
     return { ...image, config, reference, id: digestHex(sha256(config)) }
@@ -83,7 +85,7 @@ export class BaseImages {
   /** Pulls the image again, unless the swarm does not take this name from a registry. */
   async #refresh(reference: string, options: Parameters<ImageStore['obtain']>[1]): Promise<void> {
     const { store } = this.#sources
-    const { requester, onPull, onOutput } = this.#request
+    const { requester, onPull } = this.#request
     if (parseReference(reference).digest !== undefined) return
     const { sources, reason = 'it is not in a registry' } = store.pullPolicy.decide(
       reference,
@@ -93,8 +95,12 @@ export class BaseImages {
       sources === 'all'
         ? await store.pull(reference, { ...options, requester, onStep: onPull })
         : [`${reference} is not pulled: ${reason}`]
-    for (const warning of warnings) onOutput(`[Warning] ${warning}\n`)
+    warn(this.#request, warnings)
   }
+}
+
+export function warn({ onOutput }: BuildRequest, warnings: readonly string[] = []): void {
+  for (const warning of warnings) onOutput(`[Warning] ${warning}\n`)
 }
 
 /** Adds an image to Buildah's storage, by way of the temporary `directory`. */

@@ -12,8 +12,9 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { PlainImage } from '../image/build-images.ts'
 import { choosePlatform, formatPlatform } from '../image/oci/platform.ts'
 import type { Platform } from '../image/oci/platform.ts'
-import { BaseImages, copyToBuildah } from './base-images.ts'
+import { BaseImages, copyToBuildah, warn } from './base-images.ts'
 import type { BaseImage, ImageSources } from './base-images.ts'
+import { runSteps } from './build-admission.ts'
 import type { BuildCache } from './build-cache.ts'
 import { findFile, hashFiles } from './build-context.ts'
 import type { BuildContext } from './build-context.ts'
@@ -64,6 +65,7 @@ export class Build {
     await this.#resolveBases(draft)
     const plan = this.#completePlan(draft)
     const bases = await this.#resolveBases(plan)
+    warn(this.#request, this.#request.gate?.admitRunSteps(runSteps(plan, bases)))
     this.#checkPlatforms(plan, bases)
     const dockerfile = await rewriteDockerfile(plan, {
       imageIds: new Map([...bases].map(([source, { id }]) => [source, id])),
@@ -109,8 +111,9 @@ export class Build {
     const bases = new Map<Source, BaseImage>()
     for (const { source, instruction } of stages.flatMap(sourcesOf)) {
       if (source.type !== 'image') continue
+      const field = instruction.keyword
       try {
-        bases.set(source, await this.#bases.get(source.reference, source.platform))
+        bases.set(source, await this.#bases.get(source.reference, source.platform, field))
       } catch (error) {
         if (!isSwarmError(error) || this.#request.signal.aborted) throw error
         throw new SwarmError(error.code, `Dockerfile line ${instruction.line}: ${errorText(error)}`)

@@ -19,6 +19,7 @@ interface Config {
     readonly Labels?: Readonly<Record<string, string>> | null
     readonly Env?: readonly string[] | null
     readonly WorkingDir?: string | null
+    readonly OnBuild?: readonly string[] | null
   } | null
   readonly rootfs: { readonly diff_ids?: readonly string[] | null }
   readonly history?: readonly HistoryStep[] | null
@@ -72,6 +73,11 @@ export function stageSettings(bytes: Uint8Array): StageSettings {
     env: new Map(assignments.map(([name, value = '']) => [name, value])),
     workingDirectory: posix.resolve('/', config?.WorkingDir ?? ''),
   }
+}
+
+/** Returns the instructions that ONBUILD has stored in an image. */
+export function buildTriggers(bytes: Uint8Array): readonly string[] {
+  return decode(bytes).config?.OnBuild ?? []
 }
 
 /** Returns the instruction that produced an image. */

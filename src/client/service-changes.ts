@@ -3,10 +3,14 @@ import { CommandError } from '../base/command-error.ts'
 import type { SwarmApi } from './swarm-api.ts'
 
 /**
- * Resolves to the service's ID. The daemon refuses if the autoscaler would undo the change.
+ * The daemon refuses if the autoscaler would undo the change.
  * @throws CommandError, ApiError
  */
-export async function scaleService(api: SwarmApi, name: string, replicas: number): Promise<string> {
+export async function scaleService(
+  api: SwarmApi,
+  name: string,
+  replicas: number,
+): Promise<{ readonly ID: string; readonly Warnings: readonly string[] }> {
   const service = await api.service(name)
   const mode = service.Spec.Mode ?? {}
   if (mode.Global !== undefined || mode.GlobalJob !== undefined) {
@@ -17,8 +21,9 @@ export async function scaleService(api: SwarmApi, name: string, replicas: number
     job === undefined
       ? { Replicated: { ...mode.Replicated, Replicas: replicas } }
       : { ReplicatedJob: { ...job, TotalCompletions: replicas } }
-  await api.updateService(service, { ...service.Spec, Mode: scaled }, {}, { requireReplicas: '1' })
-  return service.ID
+  const spec = { ...service.Spec, Mode: scaled }
+  const { Warnings } = await api.updateService(service, spec, {}, { requireReplicas: '1' })
+  return { ID: service.ID, Warnings: Warnings ?? [] }
 }
 
 /** Increments a `ForceUpdate` counter, which is a string if it is too large for a number. */

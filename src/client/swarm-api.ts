@@ -192,7 +192,11 @@ export class SwarmApi {
   runJob(
     reference: string,
     replace: boolean,
-  ): Promise<{ readonly ID: string; readonly Iteration: number }> {
+  ): Promise<{
+    readonly ID: string
+    readonly Iteration: number
+    readonly Warnings?: readonly string[]
+  }> {
     const path = `/skein/services/${encodeURIComponent(reference)}/run`
     return castResponse(this.client.call('POST', path, { query: { replace: String(replace) } }))
   }

@@ -34,6 +34,8 @@ import type { NodeAttachableNetworks } from './adapters/network/attachable-netwo
 import { CONTAINERS_METHOD } from '../containers/container-relay.ts'
 import type { RelayListener } from '../containers/container-relay.ts'
 import { observeTask } from '../containers/container-events.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import { AdmissionHook } from './adapters/admission/admission-hook.ts'
 import { ImageReplicator } from './adapters/image/image-replicator.ts'
 import type { HostKernel } from './adapters/network/host-kernel.ts'
 import type { NamedImages, SwarmImageNames } from './adapters/image/image-names.ts'
@@ -91,6 +93,7 @@ export class MemberServices implements AttachedServices {
   readonly tracer: LazyTracer
   readonly authority: LazyAuthority
   readonly refusals: LazyRefusals
+  readonly #admission: AdmissionHook
   readonly #logServer: LogServer
   readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
@@ -114,6 +117,9 @@ export class MemberServices implements AttachedServices {
     const own = () => this.#network?.programmed
     this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
     this.authority = new LazyAuthority({ clock, random, log }, member)
+    const credentialsOf = (task: Task) => decodeRegistryAuth(member.credentialsOf(task) ?? '')
+    const checks = { ...components, store, refusals: this.refusals, credentialsOf }
+    this.#admission = new AdmissionHook(checks, dataDirectory)
     this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
@@ -162,7 +168,7 @@ export class MemberServices implements AttachedServices {
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
         openPorts,
-        taskHooks: [],
+        taskHooks: [this.#admission],
         observe: (readTask) => observeTask({ ...components, store }, readTask),
         checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
         decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
@@ -265,6 +271,7 @@ export class MemberServices implements AttachedServices {
       await kernel.leaveOrWarn()
     }
     this.#drainBarrier.close()
+    await this.#admission.close()
     await this.refusals.close()
     await this.#imageReplicator.stop()
     imagePeers.detach()

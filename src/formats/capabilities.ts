@@ -1,5 +1,23 @@
 /** The names of Linux capabilities. */
 
+/** The capabilities that Docker gives a container by default. */
+export const DEFAULT_CAPABILITIES: readonly string[] = [
+  'CAP_AUDIT_WRITE',
+  'CAP_CHOWN',
+  'CAP_DAC_OVERRIDE',
+  'CAP_FOWNER',
+  'CAP_FSETID',
+  'CAP_KILL',
+  'CAP_MKNOD',
+  'CAP_NET_BIND_SERVICE',
+  'CAP_NET_RAW',
+  'CAP_SETFCAP',
+  'CAP_SETGID',
+  'CAP_SETPCAP',
+  'CAP_SETUID',
+  'CAP_SYS_CHROOT',
+]
+
 /** All capabilities, indexed by bit number, as in `linux/capability.h` of Linux 5.9 and later. */
 export const ALL_CAPABILITIES: readonly string[] = [
   'CAP_CHOWN',

@@ -4,6 +4,7 @@
  * support, and they are never written to the replicated store.
  */
 import { SwarmError } from '../base/errors.ts'
+import type { ReadyImage } from '../image/ports.ts'
 import type {
   AttachedContainer,
   EndpointRequest,
@@ -233,7 +234,23 @@ function cpuConflict(
   return `Conflicting options: Nano CPUs and CPU ${other} cannot both be set`
 }
 
+/** A container that is about to be created or started. */
+export interface ContainerCandidate {
+  /** Includes the mounts that the container inherits. */
+  readonly request: ContainerCreateRequest
+  readonly image: ReadyImage
+  readonly isNew: boolean
+}
+
+/** The swarm's admission rules. Both methods throw PERMISSION_DENIED to refuse. */
+export interface ContainerGate {
+  /** Returns the paths that the container's mounts must stay in, if they are restricted. */
+  admit(candidate: ContainerCandidate): Promise<readonly string[] | undefined>
+  checkLimits(before: ContainerCreateRequest, after: ContainerCreateRequest): void
+}
+
 export interface CreateOptions {
+  readonly gate?: ContainerGate | undefined
   readonly signal: AbortSignal
   /** The platform that the container must run as, such as `linux/arm64`. */
   readonly platform?: string | undefined
@@ -260,13 +277,13 @@ export interface ContainerLifecycle {
    * Resolves once the container's process is running. Returns false if it was already running.
    * @throws RUNTIME_FAILED, among others
    */
-  start(id: string): Promise<boolean>
+  start(id: string, gate?: ContainerGate): Promise<boolean>
   /**
    * Resolves once the container has exited. Returns false if it had already exited. The restart
    * policy does not start it again.
    */
   stop(id: string, options?: StopOptions): Promise<boolean>
-  restart(id: string, options?: StopOptions): Promise<void>
+  restart(id: string, options?: StopOptions, gate?: ContainerGate): Promise<void>
   /** @throws FAILED_PRECONDITION if the container is running and `isForced` is false */
   remove(
     id: string,
@@ -275,7 +292,7 @@ export interface ContainerLifecycle {
   /** @throws ALREADY_EXISTS */
   rename(id: string, name: string): Promise<void>
   /** @throws INVALID_ARGUMENT */
-  update(id: string, changes: ContainerChanges): Promise<void>
+  update(id: string, changes: ContainerChanges, gate?: ContainerGate): Promise<void>
   /**
    * Connects the container to another network. For a stopped container, this takes effect at the
    * next start.

@@ -51,6 +51,8 @@ export interface TaskRecord {
   readonly isDelayedFirst?: boolean
   /** The image's stop signal. Set once the task's `TaskPlan` has been built. */
   readonly imageStopSignal?: string
+  /** The manifest digest of the image with which the task, or its predecessor, was admitted. */
+  readonly imageDigest?: string
   /** How to detect that the task is ready. Set once the task's `TaskPlan` has been built. */
   readonly readiness?: Readiness
   /**

@@ -71,12 +71,12 @@ export class Deployment {
    * @throws ApiError, INVALID_ARGUMENT
    */
   async run(): Promise<string[]> {
-    let plan = await this.#validatedPlan()
+    let plan = await this.#validatedPlan({ isBuilt: false })
     if (this.#options.isDryRun) this.#options.builds?.skip()
     else if (this.#options.builds !== undefined) {
       await this.#options.builds.run()
       // The swarm may have changed during a long build.
-      plan = await this.#validatedPlan()
+      plan = await this.#validatedPlan({ isBuilt: true })
     }
     for (const warning of plan.warnings) this.#warn(warning)
     const waiter = new DependencyWaiter(this.#context, this.#api)
@@ -96,11 +96,17 @@ export class Deployment {
     return [...this.#serviceIds.values()]
   }
 
-  async #validatedPlan(): Promise<StackPlan> {
+  async #validatedPlan({ isBuilt }: { readonly isBuilt: boolean }): Promise<StackPlan> {
     const plan = await StackPlan.create(this.#api, this.#loaded, this.#options)
-    await validatePlan(this.#context.client, this.#loaded, plan)
-    // A credential helper may fail, so it runs before the first change too.
-    for (const step of plan.steps) if (step.type === 'service') this.#authHeader(step.spec)
+    await validatePlan(this.#context.client, this.#loaded, plan, ({ spec, current }) => {
+      const { Image: image } = spec.TaskTemplate.ContainerSpec
+      return {
+        spec: current === undefined ? spec : this.#updatedSpec(spec, current.Spec),
+        Query: { ...this.#pinQuery(spec), skipUnchangedJob: '1' },
+        RegistryAuth: this.#authHeader(spec)['X-Registry-Auth'],
+        awaitsBuild: !isBuilt && this.#options.builds?.includes(image) === true,
+      }
+    })
     return plan
   }
 
@@ -189,11 +195,10 @@ export class Deployment {
       for (const warning of created.Warnings ?? []) this.#warn(warning)
       return created.ID
     }
-    const response = await this.#update(
-      current,
-      (before) => withCurrentScale(this.#withPreservedFields(spec, before), before),
-      { headers, query: { ...query, skipUnchangedJob: '1' } },
-    )
+    const response = await this.#update(current, (before) => this.#updatedSpec(spec, before), {
+      headers,
+      query: { ...query, skipUnchangedJob: '1' },
+    })
     const rerun = `skein service update --force ${spec.Name}`
     this.#context.print(
       response.SkeinSkipped === true
@@ -218,6 +223,10 @@ export class Deployment {
         current = await this.#api.service(found.ID)
       }
     }
+  }
+
+  #updatedSpec(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
+    return withCurrentScale(this.#withPreservedFields(spec, current), current)
   }
 
   /**

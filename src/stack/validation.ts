@@ -18,13 +18,28 @@ export interface Rejection {
   readonly message: string
 }
 
+/** How a service will be deployed, which decides whether the swarm's policy admits it. */
+export type ServiceRequest = (step: Extract<Step, { type: 'service' }>) => Pick<
+  ApiStep,
+  'Query' | 'RegistryAuth'
+> & {
+  readonly spec: ServiceSpec
+  /** Whether its image has yet to be built, so that the policy cannot judge it. */
+  readonly awaitsBuild: boolean
+}
+
 /** @throws INVALID_ARGUMENT with one line for each problem */
 export async function validatePlan(
   client: ApiClient,
   loaded: LoadedStack,
   plan: StackPlan,
+  requestOf: ServiceRequest,
 ): Promise<void> {
-  const rejections = await findRejections(client, plan)
+  const found = await findRejections(plan, () => askDaemon(client, plan, requestOf))
+  const rejections = found.filter(
+    ({ step, status }) =>
+      !(status === 403 && step.type === 'service' && requestOf(step).awaitsBuild),
+  )
   const errors = [...plan.problems, ...rejections.map((item) => rejectionError(loaded, item))]
   if (errors.length === 0) return
   const lines = new Set(errors.map(({ message }) => message))
@@ -52,8 +67,11 @@ function adviceFor({ step, status }: Rejection): string {
   return `; remove the service first: skein service rm ${step.spec.Name}`
 }
 
-async function findRejections(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
-  const rejections = await askDaemon(client, plan)
+async function findRejections(
+  plan: StackPlan,
+  ask: () => Promise<Rejection[]>,
+): Promise<Rejection[]> {
+  const rejections = await ask()
   let hasFailedCreation = false
   for (const { step } of rejections) {
     if (step.type === 'network') plan.unusable.networks.add(step.spec.Name)
@@ -63,11 +81,15 @@ async function findRejections(client: ApiClient, plan: StackPlan): Promise<Rejec
     hasFailedCreation = true
   }
   // A service fails if an object that it uses is missing, which hides the service's own problems.
-  return hasFailedCreation ? await askDaemon(client, plan) : rejections
+  return hasFailedCreation ? await ask() : rejections
 }
 
-async function askDaemon(client: ApiClient, plan: StackPlan): Promise<Rejection[]> {
-  const body = { Steps: plan.steps.map((step) => stepJson(step, plan)) }
+async function askDaemon(
+  client: ApiClient,
+  plan: StackPlan,
+  requestOf: ServiceRequest,
+): Promise<Rejection[]> {
+  const body = { Steps: plan.steps.map((step) => stepJson(step, plan, requestOf)) }
   try {
     const response = await client.call('POST', '/skein/validate', { body })
     const { Problems } = response as { readonly Problems: readonly DryRunProblem[] }
@@ -82,11 +104,16 @@ async function askDaemon(client: ApiClient, plan: StackPlan): Promise<Rejection[
   }
 }
 
-function stepJson(step: Step, plan: StackPlan): ApiStep {
+function stepJson(step: Step, plan: StackPlan, requestOf: ServiceRequest): ApiStep {
   if (step.type === 'prune') return { Method: 'DELETE', Path: `/services/${step.current.ID}` }
   if (step.type === 'network') return { Method: 'POST', Path: '/networks/create', Body: step.spec }
-  const isService = step.type === 'service' || step.type === 'release'
+  const isService = step.type === 'release'
   const action = step.current === undefined ? 'create' : `${step.current.ID}/update`
+  if (step.type === 'service') {
+    const { spec, Query, RegistryAuth } = requestOf(step)
+    const Body = withoutUnusable(spec, plan)
+    return { Method: 'POST', Path: `/services/${action}`, Query, RegistryAuth, Body }
+  }
   return {
     Method: 'POST',
     Path: `/${isService ? 'services' : step.type}/${action}`,

@@ -1,5 +1,6 @@
 /** `POST /build`, which answers like dockerd's classic builder, and `POST /build/prune`. */
 import { SwarmError } from '../../base/errors.ts'
+import { localAdmission } from '../admission/gates.ts'
 import type { Builder } from './ports.ts'
 import { progressJson, jsonStream } from '../http/progress-stream.ts'
 import type { JsonLines } from '../http/progress-stream.ts'
@@ -17,23 +18,26 @@ const SHORT_ID = /(?<=^sha256:)\w{12}/
 
 export function buildRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('POST', '/build', 'change', (request) => build(requireBuilder(components), request)),
+    route('POST', '/build', 'change', (request) => build(components, request)),
     route('POST', '/build/prune', 'change', (request) => pruneBuildCache(components, request)),
   ]
 }
 
-async function build(builder: Builder, request: ApiRequest): Promise<Reply> {
+async function build(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const builder = requireBuilder(components)
   const { buildWarnings, decodeBuildOptions, decodeRegistryConfig } =
     await import('./build-query.ts')
   const { body: context, requester, signal } = request
   const options = decodeBuildOptions(request)
   const credentials = decodeRegistryConfig(request.registryConfig ?? '')
+  const gate = (await localAdmission(components, request))?.buildGate(options)
   const isQuiet = flag(request, 'q')
   return await jsonStream(async (lines) => {
     const log = new BuildOutput(lines, isQuiet, buildWarnings(request))
     try {
       const { id, tags, warnings } = await builder.build({
         ...options,
+        gate,
         context,
         credentials,
         requester,

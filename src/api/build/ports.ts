@@ -37,7 +37,33 @@ export interface BuildOptions {
   readonly run: RunSettings
 }
 
+export interface RunStep {
+  /** Where the step comes from, such as `Dockerfile line 3`. */
+  readonly field: string
+  /** As written: `--network=none`. */
+  readonly flags: readonly string[]
+}
+
+interface BaseName {
+  readonly field: string
+  readonly reference: string
+}
+
+/** The swarm's admission rules. Each method returns warnings, or throws PERMISSION_DENIED. */
+export interface BuildGate {
+  /** Must be called before the image is fetched. */
+  admitName(image: BaseName): readonly string[]
+  admitImage(
+    image: BaseName & {
+      readonly digest: string
+      readonly credentials: RegistryCredentials | undefined
+    },
+  ): Promise<readonly string[]>
+  admitRunSteps(steps: readonly RunStep[]): readonly string[]
+}
+
 export interface BuildRequest extends BuildOptions {
+  readonly gate?: BuildGate | undefined
   /** A tar archive, which may be compressed. */
   readonly context: AsyncIterable<Uint8Array>
   /** Credentials for base images, by registry address. */

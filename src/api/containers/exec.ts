@@ -12,6 +12,8 @@ import type {
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
 import { EXIT_CODE_NOT_RUNNABLE, startFailureExitCode } from '../../formats/start-failure.ts'
+import { printableLine } from '../../base/printable.ts'
+import { localAdmission } from '../admission/gates.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { proxySession } from './stream-proxy.ts'
 import { parseDetachKeys } from './detach-keys.ts'
@@ -65,6 +67,7 @@ interface ExecSession {
   readonly id: string
   readonly container: NodeContainer
   readonly config: ExecConfig
+  readonly warnings: readonly string[]
   /** The latest terminal size that the client has asked for. */
   size: TerminalSize | undefined
   exec?: ExecProcess
@@ -112,13 +115,16 @@ class ExecSessions {
     parseDetachKeys(config.DetachKeys ?? '')
     const rejection = await rejectUnlessRunning(this.#operations, container, 'exec')
     if (rejection !== undefined) return rejection
+    const addsAccess = config.Privileged === true || Boolean(config.User)
+    const admission = addsAccess ? await localAdmission(this.#components, request) : undefined
+    const warnings = (await admission?.admitExec(container, config)) ?? []
     // The ID starts with the node ID, so that any manager can locate the session.
     const { nodeId } = this.#components.swarm.status()
     const random = Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
     const id = `${nodeId}${random}`.slice(0, random.length)
     this.#evictOldest()
     const size = toTerminalSize(config.ConsoleSize)
-    this.#sessions.set(id, { id, container, config, size, isStarted: false })
+    this.#sessions.set(id, { id, container, config, warnings, size, isStarted: false })
     this.#emit({ id, container }, execAction('exec_create', argv))
     return json({ Id: id }, 201)
   }
@@ -153,6 +159,9 @@ class ExecSessions {
       const stream = config.AttachStderr === true ? 'stderr' : 'stdout'
       writeMessage(connection, client, stream, errorText(error))
       return
+    }
+    for (const warning of config.AttachStderr === true ? session.warnings : []) {
+      connection.write(messageBytes(client, 'stderr', `WARNING: ${printableLine(warning)}`))
     }
     // A Skein extension. On a Unix socket, a client that has exited looks like one that has only
     // closed its input, so a silent process would never get its hang-up.
@@ -288,15 +297,18 @@ function detachedFailureReply(error: unknown): Reply {
 }
 
 /** Reports a problem as output, because clients do not show the body of a failed upgrade. */
-function writeMessage(
-  connection: Duplex,
+function writeMessage(connection: Duplex, ...message: Parameters<typeof messageBytes>): void {
+  // Unread input would keep the connection from closing.
+  connection.resume().write(messageBytes(...message))
+}
+
+function messageBytes(
   { isRaw }: ExecClient,
   stream: 'stdout' | 'stderr',
-  message: string,
-): void {
-  const line = Buffer.from(`${message}\r\n`)
-  // Unread input would keep the connection from closing.
-  connection.resume().write(isRaw ? line : frame(FRAME_STREAMS[stream], line))
+  text: string,
+): Uint8Array {
+  const line = Buffer.from(`${text}\r\n`)
+  return isRaw ? line : frame(FRAME_STREAMS[stream], line)
 }
 
 interface RunningExec {

@@ -12,6 +12,7 @@ import type {
   StopOptions,
 } from '../../runtime/standalone-container.ts'
 import { NO_SOCKETS, usesWasm } from '../../store/specs/wasm-tasks.ts'
+import { localAdmission } from '../admission/gates.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { untilExited } from './operation-routes.ts'
@@ -59,7 +60,8 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
     }),
     route('POST', '/containers/{name}/restart', 'change', async (request) => {
       if ((await stopTask(components, request)) === true) return empty(204)
-      await lifecycle.restart(idOf(request), parseStopOptions(request))
+      const gate = await localAdmission(components, request)
+      await lifecycle.restart(idOf(request), parseStopOptions(request), gate)
       return empty(204)
     }),
     route('POST', '/containers/{name}/rename', 'change', async (request) => {
@@ -67,7 +69,7 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
       return empty(204)
     }),
     route('POST', '/containers/{name}/update', 'change', (request) =>
-      update(lifecycle, idOf(request), request),
+      update(components, lifecycle, request),
     ),
     route('DELETE', '/containers/{name}', 'change', (request) =>
       remove(lifecycle, idOf(request), request),
@@ -84,12 +86,15 @@ async function create(
     await jsonBody(request),
     request.query.get('name') ?? '',
   )
+  const gate = await localAdmission(components, request)
+  gate?.checkRequest(createRequest)
   assertBindSourcesExist(createRequest.spec.ContainerSpec.Mounts)
   const endpoints = createRequest.network.type === 'networks' ? createRequest.network.endpoints : []
   for (const { network } of endpoints) await ensureLocalCopy(components, network)
   const platform = request.query.get('platform') || undefined
-  const Id = await lifecycle.create(createRequest, { signal: request.signal, platform })
+  const Id = await lifecycle.create(createRequest, { signal: request.signal, platform, gate })
   const Warnings = [
+    ...(gate?.warnings ?? []),
     ...logWarnings(createRequest.spec.LogDriver),
     ...limitWarnings(createRequest.asked.hostConfig, lifecycle.enforcedLimits),
     ...socketWarnings(createRequest),
@@ -123,23 +128,27 @@ async function start(
   if ((await components.operations?.isFrozen(container)) === true) {
     return errorJson(409, 'cannot start a paused container, try unpause instead')
   }
-  return empty((await lifecycle.start(id)) ? 204 : 304)
+  const gate = await localAdmission(components, request)
+  return empty((await lifecycle.start(id, gate)) ? 204 : 304)
 }
 
 async function update(
+  components: ApiComponents,
   lifecycle: ContainerLifecycle,
-  id: string,
   request: ApiRequest,
 ): Promise<Reply> {
+  const id = requireStandaloneId(components, request)
   const changes = decodeContainerChanges(await jsonBody(request))
+  const gate = await localAdmission(components, request)
   try {
-    await lifecycle.update(id, changes)
+    await lifecycle.update(id, changes, gate)
   } catch (error) {
     if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
     return errorJson(409, `Cannot update container ${id}: ${error.message}`)
   }
   const { asked = {}, ignored = [] } = changes
   const Warnings = [
+    ...(gate?.warnings ?? []),
     ...limitWarnings(asked, lifecycle.enforcedLimits),
     ...ignored.map((field) => `${field} was not changed; create the container again to change it`),
   ]

@@ -1,12 +1,14 @@
 /**
  * `POST /skein/validate` reports which of a series of requests the daemon would reject. A rejected
- * step does not end the run. Images are not resolved, because a missing image is not an error.
+ * step does not end the run. A missing image is not an error, so images are resolved only if
+ * admission rules need their digests.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { isSwarmError } from '../../base/errors.ts'
 import { assertPortsFree } from '../../control/allocator/published-ports.ts'
 import { assertValidMounts } from '../../control/commands/mounts.ts'
 import { ForkedStore, imageOf } from '../../control/prediction/forked-store.ts'
+import { admissionRules } from '../../policy/admission/admitted-file.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
 import { json } from '../http/reply.ts'
@@ -69,7 +71,8 @@ class Validator {
   }
 
   async #perform(step: Step, index: number): Promise<void> {
-    const Query = { ...step.Query, noResolveImage: '1' }
+    const needsDigests = admissionRules(this.#real) !== undefined
+    const Query = { ...step.Query, ...(!needsDigests && { noResolveImage: '1' }) }
     const { id } = await this.#runner.run({ ...step, Query }, index)
     if (step.Path.startsWith('/networks/')) this.#swarm.reconcile()
     if (step.Path.startsWith('/services/')) this.#swarm.reconcile(id)

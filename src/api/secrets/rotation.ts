@@ -14,7 +14,8 @@ import { hasContent, nounOf } from '../../control/commands/secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from '../../control/commands/secret-commands.ts'
 import { requiredFormat } from '../../store/features.ts'
 import type { StoreView } from '../../store/view.ts'
-import { requireWriter } from '../access/manager.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
+import { serviceAdmission } from '../admission/gates.ts'
 import type { ApiRequest } from '../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 
@@ -29,6 +30,8 @@ export interface RotationJson {
   readonly Previous?: { readonly Name: string; readonly Version: number } | undefined
   /** Every service that uses the object, and whether this request updated it. */
   readonly Services: readonly { readonly ID: string; readonly Updated: boolean }[]
+  /** Violations of policy rules that only warn. */
+  readonly Warnings?: readonly string[]
 }
 
 export async function rotate(
@@ -39,6 +42,7 @@ export async function rotate(
   const minimumFormat = requiredFormat('rotation')
   const { store, change } = requireWriter(components, request, { minimumFormat })
   const before = currentVersion(store, file)
+  const Warnings = await admitUsers(components, request, { file, target })
   await change(() => switchVersion(store, file, target))
   const updated = new Set<string>()
   for (const { id } of usersOf(store, file)) {
@@ -55,7 +59,29 @@ export async function rotate(
     Version: versionOf(current),
     Previous: previous && { Name: previous.spec.Name, Version: versionOf(previous) },
     Services: usersOf(store, file).map(({ id }) => ({ ID: id, Updated: updated.has(id) })),
+    ...(Warnings.length > 0 && { Warnings }),
   }
+}
+
+/**
+ * A rotation replaces tasks, so it is refused as a whole if the nodes would refuse any new task.
+ * Returns the warnings. @throws PERMISSION_DENIED
+ */
+async function admitUsers(
+  components: ApiComponents,
+  request: ApiRequest,
+  { file, target }: { readonly file: FileName; readonly target: RotationTarget },
+): Promise<readonly string[]> {
+  const { store } = requireManager(components)
+  const admission = await serviceAdmission(components, request)
+  if (admission === undefined) return []
+  const isNewVersion = switchVersion(store, file, target).length > 0
+  const warnings: string[] = []
+  for (const { id, spec } of usersOf(store, file)) {
+    if (!isNewVersion && moveToCurrentVersion(store, file, id).length === 0) continue
+    warnings.push(...(await admission.admitStored(spec)).warnings)
+  }
+  return warnings
 }
 
 /**

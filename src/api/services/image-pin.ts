@@ -30,7 +30,7 @@ const TAG = /:[^/]+$/
 /** A tagged name followed by its digest, as the docker CLI sends it. */
 const PINNED_NAME = /^(.+:[^/:@]+)@(sha256:[0-9a-f]{64})$/
 
-interface PinnedSpec {
+export interface PinnedSpec {
   readonly spec: ServiceSpec
   readonly warnings: readonly string[]
 }

@@ -6,6 +6,7 @@ import { SCHEDULE_LABEL, SCHEDULE_OFF, jobSchedule } from '../../store/specs/job
 import { invalidLabels } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { requireWriter } from '../access/manager.ts'
+import { serviceAdmission } from '../admission/gates.ts'
 import { json } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
 import { route } from '../http/router.ts'
@@ -16,7 +17,9 @@ import type { ApiComponents } from '../ports.ts'
 export function runRoute(components: ApiComponents): Route {
   return route('POST', '/skein/services/{id}/run', 'change', async (request) => {
     const { store, change } = requireWriter(components, request)
-    const { id } = findService(store, parameter(request, 'id'))
+    const { id, spec } = findService(store, parameter(request, 'id'))
+    const admission = isJob(spec) ? await serviceAdmission(components, request) : undefined
+    const { warnings: Warnings = [] } = (await admission?.admitStored(spec)) ?? {}
     const options = { nowMs: components.clock.wallMs(), replace: flag(request, 'replace') }
     let iteration = 0
     await change(() => {
@@ -24,7 +27,7 @@ export function runRoute(components: ApiComponents): Route {
       iteration = iterationOf(service) + 1
       return runJob(store, service, options)
     })
-    return json({ ID: id, Iteration: iteration })
+    return json({ ID: id, Iteration: iteration, ...(Warnings.length > 0 && { Warnings }) })
   })
 }
 

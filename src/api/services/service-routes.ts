@@ -18,12 +18,14 @@ import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
 import { replicasOf, serviceMode } from '../../control/orchestrator/service-mode.ts'
+import { serviceAdmission } from '../admission/gates.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
 import { toStoredForm, withSwapSettings } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
 import { pinImage } from './image-pin.ts'
+import type { PinnedSpec } from './image-pin.ts'
 import { assertValidCron, runRoute } from './job-routes.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
@@ -108,8 +110,9 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const named = withRunOptions({ ...decoded, Name }, features(store).runOptions)
   await assertValidCron(named)
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
-  const pinned = await pinImage(components, withAuth, request)
-  assertValidWasmService(pinned.spec)
+  const resolved = await pinImage(components, withAuth, request)
+  assertValidWasmService(resolved.spec)
+  const pinned = (await (await serviceAdmission(components, request))?.admit(resolved)) ?? resolved
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
   const warnings = [
     ...pinned.warnings,
@@ -144,18 +147,24 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ? { spec: requested, warnings: [] }
     : await pinChangedImage(components, request, { service, requested })
   if (!rollback) assertValidWasmService(pinned.spec)
-  const spec = await withAdoptedNetworks(components, request, pinned.spec)
+  const adopted = await withAdoptedNetworks(components, request, pinned.spec)
   // A Skein extension for `stack deploy`.
   const maySkip = flag(request, 'skipUnchangedJob') && !rollback
-  if (maySkip && version === versionOfSpec(service) && isUnchangedJob(store, service, spec)) {
+  if (maySkip && version === versionOfSpec(service) && isUnchangedJob(store, service, adopted)) {
     return json({ Warnings: null, SkeinSkipped: true })
   }
+  const proposed = { spec: adopted, warnings: pinned.warnings }
+  const { spec, ...admitted } = await admitUpdate(components, request, {
+    service,
+    proposed,
+    rollback,
+  })
   const specs = { next: spec, current: service.spec }
   const resulting = resultingSpec(service, { spec, rollback })
   // A Skein extension for commands in which the user has typed the count.
   if (flag(request, 'requireReplicas')) assertCountApplies(store, specs)
   const warnings = [
-    ...pinned.warnings,
+    ...admitted.warnings,
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
     ...portAddressWarnings(store, resulting, service.spec),
@@ -168,6 +177,18 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { change } = requireWriter(components, request, { minimumFormat })
   await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
   return json({ Warnings: warnings.length === 0 ? null : warnings })
+}
+
+async function admitUpdate(
+  components: ApiComponents,
+  request: ApiRequest,
+  { service, proposed, rollback }: { service: Service; proposed: PinnedSpec; rollback: boolean },
+): Promise<PinnedSpec> {
+  const admission = await serviceAdmission(components, request)
+  const { spec: current, previousSpec = current } = service
+  if (admission === undefined) return proposed
+  if (!rollback) return await admission.admit(proposed, current)
+  return { ...proposed, warnings: await admission.admitRollback(previousSpec, current) }
 }
 
 /** A rollback ignores the spec that the client has sent. */
@@ -185,7 +206,7 @@ async function pinChangedImage(
   components: ApiComponents,
   request: ApiRequest,
   { service, requested }: { readonly service: Service; readonly requested: Service['spec'] },
-): ReturnType<typeof pinImage> {
+): Promise<PinnedSpec> {
   const { ContainerSpec: before, ImagePlatforms } = service.spec.TaskTemplate
   if (requested.TaskTemplate.ContainerSpec.Image === before.Image) {
     const keepsPlatforms =

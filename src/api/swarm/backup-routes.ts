@@ -22,6 +22,7 @@ import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
+import { serviceAdmission } from '../admission/gates.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { Writer } from '../access/manager.ts'
@@ -97,6 +98,8 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
   const { objects, repositories, trust, webhooks, identity } = parseDefinitions(content)
+  // A policy that comes from the backup does not refuse the services that ran under it.
+  const admission = await serviceAdmission(components, request)
   const records = restoreRepositories(store, repositories)
   // The lower part numbers belong to the objects.
   if (records.length > 0) await requireWriter(components, request).propose(records, objects.length)
@@ -115,12 +118,14 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
     await recordOutcome(result, name, async () => {
       const restoration = restoreDefinition(store, saved, { ids, at })
       if (restoration === undefined) return 'Kept'
-      const { actions, notes } = restoration
+      const { notes } = restoration
+      const admitted = await admission?.admitRestore(restoration.actions)
+      const { actions = restoration.actions, warnings = [] } = admitted ?? {}
       const labels = saved.table === 'services' ? saved.spec.Labels : {}
       const holdFormat = notes.length > 0 ? requiredFormat('restoreHold') : FIRST_FORMAT
       const options = { minimumFormat: Math.max(holdFormat, formatForLabels(labels)) }
       await requireWriter(components, request, options).propose(actions, part)
-      result.Notes.push(...notes.map((note) => `${name}: ${note}`))
+      result.Notes.push(...notes.map((note) => `${name}: ${note}`), ...warnings)
       return 'Restored'
     })
   }

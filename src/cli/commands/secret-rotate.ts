@@ -10,6 +10,7 @@ import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import { ConvergenceWait } from '../progress.ts'
 import { stackLines } from '../stack/progress.ts'
 import { readContent } from './secret.ts'
+import { printWarnings } from './print-warnings.ts'
 
 type Kind = 'secret' | 'config'
 
@@ -50,6 +51,7 @@ async function rotate(context: CommandContext, args: Arguments, kind: Kind): Pro
       ? { Version: version }
       : { Data: (await readContent(path)).toString('base64') }
   const rotation = await api.rotateSecretOrConfig(`${kind}s`, name, body)
+  printWarnings(context, rotation)
   const { lines, ids } = await servicesToAwait(api, rotation)
   const { Version, Previous } = rotation
   const summary =

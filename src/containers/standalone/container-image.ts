@@ -4,19 +4,19 @@ import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import { choosePlatform, formatPlatform, parsePlatform } from '../../image/oci/platform.ts'
 import type { Platform } from '../../image/oci/platform.ts'
 import type { Images, ImageSummary, ReadyImage } from '../../image/ports.ts'
-import type { CreateOptions } from '../../runtime/standalone-container.ts'
+import type { CreateOptions, ImageDefaults } from '../../runtime/standalone-container.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { assertRuntimeSuits, usesWasm } from '../../store/specs/wasm-tasks.ts'
 
 /**
- * Makes the image ready to run, and returns its ID and default settings.
+ * Makes the image ready to run, and returns it with its ID.
  * @throws NOT_FOUND, or INVALID_ARGUMENT if it would not run with its runtime or platform
  */
 export async function prepareImage(
   images: Images,
   spec: TaskSpec,
   { signal, platform }: CreateOptions,
-): Promise<{ readonly id: string; readonly config: ReadyImage['config'] }> {
+): Promise<{ readonly id: string; readonly image: ReadyImage }> {
   const requested = platform === undefined ? undefined : parsePlatform(platform)
   const reference = spec.ContainerSpec.Image
   const summary = await findImage(images, reference, signal)
@@ -30,13 +30,12 @@ export async function prepareImage(
     throw error
   })
   assertRuntimeSuits(spec, image, 'container')
-  const { digest, config } = image
   if (requested !== undefined) {
     // The summary describes another variant if `ensure` had to fetch the one for this node.
-    const selected = (await images.find(`image@${digest}`)) ?? summary
+    const selected = (await images.find(`image@${image.digest}`)) ?? summary
     assertPlatform(reference, selected, requested)
   }
-  return { id: summary.id, config }
+  return { id: summary.id, image }
 }
 
 /** Fetches the image if only another node has it. */
@@ -67,4 +66,9 @@ function assertPlatform(reference: string, image: ImageSummary, requested: Platf
     `image ${reference} runs as ${formatPlatform(image.platform)} on this node, not as ${wanted}: ` +
     `omit the platform, or use an image that is built only for ${wanted}`
   throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+export function imageDefaults(config: ReadyImage['config']): ImageDefaults {
+  const { env, entrypoint, command, workingDirectory, user, exposedPorts } = config
+  return { env, entrypoint, command, workingDirectory, user, exposedPorts }
 }

@@ -47,6 +47,8 @@ export interface ContainerDefinition {
    * Names of the anonymous volumes that were created for the container and can be removed with it.
    */
   readonly ownVolumes: readonly string[]
+  /** The paths that the rule `bind-mounts` allowed when a user last started the container. */
+  readonly allowedPaths?: readonly string[] | undefined
 }
 
 /** The container's runtime state. */

@@ -84,7 +84,7 @@ export interface ContainerComponents extends EventComponents {
   onAutoRemove(id: string): Promise<void>
 }
 
-type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'wish'>>
+type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'wish' | 'allowedPaths'>>
 
 /** A standalone container and the loop that runs it. */
 export class StandaloneContainer {

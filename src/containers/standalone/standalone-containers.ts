@@ -4,6 +4,7 @@
  * node joins or leaves a swarm or when the daemon stops. Each container runs independently
  * (`container.ts`).
  */
+import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
@@ -20,11 +21,12 @@ import { Semaphore } from '../../base/semaphore.ts'
 import type { EventSink } from '../../base/event-log.ts'
 import type { Images, ReadyImage } from '../../image/ports.ts'
 import type {
+  ContainerCandidate,
   ContainerChanges,
+  ContainerGate,
   ContainerLifecycle,
   ContainerCreateRequest,
   CreateOptions,
-  ImageDefaults,
   StandaloneContainerState,
   StopOptions,
 } from '../../runtime/standalone-container.ts'
@@ -38,8 +40,9 @@ import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskVolumes } from '../../agent/task-runner.ts'
+import { assertMountsConfined, existingCandidate } from './container-admission.ts'
 import { applyChanges, changesLimits } from './container-changes.ts'
-import { prepareImage } from './container-image.ts'
+import { imageDefaults, prepareImage } from './container-image.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
@@ -49,7 +52,7 @@ import {
   volumeNames,
   withInheritedMounts,
 } from './container-volumes.ts'
-import { generateName } from './generated-name.ts'
+import { chooseName } from './container-name.ts'
 import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
 import { buildFileAccessPlan } from './stopped-rootfs.ts'
@@ -60,7 +63,6 @@ import { describeNetworks } from './event-networks.ts'
 import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 
 const ID_BYTES = 32
-const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/
 
 interface StandaloneContainersComponents {
   readonly runtimes: Runtimes
@@ -213,14 +215,14 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#assertCanRunContainers()
     const { runtimes } = this.#components
     const runtime = await withRuntime(runtimes, await withUserNamespace(runtimes, request))
-    const { id: image, config } = await prepareImage(images, request.spec, options)
+    const { id: image, image: ready } = await prepareImage(images, request.spec, options)
+    const { config } = ready
     const network = this.#networks.resolve(request.network)
     const inherited = request.volumesFrom.flatMap((reference) => this.#inheritedMounts(reference))
-    const { mounts, ownVolumes } = await createVolumes(
-      volumes,
-      withInheritedMounts(container.Mounts ?? [], inherited),
-      config.volumes,
-    )
+    const Mounts = withInheritedMounts(container.Mounts ?? [], inherited)
+    const complete = { ...request, spec: { ...runtime, ContainerSpec: { ...container, Mounts } } }
+    await options.gate?.admit({ request: complete, image: ready, isNew: true })
+    const { mounts, ownVolumes } = await createVolumes(volumes, Mounts, config.volumes)
     const id = Buffer.from(random.bytes(ID_BYTES)).toString('hex')
     const Labels = { ...config.labels, ...container.Labels }
     const spec = { ...runtime, ContainerSpec: { ...container, Labels, Mounts: mounts } }
@@ -249,8 +251,22 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     if (names.length > 0) await this.#components.volumes.claim(definition.id, names)
   }
 
-  async start(id: string): Promise<boolean> {
-    return this.#get(id).start()
+  async start(id: string, gate?: ContainerGate): Promise<boolean> {
+    const container = this.#get(id)
+    if (!container.isAlive) await this.#admit(container, gate)
+    return container.start()
+  }
+
+  async #admit(container: StandaloneContainer, gate: ContainerGate | undefined): Promise<void> {
+    const { definition } = container
+    const allowedPaths = await gate?.admit(await this.#candidate(definition))
+    if (isDeepStrictEqual(allowedPaths, definition.allowedPaths)) return
+    await container.redefine(() => Promise.resolve({ allowedPaths }))
+  }
+
+  async #candidate(definition: ContainerDefinition): Promise<ContainerCandidate> {
+    const image = await this.#imageOf(definition, this.#stopping.signal)
+    return existingCandidate(definition, image, this.directoryOf(definition.id))
   }
 
   async stop(id: string, options?: StopOptions): Promise<boolean> {
@@ -262,7 +278,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#get(id).onSignal(signalName)
   }
 
-  async restart(id: string, options: StopOptions = {}): Promise<void> {
+  async restart(id: string, options: StopOptions = {}, gate?: ContainerGate): Promise<void> {
+    await this.#admit(this.#get(id), gate)
     await this.#get(id).restart(options)
   }
 
@@ -300,10 +317,14 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return this.#components.runtimes.builtin.enforcedLimits ?? new Set()
   }
 
-  async update(id: string, changes: ContainerChanges): Promise<void> {
+  async update(id: string, changes: ContainerChanges, gate?: ContainerGate): Promise<void> {
     const container = this.#get(id)
     await container.redefine(async (definition) => {
       const request = applyChanges(definition.wish, changes)
+      // A restart policy starts the container without asking, so it is admitted like a start.
+      const isRestarted = (changes.restart?.name ?? 'no') !== 'no'
+      if (isRestarted) await gate?.admit(await this.#candidate({ ...definition, wish: request }))
+      else gate?.checkLimits(definition.wish, { ...request, name: definition.name })
       if (container.isAlive && changesLimits(changes)) {
         const limits = { resources: request.spec.Resources, kernel: request.local.limits }
         const update = await this.#components.runtimes.require(this.directoryOf(id), 'update')
@@ -386,6 +407,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   ): Promise<TaskPlan> {
     this.#assertCanRunContainers()
     const image = await this.#imageOf(definition, signal)
+    await assertMountsConfined(this.#components.volumes, definition)
     const create = await namespaceMakerFor(this.#components.runtimes, definition.wish)
     const networking = await this.#networks.attach(definition, create)
     const { events, task } = this.#get(definition.id)
@@ -408,23 +430,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const findNameOwner = (name: string): string | undefined =>
       all.find(({ definition }) => definition.name === name)?.id ??
       (this.#reservedNames.has(name) ? 'another' : undefined)
-    const name = requested.replace(/^\//, '')
-    if (name === '') {
-      return generateName(
-        this.#components.random,
-        (candidate) => findNameOwner(candidate) !== undefined,
-      )
-    }
-    if (!NAME.test(name)) {
-      const message = `Invalid container name (${name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed`
-      throw new SwarmError('INVALID_ARGUMENT', message)
-    }
-    const owner = findNameOwner(name)
-    if (owner === undefined) return name
-    const message =
-      `Conflict. The container name "/${name}" is already in use by container "${owner}". ` +
-      'You have to remove (or rename) that container to be able to reuse that name.'
-    throw new SwarmError('ALREADY_EXISTS', message)
+    return chooseName(this.#components.random, requested, findNameOwner)
   }
 
   #find(reference: string): StandaloneContainer {
@@ -462,9 +468,4 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   #notifyChange(id: string): void {
     for (const listener of this.#listeners) listener(id)
   }
-}
-
-function imageDefaults(config: ReadyImage['config']): ImageDefaults {
-  const { env, entrypoint, command, workingDirectory, user, exposedPorts } = config
-  return { env, entrypoint, command, workingDirectory, user, exposedPorts }
 }

@@ -46,8 +46,7 @@ export async function performAction(session: Session, action: Action): Promise<A
 async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> {
   switch (action.type) {
     case 'scale':
-      await scaleService(api, action.service, action.replicas)
-      return []
+      return (await scaleService(api, action.service, action.replicas)).Warnings
     case 'set-image':
       return updateTemplate(api, action.service, ({ ContainerSpec: container }) => ({
         ContainerSpec: { ...container, Image: action.image },
@@ -57,8 +56,7 @@ async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> 
         ForceUpdate: nextForceUpdate(count),
       }))
     case 'run-job':
-      await api.runJob(action.service, true)
-      return []
+      return (await api.runJob(action.service, true)).Warnings ?? []
     case 'roll-back':
       return (await api.rollBackService(await api.service(action.service))).Warnings ?? []
     case 'set-availability':

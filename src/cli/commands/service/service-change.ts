@@ -8,6 +8,7 @@ import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
 import { scaleService } from '../../../client/service-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
+import { printWarnings } from '../print-warnings.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
 
@@ -55,7 +56,9 @@ export const scale: Command = withDryRun({
     let exitCode = 0
     for (const { name, replicas } of targets) {
       try {
-        ids.push(await scaleService(new SwarmApi(context.client), name, replicas))
+        const scaled = await scaleService(new SwarmApi(context.client), name, replicas)
+        ids.push(scaled.ID)
+        printWarnings(context, scaled)
         context.console.write(`${name} scaled to ${replicas}\n`)
       } catch (error) {
         if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error

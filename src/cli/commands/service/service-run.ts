@@ -3,6 +3,7 @@ import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { Command } from '../../parser/command.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
+import { printWarnings } from '../print-warnings.ts'
 
 export const run: Command = {
   usage: '[OPTIONS] JOB',
@@ -23,6 +24,7 @@ export const run: Command = {
   async run(context, args) {
     const [job = ''] = args.positionals
     const started = await new SwarmApi(context.client).runJob(job, args.flag('replace'))
+    printWarnings(context, started)
     context.console.write(`${job}\n`)
     if (args.flag('detach')) return 0
     return await waitForService(context, started.ID, args, { iteration: started.Iteration })

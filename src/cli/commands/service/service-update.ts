@@ -3,7 +3,6 @@
  * writes the spec back with the version that it read. The behaviour follows `docker service
  * update`.
  */
-import { indentedMessage } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { applyUpdateFlags } from '../../flags/spec-update.ts'
 import { CommandError } from '../../parser/command.ts'
@@ -11,6 +10,7 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { parseNetworkAttachment } from '../../flags/network-attachment.ts'
+import { printWarnings } from '../print-warnings.ts'
 import { waitForService } from '../../progress.ts'
 import { withScheduleFlags } from '../../flags/schedule-flags.ts'
 import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
@@ -81,13 +81,6 @@ async function applyUpdate(
   const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
   const query = args.has('replicas') ? { requireReplicas: '1' } : {}
   printWarnings(context, await api.updateService(service, spec, headers, query))
-}
-
-function printWarnings(
-  { console }: CommandContext,
-  { Warnings }: { readonly Warnings: readonly string[] | null },
-): void {
-  for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }
 
 /**

@@ -4,24 +4,11 @@
  * ambient sets (CVE-2022-29162).
  */
 import { SwarmError } from '../../../base/errors.ts'
-import { ALL_CAPABILITIES, capabilityName } from '../../../formats/capabilities.ts'
-
-export const DEFAULT_CAPABILITIES: readonly string[] = [
-  'CAP_AUDIT_WRITE',
-  'CAP_CHOWN',
-  'CAP_DAC_OVERRIDE',
-  'CAP_FOWNER',
-  'CAP_FSETID',
-  'CAP_KILL',
-  'CAP_MKNOD',
-  'CAP_NET_BIND_SERVICE',
-  'CAP_NET_RAW',
-  'CAP_SETFCAP',
-  'CAP_SETGID',
-  'CAP_SETPCAP',
-  'CAP_SETUID',
-  'CAP_SYS_CHROOT',
-]
+import {
+  ALL_CAPABILITIES,
+  DEFAULT_CAPABILITIES,
+  capabilityName,
+} from '../../../formats/capabilities.ts'
 
 /**
  * Returns a container's capabilities, sorted. Capabilities outside `available`, the set that this

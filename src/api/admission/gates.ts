@@ -1,0 +1,42 @@
+/** The routes' entry points to admission. They load the checks only if the swarm has a policy. */
+import { SwarmError } from '../../base/errors.ts'
+import { admissionRules, readAdmitted } from '../../policy/admission/admitted-file.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
+import { requireManager } from '../access/manager.ts'
+import type { ApiRequest } from '../http/request.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { LocalAdmission } from './local-admission.ts'
+import type { ServiceAdmission } from './service-admission.ts'
+
+/** Returns undefined if there is no policy. @throws NOT_MANAGER */
+export async function serviceAdmission(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<ServiceAdmission | undefined> {
+  const policy = requireManager(components).store.get('policies', POLICY_ID)?.spec
+  if (policy === undefined) return undefined
+  const { ServiceAdmission } = await import('./service-admission.ts')
+  return new ServiceAdmission(components, request, policy)
+}
+
+/**
+ * Returns the checks for containers and builds, or undefined if there is no admission rule.
+ * @throws UNAVAILABLE if there are rules that this node cannot read at the moment
+ */
+export async function localAdmission(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<LocalAdmission | undefined> {
+  const store = components.context()?.store
+  const rules = store && admissionRules(store)
+  if (store !== undefined && rules !== undefined) {
+    const { LocalAdmission } = await import('./local-admission.ts')
+    return new LocalAdmission(components, request, { store, rules })
+  }
+  const { state } = components.swarm.status()
+  const known = state === 'inactive' ? undefined : await readAdmitted(components.dataDirectory)
+  if (known === undefined || (store?.index ?? 0) >= known.index) return undefined
+  const advice = state === 'locked' ? 'run `skein swarm unlock` first' : 'see `skein info`'
+  const problem = "this node cannot read the swarm's policy at the moment, so it admits nothing new"
+  throw new SwarmError('UNAVAILABLE', `${problem}; ${advice}`)
+}

@@ -1,0 +1,183 @@
+/**
+ * Applies the policy to requests that create or change services. A request is refused if it would
+ * start tasks that break an enforced rule. A service that already breaks one can therefore still be
+ * scaled down, relabelled, fixed or removed.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { withNetworkIds } from '../../control/allocator/networks.ts'
+import { isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { tryParseReference } from '../../image/oci/reference.ts'
+import type { LookupOptions } from '../../image/ports.ts'
+import { enforce, isRefused, isSameViolation, warningsFor } from '../../policy/admission/outcome.ts'
+import { ruleFor } from '../../policy/admission/rules.ts'
+import { serviceViolations } from '../../policy/admission/service-violations.ts'
+import { checkSignature } from '../../policy/admission/signatures.ts'
+import { fieldName } from '../../policy/admission/task-traits.ts'
+import { networkViolations } from '../../policy/network/violations.ts'
+import { serviceWorkload } from '../../policy/network/restrictions.ts'
+import type { Violation } from '../../policy/workload.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import { CREDENTIALS } from '../../store/specs/spec.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { PolicySpec } from '../../store/tables/policy.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireManager } from '../access/manager.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { decodeRegistryAuth } from '../images/registry-auth.ts'
+import type { ApiComponents } from '../ports.ts'
+import { IMAGE_ID, isUnresolvedError, resolveReference } from '../services/image-pin.ts'
+import type { PinnedSpec } from '../services/image-pin.ts'
+
+interface Findings {
+  /** Pinned to the verified digest if signatures are enforced. */
+  readonly spec: ServiceSpec
+  readonly violations: readonly Violation[]
+}
+
+/** All methods throw PERMISSION_DENIED to refuse the request. */
+export class ServiceAdmission {
+  readonly #components: ApiComponents
+  readonly #request: ApiRequest
+  readonly #policy: PolicySpec
+  readonly #store: StoreView
+
+  constructor(components: ApiComponents, request: ApiRequest, policy: PolicySpec) {
+    this.#components = components
+    this.#request = request
+    this.#policy = policy
+    this.#store = requireManager(components).store
+  }
+
+  /** Admits a new service, or an update of `current`. The result replaces `requested`. */
+  async admit(requested: PinnedSpec, current?: ServiceSpec): Promise<PinnedSpec> {
+    const found = await this.#examine(requested.spec, (image) => image !== imageOf(current))
+    if (current !== undefined && this.#keepsTemplate(requested.spec, current)) {
+      // Pinning the image would replace the tasks, so it waits for the next change that does.
+      const warnings = await this.#judgeSameTemplate({ ...found, spec: requested.spec }, current)
+      return { spec: requested.spec, warnings: [...requested.warnings, ...warnings] }
+    }
+    // If the image is pinned now, warnings that its digest is unknown no longer apply.
+    const kept = imageOf(found.spec) === imageOf(requested.spec) ? requested.warnings : []
+    return { spec: found.spec, warnings: [...kept, ...this.#judge(found)] }
+  }
+
+  /** Returns the warnings. The image may have been superseded since `previous` was admitted. */
+  async admitRollback(previous: ServiceSpec, current: ServiceSpec): Promise<readonly string[]> {
+    const found = { ...(await this.#examine(previous, () => false)), spec: previous }
+    const isSame = this.#keepsTemplate(previous, current)
+    return isSame ? await this.#judgeSameTemplate(found, current) : this.#judge(found)
+  }
+
+  /** Admits a spec that was stored earlier, for a job's run, a rotation or a restore. */
+  async admitStored(spec: ServiceSpec): Promise<PinnedSpec> {
+    const found = await this.#examine(spec, () => false)
+    return { spec: found.spec, warnings: this.#judge(found) }
+  }
+
+  /** Admits the services that the actions create, and returns the actions with pinned images. */
+  async admitRestore(
+    restoring: readonly Action[],
+  ): Promise<{ readonly actions: readonly Action[]; readonly warnings: readonly string[] }> {
+    const actions = [...restoring]
+    const warnings: string[] = []
+    for (const [index, action] of restoring.entries()) {
+      if (action.type !== 'create' || action.table !== 'services') continue
+      const admitted = await this.admitStored(action.object.spec)
+      actions[index] = { ...action, object: { ...action.object, spec: admitted.spec } }
+      warnings.push(...admitted.warnings)
+    }
+    return { actions, warnings }
+  }
+
+  #judge({ spec, violations }: Findings): string[] {
+    const workload = serviceWorkload(spec)
+    const { requester } = this.#request
+    if (violations.length > 0)
+      this.#components.refusals?.record({ workload, violations, requester })
+    return enforce(workload, violations)
+  }
+
+  async #judgeSameTemplate(found: Findings, current: ServiceSpec): Promise<string[]> {
+    const { spec, violations } = found
+    const runsJob = isJob(spec) && !hasSchedule(spec.Labels)
+    const addsTasks = runsJob || replicasOf(spec) > replicasOf(current)
+    if (addsTasks || !isRefused(violations)) return this.#judge(found)
+    // A label can remove an exception, or change a path through a template.
+    const before = (await this.#examine(current, () => false)).violations
+    const added = violations.filter((item) => !before.some((old) => isSameViolation(old, item)))
+    return isRefused(added) ? this.#judge(found) : warningsFor(serviceWorkload(spec), violations)
+  }
+
+  #keepsTemplate(next: ServiceSpec, current: ServiceSpec): boolean {
+    const { TaskTemplate, Networks = [] } = withNetworkIds(this.#store, next)
+    return isDeepStrictEqual(
+      [TaskTemplate, Networks],
+      [current.TaskTemplate, current.Networks ?? []],
+    )
+  }
+
+  async #examine(requested: ServiceSpec, isNew: (image: string) => boolean): Promise<Findings> {
+    const { admission, network } = this.#policy
+    const { spec, violations } = await this.#verifyImage(requested, isNew)
+    const image =
+      admission.rootUser && (await this.#components.imageCommands?.inspect(imageOf(spec)))
+    const imageUser = image && (image.config.User ?? '')
+    return {
+      spec,
+      violations: [
+        ...violations,
+        ...serviceViolations(this.#store, admission, { spec, imageUser }),
+        ...networkViolations(this.#store, network, spec),
+      ],
+    }
+  }
+
+  /** Only a new image needs unexpired metadata and the newest signature of its tag. */
+  async #verifyImage(spec: ServiceSpec, isNew: (image: string) => boolean): Promise<Findings> {
+    const { images, clock } = this.#components
+    const rule = ruleFor(this.#policy.admission, 'signatures', serviceWorkload(spec))
+    if (rule === undefined || this.#isFromForbiddenRegistry(spec)) return { spec, violations: [] }
+    const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = spec.TaskTemplate
+    const { Image: reference } = container
+    const credentials = decodeRegistryAuth(container[CREDENTIALS] ?? '')
+    const options = { signal: this.#request.signal, credentials, lookup } as const
+    const digest = await this.#resolve(reference, options)
+    const isStrict = isNew(reference) && isNew(`${reference}@${digest}`)
+    const { violations, pinned: Image } = await checkSignature(
+      { store: this.#store, images },
+      rule,
+      { field: fieldName('service', 'image'), reference, digest },
+      { ...options, acceptsSuperseded: !isStrict, nowMs: isStrict ? clock.wallMs() : undefined },
+    )
+    if (Image === undefined || rule.mode !== 'enforce') return { spec, violations }
+    const TaskTemplate = { ...spec.TaskTemplate, ContainerSpec: { ...container, Image } }
+    return { spec: { ...spec, TaskTemplate }, violations }
+  }
+
+  /** An image ID has no registry until it has been replaced by its signed name. */
+  #isFromForbiddenRegistry(spec: ServiceSpec): boolean {
+    if (IMAGE_ID.test(imageOf(spec))) return false
+    const violations = serviceViolations(this.#store, this.#policy.admission, { spec })
+    return isRefused(violations.filter(({ rule }) => rule === 'registries'))
+  }
+
+  /** Resolves a name that is still unpinned, as with `--resolve-image never`. */
+  async #resolve(
+    reference: string,
+    options: LookupOptions & { readonly signal: AbortSignal },
+  ): Promise<string | undefined> {
+    const parsed = tryParseReference(reference)
+    if (parsed === undefined || parsed.digest !== undefined) return undefined
+    try {
+      return (await resolveReference(this.#components, reference, options))?.digest
+    } catch (error) {
+      if (options.signal.aborted || !isUnresolvedError(error)) throw error
+      return undefined
+    }
+  }
+}
+
+function imageOf(spec: ServiceSpec | undefined): string {
+  return spec?.TaskTemplate.ContainerSpec.Image ?? ''
+}

@@ -1,0 +1,49 @@
+/** Connects the admission rules to the agent. The checks are loaded when there is a rule. */
+import type { TaskHook } from '../../../agent/task-hooks.ts'
+import { Lazy } from '../../../base/lazy.ts'
+import { admissionRules } from '../../../policy/admission/admitted-file.ts'
+import type { TaskPlan } from '../../../runtime/executor.ts'
+import type { TaskRecord } from '../../../runtime/task-directory.ts'
+import { AdmittedTasks } from './admitted-tasks.ts'
+import type { TaskCheckComponents, TaskChecks } from './task-checks.ts'
+
+export class AdmissionHook implements TaskHook {
+  readonly #store: TaskCheckComponents['store']
+  readonly #admitted: AdmittedTasks
+  readonly #checks: Lazy<TaskChecks>
+
+  constructor(components: TaskCheckComponents, dataDirectory: string) {
+    this.#store = components.store
+    this.#admitted = new AdmittedTasks(components, dataDirectory)
+    this.#checks = new Lazy(async () => {
+      const { TaskChecks } = await import('./task-checks.ts')
+      return new TaskChecks(components)
+    })
+  }
+
+  recover(records: readonly TaskRecord[]): Promise<void> {
+    return this.#admitted.open(records)
+  }
+
+  close(): Promise<void> {
+    return this.#admitted.close()
+  }
+
+  async admit(record: TaskRecord, signal: AbortSignal): Promise<void> {
+    const rules = admissionRules(this.#store)
+    if (rules === undefined) return
+    this.#admitted.addRecord(record)
+    if (this.#admitted.find(record.task) !== undefined) return
+    await (await this.#checks.get()).checkTemplate(rules, record.task, signal)
+  }
+
+  async complete(plan: TaskPlan, { task }: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
+    const rules = admissionRules(this.#store)
+    const { digest } = plan.image
+    const earlier = rules && this.#admitted.find(task, digest)
+    const allowedPaths =
+      rules && (await (await this.#checks.get()).checkPlan(rules, plan, { earlier, signal }))
+    await this.#admitted.add(task, { digest, allowedPaths })
+    return plan
+  }
+}
