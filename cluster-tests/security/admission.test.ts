@@ -1,0 +1,319 @@
+/** Checks the admission rules on a manager and a worker, including the table in their reference. */
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import ava from 'ava'
+import { parse } from 'yaml'
+import { ROOT, SKEIN, api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.ts'
+import { admittedPath } from '../../src/policy/admission/admitted-file.ts'
+import { busyboxLayer, docker, dockerOk, sourceFolder } from '../builds/fixture.ts'
+import { TestSwarm } from '../harness/swarm.ts'
+import type { TaskJson } from '../harness/swarm.ts'
+
+const NEEDS = ['root', 'overlays', 'busybox', 'docker'] as const
+const test = testRequiring(...NEEDS).serial
+
+const SLEEP = ['/bin/sleep', '600']
+const EXIT = ['/bin/sh', '-c', ':']
+const PASSWD = 'root:x:0:0::/:\nadmin:x:0:0::/:\napp:x:1000:1000::/:\n'
+
+const swarm = new TestSwarm(2, 236)
+const [manager, worker] = [swarm.node(0), swarm.node(1)]
+let started: Promise<void> | undefined
+
+ava.after.always(() => swarm[Symbol.asyncDispose]())
+
+async function start(): Promise<void> {
+  await swarm.start()
+  await swarm.form(1)
+  const users = buildTar([
+    { path: 'etc/', type: 'directory', mode: 0o755 },
+    { path: 'etc/passwd', mode: 0o644, content: Buffer.from(PASSWD) },
+  ])
+  const names = ['app:1', 'registry.example.com/app:1', 'registry.example.com.evil/app:1']
+  const folder = sourceFolder(manager, {
+    'app.tar': dockerArchive(names, [busyboxLayer(), users]),
+    'signed.tar': dockerArchive(['app:signed'], [busyboxLayer()]),
+  })
+  for (const node of swarm.daemons) {
+    for (const file of ['app.tar', 'signed.tar'])
+      await dockerOk(node, 'load', '-i', join(folder, file))
+  }
+}
+
+/** Removes all services and applies the rules. Resolves when the worker has them too. */
+async function prepare(admission?: object): Promise<void> {
+  await (started ??= start())
+  for (const { ID } of (await api(manager.socket, 'GET', '/services')) as { ID: string }[]) {
+    await api(manager.socket, 'DELETE', `/services/${ID}`)
+  }
+  if (admission !== undefined) await applyRules(admission)
+}
+
+let barriers = 0
+
+async function applyRules(admission: object): Promise<void> {
+  await api(manager.socket, 'POST', '/skein/policy', { admission })
+  // A worker shows attachable networks, and this one follows the policy in the log.
+  const Name = `barrier${barriers++}`
+  await api(manager.socket, 'POST', '/networks/create', {
+    Name,
+    Driver: 'overlay',
+    Attachable: true,
+  })
+  await until('the worker has the policy', () => api(worker.socket, 'GET', `/networks/${Name}`))
+}
+
+function createService(name: string, ...args: readonly string[]): ReturnType<typeof skein> {
+  const options = ['--detach', '--name', name, '--stop-signal', 'KILL', '--restart-delay', '0s']
+  return skein(manager, 'service', 'create', ...options, ...args, ...SLEEP)
+}
+
+function runContainer(node: Daemon, ...args: readonly string[]): ReturnType<typeof docker> {
+  const network = args.includes('--network') ? [] : ['--network', 'none']
+  return docker(node, 'run', ...network, ...args)
+}
+
+async function tasksOf(service: string): Promise<TaskJson[]> {
+  const filters = encodeURIComponent(JSON.stringify({ service: [service] }))
+  return (await api(manager.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
+}
+
+function untilRunning(service: string, count: number): Promise<boolean> {
+  return until(`${count} tasks of ${service} run`, async () => {
+    return (
+      (await tasksOf(service)).filter(({ Status }) => Status.State === 'running').length === count
+    )
+  })
+}
+
+function untilRejected(service: string): Promise<string> {
+  return until(`a task of ${service} is rejected`, async () => {
+    return (await tasksOf(service)).find(({ Status }) => Status.State === 'rejected')?.Status.Err
+  })
+}
+
+function untilNewPid(node: Daemon, earlier: readonly number[]): Promise<number> {
+  return until('the task restarts', () => {
+    return Promise.resolve(swarm.containerPids([node]).find((pid) => !earlier.includes(pid)))
+  })
+}
+
+test('a task from before the policy keeps restarting on its node, but cannot move or multiply (long)', async (t) => {
+  await prepare()
+  await dockerOk(
+    manager,
+    'swarm',
+    'update',
+    '--task-history-limit',
+    '0',
+    '--dispatcher-heartbeat',
+    '60s',
+  )
+  await dockerOk(manager, 'node', 'update', '--availability', 'pause', 'n1')
+  await createService('old', '--env', 'A=1', '--replicas', '2', 'app:1')
+  await untilRunning('old', 2)
+  t.false(existsSync(admittedPath(worker.dataDirectory)))
+
+  await applyRules({ 'root-user': 'enforce', signatures: 'enforce' })
+  t.regex((await docker(manager, 'service', 'scale', '-d', 'old=3')).output, /refused by policy/)
+  t.regex((await docker(manager, 'service', 'update', '-d', '--force', 'old')).output, /refused by/)
+  t.regex(
+    await skein(manager, 'service', 'scale', '-d', 'old=1').then(({ stderr }) => stderr),
+    /violates policy/,
+  )
+  await until('one task is left', () => Promise.resolve(swarm.containerPids().length === 1))
+
+  const first = swarm.containerPids()
+  await manager.kill('SIGTERM')
+  await swarm.cutPower(worker)
+  await worker.start()
+  const second = await untilNewPid(worker, first)
+  process.kill(second, 'SIGKILL')
+  await untilNewPid(worker, [...first, second])
+  t.regex((await runContainer(worker, 'app:1', ...EXIT)).output, /rule "root-user"/)
+
+  await manager.start()
+  await swarm.leader([manager])
+  await dockerOk(manager, 'swarm', 'update', '--task-history-limit', '5')
+  await dockerOk(manager, 'node', 'update', '--availability', 'active', 'n1')
+  await dockerOk(manager, 'node', 'update', '--availability', 'drain', 'n2')
+  t.regex(await untilRejected('old'), /rule "root-user".*the image's default user/)
+  const reports = await Promise.all([skein(manager, 'explain', 'old'), skein(manager, 'status')])
+  for (const { stdout } of reports) t.regex(stdout, /root-user/)
+
+  await dockerOk(manager, 'node', 'update', '--availability', 'active', 'n2')
+  await dockerOk(manager, 'node', 'update', '--availability', 'pause', 'n1')
+  await untilRunning('old', 1)
+  await dockerOk(manager, 'node', 'update', '--availability', 'active', 'n1')
+})
+
+const ROW = /^\| `([a-z-]+)`(?: \((\w+)\))? \| `(.+?)` \| `(.+?)` \| `(.+?)` \|$/gm
+const rows = [...readFileSync(join(ROOT, 'docs/reference/admission.md'), 'utf8').matchAll(ROW)]
+
+test('the table in the reference has every rule', (t) => {
+  t.is(new Set(rows.map(([, rule]) => rule)).size, 9)
+})
+
+for (const [, rule = '', only, setting = '', allowed = '', refused = ''] of rows) {
+  test(`${rule} allows "${allowed}" and refuses "${refused}" for ${only ?? 'services and containers'}`, async (t) => {
+    await prepare()
+    if (rule === 'signatures') await signImage()
+    await applyRules({ [rule]: parse(setting) as unknown })
+    const attempt = (name: string, args: readonly string[]): ReturnType<typeof skein>[] => [
+      ...(only === 'containers' ? [] : [createService(name, '--mode', 'global', ...args)]),
+      ...(only === 'services' ? [] : swarm.daemons).map((node) =>
+        runContainer(node, '--rm', ...args, ...EXIT),
+      ),
+    ]
+    const [good, bad] = [attempt('good', allowed.split(' ')), attempt('bad', refused.split(' '))]
+    for (const { code, stderr } of await Promise.all(good)) t.is(code, 0, stderr)
+    for (const { code, stderr } of await Promise.all(bad)) {
+      t.not(code, 0)
+      t.regex(stderr, new RegExp(`refused by policy rule "${rule}": \\S+: .+; .+`))
+    }
+    if (only !== 'containers') await untilRunning('good', 2)
+  })
+}
+
+async function signImage(): Promise<void> {
+  const env = { SKEIN_TRUST_DIR: join(swarm.directory, 'trust') }
+  for (const args of [['init'], ['sign', 'app:signed']]) {
+    const { code, stderr } = await run(
+      SKEIN,
+      ['--host', `unix://${manager.socket}`, 'trust', ...args],
+      { env },
+    )
+    if (code !== 0) throw new Error(stderr)
+  }
+}
+
+test('a node refuses what only it can see: a name for root, a link and a volume that binds', async (t) => {
+  const allowed = join(swarm.directory, 'allowed')
+  const [data, outside] = [join(allowed, 'data'), join(swarm.directory, 'outside')]
+  for (const path of [data, outside]) mkdirSync(path, { recursive: true })
+  await prepare({ 'root-user': 'enforce', 'bind-mounts': { allow: [allowed] } })
+  await dockerOk(
+    worker,
+    'volume',
+    'create',
+    '-o',
+    'type=none',
+    '-o',
+    'o=bind',
+    '-o',
+    `device=${outside}`,
+    'hidden',
+  )
+  const onWorker = ['--constraint', 'node.role==worker', '--user', 'app']
+  const bind = ['--mount', `type=bind,src=${data},dst=/data`]
+  await Promise.all([
+    createService('named', '--user', 'admin', 'app:1'),
+    createService('volume', ...onWorker, '--mount', 'src=hidden,dst=/data', 'app:1'),
+    createService('link', ...onWorker, ...bind, 'app:1'),
+    runContainer(
+      worker,
+      '-d',
+      '--name',
+      'link',
+      '--restart',
+      'always',
+      '-u',
+      'app',
+      ...bind,
+      'app:1',
+      ...SLEEP,
+    ),
+  ])
+  t.regex(await untilRejected('named'), /"admin", whose user ID is 0/)
+  t.regex(await untilRejected('volume'), /outside through a volume is not allowed/)
+  await untilRunning('link', 1)
+
+  const [task] = await tasksOf('link')
+  const pid = await dockerOk(
+    worker,
+    'inspect',
+    '--type',
+    'container',
+    '-f',
+    '{{.State.Pid}}',
+    'link',
+  )
+  rmSync(data, { recursive: true })
+  symlinkSync(outside, data)
+  for (const id of [task?.Status.ContainerStatus?.PID, pid])
+    process.kill(Number(id) || Number.NaN, 'SIGKILL')
+  t.regex(await untilRejected('link'), /which leads to .*outside on this node/)
+  await until('the container fails to restart', () => {
+    return Promise.resolve(/container \\"link\\" is refused.*which leads to/.test(swarm.logs()))
+  })
+  await dockerOk(worker, 'rm', '-f', 'link')
+})
+
+test('an older container keeps running, but cannot be started again or lend its access', async (t) => {
+  await prepare({ devices: 'warn' })
+  const options = [
+    '--network',
+    'host',
+    '--pids-limit',
+    '50',
+    '-v',
+    '/etc:/data:ro',
+    '--device',
+    '/dev/zero',
+  ]
+  const created = await runContainer(worker, '-d', '--name', 'older', ...options, 'app:1', ...SLEEP)
+  t.regex(created.stderr, /WARNING: container "older" violates policy rule "devices"/)
+  const rules = { privileged: 'enforce', 'host-network': 'enforce', 'bind-mounts': 'enforce' }
+  await applyRules({ ...rules, 'root-user': 'enforce', limits: { require: ['pids'] } })
+  const create = ['create', '-u', '1000', '--pids-limit', '50']
+  const refusals = [
+    ['host-network', 'restart', 'older'],
+    ['host-network', 'update', '--restart', 'always', 'older'],
+    ['limits', 'update', '--pids-limit', '-1', 'older'],
+    ['privileged', 'exec', '--privileged', 'older', ...EXIT],
+    ['root-user', 'exec', '-u', 'admin', 'older', ...EXIT],
+    ['host-network', ...create, '--network', 'container:older', 'app:1', ...EXIT],
+    ['bind-mounts', ...create, '--volumes-from', 'older', 'app:1', ...EXIT],
+    ['privileged', ...create, '--pid', 'host', 'app:1', ...EXIT],
+    ['privileged', ...create, '--security-opt', 'systempaths=unconfined', 'app:1', ...EXIT],
+  ]
+  for (const [rule = '', ...args] of refusals) {
+    t.regex(
+      (await docker(worker, ...args)).stderr,
+      new RegExp(`refused by policy[^]*"${rule}"`),
+      args.join(' '),
+    )
+  }
+  await dockerOk(worker, 'exec', '-u', 'app', 'older', ...EXIT)
+  await applyRules({ 'root-user': 'warn', 'host-network': 'enforce' })
+  t.regex(
+    (await docker(worker, 'exec', '-u', '0', 'older', ...EXIT)).stderr,
+    /WARNING: .*root-user/,
+  )
+  await dockerOk(worker, 'kill', 'older')
+  await dockerOk(worker, 'wait', 'older')
+  t.regex((await docker(worker, 'start', 'older')).stderr, /rule "host-network"/)
+  await until('the audit log has the refusal', async () => {
+    return /older.*host-network/.test(await skeinOk(manager, 'audit'))
+  })
+})
+
+testRequiring(...NEEDS, 'buildah').serial(
+  'a build needs allowed images and no host network',
+  async (t) => {
+    await prepare({ registries: { allow: ['registry.example.com'] }, 'host-network': 'enforce' })
+    const build = async (steps: string, ...options: readonly string[]): Promise<string> => {
+      const folder = sourceFolder(worker, {
+        Dockerfile: `FROM registry.example.com/app:1\n${steps}`,
+      })
+      return (await docker(worker, 'build', ...options, folder)).output
+    }
+    t.regex(await build('COPY --from=app:1 /etc /etc'), /line 2: .*rule "registries": COPY/)
+    t.regex(await build('RUN --mount=from=app:1,target=/app :'), /line 2: .*rule "registries": RUN/)
+    t.regex(await build('RUN :'), /rule "host-network".*build with --network none/)
+    t.regex(await build('RUN :', '--network', 'none'), /Successfully built/)
+  },
+)
