@@ -59,6 +59,8 @@ const LOADED_ON_DEMAND = [
   'src/image/signatures/',
   'src/monitoring/alerts/',
   'src/monitoring/metrics/',
+  'src/network/policy/',
+  'src/policy/network/violations.ts',
   'src/monitoring/serving/',
   'src/monitoring/survey/',
   'src/policy/admission/rules.ts',

@@ -255,6 +255,7 @@ export class Planner {
         this.#markNode(id)
         return
       case 'cluster':
+      case 'policies':
         this.#markAllServices()
         this.#nodes.requestSweep()
         this.#scheduler.onSwarmChange()

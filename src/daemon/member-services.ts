@@ -46,6 +46,8 @@ import { LogServer } from '../logs/log-server.ts'
 import { MembershipNetwork } from './adapters/network/membership-network.ts'
 import type { MembershipNetworkComponents } from './adapters/network/membership-network.ts'
 import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
+import { networkPolicyHook } from './adapters/network/network-policy.ts'
+import type { RuleCount } from '../network/policy/policy-reconciler.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 import { LazyAuthority } from './adapters/lazy-authority.ts'
 import { LazyRefusals } from './adapters/lazy-refusals.ts'
@@ -168,7 +170,15 @@ export class MemberServices implements AttachedServices {
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
         openPorts,
-        taskHooks: [this.#admission],
+        taskHooks: [
+          this.#admission,
+          networkPolicyHook({
+            ...components,
+            store,
+            refusals: this.refusals,
+            policy: () => this.#network?.policy,
+          }),
+        ],
         observe: (readTask) => observeTask({ ...components, store }, readTask),
         checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
         decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
@@ -243,6 +253,10 @@ export class MemberServices implements AttachedServices {
     return await this.#network?.balancerReport()
   }
 
+  async ruleCounts(): Promise<readonly RuleCount[] | undefined> {
+    return await this.#network?.policy?.counts()
+  }
+
   /** Returns the path from this node's containers to another node's, or undefined if unknown. */
   overlayPathTo(nodeId: string): OverlayPath | undefined {
     return this.#network?.pathTo(nodeId)
@@ -255,8 +269,9 @@ export class MemberServices implements AttachedServices {
     this.logs.close()
     await this.tracer.close()
     await this.authority.close()
-    // Stop the agent first, so that no task starts without its network.
-    if (!options.purge) await this.agent.stop()
+    // Stop the agent first, so that no task starts without its network. A stopping agent forgets
+    // its tasks, which must not remove their rules.
+    if (!options.purge) await Promise.all([this.#network?.policy?.stop(), this.agent.stop()])
     await overlays.stop()
     if (options.purge) await localNetworks.leaveSwarm()
     const [clients = { open: 0, cut: 0 }, nodes] = await Promise.all([

@@ -32,6 +32,8 @@ export interface KernelNames {
   readonly table: string
   /** The nftables table of the kernel load balancer. */
   readonly balancerTable: string
+  /** The nftables table of the policy's network rules, in the families `ip` and `ip6`. */
+  readonly policyTable: string
 }
 
 /** @param nodeId the node's ID, or its bridge's name, which ends with the same digits */
@@ -45,6 +47,7 @@ export function kernelNames(nodeId: string): KernelNames {
     inWireguard: `skx${digits}`,
     table: `skein_${digits}`,
     balancerTable: `skein_${digits}_lb`,
+    policyTable: `skein_${digits}_policy`,
   }
 }
 

@@ -21,7 +21,7 @@ interface Derivation {
   onStoreCommit(commit: Commit): boolean
   onOwnTasksChanged(): void
   /** Called when the reachability of other nodes changes. */
-  onLinksChanged(): void
+  onLinksChanged?(): void
 }
 
 interface FollowerComponents {
@@ -70,7 +70,7 @@ export class StoreFollower {
         this.markDirty()
       }),
       links?.onChange(() => {
-        derivation.onLinksChanged()
+        derivation.onLinksChanged?.()
         this.markDirty()
       }),
     ]

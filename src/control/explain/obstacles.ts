@@ -3,6 +3,7 @@
  * lists the changes that might remove each obstacle. The filters alone decide whether a node is
  * rejected. A filter that has no description here is shown with its own message.
  */
+import { enforcementObstacle } from '../../policy/network/node-support.ts'
 import { hostAccessText, missingDevices } from '../../store/tables/node-devices.ts'
 import { nodeRuntimes, runtimeFor, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
@@ -85,6 +86,7 @@ const DESCRIPTIONS: Readonly<Record<string, (rejected: Rejected) => readonly Fin
   constraint: constraints,
   platform,
   encryption,
+  'network-policy': networkPolicy,
   'host-access': hostAccess,
   device: devices,
   'host-port': hostPorts,
@@ -212,6 +214,11 @@ function platform({ requirements: { task }, node }: Rejected): Finding[] {
 function encryption({ node }: Rejected): Finding[] {
   const text = 'the service is on an encrypted network, but the node cannot encrypt'
   return [finding(text, { type: 'enable-encryption', node }, EFFORT.manual)]
+}
+
+function networkPolicy({ requirements: { networkRule }, node }: Rejected): Finding[] {
+  const reason = enforcementObstacle(node.description)
+  return [{ text: `cannot enforce the network rule "${networkRule}": ${reason}`, remedies: [] }]
 }
 
 function hostAccess({ requirements: { task }, node }: Rejected): Finding[] {

@@ -5,6 +5,7 @@
  * `manager/scheduler/filter.go`.
  */
 import { memoryText } from '../../formats/size-text.ts'
+import { enforcedRule, networkRules, serviceWorkload } from '../../policy/network/restrictions.ts'
 import { features } from '../../store/features.ts'
 import type { Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
@@ -23,6 +24,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { constraintMatcher, maybeParseConstraints, type NodeMatcher } from './constraints.ts'
 import { devices, hostAccess } from './device-filters.ts'
+import { networkPolicy } from './network-policy-filter.ts'
 import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 import { userNamespace } from './remap-filter.ts'
 
@@ -37,6 +39,8 @@ export interface TaskRequirements {
   /** Whether any of the service's networks is encrypted. */
   readonly isEncrypted: boolean
   readonly isOnHostNetwork: boolean
+  /** The name of a network rule that the task's node has to enforce, if there is one. */
+  readonly networkRule: string | undefined
   /**
    * Whether the service was created before the swarm was upgraded from the format of release 0.1.0.
    */
@@ -62,6 +66,7 @@ export function buildRequirements(
     hostPorts: hostPortKeys({ ports }),
     resources: reservedResources(task, store),
     isOnHostNetwork: isOnHostNetwork({ networks }),
+    networkRule: enforcedRule(networkRules(store), serviceWorkload(service.spec))?.name,
     isEncrypted: networks.some(({ networkId }) => {
       const network = store.get('networks', networkId)
       return network !== undefined && isEncrypted(network)
@@ -250,6 +255,7 @@ export const STATIC_FILTERS: readonly Filter[] = [
   constraints,
   platform,
   encryption,
+  networkPolicy,
   leases,
   hostAccess,
   devices,
@@ -269,6 +275,7 @@ const ALL_FILTERS: readonly Filter[] = [
   constraints,
   platform,
   encryption,
+  networkPolicy,
   leases,
   hostAccess,
   devices,

@@ -17,6 +17,7 @@ export function createScraper(
     eventCounts: countEvents(base.events),
     member: () => swarm.member,
     balancer: async () => await swarm.attachment?.balancerReport(),
+    ruleCounts: async () => await swarm.attachment?.ruleCounts(),
     imageTransfers: () => ({
       fromPeersBytes: engine.imagePeers.traffic.receivedBytes,
       toPeersBytes: engine.imagePeers.traffic.sentBytes,

@@ -3,6 +3,7 @@
  * swarm.
  */
 import { join } from 'node:path'
+import { enforcesNetworkRules } from '../adapters/network/network-policy.ts'
 import { Swarm } from '../../cluster/swarm.ts'
 import type { TpmUnlock } from '../../cluster/tpm/tpm-unlock.ts'
 import { RelayListener } from '../../containers/container-relay.ts'
@@ -132,6 +133,7 @@ export function nodeDescriber(
     ...description,
     ...(isLowOnDisk(dataDirectory, stored?.isLowOnDisk === true) ? { isLowOnDisk: true } : {}),
     ...(kernel.encrypts && runtimes.builtin.hasNetwork ? { encrypts: true } : {}),
+    ...(enforcesNetworkRules(kernel, runtimes.builtin) ? { enforcesNetworkRules: true } : {}),
     ...(deadlines.leaseProblem(runtimes.builtin) === undefined ? { enforcesLeases: true } : {}),
     executor: describeExecutor(runtimes.builtin),
     ...runtimes.describe(),

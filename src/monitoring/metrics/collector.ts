@@ -10,6 +10,7 @@ import type { ApiComponents } from '../../api/ports.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { Traffic } from '../../host/host-usage.ts'
 import type { BalancerReport } from '../../network/balancer-report.ts'
+import type { RuleCount } from '../../network/policy/policy-reconciler.ts'
 import type { EventCounts } from '../event-counts.ts'
 
 export interface MetricSources {
@@ -19,6 +20,8 @@ export interface MetricSources {
   member(): SwarmMember | undefined
   /** Returns undefined outside a swarm. */
   balancer(): Promise<BalancerReport | undefined>
+  /** Returns undefined on a node without a data plane. */
+  ruleCounts(): Promise<readonly RuleCount[] | undefined>
   imageTransfers(): ImageTransfers
   /** Returns the traffic of the host's interfaces, which is read once per scrape. */
   hostTraffic(): ReadonlyMap<string, Traffic>

@@ -13,6 +13,7 @@ import { daemonMetrics } from './daemon-metrics.ts'
 import { imageMetrics } from './image-metrics.ts'
 import { linkMetrics } from './link-metrics.ts'
 import { fileSystemMetrics, machineMetrics } from './machine-metrics.ts'
+import { networkPolicyMetrics } from './network-policy-metrics.ts'
 import { raftMetrics } from './raft-metrics.ts'
 import { Renderer } from './renderer.ts'
 import { managerMetrics, membershipMetrics, problemMetrics } from './swarm-metrics.ts'
@@ -32,6 +33,7 @@ const COLLECTORS: readonly Collector[] = [
   linkMetrics,
   imageMetrics,
   balancerMetrics,
+  networkPolicyMetrics,
 ]
 
 const SUCCESS: MetricDescription = {

@@ -9,6 +9,11 @@
  * Invariant: after `refresh`, the names match the store and this node's tasks, apart from changes
  * that arrived later. A long refresh yields between services, and queries wait for it to finish.
  */
+import {
+  hasNoOutsideAccess,
+  networkRules,
+  taskWorkload,
+} from '../../policy/network/restrictions.ts'
 import { ipv4Range, isInRange, parseIpv4 } from '../../base/ipv4.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -174,7 +179,14 @@ export class Names {
     return undefined
   }
 
+  /** The callers depend on network rules, which may select a service by the stack in its labels. */
+  #affectsRules({ table }: Change): boolean {
+    if (table === 'policies') return true
+    return table === 'services' && networkRules(this.#sources.store).length > 0
+  }
+
   #onChange(change: Change): void {
+    if (this.#affectsRules(change)) this.#ownTasks.markStale()
     switch (change.table) {
       case 'services':
         this.#invalidateOwner(change.id)
@@ -256,8 +268,10 @@ export class Names {
     for (const task of this.#ownTasks.all.filter(hasStarted)) {
       const { Nameservers: servers = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
       const stack = this.#sources.store.get('services', task.serviceId)?.spec.Labels?.[STACK_LABEL]
+      const { store } = this.#sources
+      const isConfined = hasNoOutsideAccess(networkRules(store), taskWorkload(store, task))
       if (task.address !== undefined)
-        callers.set(task.address, this.#buildCaller(task, servers, stack))
+        callers.set(task.address, this.#buildCaller(task, servers, { stack, isConfined }))
     }
     for (const attachment of this.#sources.store.find(
       'attachments',
@@ -271,13 +285,16 @@ export class Names {
   }
 
   /**
-   * Builds the caller for a task or attachment. A caller that is only on internal networks may use
-   * only the name servers on those networks.
+   * Builds the caller for a task or attachment. A caller that is only on internal networks, or that
+   * the policy allows no outside address, may use only the name servers on its networks.
    */
   #buildCaller(
     task: Pick<Task, 'id' | 'networks'>,
     configured: readonly string[],
-    stack?: string,
+    {
+      stack,
+      isConfined,
+    }: { readonly stack?: string | undefined; readonly isConfined?: boolean } = {},
   ): Caller {
     const attached = (task.networks ?? []).map((attachment) => attachment.networkId)
     const isOwn = (id: string): boolean =>
@@ -285,7 +302,8 @@ export class Names {
     const networkIds = [...attached.filter(isOwn), ...attached.filter((id) => !isOwn(id))]
     const networks = networkIds.flatMap((id) => this.#networks.get(id) ?? [])
     const isUnrestricted = networks.length < networkIds.length || networks.length === 0
-    const canReachOutside = isUnrestricted || networks.some(({ spec }) => spec.Internal !== true)
+    const canReachOutside =
+      isConfined !== true && (isUnrestricted || networks.some(({ spec }) => spec.Internal !== true))
     const servers = canReachOutside
       ? configured
       : configured.filter((address) => isInAnySubnet(networks, address))

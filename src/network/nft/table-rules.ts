@@ -85,12 +85,14 @@ export function rulesDigest(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, DIGEST_LENGTH)
 }
 
-/** Counts the rules in nft source, ignoring set and chain declarations. */
+/** Counts the rules in nft source, ignoring the declarations of sets, counters and chains. */
 export function countRules(text: string): number {
   const statements = text
     .split(/[\n;]/)
     .map((token) => token.replace(/^\s*chain \w+ \{/, '').trim())
-  return statements.filter((token) => !/^(?:\}?$|type |policy |set |map )/.test(token)).length
+  return statements.filter(
+    (token) => !/^(?:\}?$|type |policy |set |map |counter \w+ \{)/.test(token),
+  ).length
 }
 
 function formatSetDeclaration(

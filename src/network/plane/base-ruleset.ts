@@ -106,7 +106,7 @@ interface FamilySyntax {
   readonly hostGateway: string
 }
 
-const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
+export const FAMILY_SYNTAX: Readonly<Record<IpFamily, FamilySyntax>> = {
   ipv4: {
     ip: 'ip',
     addressType: 'ipv4_addr',

@@ -41,6 +41,7 @@ import { findHostFirewallProblems } from './firewall/host-firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
+import { PolicyTables } from './firewall/policy-tables.ts'
 import { PortGuard } from './firewall/port-guard.ts'
 import { PeerRouting } from './peer-routing.ts'
 import { ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } from './routes.ts'
@@ -97,6 +98,9 @@ interface AppliedBase {
 
 /** Applies the desired state to the kernel. Dispose of it explicitly or with `await using`. */
 export class DataPlane implements AsyncDisposable {
+  readonly policyTables: PolicyTables
+  /** The last desired state, without the ranges that this host already uses. */
+  effective: DesiredDataPlane | undefined
   readonly #settings: HostSettings
   readonly #options: DataPlaneOptions
   readonly #route: NetlinkSocket
@@ -137,6 +141,7 @@ export class DataPlane implements AsyncDisposable {
       new Firewall(nftTarget, { names, family })
     this.#firewalls = { ipv4: createFirewall('ipv4'), ipv6: createFirewall('ipv6') }
     this.#guard = new PortGuard(nftTarget, names)
+    this.policyTables = new PolicyTables(nftTarget, names)
     this.#tunnels = new KernelTunnels({ native, route: sockets.route, nft: nftTarget })
     this.#encryptedTasks = new EncryptedTasks(sockets.route)
     this.#peerRouting = new PeerRouting(sockets.route)
@@ -222,6 +227,7 @@ export class DataPlane implements AsyncDisposable {
       applied && (await this.#maybeExtend(applied, requested, steps)) ? applied : undefined
     const host = cached?.host ?? (await this.#inspectHost(requested, steps))
     const desired = withoutRanges(requested, host.takenRanges)
+    this.effective = desired
     const devices = desired && (cached?.devices ?? (await this.#ensureBase(desired, steps)))
     if (desired !== undefined && devices !== undefined) {
       await this.#ensureMembers(
@@ -464,6 +470,7 @@ export class DataPlane implements AsyncDisposable {
       await steps.run(`firewall (${family})`, () => firewall.remove())
     }
     await steps.run('task port guard', () => this.#guard.remove())
+    await steps.run('network rules', () => this.policyTables.remove())
     return steps.problems
   }
 }

@@ -1,7 +1,11 @@
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 
+export interface NodeSupport extends Pick<NodeDescription, 'enforcesNetworkRules' | 'balancer'> {
+  readonly executor: { readonly isolation: string }
+}
+
 /** Returns why a node cannot enforce network rules, or undefined if it can. */
-export function enforcementObstacle(description: NodeDescription): string | undefined {
+export function enforcementObstacle(description: NodeSupport): string | undefined {
   const { enforcesNetworkRules, balancer, executor } = description
   if (enforcesNetworkRules === true) return undefined
   if (balancer.name === 'userspace')

@@ -36,13 +36,13 @@ export function isTarget(rule: NetworkRule, workload: Workload): boolean {
 
 /**
  * Returns the rules that decide about a workload's connections in one direction. They all have the
- * same mode: a rule that only warns must not widen an enforced one, and would have nothing to count.
+ * same mode: a rule that warns must not widen an enforced one, and would have nothing to count.
  */
-export function decidingRules(
-  rules: readonly NetworkRule[],
+export function decidingRules<Rule extends NetworkRule>(
+  rules: readonly Rule[],
   workload: Workload,
   direction: Direction,
-): readonly NetworkRule[] {
+): readonly Rule[] {
   const matching = rules.filter((rule) => rule[direction] !== undefined && isTarget(rule, workload))
   const enforced = matching.filter(({ mode }) => mode === 'enforce')
   return enforced.length > 0 ? enforced : matching

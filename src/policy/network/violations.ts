@@ -2,14 +2,21 @@
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { NetworkRule } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isSelected } from '../workload.ts'
 import type { Violation } from '../workload.ts'
 import { enforcementObstacle } from './node-support.ts'
+import type { NodeSupport } from './node-support.ts'
 import { isTarget, serviceWorkload } from './restrictions.ts'
 
 /** Traffic on these kinds of network does not pass through the node's firewall for tasks. */
 const UNFILTERED_DRIVERS: ReadonlySet<string> = new Set(['host', 'macvlan', 'ipvlan'])
+
+interface NetworkKind {
+  readonly name: string
+  readonly driver: string
+}
 
 /**
  * Returns a violation for each rule that restricts a service on a host, macvlan or ipvlan network,
@@ -28,7 +35,7 @@ export function networkViolations(
     const { name, driver } = describeNetwork(store, target)
     if (!UNFILTERED_DRIVERS.has(driver)) return []
     const field = `${list}[${index}].Target`
-    const network = driver === 'host' ? 'the host network' : `the ${driver} network ${name}`
+    const network = networkText({ name, driver })
     return rules.flatMap((rule): Violation[] => {
       if (isTarget(rule, workload)) {
         const advice = 'use an overlay network, or exclude the service with "except"'
@@ -64,15 +71,35 @@ export function unenforcedViolations(
     const description = store.get('nodes', nodeId)?.description
     const obstacle = description && enforcementObstacle(description)
     if (description === undefined || obstacle === undefined) return []
-    const reason = `a task runs on ${description.hostname}, which cannot enforce the rule: ${obstacle}`
+    const { hostname } = description
+    const reason = `a task runs on ${hostname}, which cannot enforce the rule: ${obstacle}`
     return matching.map(({ name, mode }) => ({ rule: name, mode, field: 'NodeID', reason }))
   })
 }
 
-function describeNetwork(
+/** Returns a violation if a node cannot enforce the rule for one of its tasks. */
+export function taskViolation(
   store: Pick<StoreView, 'list'>,
-  target: string,
-): { readonly name: string; readonly driver: string } {
+  { name: rule, mode }: NetworkRule,
+  { task, node }: { readonly task: Pick<Task, 'networks'>; readonly node: NodeSupport },
+): Violation | undefined {
+  const unfiltered = (task.networks ?? [])
+    .map(({ networkId }) => describeNetwork(store, networkId))
+    .find(({ driver }) => UNFILTERED_DRIVERS.has(driver))
+  if (unfiltered !== undefined) {
+    const reason = `traffic on ${networkText(unfiltered)} cannot be filtered`
+    return { rule, mode, field: 'TaskTemplate.Networks', reason }
+  }
+  const obstacle = enforcementObstacle(node)
+  if (obstacle === undefined) return undefined
+  return { rule, mode, field: 'NodeID', reason: `the node cannot enforce the rule: ${obstacle}` }
+}
+
+function networkText({ name, driver }: NetworkKind): string {
+  return driver === 'host' ? 'the host network' : `the ${driver} network ${name}`
+}
+
+function describeNetwork(store: Pick<StoreView, 'list'>, target: string): NetworkKind {
   if (['host', 'none', 'bridge'].includes(target)) return { name: target, driver: target }
   const networks = store.list('networks').filter(({ isRemoved }) => isRemoved !== true)
   const found =

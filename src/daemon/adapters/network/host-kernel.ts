@@ -104,6 +104,11 @@ export class HostKernel {
     return this.#host.encrypts
   }
 
+  /** Whether this host has a data plane in which tasks cannot forge their addresses. */
+  get filtersTasks(): boolean {
+    return this.#host.kernel !== undefined && this.#host.guardsPorts
+  }
+
   /** Connects tasks through the data plane; undefined if there is none. */
   get networks(): PlaneTaskNetworks | undefined {
     return this.#host.kernel?.networks

@@ -40,6 +40,7 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { Keeper } from '../../../host/keeper/keeper.ts'
 import type { KernelBalancer, HostKernel } from './host-kernel.ts'
+import { NetworkPolicy } from './network-policy.ts'
 import type { TaskDataPlane } from './plane-task-networks.ts'
 
 export interface MembershipNetworkComponents {
@@ -72,6 +73,7 @@ interface KernelNetworking {
   readonly carrier: PacketCarrier | undefined
   readonly balancer: KernelBalancer
   readonly reconciler: DataPlaneReconciler
+  readonly policy: NetworkPolicy
   readonly paths: OverlayPaths
   readonly wireguard: WireguardPaths
 }
@@ -137,9 +139,15 @@ export class MembershipNetwork {
    */
   startServing(): void {
     this.#kernel?.reconciler.start()
+    this.policy?.start()
     this.#network.start()
     this.#unsubscribe = this.#components.store.onCommit(() => this.#updateResolver())
     this.#updateResolver()
+  }
+
+  /** Undefined if this node has no data plane. */
+  get policy(): NetworkPolicy | undefined {
+    return this.#kernel?.policy
   }
 
   /** @throws RUNTIME_FAILED if a port that the task publishes in host mode is in use */
@@ -197,7 +205,8 @@ export class MembershipNetwork {
   /** Returns human-readable descriptions of this node's network problems. */
   problems(): readonly string[] {
     const ports = this.#network.status().failures.map(({ message }) => message)
-    return [...(this.#kernel?.reconciler.problems ?? []), ...new Set(ports)]
+    const { reconciler, policy } = this.#kernel ?? {}
+    return [...(reconciler?.problems ?? []), ...(policy?.problems ?? []), ...new Set(ports)]
   }
 
   async balancerReport(): Promise<BalancerReport> {
@@ -247,6 +256,7 @@ export class MembershipNetwork {
     const drained = await this.#userspace.drain(options.drainMs)
     const { networks } = this.#components.kernel
     if (networks !== undefined) networks.plane = undefined
+    await this.policy?.stop()
     this.#kernel?.paths.close()
     await this.#kernel?.reconciler.stop()
     this.#kernel?.wireguard.close()
@@ -305,10 +315,11 @@ async function openKernel(
     const paths = new OverlayPaths({ clock, log, links, openEcho })
     const changed = (): void => reconciler.markDirty()
     const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
+    const policy = new NetworkPolicy({ store, clock, log, ownTasks, plane }, { nodeId })
     const reconciler = new DataPlaneReconciler(
       {
         store,
-        plane: withPathUpdates({ paths, wireguard }, plane),
+        plane: withFollowers({ paths, wireguard, policy }, plane),
         clock,
         log,
         ownTasks,
@@ -316,8 +327,9 @@ async function openKernel(
       },
       { nodeId },
     )
-    if (kernel.networks !== undefined) kernel.networks.plane = toTaskDataPlane(plane, reconciler)
-    return { plane, carrier, balancer, reconciler, paths, wireguard }
+    const opened = { plane, carrier, balancer, reconciler, policy, paths, wireguard }
+    if (kernel.networks !== undefined) kernel.networks.plane = toTaskDataPlane(opened)
+    return opened
   } catch (error) {
     if (!isSwarmError(error)) throw error
     log.error({ error: errorText(error) }, 'cannot balance in the kernel; using userspace')
@@ -326,14 +338,15 @@ async function openKernel(
   }
 }
 
-/** Wraps the data plane so that path selection is notified of each state once it is applied. */
-function withPathUpdates(
-  { paths, wireguard }: Pick<KernelNetworking, 'paths' | 'wireguard'>,
+/** Wraps the data plane so that path selection and the policy learn of each applied state. */
+function withFollowers(
+  { paths, wireguard, policy }: Pick<KernelNetworking, 'paths' | 'wireguard' | 'policy'>,
   plane: DataPlane,
 ): ReconciledDataPlane {
   return {
     apply: async (desired, touched) => {
       const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
+      policy.onPlaneApplied()
       if (plane.mtu !== undefined) paths.follow(desired, plane.mtu)
       await wireguard.follow(desired, plane.tunnels)
       return report
@@ -344,9 +357,12 @@ function withPathUpdates(
 }
 
 /** Adapts the data plane to the interface used for connecting tasks. */
-function toTaskDataPlane(plane: DataPlane, reconciler: DataPlaneReconciler): TaskDataPlane {
+function toTaskDataPlane({ plane, reconciler, policy }: KernelNetworking): TaskDataPlane {
   return {
-    ensure: () => reconciler.ensure(),
+    ensure: async () => {
+      await reconciler.ensure()
+      await policy.ensure({ isRestricted: false })
+    },
     guards: (taskId) => plane.guards(taskId),
     get mtu() {
       return plane.mtu

@@ -12,12 +12,15 @@ export const NFT_MSG = {
   getElement: 13,
   deleteElement: 14,
   getGeneration: 16,
+  getObject: 19,
 } as const
 
 export const GENERATION_ATTR = { id: 1 } as const
 export const TABLE_ATTR = { name: 1 } as const
 export const RULE_ATTR = { table: 1, chain: 2, expressions: 4 } as const
 export const CHAIN_ATTR = { table: 1, name: 3, hook: 4, policy: 5, type: 7 } as const
+export const OBJECT_ATTR = { table: 1, name: 2, data: 4 } as const
+export const COUNTER_ATTR = { packets: 2 } as const
 export const HOOK_ATTR = { number: 1, priority: 2 } as const
 export const HOOKS = { prerouting: 0, input: 1, forward: 2, output: 3, postrouting: 4 } as const
 export const POLICY = { drop: 0, accept: 1 } as const

@@ -15,7 +15,7 @@ import { systemClock } from '../../../base/clock.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { Store } from '../../../store/store.ts'
 import type { Network } from '../../../store/tables/networks.ts'
-import type { Service } from '../../../store/tables/services.ts'
+import type { AllocatedPort, Service } from '../../../store/tables/services.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import {
   clusterDraft,
@@ -105,13 +105,17 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'create', table: 'networks', object })
   }
 
-  service(id: string, addresses: Readonly<Record<string, string>>): void {
+  service(
+    id: string,
+    addresses: Readonly<Record<string, string>>,
+    ports: readonly AllocatedPort[] = [],
+  ): void {
     const virtualAddresses = Object.entries(addresses).map(([networkId, address]) => {
       return { networkId, address }
     })
     const object: Draft<Service> = {
       ...serviceDraft(id, serviceSpec(id)),
-      endpoint: { ports: [], allocatedFor: 0, virtualAddresses },
+      endpoint: { ports, allocatedFor: 0, virtualAddresses },
     }
     this.write({ type: 'create', table: 'services', object })
   }
