@@ -315,5 +315,7 @@ testRequiring(...NEEDS, 'buildah').serial(
     t.regex(await build('RUN --mount=from=app:1,target=/app :'), /line 2: .*rule "registries": RUN/)
     t.regex(await build('RUN :'), /rule "host-network".*build with --network none/)
     t.regex(await build('RUN :', '--network', 'none'), /Successfully built/)
+    await applyRules({ signatures: 'enforce' })
+    t.regex(await build(''), /line 1: .*rule "signatures": FROM/)
   },
 )

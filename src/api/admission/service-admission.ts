@@ -4,8 +4,9 @@
  * scaled down, relabelled, fixed or removed.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { withNetworkIds } from '../../control/allocator/networks.ts'
+import { resolveAttachments } from '../../control/allocator/networks.ts'
 import { isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { isSameTemplate } from '../../control/orchestrator/task-template.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
 import type { LookupOptions } from '../../image/ports.ts'
 import { enforce, isRefused, isSameViolation, warningsFor } from '../../policy/admission/outcome.ts'
@@ -17,6 +18,7 @@ import { networkViolations } from '../../policy/network/violations.ts'
 import { serviceWorkload } from '../../policy/network/restrictions.ts'
 import type { Violation } from '../../policy/workload.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import { partitionContract } from '../../store/specs/partition-contract.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { PolicySpec } from '../../store/tables/policy.ts'
@@ -52,24 +54,26 @@ export class ServiceAdmission {
   /** Admits a new service, or an update of `current`. The result replaces `requested`. */
   async admit(requested: PinnedSpec, current?: ServiceSpec): Promise<PinnedSpec> {
     const found = await this.#examine(requested.spec, (image) => image !== imageOf(current))
-    if (current !== undefined && this.#keepsTemplate(requested.spec, current)) {
+    if (current !== undefined && this.#keepsTasks(requested.spec, current)) {
       // Pinning the image would replace the tasks, so it waits for the next change that does.
-      const warnings = await this.#judgeSameTemplate({ ...found, spec: requested.spec }, current)
+      const warnings = await this.#judgeSameTasks({ ...found, spec: requested.spec }, current)
       return { spec: requested.spec, warnings: [...requested.warnings, ...warnings] }
     }
-    // If the image is pinned now, warnings that its digest is unknown no longer apply.
-    const kept = imageOf(found.spec) === imageOf(requested.spec) ? requested.warnings : []
+    // An image that is pinned only now has either no warning, or one that its digest is unknown.
+    const isReplaced =
+      requested.warnings.length > 0 && imageOf(found.spec) !== imageOf(requested.spec)
+    const kept = isReplaced ? [missingImageWarning(requested.spec)] : requested.warnings
     return { spec: found.spec, warnings: [...kept, ...this.#judge(found)] }
   }
 
   /** Returns the warnings. The image may have been superseded since `previous` was admitted. */
   async admitRollback(previous: ServiceSpec, current: ServiceSpec): Promise<readonly string[]> {
     const found = { ...(await this.#examine(previous, () => false)), spec: previous }
-    const isSame = this.#keepsTemplate(previous, current)
-    return isSame ? await this.#judgeSameTemplate(found, current) : this.#judge(found)
+    const isSame = this.#keepsTasks(previous, current)
+    return isSame ? await this.#judgeSameTasks(found, current) : this.#judge(found)
   }
 
-  /** Admits a spec that was stored earlier, for a job's run, a rotation or a restore. */
+  /** Admits a spec that was stored earlier, for a request that starts new tasks from it. */
   async admitStored(spec: ServiceSpec): Promise<PinnedSpec> {
     const found = await this.#examine(spec, () => false)
     return { spec: found.spec, warnings: this.#judge(found) }
@@ -98,39 +102,53 @@ export class ServiceAdmission {
     return enforce(workload, violations)
   }
 
-  async #judgeSameTemplate(found: Findings, current: ServiceSpec): Promise<string[]> {
+  async #judgeSameTasks(found: Findings, current: ServiceSpec): Promise<string[]> {
     const { spec, violations } = found
     const runsJob = isJob(spec) && !hasSchedule(spec.Labels)
     const addsTasks = runsJob || replicasOf(spec) > replicasOf(current)
     if (addsTasks || !isRefused(violations)) return this.#judge(found)
     // A label can remove an exception, or change a path through a template.
-    const before = (await this.#examine(current, () => false)).violations
+    const before = await this.#settingViolations(current)
+    if (ruleFor(this.#policy.admission, 'signatures', serviceWorkload(current)) !== undefined) {
+      before.push(...violations.filter(({ rule }) => rule === 'signatures'))
+    }
     const added = violations.filter((item) => !before.some((old) => isSameViolation(old, item)))
     return isRefused(added) ? this.#judge(found) : warningsFor(serviceWorkload(spec), violations)
   }
 
-  #keepsTemplate(next: ServiceSpec, current: ServiceSpec): boolean {
-    const { TaskTemplate, Networks = [] } = withNetworkIds(this.#store, next)
-    return isDeepStrictEqual(
-      [TaskTemplate, Networks],
-      [current.TaskTemplate, current.Networks ?? []],
+  /** Whether the leader will leave the service's tasks as they are (`outdated-tasks.ts`). */
+  #keepsTasks(next: ServiceSpec, current: ServiceSpec): boolean {
+    return (
+      isSameTemplate(next.TaskTemplate, current.TaskTemplate) &&
+      isDeepStrictEqual(this.#taskSettings(next), this.#taskSettings(current))
     )
   }
 
+  /** The settings outside the template that every task has a copy of. */
+  #taskSettings(spec: ServiceSpec): unknown {
+    const ports = (spec.EndpointSpec?.Ports ?? []).map((port) => [
+      port.TargetPort,
+      port.PublishedPort ?? 0,
+      port.Protocol ?? 'tcp',
+      port.PublishMode ?? 'ingress',
+    ])
+    return [ports, resolveAttachments(this.#store, spec), partitionContract(spec.Labels)]
+  }
+
   async #examine(requested: ServiceSpec, isNew: (image: string) => boolean): Promise<Findings> {
-    const { admission, network } = this.#policy
     const { spec, violations } = await this.#verifyImage(requested, isNew)
+    return { spec, violations: [...violations, ...(await this.#settingViolations(spec))] }
+  }
+
+  async #settingViolations(spec: ServiceSpec): Promise<Violation[]> {
+    const { admission, network } = this.#policy
     const image =
       admission.rootUser && (await this.#components.imageCommands?.inspect(imageOf(spec)))
     const imageUser = image && (image.config.User ?? '')
-    return {
-      spec,
-      violations: [
-        ...violations,
-        ...serviceViolations(this.#store, admission, { spec, imageUser }),
-        ...networkViolations(this.#store, network, spec),
-      ],
-    }
+    return [
+      ...serviceViolations(this.#store, admission, { spec, imageUser }),
+      ...networkViolations(this.#store, network, spec),
+    ]
   }
 
   /** Only a new image needs unexpired metadata and the newest signature of its tag. */
@@ -176,6 +194,13 @@ export class ServiceAdmission {
       return undefined
     }
   }
+}
+
+function missingImageWarning(spec: ServiceSpec): string {
+  return (
+    `image ${imageOf(spec)} was not found, so the service is pinned to its signed digest. ` +
+    'Tasks are retried until a node has that image.'
+  )
 }
 
 function imageOf(spec: ServiceSpec | undefined): string {

@@ -4,7 +4,8 @@ import { cancelRebalance, requestRebalance } from '../../control/commands/rebala
 import { requiredFormat } from '../../store/features.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { requireWriter } from '../access/manager.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
+import { serviceAdmission } from '../admission/gates.ts'
 import { empty } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { parameter } from '../http/request.ts'
@@ -17,9 +18,12 @@ import type { ApiComponents } from '../ports.ts'
 export function rebalanceRoutes(components: ApiComponents): readonly Route[] {
   const path = '/skein/services/{id}/rebalance'
   return [
-    route('POST', path, 'change', (request) => {
+    route('POST', path, 'change', async (request) => {
+      const { spec } = findService(requireManager(components).store, parameter(request, 'id'))
+      // The nodes that the tasks would move to check them as new ones.
+      await (await serviceAdmission(components, request))?.admitStored(spec)
       const at = wallTimeText(components.clock.wallMs())
-      return changeService(components, request, (service) => requestRebalance(service, at))
+      return await changeService(components, request, (service) => requestRebalance(service, at))
     }),
     route('DELETE', path, 'change', (request) =>
       changeService(components, request, cancelRebalance),

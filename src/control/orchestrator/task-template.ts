@@ -46,6 +46,26 @@ export function isSameTemplate(a: TaskSpec, b: TaskSpec): boolean {
   return isDeepStrictEqual(a, b) || isEquivalent(normalise(a), normalise(b))
 }
 
+/** Returns the same text for all templates that {@link isSameTemplate} considers equivalent. */
+export function canonicalTemplate(template: TaskSpec): string {
+  return JSON.stringify(withoutEmpty(normalise(template)))
+}
+
+/** Also sorts the fields. */
+function withoutEmpty(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withoutEmpty)
+  if (!isRecord(value)) return value
+  const fields = sortedFields(value).map(([name, field]) => {
+    const isUserMap = USER_MAP_FIELDS.has(name) && isRecord(field)
+    return [name, isUserMap ? sortedFields(field) : withoutEmpty(field)] as const
+  })
+  return Object.fromEntries(fields.filter(([, field]) => !isEmpty(field)))
+}
+
+function sortedFields(record: PlainRecord): [string, unknown][] {
+  return Object.entries(record).toSorted(([a], [b]) => (a < b ? -1 : 1))
+}
+
 function normalise(template: TaskSpec): object {
   const { SealedAccount: _account, ...ContainerSpec } = template.ContainerSpec
   const { Networks: _networks, ImagePlatforms: _platforms, ...rest } = template

@@ -1,6 +1,6 @@
 /**
  * `<data>/swarm/admitted.json` lists the tasks that this node has admitted. It exists only while
- * the swarm has admission rules, so it also tells a node without a usable replica that there are
+ * the swarm has admission rules, so a node without a usable replica still knows that there are
  * some. It is deleted with the rest of the swarm's data.
  */
 import { join } from 'node:path'

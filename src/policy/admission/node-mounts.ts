@@ -15,7 +15,7 @@ type Volumes = Pick<NodeVolumes, 'find'>
 
 interface Mounting {
   readonly workload: Workload
-  /** With their templates expanded. */
+  /** The mounts, with their templates expanded. */
   readonly mounts: readonly MountSpec[] | undefined
 }
 

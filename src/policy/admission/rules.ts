@@ -19,6 +19,8 @@ const RULES = {
   'missing-limit': ['limits', 'limits'],
 } as const satisfies Record<Trait['type'], readonly [keyof AdmissionRules, string]>
 
+const IMAGE_ID = /^(?:sha256:[0-9a-f]+|[0-9a-f]{64})$/
+
 const LIMIT_OPTIONS: Readonly<Record<Limit, { service: string; container: string }>> = {
   memory: { service: '--limit-memory', container: '--memory' },
   cpus: { service: '--limit-cpu', container: '--cpus' },
@@ -74,8 +76,8 @@ function problemOf(rules: AdmissionRules, workload: Workload, trait: Trait): str
 function registryProblem(reference: string, allowed: readonly string[] = []): string | undefined {
   // A path is always in lower case, but a host may not be.
   const name = tryParseReference(reference)?.name.toLowerCase()
-  const isId = /^sha256:[0-9a-f]+$/.test(reference)
-  if (name === undefined || isId) return 'an image ID has no registry; use the name of the image'
+  if (IMAGE_ID.test(reference)) return 'an image ID has no registry; use the name of the image'
+  if (name === undefined) return `"${reference}" is not a valid image name; correct it`
   if (allowed.some((prefix) => isWithin(name, prefix))) return undefined
   const advice =
     allowed.length === 0 ? 'the policy allows none' : `use an image from ${either(allowed)}`

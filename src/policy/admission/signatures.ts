@@ -48,7 +48,7 @@ export async function verifySignatures(
 
 export interface ImageSetting {
   readonly field: string
-  /** As the user wrote it: a name, with or without a tag and a digest, or an image ID. */
+  /** A name, with or without a tag and a digest, or an image ID. */
   readonly reference: string
   /** The digest that the reference resolves to. Defaults to the one in it, or the signed one. */
   readonly digest?: string | undefined

@@ -24,7 +24,7 @@ const FIELDS = {
   pids: ['TaskTemplate.Resources.Limits.Pids', 'HostConfig.PidsLimit'],
 } as const
 
-/** What a task or container asks for. */
+/** The settings of a task or container. */
 export interface TaskSettings {
   readonly kind: 'service' | 'container'
   readonly spec: TaskSpec

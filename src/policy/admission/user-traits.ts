@@ -5,7 +5,7 @@ import type { Trait } from './traits.ts'
 
 export interface UserSetting {
   readonly field: string
-  /** In the form `USER[:GROUP]`. Undefined if the image's user applies. */
+  /** `USER[:GROUP]`, or undefined if the image's user applies. */
   readonly user: string | undefined
   /** Undefined if the image is not known yet. */
   readonly imageUser?: string | undefined

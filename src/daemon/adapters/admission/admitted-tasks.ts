@@ -12,6 +12,7 @@ import { writeFileDurably } from '../../../base/durable-file.ts'
 import { errorText } from '../../../base/errors.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { Logger } from '../../../base/log.ts'
+import { canonicalTemplate } from '../../../control/orchestrator/task-template.ts'
 import { removeDurably } from '../../../host/files/durable-directory.ts'
 import {
   admissionRules,
@@ -20,16 +21,12 @@ import {
 } from '../../../policy/admission/admitted-file.ts'
 import type { Admission, AdmittedFile } from '../../../policy/admission/admitted-file.ts'
 import type { TaskRecord } from '../../../runtime/task-directory.ts'
-import { isRecord } from '../../../store/plain-value.ts'
 import { isOnHostNetwork } from '../../../store/tables/tasks.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../../store/view.ts'
 
 /** Enough for a rollback after several failed updates. Beyond it, the oldest one is forgotten. */
 const ADMISSIONS_PER_SERVICE_MAX = 8
-
-/** Fields of a template that can change while its task keeps running. */
-const MUTABLE_FIELDS: ReadonlySet<string> = new Set(['ConfigID', 'Placement'])
 
 export class AdmittedTasks {
   readonly #store: StoreView
@@ -140,11 +137,9 @@ function matches(a: Admission, b: Admission): boolean {
   return a.template === b.template && isSameImage
 }
 
+/** Leaves out the placement and the configs, which can change while a task keeps running. */
 function hashTemplate(task: Task): string {
-  const text = JSON.stringify([task.spec, isOnHostNetwork(task)], (_name, value: unknown) => {
-    if (!isRecord(value)) return value
-    const fields = Object.entries(value).filter(([name]) => !MUTABLE_FIELDS.has(name))
-    return Object.fromEntries(fields.toSorted(([a], [b]) => (a < b ? -1 : 1)))
-  })
-  return hash('sha256', text, 'base64url')
+  const ContainerSpec = { ...task.spec.ContainerSpec, Configs: [] }
+  const template = canonicalTemplate({ ...task.spec, ContainerSpec, Placement: {} })
+  return hash('sha256', `${isOnHostNetwork(task)} ${template}`, 'base64url')
 }
