@@ -8,10 +8,8 @@ import { createConnection } from 'node:net'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
+import { firstMessage, frameMessage } from '../../formats/grpc-frames.ts'
 import { statusError } from './call-status.ts'
-
-/** Each message follows a compression flag and its length. */
-const PREFIX_BYTES = 5
 
 /** Each running task holds two streams, and Node's default would queue all calls beyond 100. */
 const STREAMS_MAX = 100_000
@@ -39,9 +37,7 @@ export class GrpcClient {
       te: 'trailers',
       ...this.#metadata,
     })
-    const prefix = Buffer.alloc(PREFIX_BYTES)
-    prefix.writeUInt32BE(request.length, 1)
-    stream.end(Buffer.concat([prefix, request]))
+    stream.end(frameMessage(request))
     try {
       return await rejectOnAbort(signal, this.#receive(stream))
     } finally {
@@ -73,9 +69,8 @@ export class GrpcClient {
       stream.on('response', onHeaders).on('trailers', onHeaders)
       stream.on('data', (chunk: Buffer) => {
         received = Buffer.concat([received, chunk])
-        if (received.length < PREFIX_BYTES) return
-        const end = PREFIX_BYTES + received.readUInt32BE(1)
-        if (received.length >= end) resolve(received.subarray(PREFIX_BYTES, end))
+        const message = firstMessage(received)
+        if (message !== undefined) resolve(message)
       })
       stream.on('error', (error: Error) => reject(this.#unreachable(error.cause ?? error)))
       stream.on('close', () => reject(this.#unreachable('the connection was closed')))

@@ -4,10 +4,8 @@
  * with the same layout share one definition. Source: containerd `api/services/`,
  * `api/runtime/task/` and ttrpc `request.proto`.
  */
-import protobuf from 'protobufjs/light.js'
-
-/** A field's number and type. `[]` marks a repeated field. */
-type Fields = Readonly<Record<string, readonly [number, string]>>
+import { ProtobufCodec } from '../../formats/protobuf.ts'
+import type { MessageTable } from '../../formats/protobuf.ts'
 
 const ID = { id: [1, 'string'] } as const
 const PROCESS = { ...ID, execId: [2, 'string'] } as const
@@ -70,7 +68,7 @@ const MESSAGES = {
   },
   TtrpcResponse: { status: [1, 'Status'], payload: [2, 'bytes'] },
   Status: { code: [1, 'int32'], message: [2, 'string'] },
-} as const satisfies Readonly<Record<string, Fields>>
+} as const satisfies MessageTable
 
 export type MessageName = keyof typeof MESSAGES
 
@@ -83,23 +81,14 @@ export interface Reply {
   readonly containers?: readonly { readonly id: string }[]
 }
 
-const root = new protobuf.Root()
-for (const [name, fields] of Object.entries<Fields>(MESSAGES)) {
-  const message = new protobuf.Type(name)
-  for (const [field, [number, type]] of Object.entries(fields)) {
-    const rule = type.endsWith('[]') ? 'repeated' : 'optional'
-    message.add(new protobuf.Field(field, number, type.replace('[]', ''), rule))
-  }
-  root.add(message)
-}
+const codec = new ProtobufCodec(MESSAGES)
 
 export function encode(name: MessageName, message: object): Uint8Array {
-  return root.lookupType(name).encode(message).finish()
+  return codec.encode(name, message)
 }
 
 export function decode<Message = Reply>(name: MessageName, bytes: Uint8Array): Message {
-  const type = root.lookupType(name)
-  return type.toObject(type.decode(bytes)) as Message
+  return codec.decode(name, bytes)
 }
 
 /** Wraps a part of the OCI configuration, which containerd expects as JSON. */
