@@ -107,6 +107,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'control',
     'api',
     'cluster',
+    'spiffe/workload/node-identities.ts',
   ],
   dashboard: [
     'base',

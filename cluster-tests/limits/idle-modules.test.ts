@@ -71,6 +71,7 @@ const LOADED_ON_DEMAND = [
   'src/runtime/oci/registered-runtime.ts',
   'src/runtime/sandbox/',
   'src/spiffe/authority/',
+  'src/spiffe/workload/',
   'src/stack/posted/',
   'src/trace/',
   'src/trust/tuf/',

@@ -1,39 +1,21 @@
-/**
- * Follows the HTTPS guide with the real Traefik and Pebble. The proxy's image is made from the
- * `traefik` binary on the PATH (conda-forge has one), because no registry is reachable.
- */
+/** Follows the HTTPS guide with the real Traefik and Pebble. */
 import { X509Certificate } from 'node:crypto'
-import { copyFileSync, existsSync, globSync, readFileSync, realpathSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { copyFileSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
 import { NODES, WORKSTATION } from '../guides/guide.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { Pebble } from '../harness/pebble.ts'
+import { importTraefik } from '../harness/traefik.ts'
 
 const GUIDE = 'https.md'
 const WORKSTATION_INDEX = MACHINES.indexOf(WORKSTATION)
 
-const traefik = (process.env['PATH'] ?? '')
-  .split(':')
-  .map((directory) => join(directory, 'traefik'))
-  .find((path) => existsSync(path))
 const missing =
-  firstMissing('root', 'namespaces', 'nftables', 'overlays', 'busybox', 'openssl', 'pebble') ??
-  (traefik === undefined ? { need: 'traefik', reason: 'traefik is not on the PATH' } : undefined)
-
-async function importTraefik(cluster: GuideCluster): Promise<void> {
-  const archive = join(cluster.directory, 'traefik.tar')
-  const folder = dirname(realpathSync(traefik ?? ''))
-  // The binary uses no shared libraries, but it is position-independent and so needs the loader.
-  const loader = globSync('lib{,64}/ld-linux*', { cwd: '/' })
-  const files = ['-C', folder, 'traefik', '-C', '/', ...loader]
-  const { code, stderr } = await run('tar', ['--dereference', '-cf', archive, ...files])
-  if (code !== 0) throw new Error(`tar: ${stderr}`)
-  const entrypoint = ['--change', 'ENTRYPOINT ["/traefik"]']
-  await skeinOk(cluster.node(0), 'image', 'import', ...entrypoint, archive, 'traefik:v3.7')
-}
+  firstMissing('root', 'namespaces', 'nftables', 'overlays', 'busybox') ??
+  firstMissing('openssl', 'pebble', 'traefik')
 
 /** An HTTPS client on the workstation that trusts one certificate. */
 function httpsClient(hosts: TestHosts, trusted: string) {

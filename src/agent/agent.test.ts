@@ -194,3 +194,22 @@ taskTest('a node that leaves while its tasks are restarting removes them all', a
     t.deepEqual(await readdir(join(fixture.dataDirectory, 'tasks')), [])
   }
 })
+
+taskTest('a hook can delay a task and show the reason in its status', async (t) => {
+  const released = Promise.withResolvers<void>()
+  suite.taskHooks.push({
+    async complete(plan, _record, _signal, onWaiting) {
+      await onWaiting('waiting for the test')
+      await released.promise
+      return plan
+    },
+  })
+  t.teardown(() => void suite.taskHooks.pop())
+  const fixture = await suite.createFixture(t)
+  const { cluster } = fixture
+  const id = await fixture.run({ script: 'sleep 600' })
+  await cluster.until(() => cluster.task(id).status.err === 'waiting for the test', 'the reason')
+  t.is(cluster.task(id).status.state, 'preparing')
+  released.resolve()
+  t.is((await cluster.untilState(id, 'running')).status.err, undefined)
+})

@@ -170,7 +170,7 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,
       signal: this.#stopping.signal,
-      plan: withHooks(components.taskHooks, (record, signal) => this.#plan(record, signal)),
+      plan: withHooks(components.taskHooks, (record, { signal }) => this.#plan(record, signal)),
       files: (task) => buildTaskFiles(this.taskContext(task)),
       predecessorReleased: (task, signal) => this.#untilPredecessorReleased(task, signal),
       onStopRequested: () => this.#notify(),

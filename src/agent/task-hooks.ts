@@ -12,18 +12,33 @@ export interface TaskHook {
   /** Runs before the task's image is fetched. */
   admit?(record: TaskRecord, signal: AbortSignal): Promise<void>
   /** Runs when the image is ready, and returns the plan to use. */
-  complete?(plan: TaskPlan, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
+  complete?(
+    plan: TaskPlan,
+    record: TaskRecord,
+    signal: AbortSignal,
+    onWaiting: TaskWait['onWaiting'],
+  ): Promise<TaskPlan>
 }
 
-type Planner = (record: TaskRecord, signal: AbortSignal) => Promise<TaskPlan>
+/** For a hook that delays a task. */
+export interface TaskWait {
+  readonly signal: AbortSignal
+  /** Shows the reason in the task's status. */
+  readonly onWaiting: (reason: string) => Promise<void>
+}
+
+type Planner = (record: TaskRecord, wait: TaskWait) => Promise<TaskPlan>
 
 /** Returns a planner that runs the hooks, in order, before and after `build`. */
 export function withHooks(hooks: readonly TaskHook[] | undefined, build: Planner): Planner {
   if (hooks === undefined) return build
-  return async (record, signal) => {
+  return async (record, wait) => {
+    const { signal, onWaiting } = wait
     for (const hook of hooks) await hook.admit?.(record, signal)
-    let plan = await build(record, signal)
-    for (const hook of hooks) plan = (await hook.complete?.(plan, record, signal)) ?? plan
+    let plan = await build(record, wait)
+    for (const hook of hooks) {
+      plan = (await hook.complete?.(plan, record, signal, onWaiting)) ?? plan
+    }
     return plan
   }
 }

@@ -40,6 +40,7 @@ import type { PartitionContracts } from './partition/partition-contracts.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
 import { planRetryDelayMs, prepareWithRetry } from './plan-retries.ts'
+import type { TaskWait } from './task-hooks.ts'
 import { watchTask } from './task-watch.ts'
 import type { TaskProcess, WatchComponents } from './task-watch.ts'
 import type { RunObserver } from './run-observer.ts'
@@ -59,7 +60,7 @@ export interface RunnerComponents extends WatchComponents {
   /** Creates a task's observer. `readTask` returns the task with its current status. */
   readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
   /** Fetches the image and expands the templates. */
-  plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
+  plan(record: TaskRecord, wait: TaskWait): Promise<TaskPlan>
   /** Resolves when the task's predecessor has freed its address. */
   predecessorReleased(task: Task, signal: AbortSignal): Promise<void>
   /** Called when the task should no longer be running. */
@@ -110,6 +111,7 @@ export class TaskRunner {
   /** Watches the task's devices, if it has any, during the current run. */
   #devices: DeviceGuard | undefined
   #wake: (() => void) | undefined
+  readonly #onWaiting = (err: string): Promise<void> => this.#transition('preparing', { err })
 
   constructor(record: TaskRecord, components: RunnerComponents) {
     this.#record = record
@@ -272,8 +274,7 @@ export class TaskRunner {
     await this.#components.runtimes.remove(this.#components.directories.path(this.id))
     this.observer?.onRemove?.()
     const { status, delayNs = 0, isDelayedFirst = false } = next
-    const { restarts } = next.task
-    const task = { ...this.task, ...withoutUndefined({ restarts }) }
+    const task = { ...this.task, ...withoutUndefined({ restarts: next.task.restarts }) }
     const { devices: _devices, ...kept } = this.#record
     this.#record = { ...kept, task, status, delayNs, isDelayedFirst }
     this.#startedMs = undefined
@@ -337,8 +338,7 @@ export class TaskRunner {
 
   async #untilDevicesPlugged(signal: AbortSignal): Promise<void> {
     if (this.#devices === undefined) return
-    const onWaiting = (err: string): Promise<void> => this.#transition('preparing', { err })
-    const devices = await this.#devices.untilPlugged(onWaiting, signal)
+    const devices = await this.#devices.untilPlugged(this.#onWaiting, signal)
     this.#record = { ...this.#record, devices }
     if (this.status.err !== undefined) await this.#transition('preparing')
   }
@@ -364,11 +364,11 @@ export class TaskRunner {
     const { runtimes, clock } = this.#components
     for (let attempt = 1; ; attempt += 1) {
       try {
-        return await this.#components.plan(this.#record, signal)
+        return await this.#components.plan(this.#record, { signal, onWaiting: this.#onWaiting })
       } catch (error) {
         const delayMs = planRetryDelayMs(runtimes, this.#record, { error, attempt })
         if (delayMs === undefined) throw error
-        await this.#transition('preparing', { err: errorText(error) })
+        await this.#onWaiting(errorText(error))
         await delay(clock, delayMs, signal)
       }
     }

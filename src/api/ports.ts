@@ -326,6 +326,8 @@ export interface ApiComponents {
    * omitted, tasks can be stopped only through their services.
    */
   readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
+  /** Describes the SPIFFE certificates that this node lacks or cannot renew. */
+  identityProblems?(): readonly string[] | undefined
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems?(): readonly string[]
   /** Returns those problems without the notes about paths that work but are slow. */

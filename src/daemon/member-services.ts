@@ -50,6 +50,7 @@ import { networkPolicyHook } from './adapters/network/network-policy.ts'
 import type { RuleCount } from '../network/policy/policy-reconciler.ts'
 import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 import { LazyAuthority } from './adapters/lazy-authority.ts'
+import { LazyIdentities } from './adapters/lazy-identities.ts'
 import { LazyRefusals } from './adapters/lazy-refusals.ts'
 import { LazyTracer } from './adapters/lazy-tracer.ts'
 import type { MemberHooks } from './member-hooks.ts'
@@ -94,6 +95,7 @@ export class MemberServices implements AttachedServices {
   readonly logs: SwarmLogReader
   readonly tracer: LazyTracer
   readonly authority: LazyAuthority
+  readonly identities: LazyIdentities
   readonly refusals: LazyRefusals
   readonly #admission: AdmissionHook
   readonly #logServer: LogServer
@@ -122,6 +124,10 @@ export class MemberServices implements AttachedServices {
     const credentialsOf = (task: Task) => decodeRegistryAuth(member.credentialsOf(task) ?? '')
     const checks = { ...components, store, refusals: this.refusals, credentialsOf }
     this.#admission = new AdmissionHook(checks, dataDirectory)
+    this.identities = new LazyIdentities(
+      { ...shared, authority: this.authority, getAgent: () => this.agent, dataDirectory },
+      member,
+    )
     this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
@@ -178,6 +184,7 @@ export class MemberServices implements AttachedServices {
             refusals: this.refusals,
             policy: () => this.#network?.policy,
           }),
+          this.identities,
         ],
         observe: (readTask) => observeTask({ ...components, store }, readTask),
         checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
@@ -227,6 +234,7 @@ export class MemberServices implements AttachedServices {
       services.#network = await services.#startNetwork()
       await services.agent.start()
       services.#network.startServing()
+      await services.identities.resume()
       services.#imageReplicator.start()
       const { clock, random, log, kernel, overlays, localNetworks } = components
       const { nodeId, store, proposer } = member
@@ -270,8 +278,10 @@ export class MemberServices implements AttachedServices {
     await this.tracer.close()
     await this.authority.close()
     // Stop the agent first, so that no task starts without its network. A stopping agent forgets
-    // its tasks, which must not remove their rules.
-    if (!options.purge) await Promise.all([this.#network?.policy?.stop(), this.agent.stop()])
+    // its tasks, which must not remove their rules or identities.
+    if (!options.purge) {
+      await Promise.all([this.#network?.policy?.stop(), this.identities.close(), this.agent.stop()])
+    }
     await overlays.stop()
     if (options.purge) await localNetworks.leaveSwarm()
     const [clients = { open: 0, cut: 0 }, nodes] = await Promise.all([
@@ -283,6 +293,7 @@ export class MemberServices implements AttachedServices {
     }
     if (options.purge) {
       await this.agent.removeAll()
+      await this.identities.close()
       await kernel.leaveOrWarn()
     }
     this.#drainBarrier.close()

@@ -15,6 +15,7 @@ import type { MissingPrerequisite, ConditionalTest } from '../../base/testing/ne
 import type { RestartPolicy, TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import type { ContractSupport } from '../partition/partition-contracts.ts'
+import type { TaskHook } from '../task-hooks.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import {
   runtimesOf,
@@ -40,6 +41,8 @@ export class AgentSuite {
   readonly #addressPrefix: string
   /** The distinct executors of the requested kinds, in order. Empty if tasks cannot run here. */
   readonly executors: Executor[] = []
+  /** The hooks of all agents that this suite starts. */
+  readonly taskHooks: TaskHook[] = []
   readonly #missingPrerequisite: MissingPrerequisite | undefined = firstMissing('busybox')
   #nextHost = 10
 
@@ -117,6 +120,7 @@ export class AgentSuite {
       store: cluster.store,
       proposer: cluster,
       images,
+      taskHooks: this.taskHooks,
       runtimes: runtimesOf(executor, dataDirectory),
     }
     const agent = new Agent({ ...components, contracts }, { nodeId: this.nodeId, dataDirectory })

@@ -1,6 +1,7 @@
 /** Refuses WebAssembly services whose tasks could never run. */
 import { SwarmError } from '../../base/errors.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
+import { IDENTITY_LABEL } from '../../store/specs/run-options.ts'
 import { CONFIG_UPDATE_LABEL, configSignal } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import {
@@ -31,6 +32,9 @@ export function assertValidWasmService(spec: ServiceSpec): void {
     )
   }
   if ((endpoint?.Ports ?? []).length > 0) refuse(`${NO_SOCKETS}; remove its published ports`)
+  if (template.RunOptions?.identity !== undefined) {
+    refuse(`${NO_SOCKETS}, so they cannot use the Workload API; remove the label ${IDENTITY_LABEL}`)
+  }
   if (template.ContainerSpec.Healthcheck?.Test?.[0]?.startsWith('CMD') === true) {
     refuse(`${NO_SOCKETS} or run other programs; remove its health check`)
   }

@@ -324,6 +324,13 @@ function settingWarnings({
   ]
 }
 
+function subsystemWarnings(components: ApiComponents): string[] {
+  return [
+    ...(components.identityProblems?.() ?? []),
+    ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),
+  ]
+}
+
 function warnings(components: ApiComponents): string[] | null {
   const description = components.describe()
   const { executor } = description
@@ -340,7 +347,7 @@ function warnings(components: ApiComponents): string[] | null {
     ...tpmWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),
-    ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),
+    ...subsystemWarnings(components),
   ].map((text) => `WARNING: ${text}`)
   const all = [
     ...(store !== undefined && countManagers(store) === 2 ? [TWO_MANAGERS_WARNING] : []),

@@ -48,6 +48,7 @@ const PROBES = {
   promtool: () => commandError('promtool', '--version'),
   alertmanager: () => commandError('prometheus-alertmanager', '--version'),
   cosign: () => commandError('cosign', 'version'),
+  grpcurl: () => commandError('grpcurl', '-version'),
   traefik: () => commandError('traefik', 'version'),
   swtpm: () => commandError('sh', '-c', 'swtpm --version && tpm2_create --version'),
   chromium: () => commandError('chromium', '--version'),

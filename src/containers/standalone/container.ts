@@ -429,7 +429,7 @@ export class StandaloneContainer {
         write: (record) => this.#save(record),
         delete: () => Promise.resolve(),
       },
-      plan: (record, signal) =>
+      plan: (record, { signal }) =>
         this.#changes.run(() => this.#components.plan(this.#definition, record, signal)),
       observe: () => this.events.whileRunning,
       onStopRequested: () => {},

@@ -12,7 +12,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeLabelProblem } from '../../store/specs/node-labels.ts'
 import { REPLICAS_MAX } from '../../store/specs/replicas.ts'
-import { IDENTITY_LABEL } from '../../store/specs/run-options.ts'
+import { IDENTITY_LABEL, socketMountProblem } from '../../store/specs/run-options.ts'
 import { identityPathProblem } from '../../store/specs/spiffe-id.ts'
 import { invalidLabels, labelProblem } from '../../store/specs/service-labels.ts'
 import type { ClusterSpec, NodeSpec, ServiceSpec } from '../../store/specs/spec.ts'
@@ -335,6 +335,7 @@ function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: Servic
     labelProblem(spec.Labels ?? {}, current?.Labels) ??
     contractProblem(spec) ??
     (spec.Labels?.[IDENTITY_LABEL] === 'on' ? identityPathProblem(spec) : undefined) ??
+    socketMountProblem(spec) ??
     scheduleProblem(spec, current) ??
     portAddressProblem(store, spec) ??
     (isParsed ? autoscaleProblem(spec) : undefined)

@@ -1,4 +1,4 @@
-/** The scheduler's rules for tasks that have devices or are privileged. */
+/** The scheduler's rules for tasks that have devices, privileges or a Workload API socket. */
 import { pluralise } from '../../base/wording.ts'
 import {
   devicesText,

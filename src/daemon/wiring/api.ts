@@ -127,6 +127,7 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     isOffline: options.offline === true,
     pullPolicy: images.pullPolicy,
     localNetworks,
+    identityProblems: () => swarm.attachment?.identities.problems(),
     networkProblems,
     networkFaults: () => networkProblems().filter((problem) => !isSlowPathNote(problem)),
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),

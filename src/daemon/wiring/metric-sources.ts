@@ -18,6 +18,7 @@ export function createScraper(
     member: () => swarm.member,
     balancer: async () => await swarm.attachment?.balancerReport(),
     ruleCounts: async () => await swarm.attachment?.ruleCounts(),
+    certificates: () => swarm.attachment?.identities.certificates(),
     imageTransfers: () => ({
       fromPeersBytes: engine.imagePeers.traffic.receivedBytes,
       toPeersBytes: engine.imagePeers.traffic.sentBytes,

@@ -11,6 +11,7 @@ import type { SwarmMember } from '../../cluster/member.ts'
 import type { Traffic } from '../../host/host-usage.ts'
 import type { BalancerReport } from '../../network/balancer-report.ts'
 import type { RuleCount } from '../../network/policy/policy-reconciler.ts'
+import type { CertificateReport } from '../../spiffe/workload/node-identities.ts'
 import type { EventCounts } from '../event-counts.ts'
 
 export interface MetricSources {
@@ -23,6 +24,8 @@ export interface MetricSources {
   /** Returns undefined on a node without a data plane. */
   ruleCounts(): Promise<readonly RuleCount[] | undefined>
   imageTransfers(): ImageTransfers
+  /** Returns the state of the node's SPIFFE certificates, or undefined outside a swarm. */
+  certificates(): readonly CertificateReport[] | undefined
   /** Returns the traffic of the host's interfaces, which is read once per scrape. */
   hostTraffic(): ReadonlyMap<string, Traffic>
 }

@@ -10,6 +10,7 @@ import { sample } from './collector.ts'
 import type { Collector, MetricDescription, MetricSources } from './collector.ts'
 import { containerMetrics } from './container-metrics.ts'
 import { daemonMetrics } from './daemon-metrics.ts'
+import { identityMetrics } from './identity-metrics.ts'
 import { imageMetrics } from './image-metrics.ts'
 import { linkMetrics } from './link-metrics.ts'
 import { fileSystemMetrics, machineMetrics } from './machine-metrics.ts'
@@ -32,6 +33,7 @@ const COLLECTORS: readonly Collector[] = [
   raftMetrics,
   linkMetrics,
   imageMetrics,
+  identityMetrics,
   balancerMetrics,
   networkPolicyMetrics,
 ]

@@ -17,6 +17,9 @@ export const HEALTH_LOG_FILE = 'health.json'
 /** Names the runtime of a task that does not use the built-in one; see `classes/runtimes.ts`. */
 export const RUNTIME_FILE = 'runtime.json'
 
+/** Holds the task's socket. `spiffe/workload/` creates it before the task is prepared. */
+export const WORKLOAD_API_DIRECTORY = 'workload-api'
+
 /**
  * The record files, which are always kept. The list includes the temporary file, because renaming
  * or updating the container may write a new record at any time.
@@ -27,6 +30,7 @@ const RECORD_FILES = [
   'state.json',
   'task.json',
   RUNTIME_FILE,
+  WORKLOAD_API_DIRECTORY,
 ]
 const STANDALONE_FILES = [
   'upper',

@@ -3,6 +3,7 @@
  * labels. The API parses the labels into the task template, so a change rolls out and rolls back
  * like any other, and a node can restart a task without its service.
  */
+import { posix } from 'node:path'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { deviceOptions } from './device-options.ts'
 import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
@@ -14,6 +15,9 @@ export const RUNTIME_LABEL = 'skein.runtime'
 
 /** With the value `on`, the service's tasks get a SPIFFE identity through the Workload API. */
 export const IDENTITY_LABEL = 'skein.identity'
+
+/** Where such a task finds the directory with its socket. */
+export const WORKLOAD_API_MOUNT = '/run/spiffe'
 
 export const RUNTIME_NAME_FORM = 'the name of a runtime in lower case, such as "containerd"'
 
@@ -33,6 +37,18 @@ export function withRunOptions(spec: ServiceSpec, isSupported: boolean): Service
   const options = isSupported ? withoutUndefined({ ...parseRunOptions(labels), identity }) : {}
   const isEmpty = Object.keys(options).length === 0
   return { ...spec, TaskTemplate: isEmpty ? template : { ...template, RunOptions: options } }
+}
+
+/** Returns the problem if a mount, secret or config would be in the directory of the socket. */
+export function socketMountProblem({ TaskTemplate: template }: ServiceSpec): string | undefined {
+  if (template.RunOptions?.identity === undefined) return undefined
+  const { Mounts = [], Secrets = [], Configs = [] } = template.ContainerSpec
+  const target = [
+    ...Mounts.map(({ Target }) => Target),
+    ...[...Secrets, ...Configs].map(({ File }) => File?.Name ?? ''),
+  ].find((path) => posix.normalize(`${path}/`).startsWith(`${WORKLOAD_API_MOUNT}/`))
+  if (target === undefined) return undefined
+  return `the target ${target} is reserved for the Workload API (${IDENTITY_LABEL}=on); use another path`
 }
 
 /** Skips invalid values, which only a release that did not know the label can have stored. */

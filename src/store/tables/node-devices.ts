@@ -14,22 +14,26 @@ export function missingDevices(spec: Selection, { devices = [] }: NodeDescriptio
   return devicePaths(spec).filter((path) => !devices.includes(path))
 }
 
-/** Whether the task is privileged, or has devices or device cgroup rules. */
+/** Whether the task is privileged, or has devices, device cgroup rules or a Workload API socket. */
 export function needsHostAccess({ RunOptions: options = {} }: Selection): boolean {
-  return options.isPrivileged === true || (options.devices ?? options.deviceRules) !== undefined
+  const { isPrivileged, devices, deviceRules, identity } = options
+  return isPrivileged === true || (devices ?? deviceRules ?? identity) !== undefined
 }
 
 /**
- * Whether a runtime can give a task devices and privileges. A plain process has no /dev of its own,
- * and a sandbox has its own kernel.
+ * Whether a runtime can give a task devices, privileges and a socket of its own. A plain process
+ * has no /dev of its own and reaches other tasks' files through /proc. A sandbox has its own
+ * kernel.
  */
 export function offersHostAccess({ isolation }: Pick<RuntimeReport, 'isolation'>): boolean {
   return isolation === 'container'
 }
 
 /** Completes the sentence "the runtime cannot …" for a task that needs host access. */
-export function hostAccessText({ RunOptions: options }: Selection): string {
-  return options?.isPrivileged === true ? 'run privileged tasks' : 'pass devices to tasks'
+export function hostAccessText({ RunOptions: options = {} }: Selection): string {
+  if (options.isPrivileged === true) return 'run privileged tasks'
+  const hasDevices = (options.devices ?? options.deviceRules) !== undefined
+  return hasDevices ? 'pass devices to tasks' : 'give tasks a private Workload API socket'
 }
 
 /** Returns `device A` or `devices A, B`. */

@@ -1,0 +1,28 @@
+/** Follows the mutual TLS guide with the real Traefik. */
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
+import { TestHosts } from '../harness/hosts.ts'
+import { importTraefik } from '../harness/traefik.ts'
+import { loadNodeImage } from '../harness/workload-api.ts'
+
+const GUIDE = 'mutual-tls.md'
+const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox', 'traefik')
+
+guideTest('the mutual TLS guide works as typed', async (t) => {
+  using hosts = new TestHosts('mtls', '198.51.100', MACHINES.length)
+  await using cluster = new GuideCluster(hosts)
+  await cluster.follow('first-swarm.md')
+  await cluster.follow(GUIDE, 'Before you begin')
+  await Promise.all([importTraefik(cluster), loadNodeImage(cluster.node(1), cluster.directory)])
+  for (const step of ['1.', '2.', '3.']) await cluster.follow(GUIDE, step)
+  const pids = cluster.containerPids()
+  await cluster.follow(GUIDE, '4.')
+
+  t.deepEqual(cluster.containerPids(), pids)
+  t.deepEqual(cluster.outputs('--retry-all-errors http://198.51.100.1:808').slice(-3), [
+    'hello spiffe://example.org/shop/gateway\n',
+    'refused spiffe://example.org/shop/reports\n',
+    'hello spiffe://example.org/shop/gateway\n',
+  ])
+  t.regex(cluster.outputs('--head')[0] ?? '', /^HTTP\/1.1 500 /)
+})

@@ -1,0 +1,17 @@
+import { collector, gauge, sample, seconds } from './collector.ts'
+import type { MetricSources } from './collector.ts'
+
+export const identityMetrics = collector(
+  'identities',
+  (sources: MetricSources) => sources.certificates(),
+  [
+    gauge(
+      'skein_identity_valid',
+      '1 if the node has a certificate that has not expired and whose root is trusted, otherwise 0.',
+      (reports) => reports.map(({ path, isValid }) => sample({ path }, Number(isValid))),
+    ),
+    gauge('skein_identity_expiry_time_seconds', 'When the certificate expires.', (reports) =>
+      reports.map(({ path, expiryMs }) => sample({ path }, seconds(expiryMs, 1e3))),
+    ),
+  ],
+)
