@@ -1,7 +1,13 @@
 /** Tests `skein audit` against a real socket and a real store. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
 import test from 'ava'
+import type { AuditEventJson } from '../api/swarm/audit-text.ts'
 import { send } from '../api/testing/client.ts'
-import { manager, skein } from './testing/skein.ts'
+import { REFUSAL_EVENTS_MAX } from '../store/audit/audit-event.ts'
+import { violationAction } from '../store/testing/fixtures.ts'
+import { SKEIN, manager, runInProcess, skein } from './testing/skein.ts'
 
 test('skein audit shows who changed what, on which node and with which command', async (t) => {
   let user = 'ann'
@@ -46,4 +52,57 @@ test('skein audit shows who changed what, on which node and with which command',
   t.is((await auditedCommands('--since', '10m')).length, 3)
   t.is((await auditedCommands('--until', '10m')).length, 0)
   t.regex((await skein(fixture, 'audit', '--filter', 'who=ann')).err, /Invalid filter 'who'/)
+})
+
+function parseLines(text: string): readonly AuditEventJson[] {
+  return text
+    .split('\n')
+    .filter(Boolean)
+    .map((line) => JSON.parse(line) as AuditEventJson)
+}
+
+test('--after continues exactly after an event, and marks the events that were lost', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const { nodeId } = fixture.swarm.status()
+  const audit = (...args: readonly string[]) =>
+    runInProcess(['audit', ...args], { SKEIN_HOST: `unix://${fixture.socketPath}` })
+  const refuse = async (name: string): Promise<number> =>
+    (await fixture.swarm.proposer.propose([violationAction(nodeId, name)])).index
+  const [a, b, c] = [await refuse('a'), await refuse('b'), await refuse('c')]
+  const after = async (index: number) => parseLines((await audit('--json', `--after=${index}`)).out)
+  t.deepEqual(
+    (await after(a)).map(({ Index }) => Index),
+    [b, c],
+  )
+  t.deepEqual(await after(c), [])
+  const { out } = await audit('-f', 'type=refusal', '-f', 'rule=privileged', '-f', 'name=b')
+  t.regex(
+    out,
+    /CHANGE\n.* ann +goose +run +container b refused by privileged \(HostConfig.Privileged\)\n$/,
+  )
+
+  for (let count = 1; count < REFUSAL_EVENTS_MAX; count += 1) await refuse('filler')
+  t.like(await after(a), [{ Index: b, Lost: { After: a } }, { Index: c }])
+  t.like(await after(b), [{ Index: c, Lost: undefined }])
+  t.regex((await audit(`--after=${a}`, '-f', 'name=none')).err, /WARNING: .* no longer kept/)
+  t.regex((await audit('--after=1', '--tail=1')).err, /cannot be used together/)
+})
+
+test('--follow prints new events, and says how to continue when the daemon stops', async (t) => {
+  const fixture = await manager()
+  const { proposer } = fixture.swarm
+  await proposer.propose([violationAction('n1', 'old')])
+  const child = spawn(SKEIN, ['-H', `unix://${fixture.socketPath}`, 'audit', '--follow', '--json'])
+  t.teardown(() => child.kill())
+  const ended = Promise.all([once(child, 'exit'), child.stderr.toArray()])
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()
+  const next = async () => parseLines(String((await lines.next()).value))
+  t.like(await next(), [{ Violation: { Name: 'old' } }])
+  const { index } = await proposer.propose([violationAction('n1', 'new')])
+  t.like(await next(), [{ Index: index, Violation: { Name: 'new' } }])
+  await fixture.close()
+  const [[exitCode], errors] = await ended
+  t.is(exitCode, 1)
+  t.regex(errors.join(''), new RegExp(`stream ended.*use --after ${index}\n`))
 })

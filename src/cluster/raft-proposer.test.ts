@@ -6,16 +6,27 @@ import type { Mesh } from '../mesh/ports.ts'
 import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import { decodeTransaction, encodeTransaction, readFormatByte } from '../store/codec.ts'
 import { fields, identifier } from '../store/transactions/shape.ts'
+import { LATEST_FORMAT } from '../store/format.ts'
+import { POLICY_ID } from '../store/tables/policy.ts'
 import { Store } from '../store/store.ts'
 import type { StoredObject, TableDefinition } from '../store/table-definition.ts'
 import { TABLES } from '../store/tables.ts'
 import type { TableName } from '../store/tables.ts'
-import { FIXTURE_TIME, clusterDraft, nodeDraft } from '../store/testing/fixtures.ts'
+import {
+  FIXTURE_TIME,
+  clusterDraft,
+  nodeDraft,
+  violationAction,
+} from '../store/testing/fixtures.ts'
 import type { Action, TransactionResult } from '../store/transactions/transaction.ts'
 import { raiseFormat } from './upgrade/format-switch.ts'
 import { PROPOSE_TIMEOUT_MS } from './limits.ts'
 import { RaftProposer, type ProposerRaft } from './raft-proposer.ts'
-import { REPORT_BURST_BYTES, REPORT_BYTES_PER_SECOND } from './roles/report-rate.ts'
+import {
+  REPORT_BURST_BYTES,
+  REPORT_BYTES_PER_SECOND,
+  VIOLATION_REPORTS,
+} from './roles/report-rate.ts'
 
 /** A table that requires format 2. */
 const lamps: TableDefinition<StoredObject> = {
@@ -302,4 +313,26 @@ test('a worker that floods the leader is rate-limited without affecting other wo
   await node.clock.advance(10_000)
   const refilled = (10 * REPORT_BYTES_PER_SECOND) / 60_400
   t.true(Math.abs((await countAccepted('busy', 200)) - refilled) <= 1)
+})
+
+test('a worker may report policy violations only for itself, and only at a low rate', async (t) => {
+  const node = new TestNode('a')
+  await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
+  await node.proposer.propose([createNode('w'), createNode('x')])
+  await node.proposer.propose([raiseFormat('cluster')])
+  let requests = 0
+  const forward = async (from: string, action: Action): Promise<unknown> => {
+    const transaction = { requestId: `r${(requests += 1)}`, at: FIXTURE_TIME, actions: [action] }
+    return await node.handler?.(encodeTransaction(transaction, { format: LATEST_FORMAT }), from)
+  }
+  await t.throwsAsync(forward('w', violationAction('x')), { code: 'PERMISSION_DENIED' })
+  await t.throwsAsync(forward('w', violationAction('w', 'n'.repeat(500))), { message: /too long/ })
+  const removal = { type: 'remove', table: 'policies', id: POLICY_ID } as const
+  await t.throwsAsync(forward('w', removal), { code: 'PERMISSION_DENIED' })
+  for (let count = 0; count < VIOLATION_REPORTS.burst; count += 1) {
+    await forward('w', violationAction('w'))
+  }
+  await t.throwsAsync(forward('w', violationAction('w')), { code: 'RESOURCE_EXHAUSTED' })
+  t.like(await forward('x', violationAction('x')), { ok: true })
+  t.is(node.store.audit().length, VIOLATION_REPORTS.burst + 1)
 })

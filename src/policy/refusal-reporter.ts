@@ -14,15 +14,13 @@ import { LatestTask } from '../base/latest-task.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
+import { TokenBuckets } from '../base/token-buckets.ts'
 import { truncate } from '../base/wording.ts'
 import {
   REPORTED_RULES_MAX,
   REPORT_NAME_MAX,
+  REPORT_RATE,
   REPORT_REASON_MAX,
-} from '../store/audit/violation-report.ts'
-import {
-  REPORT_BURST,
-  REPORT_INTERVAL_MS,
   violationReport,
 } from '../store/audit/violation-report.ts'
 import type { ViolationReport } from '../store/audit/violation-report.ts'
@@ -68,13 +66,13 @@ export class RefusalReporter implements Refusals {
   readonly #loop: RetryLoop
   readonly #saving: LatestTask<readonly Unsent[]>
   readonly #closed = new AbortController()
+  readonly #rate: TokenBuckets
   #dropped = 0
-  /** The monotonic time at which the rate limit allows a full burst again. */
-  #refilledAtMs = 0
 
   private constructor(components: ReporterComponents, nodeId: string, path: string) {
     this.#components = components
     this.#nodeId = nodeId
+    this.#rate = new TokenBuckets(components.clock, REPORT_RATE)
     this.#loop = new RetryLoop(components, BACKOFF, {
       isNeeded: () => this.#queue.length > 0,
       attempt: (failures) => this.#send(failures),
@@ -114,7 +112,7 @@ export class RefusalReporter implements Refusals {
     }
   }
 
-  /** Saves the unsent reports and the counted repeats for the next daemon. */
+  /** Saves the unsent reports and the counts for the next daemon. */
   async close(): Promise<void> {
     this.#loop.stop()
     this.#closed.abort()
@@ -122,6 +120,12 @@ export class RefusalReporter implements Refusals {
     for (const { repeats, timer } of this.#tracked.values()) {
       timer?.cancel()
       if (repeats !== undefined && this.#queue.length < TRACKED_MAX) this.#enqueue(repeats)
+    }
+    const last = this.#queue.pop()
+    if (last !== undefined) {
+      const dropped = last.report.dropped + this.#dropped
+      this.#queue.push({ ...last, report: { ...last.report, dropped } })
+      this.#saving.request(this.#queue)
     }
     await this.#saving.settled()
   }
@@ -152,7 +156,7 @@ export class RefusalReporter implements Refusals {
         await this.#pace()
         const { requestId } = next
         const dropped = this.#dropped
-        const report = { ...next.report, dropped }
+        const report = { ...next.report, dropped: next.report.dropped + dropped }
         const action = { type: 'reportViolation', nodeId: this.#nodeId, report } as const
         await proposer.propose([action], { requestId, signal })
         this.#dropped -= dropped
@@ -168,11 +172,11 @@ export class RefusalReporter implements Refusals {
 
   /** Waits until the rate limit allows another report. */
   async #pace(): Promise<void> {
-    const { clock } = this.#components
-    const nowMs = clock.monotonicMs()
-    this.#refilledAtMs = Math.max(this.#refilledAtMs, nowMs) + REPORT_INTERVAL_MS
-    const waitMs = this.#refilledAtMs - nowMs - REPORT_BURST * REPORT_INTERVAL_MS
-    if (waitMs > 0) await delay(clock, waitMs, this.#closed.signal)
+    for (;;) {
+      const seconds = this.#rate.take(this.#nodeId)
+      if (seconds === 0) return
+      await delay(this.#components.clock, seconds * 1000, this.#closed.signal)
+    }
   }
 
   #openWindow(key: string): void {

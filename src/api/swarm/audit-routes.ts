@@ -1,4 +1,5 @@
-/** `GET /skein/audit`, a Skein extension: lists who changed what, oldest first. */
+/** `/skein/audit`, a Skein extension: lists or streams who changed what, oldest first. */
+import { SwarmError } from '../../base/errors.ts'
 import type { AuditEvent, AuditedChange } from '../../store/audit/audit-event.ts'
 import type { ViolationReport } from '../../store/audit/violation-report.ts'
 import { shortName } from '../images/image-json.ts'
@@ -7,14 +8,19 @@ import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
-import { timeParameter } from '../http/request.ts'
+import { flag, timeParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { scalingJson } from '../services/scaling-json.ts'
-import type { ViolationJson } from './audit-text.ts'
+import { followRecords, recordsAfter, requireIndex } from './audit-stream.ts'
+import type { LostEvents } from './audit-stream.ts'
+import type { AuditEventJson, ViolationJson } from './audit-text.ts'
 
-const AUDIT_FILTERS = ['user', 'node', 'command', 'type', 'name'] as const
+const AUDIT_FILTERS = ['user', 'node', 'command', 'type', 'name', 'rule'] as const
+
+/** The values of the `type` filter that select violations of the policy. */
+const VIOLATION_TYPES = { refused: 'refusal', warned: 'warning' } as const
 
 /** User-facing names of tables and fields. */
 const DISPLAY_NAMES: Readonly<Record<string, string>> = {
@@ -31,23 +37,70 @@ const DISPLAY_NAMES: Readonly<Record<string, string>> = {
 }
 
 export function auditRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/audit', 'read', (request) => list(components, request))]
+  return [
+    route('GET', '/skein/audit', 'read', (request) => list(components, request)),
+    route('GET', '/skein/audit/stream', 'read', (request) => stream(components, request)),
+  ]
 }
 
 function list(components: ApiComponents, request: ApiRequest): Reply {
+  const found = requireManager(components).store.audit().filter(parseSelection(request))
+  return json(tailOf(found, request).map(eventJson))
+}
+
+/** Writes one event per line. Lost events are reported whatever the filters are. */
+async function stream(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
+  const isSelected = parseSelection(request)
+  const after = parseAfter(request)
+  if (after !== undefined) await requireIndex(components, after, request.signal)
+  const log = store.audit()
+  const stored =
+    after === undefined ? tailOf(log.filter(isSelected), request) : recordsAfter(log, after)
+  const position = { store, after: Math.max(after ?? 0, log.at(-1)?.index ?? 0) }
+  const live = flag(request, 'follow') ? followRecords(components, position, request.signal) : []
+  /** @yields the stored records, and then the new ones */
+  async function* lines(): AsyncGenerator<string> {
+    for (const records of [stored, live]) {
+      for await (const record of records) {
+        if ('through' in record) yield `${JSON.stringify(lostJson(record))}\n`
+        else if (isSelected(record)) yield `${JSON.stringify(eventJson(record))}\n`
+      }
+    }
+  }
+  return { type: 'stream', status: 200, contentType: 'application/x-ndjson', chunks: lines() }
+}
+
+function parseAfter({ query }: ApiRequest): number | undefined {
+  const text = query.get('after')
+  if (text === null) return undefined
+  if (query.has('tail')) {
+    throw new SwarmError('INVALID_ARGUMENT', 'after and tail cannot be used together')
+  }
+  if (/^\d{1,15}$/.test(text)) return Number(text)
+  throw new SwarmError('INVALID_ARGUMENT', `after: "${text}" is not the index of an event`)
+}
+
+function parseSelection(request: ApiRequest): (event: AuditEvent) => boolean {
   const filters = Filters.parse(request.query, AUDIT_FILTERS)
   const since = timeParameter(request, 'since') ?? 0
   const until = timeParameter(request, 'until') ?? Number.POSITIVE_INFINITY
-  const tail = request.query.get('tail') ?? ''
-  const found = store.audit().filter((event) => {
-    const ms = Date.parse(event.at)
+  return (event) => {
+    // A node's wrong clock must not hide its events.
+    const ms = Math.max(0, Date.parse(event.at) || 0)
     return ms >= since && ms <= until && matches(event, filters)
-  })
-  const selected = /^\d+$/.test(tail)
-    ? found.slice(Math.max(0, found.length - Number(tail)))
-    : found
-  return json(selected.map(eventJson))
+  }
+}
+
+function tailOf(events: readonly AuditEvent[], { query }: ApiRequest): readonly AuditEvent[] {
+  const tail = query.get('tail') ?? ''
+  return /^\d+$/.test(tail) ? events.slice(Math.max(0, events.length - Number(tail))) : events
+}
+
+/** The record has the index of the last lost event, so a reader can resume after it. */
+function lostJson({ after, through, next }: LostEvents): AuditEventJson {
+  const blank = { User: '', NodeID: '', Node: '', Command: '', Changes: [], More: 0 }
+  return { Index: through, Time: next.at, ...blank, Lost: { After: after } }
 }
 
 /**
@@ -55,13 +108,19 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
  * `root`.
  */
 function matches(event: AuditEvent, filters: Filters): boolean {
+  const { changes, violation } = event
+  const types = violation === undefined ? changes.map(typeOf) : [VIOLATION_TYPES[violation.outcome]]
   return (
     filters.some('user', (user) => event.user.split(' as ').includes(user)) &&
     filters.prefix('node', event.nodeId, event.nodeName) &&
     filters.prefix('command', event.command) &&
-    filters.some('type', (type) => event.changes.some((change) => typeOf(change) === type)) &&
-    filters.some('name', (name) =>
-      event.changes.some((change) => nameOf(change) === name || change.id.startsWith(name)),
+    filters.some('type', (type) => types.includes(type)) &&
+    filters.some('rule', (name) => violation?.rules.some(({ rule }) => rule === name) === true) &&
+    filters.some(
+      'name',
+      (name) =>
+        violation?.name === name ||
+        changes.some((change) => nameOf(change) === name || change.id.startsWith(name)),
     )
   )
 }

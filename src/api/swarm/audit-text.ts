@@ -18,6 +18,8 @@ export interface AuditEventJson {
   readonly More: number
   readonly Scaling?: ScalingJson
   readonly Violation?: ViolationJson
+  /** Marks a gap in a stream: the events after `After`, up to `Index`, are no longer kept. */
+  readonly Lost?: { readonly After: number }
 }
 
 /** A workload that violated the policy. */
@@ -52,7 +54,11 @@ export function changeText({
   More: more,
   Scaling: scaling,
   Violation: violation,
+  Lost: lost,
+  Index: index,
 }: AuditEventJson): string {
+  if (lost !== undefined)
+    return `events from index ${lost.After + 1} to ${index} are no longer kept`
   if (violation !== undefined) return violationText(violation)
   if (scaling !== undefined) {
     const { From, To, Reason } = scaling

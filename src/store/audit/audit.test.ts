@@ -1,6 +1,6 @@
 /** Tests how replicas create and keep audit events. */
 import test from 'ava'
-import { AUDIT_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
+import { AUDIT_EVENTS_MAX, REFUSAL_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
 import { encodeTransaction } from '../codec.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import {
@@ -9,6 +9,7 @@ import {
   serviceDraft,
   serviceSpec,
   taskDraft,
+  violationAction,
 } from '../testing/fixtures.ts'
 import { AT, Replica, snapshotBytes, chunked, create, assertRejected } from '../testing/replica.ts'
 import type { Action, TransactionResult } from '../transactions/transaction.ts'
@@ -171,6 +172,27 @@ test("scaling decisions displace neither users' events nor those of a quieter se
   t.is(events.length, byUsers.length + SCALING_EVENTS_MAX)
   t.like(events, [...byUsers, { changes: [{ name: 'quiet' }] }])
   t.is(events.at(-1)?.scaling?.from, AUDIT_EVENTS_MAX)
+  const restored = new StoreStateMachine()
+  await restored.restore(chunked(await snapshotBytes(replica.machine), 10_000), replica.store.index)
+  t.deepEqual(restored.store.audit(), events)
+})
+
+test("refusals displace neither users' events nor those of a quieter node", async (t) => {
+  const replica = new AuditingReplica()
+  replica.raise()
+  const format = 3
+  replica.request([{ type: 'raiseFormat', cluster: 'cluster', format, release: '0.3.0' }], {
+    format,
+  })
+  const byUsers = replica.store.audit()
+  replica.request([violationAction('quiet')], { format })
+  for (let count = 0; count < REFUSAL_EVENTS_MAX + 10; count += 1) {
+    replica.request([violationAction('n1')], { format })
+  }
+  const events = replica.store.audit()
+  t.is(events.length, byUsers.length + REFUSAL_EVENTS_MAX)
+  t.like(events, [...byUsers, { nodeId: 'quiet', previous: byUsers.at(-1)?.index }])
+  t.false('previous' in (byUsers[0] ?? {}), 'events of format 2 keep their shape')
   const restored = new StoreStateMachine()
   await restored.restore(chunked(await snapshotBytes(replica.machine), 10_000), replica.store.index)
   t.deepEqual(restored.store.audit(), events)

@@ -9,9 +9,8 @@ export const REPORTED_RULES_MAX = 5
 export const REPORT_NAME_MAX = 120
 export const REPORT_REASON_MAX = 240
 
-/** A node may send this many reports at once, and then one per interval. */
-export const REPORT_BURST = 30
-export const REPORT_INTERVAL_MS = 10_000
+/** A node may send 30 reports at once, and then one every 10 seconds. */
+export const REPORT_RATE = { burst: 30, perSecond: 0.1 } as const
 
 export interface ViolationReport {
   /** RFC 3339 time from the node's clock. A node that was cut off reports much later. */

@@ -9,7 +9,13 @@ import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
 import type { ServiceSpec, TaskSpec } from '../specs/spec.ts'
 import type { Store } from '../store.ts'
-import type { Action, Draft, Transaction, TransactionResult } from '../transactions/transaction.ts'
+import type {
+  Action,
+  Draft,
+  ReportViolationAction,
+  Transaction,
+  TransactionResult,
+} from '../transactions/transaction.ts'
 
 /** A timestamp for drafts. No logic depends on it. */
 export const FIXTURE_TIME = '2026-01-01T00:00:00.000Z'
@@ -117,4 +123,12 @@ export function raiseFormat(store: Store): void {
   const { meta, ...rest } = cluster
   const object = { ...rest, format: 2 }
   writeTo(store, { type: 'update', table: 'cluster', object, version: meta.version })
+}
+
+/** A node's report that it refused the container `name`. */
+export function violationAction(nodeId: string, name = 'probe'): ReportViolationAction {
+  const rules = [{ rule: 'privileged', field: 'HostConfig.Privileged', reason: 'not allowed' }]
+  const who = { at: FIXTURE_TIME, user: 'ann', command: 'run' }
+  const what = { outcome: 'refused', kind: 'container', name, rules } as const
+  return { type: 'reportViolation', nodeId, report: { ...who, ...what, count: 1, dropped: 0 } }
 }

@@ -15,8 +15,8 @@ const COLUMNS: readonly Column<AuditEventJson>[] = [
   { title: 'Node', value: ({ Node, NodeID }) => Node || NodeID },
   {
     title: 'Command',
-    value: ({ Command }) => Command,
-    render: ({ Command }) => <code>{Command}</code>,
+    value: ({ Command }) => Command || '-',
+    render: ({ Command }) => <code>{Command || '-'}</code>,
   },
   { title: 'Change', value: changeText },
 ]
@@ -29,7 +29,7 @@ export function Audit(): JSX.Element {
   return (
     <TablePage
       title="Audit log"
-      subtitle="Who changed what, newest first. Values are left out, because they may be secret."
+      subtitle="Changes and policy refusals, newest first. Values are left out, as they may be secret."
       command="skein audit"
       managerOnly="The audit log"
       resource={resource}
