@@ -9,6 +9,7 @@ import type { LoggedEvent } from '../../base/event-log.ts'
 import type { Commit } from '../../store/view.ts'
 import type { ApiComponents, SwarmContext, SwarmControl } from '../ports.ts'
 import { replicaStatusReport } from '../problems/list-problems.ts'
+import { loadPolicyChecks } from '../problems/policy-problems.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ProblemSources } from '../problems/store-facts.ts'
 import { HEARTBEAT_MS } from './change-json.ts'
@@ -24,7 +25,8 @@ export const COALESCE_MS = 20
 /** Interval of the check for changes that are not commits, such as a new leader. */
 export const POLL_MS = 1_000
 
-export interface FeedComponents extends ProblemSources, Pick<ApiComponents, 'onCommit' | 'events'> {
+export interface FeedComponents
+  extends ProblemSources, Pick<ApiComponents, 'onCommit' | 'events' | 'log'> {
   readonly swarm: ProblemSources['swarm'] & Pick<SwarmControl, 'freshness'>
   context(): Pick<SwarmContext, 'store' | 'sealedStore'> | undefined
 }
@@ -146,6 +148,9 @@ class ChangeFeed implements Disposable {
 
   #poll(): void {
     this.#pollTimer = this.#components.clock.after(POLL_MS, () => this.#poll())
+    loadPolicyChecks(this.#components.context()?.store).catch((error: unknown) => {
+      this.#components.log.warn({ err: error }, 'cannot load the policy checks')
+    })
     // The leader and the state of the links are part of the nodes' summaries.
     this.#state.replica?.nodes.markAll()
     this.#refresh()

@@ -4,6 +4,7 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
+import { loadPolicyChecks } from '../problems/policy-problems.ts'
 import { changeStreams } from './change-feed.ts'
 
 export function changeRoutes(components: ApiComponents): readonly Route[] {
@@ -12,6 +13,7 @@ export function changeRoutes(components: ApiComponents): readonly Route[] {
   async function* lines(request: ApiRequest): AsyncGenerator<string> {
     const { caller, query, signal } = request
     const isStream = !query.has('stream') || flag(request, 'stream')
+    await loadPolicyChecks(components.context()?.store)
     for await (const frame of frames({ isReadOnly: caller?.access === 'read', signal })) {
       yield `${JSON.stringify(frame)}\n`
       if (!isStream && frame.HistoryFollows !== true) return

@@ -3,12 +3,15 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { PathError, formatPath } from '../../formats/value-path.ts'
 import { parsePolicy } from '../../policy/document/parse-policy.ts'
 import { policyDocument } from '../../policy/document/policy-document.ts'
+import { isTarget, serviceWorkload } from '../../policy/network/restrictions.ts'
+import { networkViolations } from '../../policy/network/violations.ts'
 import { changedRules } from '../../store/audit/policy-changes.ts'
 import type { RuleChange } from '../../store/audit/policy-changes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import type { Policy, PolicySpec } from '../../store/tables/policy.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -17,7 +20,11 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
-import type { PolicyChangeJson, PolicyJson } from './policy-json.ts'
+import { checkPolicy } from './policy-check.ts'
+import type { PolicyChangeJson, PolicyCheckJson, PolicyJson } from './policy-json.ts'
+
+/** A part number that `Writer.change` does not use, because it counts from 0. */
+const BARRIER_PART = -1
 
 export function policyRoutes(components: ApiComponents): readonly Route[] {
   return [
@@ -26,12 +33,25 @@ export function policyRoutes(components: ApiComponents): readonly Route[] {
       replace(components, request, await postedPolicy(request)),
     ),
     route('DELETE', '/skein/policy', 'change', (request) => replace(components, request)),
+    route('GET', '/skein/policy/check', 'read', (request) => checkCurrent(components, request)),
+    route('POST', '/skein/policy/check', 'change', (request) => checkPosted(components, request)),
   ]
 }
 
 function show(components: ApiComponents): Reply {
   const policy = requireManager(components).store.get('policies', POLICY_ID)
   return json({ Policy: policy ? policyDocument(policy.spec) : null } satisfies PolicyJson)
+}
+
+async function checkCurrent(components: ApiComponents, { signal }: ApiRequest): Promise<Reply> {
+  const policy = requireManager(components).store.get('policies', POLICY_ID)
+  if (policy !== undefined) return json(await checkPolicy(components, policy.spec, signal))
+  const Warnings = ['the swarm has no policy; to check a file, run: skein policy check FILE']
+  return json({ Violations: [], Warnings } satisfies PolicyCheckJson)
+}
+
+async function checkPosted(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  return json(await checkPolicy(components, await postedPolicy(request), request.signal))
 }
 
 async function postedPolicy(request: ApiRequest): Promise<PolicySpec> {
@@ -60,6 +80,7 @@ async function replace(
   const derive = (): readonly Action[] => {
     const current = store.get('policies', POLICY_ID)
     changes = changedRules(current?.spec, spec)
+    if (spec !== undefined) assertEnforceable(store, spec, changes)
     return changes.length === 0 ? [] : [writeAction(current, spec)]
   }
   await change(derive).catch(async (error: unknown) => {
@@ -68,11 +89,29 @@ async function replace(
     await change(derive)
   })
   const Changes = changes.map(({ rule, change: text }) => ({ Rule: rule, Change: text }))
-  return json({ Changes, Violations: [], Warnings: [] } satisfies PolicyChangeJson)
+  const found = spec && (await checkPolicy(components, spec, request.signal))
+  return json({ Changes, Violations: [], Warnings: [], ...found } satisfies PolicyChangeJson)
 }
 
-/** `change` numbers its transactions from 0. */
-const BARRIER_PART = -1
+/** @throws FAILED_PRECONDITION if a new or changed rule is for traffic that cannot be filtered */
+function assertEnforceable(
+  store: StoreView,
+  spec: PolicySpec,
+  changes: readonly RuleChange[],
+): void {
+  const changed = new Set(changes.map(({ rule }) => rule))
+  const rules = spec.network.filter(({ name }) => changed.has(`network.${name}`))
+  const problems = store.list('services').flatMap(({ spec: service }) =>
+    rules.flatMap((rule) =>
+      networkViolations(store, [rule], service)
+        .filter(({ mode }) => mode === 'enforce' || isTarget(rule, serviceWorkload(service)))
+        .map(({ reason }) => `network.${rule.name}: service "${service.Name}": ${reason}`),
+    ),
+  )
+  if (problems.length === 0) return
+  const message = ['the policy was not applied:', ...problems].join('\n')
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}
 
 function writeAction(current: Policy | undefined, spec: PolicySpec | undefined): Action {
   const table = 'policies'

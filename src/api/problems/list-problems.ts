@@ -1,6 +1,7 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
 import type { StoreView } from '../../store/view.ts'
 import { imageProblems } from './image-problems.ts'
+import { loadPolicyChecks, policyProblems } from './policy-problems.ts'
 import type { Problem } from './problem.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
 import { localReport, swarmReport, workerReport } from './status-report.ts'
@@ -13,22 +14,31 @@ import { trustProblems } from './trust-problems.ts'
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
 
 /** Returns the swarm's problems on a manager, and only the node's own on any other node. */
-export function listProblems(components: ProblemSources): Promise<readonly Problem[]> {
-  return Promise.resolve().then(() => statusReport(components).Problems)
+export async function listProblems(components: ProblemSources): Promise<readonly Problem[]> {
+  return (await statusReport(components)).Problems
 }
 
-export function statusReport(components: ProblemSources): StatusReport {
+export async function statusReport(components: ProblemSources): Promise<StatusReport> {
+  await loadPolicyChecks(components.context()?.store)
+  return currentReport(components)
+}
+
+function currentReport(components: ProblemSources): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
   if (store === undefined || !components.swarm.status().controlAvailable) return localReport(local)
   return swarmReport(local, swarmFacts(components, store), components.clock.wallMs())
 }
 
-/** Like {@link statusReport}, but a worker also reports the problems that its replica shows. */
+/**
+ * Like {@link statusReport}, but a worker also reports the problems that its replica shows. It
+ * omits violations of the policy until the caller has run `loadPolicyChecks`.
+ */
 export function replicaStatusReport(components: ProblemSources): StatusReport {
   const { state, controlAvailable } = components.swarm.status()
   const store = components.context()?.store
-  if (store === undefined || state !== 'active' || controlAvailable) return statusReport(components)
+  if (store === undefined || state !== 'active' || controlAvailable)
+    return currentReport(components)
   const facts = swarmFacts(components, store)
   return workerReport(localFacts(components), facts, components.clock.wallMs())
 }
@@ -39,5 +49,10 @@ function swarmFacts({ swarm, clock, pullPolicy }: ProblemSources, store: StoreVi
   const services = cache.services()
   const nodes = store.list('nodes').map((node) => nodeFacts(node, swarm))
   const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)
-  return { nodes, services, imageProblems: [...images, ...trustProblems(store, clock.wallMs())] }
+  return {
+    nodes,
+    services,
+    imageProblems: [...images, ...trustProblems(store, clock.wallMs())],
+    policyProblems: policyProblems(store, services),
+  }
 }

@@ -6,5 +6,5 @@ import type { ApiComponents } from '../ports.ts'
 import { statusReport } from './list-problems.ts'
 
 export function problemRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/status', 'read', () => json(statusReport(components)))]
+  return [route('GET', '/skein/status', 'read', async () => json(await statusReport(components)))]
 }

@@ -22,6 +22,7 @@ export const PROBLEM_KINDS = [
   'task-problem',
   'rebalance-paused',
   'schedule-blocked',
+  'policy-violation',
 ] as const
 
 export type ProblemKind = (typeof PROBLEM_KINDS)[number]

@@ -49,6 +49,7 @@ export interface SwarmFacts {
   readonly nodes: readonly NodeFacts[]
   readonly services: readonly ServiceHealth[]
   readonly imageProblems: readonly Problem[]
+  readonly policyProblems?: readonly Problem[]
 }
 
 /** Builds the report for a manager. */
@@ -105,6 +106,7 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
       ...imageProblems.toSorted(bySubject),
       ...serviceProblems.filter(({ Kind }) => Kind === 'volume-moved'),
       ...serviceProblems.filter(({ Kind }) => Kind !== 'volume-moved'),
+      ...(facts.policyProblems ?? []).toSorted(bySubject),
     ],
   }
 }

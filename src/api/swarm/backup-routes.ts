@@ -26,6 +26,7 @@ import { serviceAdmission } from '../admission/gates.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { Writer } from '../access/manager.ts'
+import { restorePolicy, violationNotes } from '../policy/restore-policy.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -97,7 +98,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const { objects, repositories, trust, webhooks, identity } = parseDefinitions(content)
+  const { objects, repositories, trust, webhooks, identity, policy } = parseDefinitions(content)
   // A policy that comes from the backup does not refuse the services that ran under it.
   const admission = await serviceAdmission(components, request)
   const records = restoreRepositories(store, repositories)
@@ -106,6 +107,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const ids = new Map<string, string>()
   const at = wallTimeText(components.clock.wallMs())
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }
+  if (policy !== undefined) result[await restorePolicy(components, request, policy)].push('policy')
   if (trust !== undefined) await restoreTrust(requireWriter(components, request), trust, result)
   if (identity !== undefined) {
     const writer = requireWriter(components, request)
@@ -137,6 +139,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
       return 'Restored'
     })
   }
+  if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(store)))
   return json(result)
 }
 

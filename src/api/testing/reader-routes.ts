@@ -16,7 +16,7 @@ export const READER_ROUTES = `
   /skein/mesh /skein/nodes/{id}/storage /skein/images
   /skein/trust /skein/trust/resolve /skein/trust/verify
   /plugins /plugins/{name*}/json
-  /skein/alerts /skein/policy /skein/ui/caller
+  /skein/alerts /skein/policy /skein/policy/check /skein/audit/stream /skein/ui/caller
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
   /skein/identity /skein/identity/bundle
   /skein/status /skein/changes`

@@ -7,6 +7,10 @@ export const policy: Group = {
       short: 'Replace the policy with the rules in a file',
       load: async () => (await import('../commands/policy/policy.ts')).apply,
     },
+    check: {
+      short: 'List the services that violate the policy, or the rules in a file',
+      load: async () => (await import('../commands/policy/policy.ts')).check,
+    },
     rm: {
       short: 'Remove the policy, with all its rules',
       aliases: ['remove'],

@@ -18,6 +18,8 @@ import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { readAuthority } from '../../store/spiffe-authority.ts'
 import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
+import type { PolicySpec } from '../../store/tables/policy.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
@@ -72,6 +74,7 @@ interface Definitions {
   readonly trust: RepositoryFiles | undefined
   /** The SPIFFE authority's keys are not saved, so a restore cannot revive revoked ones. */
   readonly identity: IdentitySettings | undefined
+  readonly policy: PolicySpec | undefined
 }
 
 /**
@@ -98,7 +101,8 @@ export function saveDefinitions(store: StoreView): Uint8Array {
     .map((webhook) => ({ id: webhook.id, spec: webhook.spec, url: webhookUrl(webhook) }))
   const trust = store.get('trust', TRUST_REPOSITORY_ID)?.files ?? null
   const identity = readAuthority(store)?.spec ?? null
-  return pack({ version: VERSION, objects, repositories, trust, webhooks, identity })
+  const policy = store.get('policies', POLICY_ID)?.spec ?? null
+  return pack({ version: VERSION, objects, repositories, trust, webhooks, identity, policy })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -132,6 +136,7 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
       trust,
       webhooks,
       identity,
+      policy: (value['policy'] ?? undefined) as PolicySpec | undefined,
     }
   }
   throw new SwarmError(

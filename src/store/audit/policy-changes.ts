@@ -25,7 +25,8 @@ export function changedRules(
   })
 }
 
-function rulesOf(spec: PolicySpec | undefined): ReadonlyMap<string, PolicyRule> {
+/** Returns a policy's rules by their place in the file. */
+export function rulesOf(spec: PolicySpec | undefined): ReadonlyMap<string, PolicyRule> {
   const admission = Object.entries<PolicyRule>({ ...spec?.admission })
   return new Map([
     ...admission.map(([field, rule]) => [`admission.${documentKey(field)}`, rule] as const),

@@ -1,11 +1,22 @@
 /** The `apply`, `show`, `check` and `rm` commands of `skein policy`. */
 import { stringify } from 'yaml'
-import type { PolicyChangeJson, PolicyJson } from '../../../api/policy/policy-json.ts'
-import { CommandError } from '../../parser/command.ts'
+import type {
+  PolicyChangeJson,
+  PolicyCheckJson,
+  PolicyJson,
+  PolicyViolationJson,
+} from '../../../api/policy/policy-json.ts'
+import { printRows, tableText } from '../../output/table.ts'
+import type { Row } from '../../output/table.ts'
+import { CommandError, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { readPolicyFile } from './policy-file.ts'
 
 const PATH = '/skein/policy'
+
+const COLUMNS = ['Type', 'Name', 'Rule', 'Mode', 'Field', 'Reason'].map(
+  (field) => [field.toUpperCase(), field] as const,
+)
 
 export const apply: Command = {
   usage: 'FILE',
@@ -18,7 +29,42 @@ export const apply: Command = {
     const result = (await context.client.call('POST', PATH, { body })) as PolicyChangeJson
     const isChanged = result.Changes.length > 0
     printChanges(context, isChanged ? 'Applied the policy:' : 'The policy is unchanged.', result)
+    printWarnings(context, result)
+    if (result.Violations.length > 0) {
+      const table = tableText(result.Violations.map(rowOf), COLUMNS)
+      context.console.write(`\nThese workloads violate it:\n${table}`, 'verbatim')
+      context.console.write(consequenceText(result.Violations))
+    }
     return 0
+  },
+}
+
+export const check: Command = {
+  usage: '[OPTIONS] [FILE]',
+  short:
+    'List the services and local containers that violate the policy, or the rules in FILE. ' +
+    'Exits with status 1 if an enforced rule is violated.',
+  minimum: 0,
+  maximum: 1,
+  flags: [FORMAT_FLAG],
+  async run(context, args) {
+    const { client, console } = context
+    const [file] = args.positionals
+    const result = (await (file === undefined
+      ? client.get(`${PATH}/check`)
+      : client.call('POST', `${PATH}/check`, { body: readPolicyFile(file) }))) as PolicyCheckJson
+    const { Violations: violations } = result
+    printWarnings(context, result)
+    if (violations.length === 0 && args.text('format') === undefined) {
+      console.write('No violations.\n')
+    } else {
+      await printRows(context, violations.map(rowOf), {
+        args,
+        identifier: 'Name',
+        columns: COLUMNS,
+      })
+    }
+    return violations.some(({ Mode }) => Mode === 'enforce') ? 1 : 0
   },
 }
 
@@ -64,4 +110,25 @@ function printChanges(
 ): void {
   console.write(`${heading}\n`)
   for (const { Rule, Change } of result.Changes) console.write(`  ${Rule} ${Change}\n`)
+}
+
+function printWarnings({ console }: CommandContext, { Warnings }: PolicyCheckJson): void {
+  for (const warning of Warnings) console.writeError(`WARNING: ${warning}\n`)
+}
+
+function rowOf(violation: PolicyViolationJson): Row {
+  return { ...violation }
+}
+
+function consequenceText(violations: readonly PolicyViolationJson[]): string {
+  const enforced = violations.filter(({ Mode }) => Mode === 'enforce')
+  if (enforced.length === 0) return '\nThese rules only warn, so nothing is refused.\n'
+  // `NodeID` means that a task's node cannot enforce a network rule, which moving the task fixes.
+  if (!enforced.some(({ Type, Field }) => Type === 'service' && Field !== 'NodeID'))
+    return '\nNothing has been stopped.\n'
+  return (
+    '\nNothing has been stopped. A service that violates an enforced rule keeps running and\n' +
+    'restarts in place, but it cannot be updated, scaled up or moved to another node.\n' +
+    'Update it so that it complies, or add it to the rule\'s "except".\n'
+  )
 }

@@ -27,7 +27,7 @@ interface RestoreJson {
 export const backup: Command = {
   usage: '[OPTIONS] FILE',
   short:
-    'Back up services, networks, configs, secrets and webhooks to an encrypted file. ' +
+    'Back up services, networks, configs, secrets, webhooks and the policy to an encrypted file. ' +
     'Every backup gets a new key.',
   minimum: 1,
   maximum: 1,

@@ -23,6 +23,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'rollout-failed': (service) => `The update of ${service} has failed`,
   'job-failed': (job) => `Job ${job} has failed`,
   'schedule-blocked': (job) => `Job ${job} is not running on schedule`,
+  'policy-violation': (service, state) => `Service ${service} ${state}`,
   'crash-loop': (service) => `Service ${service} keeps crashing`,
   'replicas-missing': (service, state) =>
     `Service ${service} has ${state.replace('/', ' of ')} ${state.endsWith('/1') ? 'replica' : 'replicas'} running`,

@@ -1,0 +1,28 @@
+/** Follows the policy guide as a reader would. */
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
+import { TestHosts } from '../harness/hosts.ts'
+
+const test = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox').serial
+
+test('the commands of the policy guide work as typed', async (t) => {
+  using hosts = new TestHosts('policy', '198.51.100', MACHINES.length)
+  await using cluster = new GuideCluster(hosts)
+  await cluster.follow('first-swarm.md')
+  await cluster.follow('enforce-a-policy.md')
+
+  const [trial = '', final] = cluster.outputs('policy check')
+  t.regex(trial, /^service +shop_web +bind-mounts +warn +\S+Mounts\[0\]\.Source +mounting /m)
+  t.is(final, 'No violations.\n')
+  t.is(
+    cluster.outputs('policy apply').at(-1),
+    'Applied the policy:\n  admission.bind-mounts changed to enforce\n  network.database added as enforce\n',
+  )
+  t.deepEqual(cluster.outputs('--name probe'), ['exit status 1\n', 'exit status 125\n'])
+  const [allowed = '', refused] = cluster.outputs('http://db/')
+  t.regex(allowed, /^replica /)
+  t.is(refused, 'exit status 1\n')
+  const [audit = ''] = cluster.outputs('skein audit')
+  t.regex(audit, /service probe refused by host-network[^]*container probe refused by privileged/)
+  t.regex(cluster.outputs('wc -l')[0] ?? '', /^[1-9]\d* audit.jsonl/)
+})

@@ -1,0 +1,136 @@
+/** Checks the swarm's services, and this node's running containers, against a policy. */
+import { deadline } from '../../base/deadline.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+import { Semaphore } from '../../base/semaphore.ts'
+import { byName } from '../../base/wording.ts'
+import { ruleFor, traitViolations } from '../../policy/admission/rules.ts'
+import { serviceViolations } from '../../policy/admission/service-violations.ts'
+import { checkSignature, digestOfContent } from '../../policy/admission/signatures.ts'
+import { fieldName, taskTraits } from '../../policy/admission/task-traits.ts'
+import { userTraits } from '../../policy/admission/user-traits.ts'
+import { networkViolations, unenforcedViolations } from '../../policy/network/violations.ts'
+import { serviceWorkload } from '../../policy/network/restrictions.ts'
+import type { Violation, Workload } from '../../policy/workload.ts'
+import { CREDENTIALS } from '../../store/specs/spec.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
+import { isRemapped } from '../../store/specs/user-namespace.ts'
+import type { PolicySpec } from '../../store/tables/policy.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireManager } from '../access/manager.ts'
+import { settingsOf, standaloneTraits } from '../admission/container-traits.ts'
+import type { NodeContainer } from '../containers/container-ports.ts'
+import { decodeRegistryAuth } from '../images/registry-auth.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { PolicyCheckJson, PolicyViolationJson } from './policy-json.ts'
+import { policyWarnings } from './policy-warnings.ts'
+
+/** Time for all signature lookups of one check. They may have to ask peers and registries. */
+const LOOKUPS_TIMEOUT_MS = 30_000
+const CONCURRENT_LOOKUPS_MAX = 8
+
+/** A check starts nothing, so it records nothing in the audit log. */
+export async function checkPolicy(
+  components: ApiComponents,
+  policy: PolicySpec,
+  signal: AbortSignal,
+): Promise<PolicyCheckJson> {
+  const { store } = requireManager(components)
+  using limit = deadline(components.clock, LOOKUPS_TIMEOUT_MS, 'signature lookup', signal)
+  const check = new PolicyCheck(components, { store, policy, signal: limit.signal })
+  const services = store.list('services').toSorted((a, b) => byName(a.spec.Name, b.spec.Name))
+  const containers = components.containers.list().toSorted((a, b) => byName(a.name, b.name))
+  const found = await Promise.all([
+    ...services.map((service) => check.service(service)),
+    ...containers.map((container) => check.container(container)),
+  ])
+  return { Violations: found.flat(), Warnings: policyWarnings(store, policy) }
+}
+
+interface Scope {
+  readonly store: StoreView
+  readonly policy: PolicySpec
+  readonly signal: AbortSignal
+}
+
+class PolicyCheck {
+  readonly #components: ApiComponents
+  readonly #scope: Scope
+  readonly #lookups = new Semaphore(CONCURRENT_LOOKUPS_MAX)
+
+  constructor(components: ApiComponents, scope: Scope) {
+    this.#components = components
+    this.#scope = scope
+  }
+
+  async service(service: Service): Promise<PolicyViolationJson[]> {
+    const { store, policy } = this.#scope
+    const { admission, network } = policy
+    const { spec } = service
+    const workload = serviceWorkload(spec)
+    const { Image: reference } = spec.TaskTemplate.ContainerSpec
+    const image = admission.rootUser && (await this.#components.imageCommands?.inspect(reference))
+    const imageUser = image && (image.config.User ?? '')
+    return toJson(workload, [
+      ...(await this.#signature(workload, spec.TaskTemplate)),
+      ...serviceViolations(store, admission, { spec, imageUser }),
+      ...networkViolations(store, network, spec),
+      ...unenforcedViolations(store, network, service),
+    ])
+  }
+
+  async container({ name, task, local }: NodeContainer): Promise<PolicyViolationJson[]> {
+    if (local === undefined || ['created', 'exited', 'dead'].includes(local.status)) return []
+    const workload = { kind: 'container', name } as const
+    const { spec } = task
+    const user = { field: fieldName('container', 'user'), user: spec.ContainerSpec.User }
+    const traits = [
+      ...taskTraits(settingsOf({ ...local, spec })),
+      ...standaloneTraits(this.#components.containers, { ...local, spec }),
+      ...(isRemapped(spec) ? [] : userTraits({ ...user, imageUser: local.image.user })),
+    ]
+    return toJson(workload, [
+      ...(await this.#signature(workload, spec, local.imageId)),
+      ...traitViolations(this.#scope.policy.admission, workload, traits),
+    ])
+  }
+
+  /** Verifies as a node would. An image that cannot be verified counts as a violation. */
+  async #signature(
+    workload: Workload,
+    spec: TaskSpec,
+    imageId?: string,
+  ): Promise<readonly Violation[]> {
+    const { store, policy, signal } = this.#scope
+    const { images } = this.#components
+    const rule = ruleFor(policy.admission, 'signatures', workload)
+    if (rule === undefined) return []
+    const field = fieldName(workload.kind === 'service' ? 'service' : 'container', 'image')
+    const { Image: reference, [CREDENTIALS]: account = '' } = spec.ContainerSpec
+    const lookup = spec.ImageLookup ?? 'legacy'
+    const options = {
+      acceptsSuperseded: true,
+      credentials: decodeRegistryAuth(account),
+      lookup,
+      signal,
+    } as const
+    try {
+      return await this.#lookups.run(signal, async () => {
+        const digest = await digestOfContent(images, { reference, content: imageId ?? reference })
+        const setting = { field, reference, digest }
+        return (await checkSignature({ store, images }, rule, setting, options)).violations
+      })
+    } catch (error) {
+      if (!isSwarmError(error) && !signal.aborted) throw error
+      const cause = errorText(signal.aborted ? signal.reason : error)
+      const reason = `image ${reference.split('@', 1)[0]} could not be verified: ${cause}`
+      return [{ rule: 'signatures', mode: rule.mode, field, reason }]
+    }
+  }
+}
+
+function toJson({ kind, name }: Workload, violations: readonly Violation[]): PolicyViolationJson[] {
+  return violations.map(({ rule, mode, field, reason }) => {
+    return { Type: kind, Name: name, Rule: rule, Mode: mode, Field: field, Reason: reason }
+  })
+}

@@ -1,0 +1,59 @@
+/** Reports each service that violates the policy. The checks are loaded only if there is one. */
+import { nameList, shellWord } from '../../base/wording.ts'
+import type { Violation } from '../../policy/workload.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { ReplicaSources, storedViolations } from '../policy/stored-violations.ts'
+import type { Problem } from './problem.ts'
+
+interface Checks extends Pick<ReplicaSources, 'tuf'> {
+  readonly find: typeof storedViolations
+}
+
+const loadedChecks = new WeakMap<StoreView, Checks>()
+
+/** Loads the code that {@link policyProblems} needs for the current state of the store. */
+export async function loadPolicyChecks(store: StoreView | undefined): Promise<void> {
+  const policy = store?.get('policies', POLICY_ID)?.spec
+  if (store === undefined || policy === undefined) return
+  const needsTuf = policy.admission.signatures && store.get('trust', TRUST_REPOSITORY_ID)
+  const { storedViolations: find } = await import('../policy/stored-violations.ts')
+  const tuf = needsTuf && (await import('../../trust/tuf/verify-image.ts'))
+  loadedChecks.set(store, { find, tuf })
+}
+
+export function policyProblems(
+  store: StoreView,
+  services: readonly { readonly service: Service }[],
+): Problem[] {
+  const policy = store.get('policies', POLICY_ID)?.spec
+  const checks = loadedChecks.get(store)
+  if (policy === undefined || checks === undefined) return []
+  return services.flatMap(({ service }) => {
+    const violations = checks.find({ store, tuf: checks.tuf }, policy, service)
+    return violations.length === 0 ? [] : [describe(service, violations)]
+  })
+}
+
+/** An operator who chose `warn` has accepted the violation, so it causes no alert. */
+function describe({ id, spec }: Service, violations: readonly Violation[]): Problem {
+  const enforced = violations.filter(({ mode }) => mode === 'enforce')
+  const relevant = enforced.length > 0 ? enforced : violations
+  const rules = [...new Set(relevant.map(({ rule }) => rule))]
+  const detail = relevant.length === 1 ? `: ${relevant[0]?.reason}` : ''
+  const fix = `see skein policy check, then update ${shellWord(spec.Name)} or add an exception`
+  // A task on a node that cannot enforce a network rule is the one case that moving fixes.
+  const isStuck = enforced.some(({ field }) => field !== 'NodeID')
+  const effect = isStuck ? 'its tasks restart in place, but cannot move to another node; ' : ''
+  return {
+    Kind: 'policy-violation',
+    SubjectID: id,
+    Subject: spec.Name,
+    State: enforced.length > 0 ? 'violates the policy' : 'has a policy warning',
+    Reason: `${rules.length === 1 ? 'rule' : 'rules'} ${nameList(rules, 5)}${detail}`,
+    Advice: effect + fix,
+    ...(enforced.length === 0 && { Intended: true }),
+  }
+}
