@@ -1,5 +1,5 @@
 /**
- * Decodes cosign's two signature formats. Decoding tells which image a signature claims to be for,
+ * Decodes cosign's two signature formats. Decoding shows which image a signature claims to be for,
  * and which bytes were signed. Only `trust/cosign/` checks that claim against a key.
  *
  * Sources: cosign `specs/SIGNATURE_SPEC.md` and `specs/BUNDLE_SPEC.md`; DSSE `protocol.md`.

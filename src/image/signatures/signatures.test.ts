@@ -27,7 +27,7 @@ import { simpleArtifact, simpleSignaturesTag } from './signature-manifests.ts'
 import type { Artifact } from './signature-manifests.ts'
 
 const ci = new TestSigner('ci')
-const stranger = new TestSigner('stranger')
+const otherKey = new TestSigner('other')
 const SIGNED = 'cosign key "ci"'
 const UNSIGNED = 'no cosign signature was found'
 /** A push compresses at another level, so it cannot reproduce this blob. */
@@ -45,7 +45,7 @@ interface Image {
   readonly root: Blob
 }
 
-/** Most tests use an image without layers, which needs no unpacking. */
+/** Most tests use an image without layers, so that nothing is unpacked. */
 function buildImage(layers: Parameters<Layout['image']>[0] = []): Image {
   const layout = new Layout()
   return { layout, root: layout.image(layers) }
@@ -57,7 +57,7 @@ function archiveOf({ layout, root }: Image, signatures: readonly unknown[] = [])
 }
 
 function junk(digest: Digest, count = SIGNATURES_MAX): ImageSignature[] {
-  return Array.from({ length: count }, () => stranger.simple(digest))
+  return Array.from({ length: count }, () => otherKey.simple(digest))
 }
 
 function addArtifact(layout: Layout, { manifest, blobs }: Artifact): Blob {
@@ -110,7 +110,7 @@ test('an explicit pull keeps both formats across a restart, until the image is r
   const { root } = image
   registry.add('web', '1', image)
   publish(registry, root, {
-    simple: [stranger.simple(root.digest), ci.simple(sha256(json('another image')))],
+    simple: [otherKey.simple(root.digest), ci.simple(sha256(json('another image')))],
     bundles: [ci.bundle(root.digest, 'https://spdx.dev/Document'), ci.bundle(root.digest)],
   })
   const first = await fixture.store({ name: 'node' })
@@ -256,7 +256,7 @@ test('push keeps the signed digest, and adds to the signatures in the registry',
   // The first load deletes the compressed layer, and the second must restore it.
   await load(store, archiveOf(image))
   await load(store, archiveOf(image, [ci.simple(root.digest), ci.bundle(root.digest)]))
-  publish(registry, root, { simple: junk(root.digest, 1), bundles: [stranger.bundle(root.digest)] })
+  publish(registry, root, { simple: junk(root.digest, 1), bundles: [otherKey.bundle(root.digest)] })
   t.true(
     (await push(store, name)).includes(`Pushed 2 cosign signatures\n1: digest: ${root.digest}`),
   )

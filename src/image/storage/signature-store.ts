@@ -2,7 +2,7 @@
  * The cosign signatures on this node, in `<directory>/signatures/<hex of the signed digest>`.
  * Releases that do not know this directory ignore it.
  *
- * Anyone can make up signatures, and an image has room for only a few. Each one therefore has a
+ * Anyone can make up signatures, and a node keeps only a few per image. Each one therefore has a
  * rank, and can displace only those that rank lower, or older ones of its own rank. An unverified
  * signature from a peer displaces nothing.
  */
@@ -44,7 +44,7 @@ export class SignatureStore {
   }
 
   /**
-   * Durably adds signatures of `digest`, as far as there is room for them.
+   * Durably adds signatures of `digest`, up to the limit.
    * @throws STORAGE_FULL
    */
   async add(

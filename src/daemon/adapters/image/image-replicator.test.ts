@@ -2,12 +2,16 @@ import test from 'ava'
 import { SwarmError } from '../../../base/errors.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { ManualClock } from '../../../control/testing/manual-clock.ts'
-import type { ReadyImage } from '../../../image/ports.ts'
+import type { FoundSignatures, ReadyImage } from '../../../image/ports.ts'
+import { TestSigner } from '../../../image/testing/cosign-signatures.ts'
 import { Store } from '../../../store/store.ts'
 import type { ImageCopy } from '../../../store/tables/image-copies.ts'
+import { POLICY_ID } from '../../../store/tables/policy.ts'
 import { writeTo } from '../../../store/testing/fixtures.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { ImageReplicator } from './image-replicator.ts'
+
+const DIGEST = `sha256:${'a'.repeat(64)}`
 
 /** A fake node whose disk and network the test controls. */
 class FakeNode implements AsyncDisposable {
@@ -17,6 +21,8 @@ class FakeNode implements AsyncDisposable {
   /** The images that were requested, in order. */
   readonly requested: string[] = []
   reports = 0
+  searches = 0
+  readonly firstSearch = Promise.withResolvers<void>()
   freeBytes = 0
   error: SwarmError | undefined
   hasLeader = true
@@ -30,8 +36,9 @@ class FakeNode implements AsyncDisposable {
       freeBytes: () => Promise.resolve(this.freeBytes),
       proposer: { propose: (actions) => this.#propose(actions) },
       images: {
-        find: (image) => Promise.resolve(this.localImages.has(image) ? ({} as never) : undefined),
-        signatures: () => Promise.reject(new Error('no policy asks for signatures')),
+        find: (image) =>
+          Promise.resolve(this.localImages.has(image) ? ({ digest: DIGEST } as never) : undefined),
+        signatures: () => this.#search(),
         ensure: (image, { signal } = {}) => this.#ensure(image, signal),
       },
     },
@@ -60,6 +67,12 @@ class FakeNode implements AsyncDisposable {
     this.reports += 1
     writeTo(this.store, ...actions)
     return Promise.resolve({ index: this.store.index })
+  }
+
+  #search(): Promise<FoundSignatures> {
+    this.searches += 1
+    this.firstSearch.resolve()
+    return Promise.resolve({ signatures: [], problems: [] })
   }
 
   async #ensure(image: string, signal?: AbortSignal): Promise<ReadyImage> {
@@ -139,4 +152,19 @@ test('a fetch is aborted when the copy is no longer needed', async (t) => {
   await node.clock.advance(0)
   t.is(node.getCopy('b')?.state, 'present')
   t.is(node.reports, 1)
+})
+
+test("a copy's signature is searched for once the policy lists keys, less and less often", async (t) => {
+  await using node = new FakeNode()
+  node.assign('a')
+  await node.clock.advance(5 * MINUTE_MS)
+  t.is(node.searches, 0)
+  const signatures = { mode: 'enforce', cosignKeys: [new TestSigner('ci').publicKey] } as const
+  const object = { id: POLICY_ID, spec: { admission: { signatures }, network: [] } }
+  writeTo(node.store, { type: 'create', table: 'policies', object })
+  await node.clock.advance(MINUTE_MS)
+  await node.firstSearch.promise
+  await node.clock.advance(70 * MINUTE_MS)
+  t.is(node.searches, 7)
+  t.is(node.getCopy('a')?.state, 'present')
 })
