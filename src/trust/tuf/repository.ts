@@ -90,7 +90,11 @@ export function parseRoot(text: string): Metadata<Root> {
 }
 
 function parseTargets(text: string): Metadata<Targets> {
-  return Metadata.fromJSON(MetadataKind.Targets, JSON.parse(text))
+  const json = JSON.parse(text) as { signed: ReturnType<Targets['toJSON']> }
+  const metadata = Metadata.fromJSON(MetadataKind.Targets, json)
+  // To check a signature, the library would rebuild this JSON, which takes quadratic time.
+  metadata.signed.toJSON = () => json.signed
+  return metadata
 }
 
 /** Whether `root` still accepts the key that signed the repository's targets. */

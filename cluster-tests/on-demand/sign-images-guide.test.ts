@@ -1,0 +1,19 @@
+/** Follows the guide to signing images as a reader would. */
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
+import { TestHosts } from '../harness/hosts.ts'
+
+const test = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox')
+
+test('the commands of the signing guide work as typed', async (t) => {
+  using hosts = new TestHosts('sign', '198.51.100', MACHINES.length)
+  await using cluster = new GuideCluster(hosts)
+
+  await cluster.follow('first-swarm.md')
+  await cluster.follow('sign-images.md')
+  const output = (command: string): string => cluster.outputs(command).join('')
+  t.regex(output('trust verify'), /^hello:1@sha256:\w+ is signed by the trust repository$/m)
+  t.regex(output('--name unsigned'), /not signed in the trust repository.*\nrefused\n$/s)
+  t.regex(output('trust ls'), /^hello:1 .* revoked .* remote code execution$/m)
+  t.regex(output('trust info'), /Revoked digests: 1\n.*Root version: +2\n.*2 of 3/s)
+})
