@@ -13,9 +13,15 @@ import {
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { ENTRIES_MAX, differingPaths, mergeCatalogues } from './catalogue-changes.ts'
+import {
+  ENTRIES_MAX,
+  differingPaths,
+  mergeCatalogues,
+  newRevocations,
+} from './catalogue-changes.ts'
 import { displayName, shortDigest } from './image-paths.ts'
 import {
+  VERSION_STEP_MAX,
   expiryProblem,
   explainFailure,
   isSignerTrusted,
@@ -23,9 +29,6 @@ import {
   verifyRepository,
 } from './repository.ts'
 import type { Repository } from './repository.ts'
-
-/** Keeps a stolen signing key from using up the version numbers (a fast-forward attack). */
-const VERSION_STEP_MAX = 1_000_000
 
 /** Changes that an audit event lists. The rest are counted. */
 const LISTED_CHANGES_MAX = 8
@@ -75,8 +78,7 @@ function assertNothingLost(current: Repository, next: Repository): void {
     throw updateRefusal(`version ${next.version} is too far ahead of ${current.version}`)
   }
   const advice = 'to merge the two copies, run skein trust publish'
-  const { revoked } = next.catalogue
-  const forgotten = [...current.catalogue.revoked.keys()].filter((digest) => !revoked.has(digest))
+  const forgotten = newRevocations(next.catalogue, current.catalogue)
   if (forgotten.length > 0) {
     const digests = nameList(forgotten.map(shortDigest))
     throw updateRefusal(`the metadata lacks the revocation of ${digests}; ${advice}`)

@@ -72,6 +72,11 @@ export function differingPaths(a: Catalogue, b: Catalogue): string[] {
   )
 }
 
+/** Returns the digests that are revoked in `after` but not in `before`. */
+export function newRevocations(before: Catalogue, after: Catalogue): string[] {
+  return [...after.revoked.keys()].filter((digest) => !before.revoked.has(digest))
+}
+
 /** Returns an entry's current digest, followed by the superseded ones. */
 export function digestsOf(entry: Entry | undefined): string[] {
   return entry === undefined ? [] : [entry.digest, ...entry.superseded]
@@ -87,7 +92,7 @@ function superseding(entry: Entry, earlier: readonly string[]): Entry {
   return { ...entry, superseded: superseded.slice(0, SUPERSEDED_MAX) }
 }
 
-/** For each path with both a signature and a removal, keeps the later one. */
+/** Keeps the later of a path's signature and its removal. */
 function applyRemovals(catalogue: Catalogue): Catalogue {
   const entries = new Map(
     [...catalogue.entries].filter(([path, { serial }]) => {

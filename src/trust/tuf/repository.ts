@@ -12,6 +12,9 @@ import type { StoreView } from '../../store/view.ts'
 import { readCatalogue } from './catalogue.ts'
 import type { Catalogue } from './catalogue.ts'
 
+/** Keeps a stolen signing key from using up the version numbers (a fast-forward attack). */
+export const VERSION_STEP_MAX = 1_000_000
+
 /** A repository whose signatures have been verified. */
 export interface Repository {
   readonly files: RepositoryFiles

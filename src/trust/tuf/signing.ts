@@ -1,6 +1,6 @@
 /**
- * Writes TUF metadata. A signing key holds the targets, snapshot and timestamp roles at once, so a
- * swarm needs no key of its own. Root keys only sign the list of keys.
+ * Writes TUF metadata. A signing key holds the targets, snapshot and timestamp roles, so a swarm
+ * does not need a key of its own. Root keys only sign the list of keys.
  */
 import { sign } from 'node:crypto'
 import { MetaFile, Metadata, Root, Signature, Snapshot, Timestamp } from '@tufjs/models'

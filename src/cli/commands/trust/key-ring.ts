@@ -1,6 +1,6 @@
 /** Finds, unlocks and stores private keys. Files are named after their keys and never replaced. */
 import { existsSync } from 'node:fs'
-import { readdir } from 'node:fs/promises'
+import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
   decodePrivateKey,
@@ -33,14 +33,19 @@ export class KeyRing {
   readonly #args: Arguments
   readonly #directory: string
   readonly #unlocked = new Map<string, SigningKey>()
-  /** The passphrase that was given last. It is tried first, and also protects new keys. */
+  readonly #createdPaths: string[] = []
+  /** The passphrase that was given last, which is tried before prompting. */
   #passphrase: string | undefined
+  /** The passphrase for new keys, or a marker that the user has yet to choose one. */
+  #protection: { readonly passphrase: string | undefined } | 'prompt'
 
   constructor(context: CommandContext, args: Arguments, directory: string) {
     this.#context = context
     this.#args = args
     this.#directory = directory
     this.#passphrase = context.environment[PASSPHRASE_VARIABLE] || undefined
+    const passphrase = this.#passphrase
+    this.#protection = passphrase === undefined && args.flag('encrypt') ? 'prompt' : { passphrase }
   }
 
   /**
@@ -52,10 +57,10 @@ export class KeyRing {
     const paths = named.length > 0 ? named : await this.#storedPaths(kind)
     const files = await Promise.all(paths.map(readKeyFile))
     const isListed = (file: KeyFile): boolean => listed.some(({ id }) => id === file.id)
-    const stranger = files.find((file) => !isListed(file))
-    if (named.length > 0 && stranger !== undefined) {
+    const unlisted = files.find((file) => !isListed(file))
+    if (named.length > 0 && unlisted !== undefined) {
       const problem = `is not one of the repository's ${kind} keys; see: skein trust info`
-      throw new CommandError(`${stranger.path} (key ${shortKeyId(stranger.id)}) ${problem}`)
+      throw new CommandError(`${unlisted.path} (key ${shortKeyId(unlisted.id)}) ${problem}`)
     }
     return [...new Map(files.filter(isListed).map((file) => [file.id, file])).values()]
   }
@@ -81,8 +86,13 @@ export class KeyRing {
     const base = join(this.#directory, `${kind}-keys`, shortKeyId(key.id))
     await writePrivateFile(`${base}.key`, await encodePrivateKey(key, await this.#newPassphrase()))
     if (kind === 'signing') await writePrivateFile(`${base}.pub`, encodePublicKey(key))
-    this.#unlocked.set(key.id, key)
+    this.#createdPaths.push(`${base}.key`, `${base}.pub`)
     return `${base}.key`
+  }
+
+  /** Deletes the keys that `store` has written. No swarm may depend on them. */
+  async discardNewKeys(): Promise<void> {
+    await Promise.all(this.#createdPaths.map((path) => rm(path, { force: true })))
   }
 
   async #storedPaths(kind: KeyKind): Promise<string[]> {
@@ -99,6 +109,7 @@ export class KeyRing {
     let key = isEncrypted(text) && this.#passphrase === undefined ? undefined : await decode()
     if (key === undefined && process.stdin.isTTY) {
       this.#passphrase = await readKey(this.#context, `Passphrase for ${path}: `)
+      this.#protection = 'prompt'
       key = await decode()
     }
     if (key !== undefined) return key
@@ -110,7 +121,7 @@ export class KeyRing {
   }
 
   async #newPassphrase(): Promise<string | undefined> {
-    if (this.#passphrase !== undefined || !this.#args.flag('encrypt')) return this.#passphrase
+    if (this.#protection !== 'prompt') return this.#protection.passphrase
     if (!process.stdin.isTTY) {
       throw new CommandError(
         `--encrypt needs a terminal, or a passphrase in ${PASSPHRASE_VARIABLE}`,
@@ -121,7 +132,7 @@ export class KeyRing {
     if (passphrase !== (await readKey(this.#context, 'Repeat the passphrase: '))) {
       throw new CommandError('the passphrases do not match')
     }
-    this.#passphrase = passphrase
+    this.#protection = { passphrase }
     return passphrase
   }
 }

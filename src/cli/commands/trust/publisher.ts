@@ -14,9 +14,11 @@ import {
   conflictingPaths,
   differingPaths,
   mergeCatalogues,
+  newRevocations,
 } from '../../../trust/tuf/catalogue-changes.ts'
 import { displayName, shortDigest } from '../../../trust/tuf/image-paths.ts'
 import {
+  VERSION_STEP_MAX,
   isSignerTrusted,
   timeText,
   verifyRepository,
@@ -86,7 +88,7 @@ export class Publisher {
     const local = await this.directory.read()
     if (local !== undefined) return local
     throw new CommandError(
-      `${this.directory.path} has no root; get root.json from whoever created the repository, ` +
+      `${this.directory.path} has no root; get root.json from the repository's owner, ` +
         'and run: skein trust init --root root.json',
     )
   }
@@ -97,8 +99,11 @@ export class Publisher {
       try {
         return await this.#attempt(publication)
       } catch (error) {
-        const isConflict = error instanceof ApiError && error.status === 409
-        if (!isConflict || attempt === ATTEMPTS_MAX) throw error
+        // After any other error, the swarm may have accepted the new keys.
+        if (!(error instanceof ApiError) || error.status >= 500) throw error
+        if (error.status === 409 && attempt < ATTEMPTS_MAX) continue
+        await this.keys.discardNewKeys()
+        throw error
       }
     }
   }
@@ -107,13 +112,22 @@ export class Publisher {
   merge(local: LocalCopy, remote: Repository, root: Repository['root']): Catalogue {
     const { lifetimeSeconds } = (remote.version > local.version ? remote : local).catalogue
     const merged = { ...mergeCatalogues(local.catalogue, remote.catalogue), lifetimeSeconds }
-    if (isSignerTrusted(remote, root) || this.#orphaned === 'keep') return merged
-    const orphaned = differingPaths(local.catalogue, merged)
-    if (orphaned.length === 0) return merged
+    if (isSignerTrusted(remote, root)) return merged
+    if (remote.version - local.version > VERSION_STEP_MAX) {
+      throw new CommandError(
+        `a removed key has raised the swarm's version to ${remote.version}; see skein trust reset`,
+      )
+    }
+    const lines = [
+      ...differingPaths(local.catalogue, merged).map((path) => {
+        return `  ${displayName(path)} ${merged.entries.get(path)?.digest ?? '(removed)'}`
+      }),
+      ...newRevocations(local.catalogue, merged).map(
+        (digest) => `  ${digest} (revoked; kept either way)`,
+      ),
+    ]
+    if (lines.length === 0 || this.#orphaned === 'keep') return merged
     if (this.#orphaned === 'drop') return { ...local.catalogue, revoked: merged.revoked }
-    const lines = orphaned.map((path) => {
-      return `  ${displayName(path)} ${merged.entries.get(path)?.digest ?? '(removed)'}`
-    })
     const command = this.#context.client.command === 'trust rotate' ? 'rotate' : 'publish'
     throw new CommandError(
       `only a key that the new root removes vouches for these changes:\n${lines.join('\n')}\n` +
@@ -153,7 +167,7 @@ export class Publisher {
 
   #reportMerge(local: Catalogue, remote: Catalogue, merged: Catalogue): void {
     const { console } = this.#context
-    const revocations = [...merged.revoked.keys()].filter((digest) => !remote.revoked.has(digest))
+    const revocations = newRevocations(remote, merged)
     const carried = [
       ...differingPaths(remote, merged).map(displayName),
       ...revocations.map((digest) => `the revocation of ${shortDigest(digest)}`),

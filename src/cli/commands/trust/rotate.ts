@@ -93,7 +93,7 @@ async function chooseSigners(
         'skein trust rotate --new-signer --remove-signer ID (see skein trust info)',
     )
   }
-  // Unlocking the old key makes its passphrase protect the new one.
+  // If the old key has a passphrase, unlocking it makes the new key get one too.
   for (const file of own) await keys.unlock(file)
   const key = isReplacing ? generateKey() : undefined
   const added = await Promise.all(args.list('add-signer').map(readPublicKey))

@@ -22,7 +22,7 @@ import type { CommandContext } from '../../parser/command.ts'
 /** Far larger than any key or metadata file. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024
 
-/** What this machine knows about a repository. */
+/** This machine's copy of a repository. */
 export interface LocalCopy {
   readonly roots: readonly string[]
   /** The highest version that this machine has signed, or 0. */
@@ -61,7 +61,7 @@ export class TrustDirectory {
     }
   }
 
-  /** Adds `copy` to what is on disk, which another command may have changed meanwhile. */
+  /** Adds `copy` to what is on disk, which another command may have changed. */
   async save(copy: LocalCopy): Promise<void> {
     const saved = (await this.read()) ?? copy
     const roots = extendRoots(saved.roots, copy.roots)
@@ -85,7 +85,7 @@ export async function readText(path: string): Promise<string> {
   }
 }
 
-/** Writes a file that only its owner can read, even if two commands do so at once. */
+/** Writes a file that only its owner can read, even if two commands do so concurrently. */
 export async function writePrivateFile(path: string, text: string): Promise<void> {
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 })

@@ -8,6 +8,7 @@ import { trustProblems } from '../../../api/problems/trust-problems.ts'
 import { send } from '../../../api/testing/client.ts'
 import { repositoryJson } from '../../../api/trust/trust-json.ts'
 import { at } from '../../../base/assert.ts'
+import { SwarmError } from '../../../base/errors.ts'
 import { TRUST_REPOSITORY_ID } from '../../../store/tables/trust.ts'
 import { signedDigest, verifyImage } from '../../../trust/tuf/verify-image.ts'
 import { manager, runInProcess } from '../../testing/skein.ts'
@@ -225,7 +226,10 @@ test('what a removed key has signed is only kept on request', async (t) => {
   t.regex(await ann.fails(north, rotation), /web:1 sha256:a{64}\n.*--orphaned keep/)
   await ann.ok(north, `${rotation} --orphaned keep`)
   t.regex(await bob.fails(north, 'publish'), /has none of the repository's signing keys/)
-  t.regex(await ann.fails(south, 'publish'), /:\n {2}evil:1 sha256:e{64}\nCheck/)
+  t.regex(
+    await ann.fails(south, 'publish'),
+    /:\n {2}evil:1 sha256:e{64}\n {2}sha256:c{64} \(revoked/,
+  )
   await ann.ok(south, 'publish --orphaned drop')
   t.is(await ann.ok(south, 'ls -q'), `web:1@${digest('a')}\n${digest('c')}\n`)
 })
@@ -265,6 +269,13 @@ test('a backup restores the repository, but never rolls it back', async (t) => {
   await ann.ok(fresh, 'verify web:1')
   await ann.ok(fresh, 'publish')
   await ann.fails(fresh, 'verify web:1')
+})
+
+test('keys that the swarm has refused are not left behind', async (t) => {
+  const [swarm, ann] = await Promise.all([startSwarm(t), newOperator(t)])
+  swarm.proposer.propose = () => Promise.reject(new SwarmError('FAILED_PRECONDITION', 'too old'))
+  t.regex(await ann.fails(swarm, 'init'), /too old/)
+  t.deepEqual([await ann.keys('root-keys'), await ann.keys('signing-keys')], [[], []])
 })
 
 test('bad input is refused and changes nothing', async (t) => {
