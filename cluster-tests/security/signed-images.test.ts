@@ -77,7 +77,7 @@ test('unsigned, tampered, replayed and revoked images are refused with the reaso
 
   await succeed('trust sign web:1')
   await succeed(`trust export ${path('old')}`)
-  await succeed(`${CREATE} old --replicas 0 web:1`)
+  await succeed(`${CREATE} old --constraint node.labels.ready==yes web:1`)
   await load('web:1', 'second')
   t.regex(await refusal(`${CREATE} web web:1`), /does not match the signed digest/)
 
@@ -89,7 +89,7 @@ test('unsigned, tampered, replayed and revoked images are refused with the reaso
   t.regex(await refusal(`${CREATE} web ${first}`), /was revoked on .* \(leak\)/)
 
   // The manager admitted this service before the revocation, so only the worker can refuse it.
-  await succeed('service scale --detach old=1')
+  await succeed('node update --label-add ready=yes n2')
   const error = await until('the worker to refuse the task', async () => {
     return (await swarm.tasks(manager)).find(({ Status }) => Status.State === 'rejected')?.Status
       .Err

@@ -2,11 +2,12 @@
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { ResolvedImage } from '../../image/ports.ts'
+import type { LookupOptions, ResolvedImage } from '../../image/ports.ts'
 import { parseReference } from '../../image/oci/reference.ts'
+import { verifySignatures } from '../../policy/admission/signatures.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import { acceptUpdate } from '../../trust/tuf/accept-update.ts'
-import { verifyImage } from '../../trust/tuf/verify-image.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import { decode } from '../http/decode.ts'
 import { empty, json } from '../http/reply.ts'
@@ -81,8 +82,13 @@ async function verify(components: ApiComponents, request: ApiRequest): Promise<R
   const reference = parseReference(image)
   const digest = reference.digest ?? (await resolveImage(components, request)).digest
   const tag = reference.tag ?? (reference.digest === undefined ? 'latest' : undefined)
-  const options = { nowMs: components.clock.wallMs(), acceptsSuperseded: false }
-  const verdict = verifyImage(store, { name: reference.name, tag, digest }, options)
+  const { images, clock } = components
+  const verdict = await verifySignatures(
+    { store, images },
+    { name: reference.name, tag, digest, reference: image },
+    store.get('policies', POLICY_ID)?.spec.admission.signatures?.cosignKeys ?? [],
+    { ...lookupOptions(components, request), nowMs: clock.wallMs(), acceptsSuperseded: false },
+  )
   return json({
     Image: image,
     Digest: digest,
@@ -96,12 +102,16 @@ async function resolveImage(
   request: ApiRequest,
 ): Promise<ResolvedImage> {
   const image = request.query.get('image') ?? ''
-  const resolved = await resolveReference(components, image, {
-    signal: request.signal,
-    credentials: decodeRegistryAuth(request.registryAuth),
-    lookup: lookupForNewImage(components),
-  })
+  const resolved = await resolveReference(components, image, lookupOptions(components, request))
   if (resolved !== undefined) return resolved
   const advice = 'load or pull it first, or give its digest: NAME:TAG@sha256:…'
   throw new SwarmError('NOT_FOUND', `image ${image} was not found on any reachable node; ${advice}`)
+}
+
+function lookupOptions(
+  components: ApiComponents,
+  { signal, registryAuth }: ApiRequest,
+): LookupOptions & { readonly signal: AbortSignal } {
+  const credentials = decodeRegistryAuth(registryAuth)
+  return { signal, credentials, lookup: lookupForNewImage(components) }
 }

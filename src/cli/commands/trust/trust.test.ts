@@ -9,6 +9,7 @@ import { send } from '../../../api/testing/client.ts'
 import { repositoryJson } from '../../../api/trust/trust-json.ts'
 import { at } from '../../../base/assert.ts'
 import { SwarmError } from '../../../base/errors.ts'
+import { TestSigner } from '../../../image/testing/cosign-signatures.ts'
 import { TRUST_REPOSITORY_ID } from '../../../store/tables/trust.ts'
 import { signedDigest, verifyImage } from '../../../trust/tuf/verify-image.ts'
 import { manager, runInProcess } from '../../testing/skein.ts'
@@ -105,6 +106,19 @@ test('a superseded digest can be rescheduled, but a revoked one cannot', async (
   const { out: audit } = await ann.run(swarm, 'audit')
   t.regex(audit, /trust repository changed \(signed web:1@sha256:b{12}\)/)
   t.regex(audit, /trust repository changed \(revoked sha256:a{12}\)/)
+})
+
+test('verify accepts a cosign signature, unless the digest is revoked', async (t) => {
+  const { swarm, ann } = await setUp(t)
+  const signer = new TestSigner('ci')
+  const policy = { admission: { signatures: { 'cosign-keys': [signer.publicKey] } } }
+  await swarm.post('/skein/policy', JSON.stringify(policy))
+  t.regex(await ann.fails(swarm, 'verify web:1'), /not signed in the trust .*no cosign signature/)
+  const signatures = [signer.simple(digest('a'))]
+  swarm.fixture.images.signatures = () => Promise.resolve({ signatures, problems: [] })
+  t.regex(await ann.ok(swarm, 'verify web:1'), /is signed by cosign key "ci"/)
+  await ann.ok(swarm, 'revoke web:1')
+  t.regex(await ann.fails(swarm, 'verify web:1'), /was revoked/)
 })
 
 test('old and altered metadata are refused by the manager and by each replica', async (t) => {
