@@ -6,6 +6,7 @@
  * each manifest is stored as an untagged image.
  */
 import type { Random } from '../../base/random.ts'
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Lazy } from '../../base/lazy.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -42,6 +43,8 @@ import type { PendingBlobs } from './pending-blobs.ts'
  * untagged images.
  */
 const IMAGES_MAX = 10_000
+/** The number of signature manifests and blobs that stay available to clients in memory. */
+const OFFERED_MAX = 128
 
 /** The image store's components and callbacks that the endpoint depends on. */
 interface EndpointComponents extends CommandComponents {
@@ -58,6 +61,7 @@ interface EndpointComponents extends CommandComponents {
 export class ImageEndpoint implements EndpointImages {
   readonly uploads: Uploads
   readonly #components: EndpointComponents
+  readonly #offered = new BoundedMap<Digest, Uint8Array>(OFFERED_MAX)
 
   constructor(components: EndpointComponents) {
     this.#components = components
@@ -67,12 +71,17 @@ export class ImageEndpoint implements EndpointImages {
   /** Returns a blob's size. Clients access blobs only through this method and {@link read}. */
   sizeOf(digest: string): number | undefined {
     if (!isDigest(digest)) return undefined
-    return this.#components.parts.content.sizeOf(digest) ?? this.#components.pending.sizeOf(digest)
+    const { parts, pending } = this.#components
+    return (
+      parts.content.sizeOf(digest) ?? pending.sizeOf(digest) ?? this.#offered.get(digest)?.length
+    )
   }
 
   read(digest: string, offset: number): AsyncIterable<Uint8Array> {
     const { parts, pending } = this.#components
     if (!isDigest(digest)) throw new SwarmError('NOT_FOUND', `blob ${digest}: not on this node`)
+    const offered = this.#offered.get(digest)
+    if (offered !== undefined) return ReadableStream.from([offered.subarray(offset)])
     const isPending = !parts.content.has(digest) && pending.sizeOf(digest) !== undefined
     return (isPending ? pending : parts.content).read(digest, offset)
   }
@@ -89,8 +98,10 @@ export class ImageEndpoint implements EndpointImages {
     const digest = await this.#resolve(reference, { signal, isLocal })
     if (digest === undefined) return undefined
     const { parts, pending, images, retention, local } = this.#components
-    // A pending document does not belong to any stored image, so it is served as is.
-    if (pending.sizeOf(digest) !== undefined) return toServedManifest(await this.#document(digest))
+    // These documents do not belong to any stored image, so they are served as they are.
+    if (pending.sizeOf(digest) !== undefined || this.#offered.has(digest)) {
+      return toServedManifest(await this.#document(digest))
+    }
     if (!(await this.#isComplete(digest))) {
       if (isLocal) return undefined
       const isPinned = parseReference(reference).digest !== undefined
@@ -116,12 +127,13 @@ export class ImageEndpoint implements EndpointImages {
   }
 
   async #signatures(): Promise<EndpointSignatures> {
-    const { parts, signatures } = this.#components
+    const { parts, pending, lock, signatures } = this.#components
     const loaded = await import('../signatures/endpoint-signatures.ts')
     const blobs = {
       has: (digest: Digest) => this.sizeOf(digest) !== undefined,
       read: (digest: Digest) => this.#document(digest),
-      add: (bytes: Uint8Array) => this.#addPending(bytes),
+      offer: (bytes: Uint8Array) => this.#offered.set(sha256(bytes), bytes),
+      release: (digest: Digest) => lock.shared(() => pending.release(digest)),
     }
     return new loaded.EndpointSignatures({ parts, blobs, finder: await signatures.get() })
   }
@@ -287,7 +299,7 @@ export class ImageEndpoint implements EndpointImages {
   async #document(digest: Digest): Promise<Uint8Array> {
     const { parts, pending } = this.#components
     if (parts.content.has(digest)) return await parts.content.document(digest)
-    return await pending.document(digest)
+    return this.#offered.get(digest) ?? (await pending.document(digest))
   }
 }
 

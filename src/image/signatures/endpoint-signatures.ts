@@ -3,7 +3,6 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ReadOptions } from '../endpoint/ports.ts'
 import { SIGNATURE_BYTES_MAX, readClaim } from '../oci/cosign-signature.ts'
 import type { ImageSignature } from '../oci/cosign-signature.ts'
-import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES, detectMediaType } from '../oci/oci-document.ts'
 import { signedDigestOf } from '../oci/signature-documents.ts'
@@ -11,6 +10,7 @@ import type { ImageStorage } from '../storage/local-images.ts'
 import type { SignatureFinder } from './signature-finder.ts'
 import {
   bundleArtifact,
+  decodeConfigDigest,
   decodeLayers,
   describe,
   isBundle,
@@ -28,7 +28,9 @@ interface Components {
     readonly has: (digest: Digest) => boolean
     readonly read: (digest: Digest) => Promise<Uint8Array>
     /** Keeps a blob available for a while. */
-    readonly add: (bytes: Uint8Array) => Promise<void>
+    readonly offer: (bytes: Uint8Array) => void
+    /** Hands a pushed blob over to garbage collection. */
+    readonly release: (digest: Digest) => Promise<unknown>
   }
 }
 
@@ -44,7 +46,7 @@ export class EndpointSignatures {
     const signatures = (await this.#find(digest, options)).filter((one) => !isBundle(one))
     if (signatures.length === 0) return undefined
     const artifact = simpleArtifact(signatures)
-    await this.#offer(artifact)
+    this.#offer(artifact)
     return artifact.manifest
   }
 
@@ -58,7 +60,7 @@ export class EndpointSignatures {
       ? describe(detectMediaType(bytes, `manifest ${digest}`), bytes)
       : { mediaType: MEDIA_TYPES.manifest, digest, size: 0 }
     const artifacts = bundles.map((bundle) => bundleArtifact(bundle, subject))
-    for (const artifact of artifacts) await this.#offer(artifact)
+    for (const artifact of artifacts) this.#offer(artifact)
     return referrersIndex(artifacts)
   }
 
@@ -86,8 +88,11 @@ export class EndpointSignatures {
       throw invalid('contains a signature of another image')
     }
     await finder.add(subject, signatures, 'direct')
-    // The client may read the manifest back by its digest.
-    await blobs.add(bytes)
+    // The client may read the manifest back, and another one may be pushing the same payload.
+    this.#offer({ manifest: bytes, blobs: signatures.map(({ content }) => Buffer.from(content)) })
+    for (const { digest } of layers) await blobs.release(digest)
+    const config = decodeConfigDigest(bytes)
+    if (config !== undefined) await blobs.release(config)
     return subject
   }
 
@@ -96,9 +101,8 @@ export class EndpointSignatures {
     return isLocal ? parts.signatures.read(digest) : finder.gather(digest, signal)
   }
 
-  async #offer({ manifest, blobs: parts }: Artifact): Promise<void> {
-    const { blobs } = this.#components
-    for (const bytes of [...parts, manifest]) if (!blobs.has(sha256(bytes))) await blobs.add(bytes)
+  #offer({ manifest, blobs }: Artifact): void {
+    for (const bytes of [...blobs, manifest]) this.#components.blobs.offer(bytes)
   }
 }
 

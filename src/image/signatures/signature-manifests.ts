@@ -72,6 +72,10 @@ export function decodeLayers(manifest: Uint8Array): readonly Entry[] | undefined
   return tryDecodeJson(manifestSchema, manifest)?.layers
 }
 
+export function decodeConfigDigest(manifest: Uint8Array): Digest | undefined {
+  return tryDecodeJson(z.object({ config: entrySchema }), manifest)?.config.digest
+}
+
 /** Returns undefined if the document is not an index. */
 export function decodeReferrers(index: Uint8Array): readonly Entry[] | undefined {
   const decoded = tryDecodeJson(indexSchema, index)

@@ -243,6 +243,7 @@ test('a worker gets only the signatures of its images, even from an unlinked man
   t.regex((await rejectionOf(manager.endpoint.accept(misplaced))).message, /of another image/)
   const reference = `web:${simpleSignaturesTag(image.root.digest)}`
   await manager.endpoint.accept({ ...pushed, reference })
+  t.deepEqual(readdirSync(`${fixture.path}/manager/pushed`), [], 'no upload is left pending')
   t.regex(await check(worker, image.root), /a worker may only fetch the images of its own tasks/)
   needed.add(`web:1@${image.root.digest}`)
   t.is(await check(worker, image.root), SIGNED)
