@@ -70,7 +70,7 @@ async function start(t: ExecutionContext) {
   }
 }
 
-test('a refusal is reported at once, and its repeats once per window', async (t) => {
+test('a refusal is reported immediately, and its repeats once per window', async (t) => {
   const { open, pass, reports } = await start(t)
   const reporter = await open()
   for (let count = 0; count < 50; count += 1) reporter.record(refusal('a'))

@@ -1,6 +1,6 @@
 /**
  * Sends a node's policy violations to the audit log, in the background. The first occurrence is
- * reported at once, and its repeats are counted and reported once per window. Unsent reports are
+ * reported immediately, and its repeats are counted and reported once per window. Unsent reports are
  * kept in a file, so that they outlast a restart of a node that is cut off. Each has a request ID,
  * so sending it again does not record it twice.
  */
@@ -28,7 +28,7 @@ import { fields, identifier, listOf } from '../store/transactions/shape.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Refusal, Refusals } from './refusals.ts'
 
-/** The same violation is reported at most once in this time. */
+/** The minimum time between two reports of one violation. */
 export const REPEAT_WINDOW_MS = 10 * 60_000
 
 /** Maximum number of distinct violations that a node tracks. Further ones are only counted. */

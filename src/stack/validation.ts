@@ -6,6 +6,7 @@ import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import type { ApiClient } from '../client/connection.ts'
 import type { StackPlan, Step } from './plan.ts'
+import { RecordingClient } from './recording-client.ts'
 
 const NO_VALIDATION =
   'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
@@ -89,9 +90,13 @@ async function askDaemon(
   plan: StackPlan,
   requestOf: ServiceRequest,
 ): Promise<Rejection[]> {
-  const body = { Steps: plan.steps.map((step) => stepJson(step, plan, requestOf)) }
+  const isReal = !(client instanceof RecordingClient)
+  const Steps = plan.steps.map((step) => ({
+    ...stepJson(step, plan, requestOf),
+    IsAudited: isReal && step.type === 'service' && !requestOf(step).awaitsBuild,
+  }))
   try {
-    const response = await client.call('POST', '/skein/validate', { body })
+    const response = await client.call('POST', '/skein/validate', { body: { Steps } })
     const { Problems } = response as { readonly Problems: readonly DryRunProblem[] }
     return Problems.flatMap(({ Step: index, Status: status, Message: message }) => {
       const step = plan.steps[index]

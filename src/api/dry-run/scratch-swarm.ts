@@ -18,7 +18,7 @@ export class ScratchSwarm {
   readonly written = new Map<string, TableName>()
 
   /** @throws NOT_MANAGER */
-  constructor(real: ApiComponents, store: ForkedStore) {
+  constructor(real: ApiComponents, store: ForkedStore, refusals?: ApiComponents['refusals']) {
     this.store = store
     const context: SwarmContext = {
       nodeId: requireManager(real).nodeId,
@@ -35,7 +35,7 @@ export class ScratchSwarm {
       },
     }
     const localNetworks = real.localNetworks && withoutWrites(real.localNetworks)
-    this.components = { ...real, context: () => context, localNetworks, refusals: undefined }
+    this.components = { ...real, context: () => context, localNetworks, refusals }
   }
 
   /**

@@ -49,6 +49,11 @@ const stepSchema = z.object({
   Body: z.unknown().optional(),
   /** The value of the `X-Registry-Auth` header. */
   RegistryAuth: z.string().optional(),
+  /**
+   * Set if the client really means to make this request. If the policy refuses it during
+   * validation, the request is never sent, so validation records the refusal in the audit log.
+   */
+  IsAudited: z.boolean().optional(),
 })
 const bodySchema = z.object({ Steps: z.array(stepSchema).max(STEPS_MAX) })
 

@@ -9,6 +9,7 @@ import { assertPortsFree } from '../../control/allocator/published-ports.ts'
 import { assertValidMounts } from '../../control/commands/mounts.ts'
 import { ForkedStore, imageOf } from '../../control/prediction/forked-store.ts'
 import { admissionRules } from '../../policy/admission/admitted-file.ts'
+import { isRefused } from '../../policy/admission/outcome.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
 import { json } from '../http/reply.ts'
@@ -39,14 +40,21 @@ class Validator {
   readonly #real: StoreView
   readonly #swarm: ScratchSwarm
   readonly #runner: StepRunner
+  #isAudited = false
 
   constructor(components: ApiComponents, store: ForkedStore, request: ApiRequest) {
     this.#real = requireManager(components).store
-    this.#swarm = new ScratchSwarm(components, store)
+    this.#swarm = new ScratchSwarm(components, store, {
+      // A request that gets only warnings is sent afterwards, and records them then.
+      record: (refusal) => {
+        if (this.#isAudited && isRefused(refusal.violations)) components.refusals?.record(refusal)
+      },
+    })
     this.#runner = new StepRunner(this.#swarm, request)
   }
 
   async problemsOf(step: Step, index: number): Promise<DryRunProblem[]> {
+    this.#isAudited = step.IsAudited === true
     const errors = new Map<string, number>()
     const attempt = async (action: () => unknown): Promise<void> => {
       try {

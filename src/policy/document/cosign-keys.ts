@@ -10,7 +10,7 @@ import { invalidValue, readMapping, readText } from './values.ts'
 /** Returns the text of the key file that the value at `path` names. */
 export type KeyFileReader = (file: string, path: Path) => string
 
-/** Any white space may separate the lines, because YAML folds them unless it is told not to. */
+/** Any white space may separate the lines, because YAML folds them by default. */
 const PUBLIC_KEY = /^-----BEGIN PUBLIC KEY-----([\sA-Za-z0-9+/=]+)-----END PUBLIC KEY-----$/
 const KEY_NAME = /^[^\p{C}]{1,64}$/u
 const KEY_TYPES: readonly unknown[] = ['ec', 'rsa', 'ed25519']

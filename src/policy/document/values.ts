@@ -57,7 +57,7 @@ export function listOf<T>(read: Reader<T>, identify: (entry: T) => string): Read
   }
 }
 
-/** Reads a list whose order does not matter, and sorts it so that reordering it is no change. */
+/** Reads a list whose order does not matter, and sorts it so that reordering changes nothing. */
 export function setOf<T>(
   read: Reader<T>,
   identify: (entry: T) => string = String,

@@ -9,7 +9,7 @@ export const REPORTED_RULES_MAX = 5
 export const REPORT_NAME_MAX = 120
 export const REPORT_REASON_MAX = 240
 
-/** A node may send 30 reports at once, and then one every 10 seconds. */
+/** A node may send a burst of 30 reports, and then one every 10 seconds. */
 export const REPORT_RATE = { burst: 30, perSecond: 0.1 } as const
 
 export interface ViolationReport {

@@ -9,8 +9,8 @@ import { createService } from '../../../api/testing/manager-steps.ts'
 import { POLICY_ID } from '../../../store/tables/policy.ts'
 import { manager, runInProcess } from '../../testing/skein.ts'
 
-async function start(t: ExecutionContext) {
-  const fixture = await manager()
+async function start(t: ExecutionContext, extra: Parameters<typeof manager>[0] = {}) {
+  const fixture = await manager(extra)
   t.teardown(() => fixture.close())
   const { socketPath, components, swarm } = fixture
   const skein = (...args: readonly string[]) =>
@@ -166,4 +166,23 @@ test('a backup restores the policy before the services, and never replaces one',
   await withFile('apply', 'admission: {devices: warn}')
   t.like(await restore(), { Kept: ['policy', 'service web'] })
   t.deepEqual(stored()?.spec.admission, { devices: { mode: 'warn' } })
+})
+
+test('a refused stack deploy is recorded, and a dry run or a check is not', async (t) => {
+  const recorded: string[] = []
+  const { fixture, skein, withFile } = await start(t, {
+    refusals: {
+      record: ({ workload, requester }) =>
+        void recorded.push(`${requester?.command}: ${workload.name}`),
+    },
+  })
+  await withFile('apply', 'admission: {privileged: enforce, limits: warn}')
+  const file = join(fixture.components.dataDirectory, 'stack.yml')
+  await writeFile(file, 'services: {a: {image: "web:1", privileged: true}, b: {image: "web:1"}}')
+  const deploy = ['stack', 'deploy', '--detach', '-c', file, 'shop']
+  t.regex((await skein(...deploy, '--dry-run')).err, /refused by policy/)
+  await skein('policy', 'check')
+  t.deepEqual(recorded, [])
+  t.regex((await skein(...deploy)).err, /refused by policy/)
+  t.deepEqual(recorded, ['stack deploy: shop_a'])
 })
