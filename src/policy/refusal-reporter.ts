@@ -1,8 +1,8 @@
 /**
  * Sends a node's policy violations to the audit log, in the background. The first occurrence is
- * reported immediately, and its repeats are counted and reported once per window. Unsent reports are
- * kept in a file, so that they outlast a restart of a node that is cut off. Each has a request ID,
- * so sending it again does not record it twice.
+ * reported immediately, and its repeats are counted and reported once per window. Unsent reports
+ * are kept in a file, so that they outlast a restart of a node that is cut off. Each has a request
+ * ID, so sending it again does not record it twice.
  */
 import { rm } from 'node:fs/promises'
 import { delay, wallTimeText } from '../base/clock.ts'

@@ -15,30 +15,23 @@ const caches = new WeakMap<StoreView, ServiceHealthCache>()
 
 /** Returns the swarm's problems on a manager, and only the node's own on any other node. */
 export async function listProblems(components: ProblemSources): Promise<readonly Problem[]> {
-  return (await statusReport(components)).Problems
-}
-
-export async function statusReport(components: ProblemSources): Promise<StatusReport> {
   await loadPolicyChecks(components.context()?.store)
-  return currentReport(components)
+  return statusReport(components).Problems
 }
 
-function currentReport(components: ProblemSources): StatusReport {
+/** Omits violations of the policy until the caller has run `loadPolicyChecks`. */
+export function statusReport(components: ProblemSources): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
   if (store === undefined || !components.swarm.status().controlAvailable) return localReport(local)
   return swarmReport(local, swarmFacts(components, store), components.clock.wallMs())
 }
 
-/**
- * Like {@link statusReport}, but a worker also reports the problems that its replica shows. It
- * omits violations of the policy until the caller has run `loadPolicyChecks`.
- */
+/** Like {@link statusReport}, but a worker also reports the problems that its replica shows. */
 export function replicaStatusReport(components: ProblemSources): StatusReport {
   const { state, controlAvailable } = components.swarm.status()
   const store = components.context()?.store
-  if (store === undefined || state !== 'active' || controlAvailable)
-    return currentReport(components)
+  if (store === undefined || state !== 'active' || controlAvailable) return statusReport(components)
   const facts = swarmFacts(components, store)
   return workerReport(localFacts(components), facts, components.clock.wallMs())
 }

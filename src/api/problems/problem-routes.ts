@@ -4,7 +4,13 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { statusReport } from './list-problems.ts'
+import { loadPolicyChecks } from './policy-problems.ts'
 
 export function problemRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/status', 'read', async () => json(await statusReport(components)))]
+  return [
+    route('GET', '/skein/status', 'read', async () => {
+      await loadPolicyChecks(components.context()?.store)
+      return json(statusReport(components))
+    }),
+  ]
 }

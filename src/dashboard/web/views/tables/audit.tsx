@@ -29,7 +29,7 @@ export function Audit(): JSX.Element {
   return (
     <TablePage
       title="Audit log"
-      subtitle="Changes and policy refusals, newest first. Values are left out, as they may be secret."
+      subtitle="Changes and policy refusals, newest first. Values may be secret and are left out."
       command="skein audit"
       managerOnly="The audit log"
       resource={resource}
