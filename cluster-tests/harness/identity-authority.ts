@@ -3,15 +3,40 @@
  * stopped, and its data directory is opened as a swarm member in the test's own process.
  */
 import { X509Certificate, generateKeyPairSync } from 'node:crypto'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
+import type { SpiffeBundleJson } from '../../src/api/identity/identity-json.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { isSwarmError } from '../../src/base/errors.ts'
 import type { SwarmMember } from '../../src/cluster/member.ts'
 import { LiveNode } from '../../src/cluster/testing/live-swarm.ts'
 import { AuthorityClient } from '../../src/spiffe/authority/authority-client.ts'
+import { isIssuedBy } from '../../src/spiffe/trust-bundle.ts'
 import { readAuthority } from '../../src/store/spiffe-authority.ts'
 import { CONTENT } from '../../src/store/tables/secrets.ts'
+import { IMAGE } from './swarm.ts'
+import type { TaskJson, TestSwarm } from './swarm.ts'
+
+/** Creates a service with an identity on `daemon`, and returns its running task. */
+export async function startIdentityService(
+  swarm: TestSwarm,
+  name: string,
+  daemon: Daemon,
+): Promise<TaskJson> {
+  const manager = swarm.node(0)
+  const flags = [
+    '--label',
+    'skein.identity=on',
+    '--constraint',
+    `node.hostname==${daemon.options.name}`,
+  ]
+  await skeinOk(manager, 'service', 'create', '--detach', '--name', name, ...flags, IMAGE)
+  const filters = encodeURIComponent(JSON.stringify({ service: [name] }))
+  return await until(`service ${name} to run`, async () => {
+    const tasks = (await api(manager.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
+    return tasks.find(({ Status }) => Status.State === 'running')
+  })
+}
 
 /** Calls `use` with the node's membership, if it has one, and then starts its daemon again. */
 export async function withMember<T>(
@@ -66,8 +91,9 @@ export async function canObtainIdentity(daemon: Daemon, taskId: string): Promise
   return canObtain === true
 }
 
-/** Whether a root in the output of `skein identity bundle` has signed the certificate. */
+/** Whether a root in the manager's trust bundle has signed the certificate. */
 export async function isInBundle(manager: Daemon, certificate: X509Certificate): Promise<boolean> {
-  const roots = (await skeinOk(manager, 'identity', 'bundle')).split(/(?=-----BEGIN)/)
-  return roots.some((pem) => certificate.verify(new X509Certificate(pem).publicKey))
+  const { keys } = (await api(manager.socket, 'GET', '/skein/identity/bundle')) as SpiffeBundleJson
+  const roots = keys.flatMap(({ x5c = [] }) => x5c)
+  return roots.some((root) => isIssuedBy(certificate.raw, Buffer.from(root, 'base64')))
 }

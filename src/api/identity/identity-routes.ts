@@ -66,7 +66,7 @@ export function identityRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-/** Accepts a trust domain as people paste it, such as `spiffe://Example.org/`. */
+/** Accepts a trust domain as users paste it, such as `spiffe://Example.org/`. */
 function normaliseTrustDomain(text: string): string {
   return text
     .trim()

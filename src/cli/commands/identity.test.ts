@@ -56,7 +56,7 @@ test('settings are validated, shown and audited, and a used trust domain is kept
   t.regex((await skein('audit')).out, /identity example\.org changed \(Lifetime\)/)
 })
 
-test('a service whose stack label does not match its name gets no identity', async (t) => {
+test('a service whose stack label does not match its name is refused an identity', async (t) => {
   const { fixture, skein } = await setUp(t)
   const { status, text } = await createService(fixture, {
     Name: 'web',

@@ -240,7 +240,7 @@ test('a node gets identities only for its own live tasks that have the label', a
   t.is((await early).spiffeId, WEB_ID)
 })
 
-test('a task that was told to stop gets no certificate, and tokens only briefly', async (t) => {
+test('a stopping task is refused a certificate, and gets tokens only briefly', async (t) => {
   const swarm = await setUp(t)
   swarm.addTask('old', { desiredState: 'shutdown' })
   const request = { taskId: 'old', publicKey, audience: ['db'] }

@@ -54,7 +54,7 @@ export class Issuer {
   readonly #components: IssuerComponents
   readonly #buckets: TokenBuckets
   readonly #time: SigningTime
-  /** The monotonic time of the first request for each task after it was told to stop. */
+  /** The monotonic time of the first request for each task after it began to stop. */
   readonly #stoppingSinceMs = new BoundedMap<string, number>(STOPPING_TASKS_MAX)
   #keys: RootKeys | undefined
 
@@ -69,7 +69,7 @@ export class Issuer {
     this.#charge(from)
     const request = parseMessage(x509Request, body)
     const { task, authority, ...subject } = await this.#authorise(request, from)
-    if (isStopping(task)) throw refusal(task.id, 'it has been told to stop')
+    if (isStopping(task)) throw denial(task.id, 'it is being stopped')
     const { lifetimeMs } = authority.spec
     const keys = await this.#keysOf(authority)
     const expiresMs = (await this.#time.nowMs()) + lifetimeMs
@@ -82,7 +82,7 @@ export class Issuer {
     this.#charge(from)
     const request = parseMessage(jwtRequest, body)
     const { task, authority, ...subject } = await this.#authorise(request, from)
-    if (this.#shouldHaveStopped(task)) throw refusal(task.id, 'it should have stopped by now')
+    if (this.#shouldHaveStopped(task)) throw denial(task.id, 'it should have stopped by now')
     const keys = await this.#keysOf(authority)
     const expiresMs = (await this.#time.nowMs()) + TOKEN_LIFETIME_MS
     const token = await keys.signToken({ ...subject, expiresMs }, request.audience)
@@ -112,11 +112,11 @@ export class Issuer {
     })
     const task = store.get('tasks', taskId)
     if (task?.nodeId !== from || store.get('nodes', from) === undefined) {
-      throw refusal(taskId, `it is not assigned to node ${from}`)
+      throw denial(taskId, `it is not assigned to node ${from}`)
     }
     const path = task.spec.RunOptions?.identity
-    if (path === undefined) throw refusal(taskId, 'it was not started with skein.identity=on')
-    if (isTerminal(task.status.state)) throw refusal(taskId, 'it has ended')
+    if (path === undefined) throw denial(taskId, 'it was not started with skein.identity=on')
+    if (isTerminal(task.status.state)) throw denial(taskId, 'it has ended')
     const authority = currentAuthority()
     if (authority === undefined) {
       throw new SwarmError('UNAVAILABLE', 'identity: this manager does not have the authority yet')
@@ -148,6 +148,9 @@ function isStopping({ desiredState }: Task): boolean {
   return compareTaskStates(desiredState, 'complete') > 0
 }
 
-function refusal(taskId: string, reason: string): SwarmError {
-  return new SwarmError('PERMISSION_DENIED', `task ${taskId} gets no identity, because ${reason}`)
+function denial(taskId: string, reason: string): SwarmError {
+  return new SwarmError(
+    'PERMISSION_DENIED',
+    `task ${taskId} cannot have an identity, because ${reason}`,
+  )
 }
