@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import ava from 'ava'
-import { SKEIN, api, run, until } from '../../scripts/daemon-process.ts'
+import { ROOT, SKEIN, api, run, until } from '../../scripts/daemon-process.ts'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { runInProcess } from '../../src/cli/testing/skein.ts'
@@ -23,7 +23,9 @@ globalThis.Date = new Proxy(Date, {
 })`
 
 const env = { NODE_OPTIONS: `--import="data:text/javascript,${encodeURIComponent(CLOCK_AT_1970)}"` }
-const swarm = new TestSwarm(2, 230, [{}, { env }])
+/** The single executable ignores `NODE_OPTIONS`, so the worker always runs from the checkout. */
+const program = { command: [join(ROOT, 'skein')], flags: ['--isolation', 'copy'] }
+const swarm = new TestSwarm(2, 230, [{}, { env, program }])
 const [manager, worker] = [swarm.node(0), swarm.node(1)]
 const path = (...names: readonly string[]): string => join(swarm.directory, ...names)
 
