@@ -6,8 +6,8 @@ import test from 'ava'
 import { at } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { bindInNetns } from '../../src/network/testing/netns-sockets.ts'
-import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import { runInside } from '../harness/hosts.ts'
+import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { TestHosts, runInside } from '../harness/hosts.ts'
 import {
   DOCUMENTED_POLICY,
   PRIVATE_PORT,
@@ -75,7 +75,11 @@ kernelTest('a new rule ends connections, and applies before a task starts', asyn
   ]
   const target = { services: ['early'] }
   await site.apply({
-    network: [...DOCUMENTED_POLICY.network, { name: 'early', target, from: {}, to: [] }],
+    network: [
+      ...DOCUMENTED_POLICY.network,
+      { name: 'dns', target: { services: ['web'] }, to: ['192.0.2.3:50-60/udp'] },
+      { name: 'early', target, from: {}, to: [] },
+    ],
   })
   await site.untilTables(2)
   for (const socket of [kept, cut]) socket.write('GET / HTTP/1.0\r\n\r\n')
@@ -108,6 +112,13 @@ kernelTest('a new rule ends connections, and applies before a task starts', asyn
     t.deepEqual(logs.match(/^\S+ \d$/gm), [`connect ${status}`, 'db 0', `outside.test ${status}`])
   }
   t.is(resolve(at(await runningTasks(manager, 'web'), 0), 'db').length, 1)
+
+  const queryDirectly = async (service: string): Promise<number | null | undefined> => {
+    const [file = '', ...args] = TestHosts.inside(await site.namespace(service, 1))
+    return (await run(file, [...args, 'busybox', 'nslookup', '-type=A', 'outside.test', outside]))
+      .code
+  }
+  t.deepEqual([await queryDirectly('web'), await queryDirectly('early')], [0, 1])
 })
 
 kernelTest(
@@ -197,30 +208,43 @@ kernelTest("a reused address is refused although the destination's node is behin
   )
 })
 
-test.serial('a node that cannot enforce a rule reports its task, and takes no other', async (t) => {
-  await using swarm = new TestSwarm(1, 238)
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage()
-  const node = swarm.node(0)
-  await skeinOk(node, 'service', 'create', '-d', '--restart-delay', '100ms', '--name', 'db', IMAGE)
-  const [task] = await swarm.untilRunning(node, 1)
-  await api(node.socket, 'POST', '/skein/policy', DOCUMENTED_POLICY)
-  for (const command of [['policy', 'check'], ['status']]) {
-    const { stdout, stderr } = await skein(node, ...command)
-    t.regex(stdout + stderr, /a task runs on n1, which cannot enforce the rule/)
-  }
+test.serial(
+  'a node that cannot enforce a rule reports its task, and refuses new ones',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 238)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    const node = swarm.node(0)
+    await skeinOk(
+      node,
+      'service',
+      'create',
+      '-d',
+      '--restart-delay',
+      '100ms',
+      '--name',
+      'db',
+      IMAGE,
+    )
+    const [task] = await swarm.untilRunning(node, 1)
+    await api(node.socket, 'POST', '/skein/policy', DOCUMENTED_POLICY)
+    for (const command of [['policy', 'check'], ['status']]) {
+      const { stdout, stderr } = await skein(node, ...command)
+      t.regex(stdout + stderr, /a task runs on n1, which cannot enforce the rule/)
+    }
 
-  process.kill(task?.Status.ContainerStatus?.PID ?? Number.NaN, 'SIGKILL')
-  await until('the node to refuse the restart', async () => {
-    const tasks = await skeinOk(node, 'service', 'ps', '--no-trunc', 'db')
-    return tasks.includes('network rule "data": the node cannot enforce the rule')
-  })
-  await skeinOk(node, 'service', 'create', '-d', '--name', 'vault', IMAGE)
-  const { stdout } = await skein(node, 'explain', 'vault')
-  t.regex(
-    stdout.replaceAll(/\s+/g, ' '),
-    /cannot enforce the network rule "data": it uses the userspace/,
-  )
-  t.deepEqual(await swarm.running(node), [])
-})
+    process.kill(task?.Status.ContainerStatus?.PID ?? Number.NaN, 'SIGKILL')
+    await until('the node to refuse the restart', async () => {
+      const tasks = await skeinOk(node, 'service', 'ps', '--no-trunc', 'db')
+      return tasks.includes('network rule "data": the node cannot enforce the rule')
+    })
+    await skeinOk(node, 'service', 'create', '-d', '--name', 'vault', IMAGE)
+    const { stdout } = await skein(node, 'explain', 'vault')
+    t.regex(
+      stdout.replaceAll(/\s+/g, ' '),
+      /cannot enforce the network rule "data": it uses the userspace/,
+    )
+    t.deepEqual(await swarm.running(node), [])
+  },
+)

@@ -23,7 +23,7 @@ export interface EntryChange {
 }
 
 export interface DerivedPolicy {
-  /** The same object for as long as the rules are unchanged. */
+  /** The list keeps its identity for as long as the rules are unchanged. */
   readonly rules: readonly KernelRule[]
   /** The entries of each address that has any. The next derivation modifies this map. */
   readonly entries: ReadonlyMap<string, readonly AddressEntry[]>
@@ -35,7 +35,7 @@ interface PolicySources {
   readonly store: StoreView
   readonly nodeId: string
   readonly slices: Pick<TimeSlices, 'maybeYield'>
-  /** For its own tasks, a node trusts its local state over the store. */
+  /** Returns this node's own view of its tasks, which overrides the store. */
   readonly ownTasks: () => readonly Task[]
 }
 
@@ -43,7 +43,7 @@ export class PolicyDerivation {
   readonly #sources: PolicySources
   readonly #ownTasks: TaskSnapshot
   #rules: readonly KernelRule[] = []
-  /** By the ID of the task, attachment or service. */
+  /** The holders of each task, attachment and service, by its ID. */
   readonly #holders = new Map<string, readonly Holder[]>()
   readonly #holdersByAddress = new Map<string, Set<Holder>>()
   readonly #entries = new Map<string, readonly AddressEntry[]>()

@@ -81,7 +81,7 @@ export class NetworkPolicy {
     return (await this.#reconciler?.counts()) ?? []
   }
 
-  /** Stops following changes at once, and leaves the tables in the kernel. */
+  /** Stops following changes immediately, and leaves the tables in the kernel. */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#unsubscribe?.()
