@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { SKEIN, api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import type { InfoJson } from '../../src/client/swarm-json.ts'
+import type { InfoJson, SwarmJson } from '../../src/client/swarm-json.ts'
 import { SoftwareTpm } from '../../src/cluster/tpm/testing/software-tpm.ts'
 import { parseUnlockKey } from '../../src/identity/unlock-key.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
@@ -91,6 +91,39 @@ test.serial('a manager unlocks itself, but not with another TPM or a changed PCR
     Summary: 'key sealed (PCRs sha256:7)',
     Problem: '',
   })
+})
+
+test.serial('a power cut does not undo autolock or a rotation (long)', async (t) => {
+  await using tpm = await SoftwareTpm.create()
+  await using otherTpm = await SoftwareTpm.create()
+  const options = [tpm, otherTpm].map((device) => ({ env: device.daemonEnvironment }))
+  await using swarm = new TestSwarm(2, SUBNET, options)
+  const [manager, other] = [swarm.node(0), swarm.node(1)]
+  await swarm.start()
+  await swarm.form(2)
+  for (const rotate of [false, true]) {
+    const { Spec, Version } = (await api(manager.socket, 'GET', '/swarm')) as SwarmJson
+    const path = `/swarm/update?version=${Version.Index}&rotateManagerUnlockKey=${rotate}`
+    const before = nodeKey(manager)
+    await api(manager.socket, 'POST', path, {
+      ...Spec,
+      EncryptionConfig: { AutoLockManagers: true },
+    })
+    const key = await api(manager.socket, 'GET', '/swarm/unlockkey')
+    await Promise.all([manager.kill(), other.kill()])
+    const stored = nodeKey(manager)
+    t.notDeepEqual(stored, before)
+    // Without a quorum, the manager knows only what its own disk records as committed.
+    await manager.start()
+    await untilTpm(manager, 'sealed')
+    t.deepEqual(await api(manager.socket, 'GET', '/swarm/unlockkey'), key)
+    t.deepEqual(nodeKey(manager), stored)
+    if (rotate) break
+    await other.start()
+    await untilTpm(other, 'sealed')
+    await skeinOk(manager, 'swarm', 'update', '--autolock')
+    t.deepEqual(await api(manager.socket, 'GET', '/swarm/unlockkey'), key)
+  }
 })
 
 test.serial(

@@ -10,12 +10,14 @@ import type { Random } from '../../base/random.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import { storeNodeKey } from '../../identity/node-key.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { SwarmRaft } from '../swarm-raft.ts'
 import type { TpmUnlock } from '../tpm/tpm-unlock.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 
 interface Components {
   readonly store: StoreView
+  readonly raft: Pick<SwarmRaft, 'flushCommit'>
   readonly keys: Pick<ClusterKeys, 'secrets'>
   readonly random: Random
   readonly log: Logger
@@ -112,6 +114,9 @@ export class KeyLock {
 
   async #writeKeyFile(unlockKey: Uint8Array | undefined): Promise<void> {
     if (this.#failure === undefined && isSameKey(unlockKey, this.#currentUnlockKey)) return
+    // Otherwise, after a power cut, the replica could come back without this change. The node would
+    // then restore the previous unlock key, or store its own key in clear text again.
+    await this.#components.raft.flushCommit()
     const { path, seed } = this.#key
     await storeNodeKey(this.#components, { path, unlockKey }, seed)
     this.#currentUnlockKey = unlockKey

@@ -66,7 +66,7 @@ export class Driver<R> implements TransportHandler {
   readonly responses = new RecentResponses<R>()
   readonly snapshots: SnapshotManager
   readonly #cache: LogCache
-  readonly #writer: AppendWriter
+  readonly writer: AppendWriter
   readonly #applier: Applier<R>
   readonly #transfers: SnapshotTransfers
   readonly #failover: Failover
@@ -107,7 +107,7 @@ export class Driver<R> implements TransportHandler {
     this.reads = new Reads({ ...components, calls: this.calls }, retryMs)
     this.#cache = new LogCache(recovered, () => this.snapshots.sendable())
     this.#applier = this.#newApplier(recovered)
-    this.#writer = this.#newWriter(recovered.hardState)
+    this.writer = this.#newWriter(recovered.hardState)
     this.#transfers = new SnapshotTransfers(components, {
       status: () => this.core.status(),
       onEnd: (peer, ok) => this.#onSnapshotSent(peer, ok),
@@ -174,7 +174,7 @@ export class Driver<R> implements TransportHandler {
       newest: recovered.snapshot,
       hooks: {
         position: () => ({ ...this.#applier.snapshotPosition, membership: this.membership }),
-        exclusive: (run) => this.#writer.exclusive(run),
+        exclusive: (run) => this.writer.exclusive(run),
         heldIndex: () => this.#transfers.heldIndex(this.#options.trailingEntries),
         canSnapshot: () => !this.#applier.restoring,
         onTaken: (stored) => this.emitter.onSnapshot('snapshotTaken', stored),
@@ -246,7 +246,7 @@ export class Driver<R> implements TransportHandler {
     await transport.close()
     await this.#transfers.stop()
     await this.snapshots.stop()
-    if (!failed) await this.#writer.stop()
+    if (!failed) await this.writer.stop()
     // Close the log first, so that it can be reopened even if closing the snapshot store fails.
     await logStore.close()
     await snapshotStore.close()
@@ -259,7 +259,7 @@ export class Driver<R> implements TransportHandler {
     const error =
       cause instanceof RaftError ? cause : new RaftError('INTERNAL', 'raft: failed', { cause })
     this.#components.log.error({ code: error.code, err: errorText(error) }, 'raft has failed')
-    this.#writer.abort()
+    this.writer.abort()
     this.#halt(error)
     this.#soft = { lead: NO_PEER, role: 'follower' }
     this.sync.onLeader(undefined)
@@ -332,7 +332,7 @@ export class Driver<R> implements TransportHandler {
     ) {
       throw new RaftError('UNAVAILABLE', 'this node cannot accept a snapshot at the moment')
     }
-    if (this.#writer.installing) {
+    if (this.writer.installing) {
       throw new RaftError('UNAVAILABLE', 'another snapshot is being installed')
     }
     const isNeeded = metadata.index > this.core.commitIndex && message.term >= this.core.term
@@ -391,7 +391,7 @@ export class Driver<R> implements TransportHandler {
     this.#turnScheduled = false
     if (this.#status !== 'running') return
     this.reads.flush((context) => this.core.readIndex(context))
-    if (!this.#writer.busy) this.proposals.flush(this.core)
+    if (!this.writer.busy) this.proposals.flush(this.core)
     while (this.isRunning && this.core.hasReady()) this.#handle(this.core.ready())
     this.ticker.reschedule()
     this.#hooks.onTurn()
@@ -408,7 +408,7 @@ export class Driver<R> implements TransportHandler {
     const sorted = sortMessages(messages, this.#members.self)
     // Send to peers first, because entries cannot be committed until the peers have written them.
     for (const [peer, group] of sorted.toOthers) this.#deferredCommits.send(peer, group)
-    for (const message of sorted.toWrite) this.#writer.enqueue(message)
+    for (const message of sorted.toWrite) this.writer.enqueue(message)
     for (const message of sorted.toSelf) this.core.step(message)
     for (const message of sorted.snapshots) this.#sendSnapshot(message)
     for (const message of sorted.toApply) this.#applier.enqueue(message)

@@ -467,12 +467,16 @@ export class Raft<R> implements AsyncDisposable {
    * STORAGE_FULL
    */
   async snapshot(options: CallOptions = {}): Promise<StoredSnapshot> {
-    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options
-    const message = 'raft snapshot: timed out; it continues in the background'
-    const call = this.#driver.calls.start<StoredSnapshot>({ signal, timeoutMs }, message)
-    const settle = async (): Promise<void> => call.resolve(await this.#driver.snapshots.take())
-    settle().catch((error: Error) => call.reject(error))
-    return call.promise
+    return this.#driver.calls.run('raft snapshot', () => this.#driver.snapshots.take(), options)
+  }
+
+  /**
+   * Makes the commit index durable, so that this member applies the same entries again after a
+   * crash, even without its peers. Call this before a side effect that an older state would undo.
+   * @throws SHUTTING_DOWN, or a storage error such as STORAGE_FULL
+   */
+  flushCommit(): Promise<void> {
+    return this.#driver.calls.run('raft flush', () => this.#driver.writer.flushCommit())
   }
 
   /**

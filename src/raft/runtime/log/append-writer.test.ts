@@ -137,6 +137,20 @@ test('a commit index alone is written with the next write or after a delay', asy
   t.is(store.batches.length, 1)
 })
 
+test('flushCommit writes the commit index immediately, and reports when it is durable', async (t) => {
+  const { store, clock, writer } = await setUp()
+  let flushes = 0
+  writer.enqueue(write([], { ...hardState, commit: 7 }))
+  for (const flush of [writer.flushCommit(), writer.flushCommit()])
+    void flush.then(() => (flushes += 1))
+  await clock.advance(0)
+  t.is(flushes, 0)
+  store.releaseAll()
+  await clock.advance(0)
+  t.is(flushes, 2)
+  t.deepEqual(store.batches, [{ entries: [], hardState: { ...hardState, commit: 7 } }])
+})
+
 test('a vote is written before its response is sent', async (t) => {
   const { store, clock, writer, acknowledged } = await setUp()
   writer.enqueue(write([], { term: 2, vote: 3, commit: 0 }))

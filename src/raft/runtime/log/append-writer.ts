@@ -79,6 +79,16 @@ export class AppendWriter {
     this.#push({ type: 'task', run })
   }
 
+  /** Writes the commit index without the usual delay. Never settles if the writer has failed. */
+  flushCommit(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.exclusive(async () => {
+      if (this.#latest.commit !== this.#written.commit) await this.#writeHardState()
+      resolve()
+    })
+    return promise
+  }
+
   /** Flushes the queue, writes the commit index, and stops. */
   async stop(): Promise<void> {
     this.#commitTimer?.cancel()
@@ -183,14 +193,13 @@ export class AppendWriter {
   }
 
   #writeCommit(): void {
-    this.#push({
-      type: 'task',
-      run: async () => {
-        const hardState = this.#latest
-        await this.#components.logStore.append({ entries: [], hardState })
-        this.#written = hardState
-      },
-    })
+    this.exclusive(() => this.#writeHardState())
+  }
+
+  async #writeHardState(): Promise<void> {
+    const hardState = this.#latest
+    await this.#components.logStore.append({ entries: [], hardState })
+    this.#written = hardState
   }
 }
 

@@ -86,6 +86,16 @@ export class PendingCalls {
     }
   }
 
+  /** Tracks `work` as a call, with no timeout by default. The work continues if the call fails. */
+  run<T>(name: string, work: () => Promise<T>, options: CallOptions = {}): Promise<T> {
+    const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options
+    const message = `${name}: timed out; it continues in the background`
+    const call = this.start<T>({ signal, timeoutMs }, message)
+    const settle = async (): Promise<void> => call.resolve(await work())
+    settle().catch((error: Error) => call.reject(error))
+    return call.promise
+  }
+
   /** Rejects overdue calls. Must be called on every tick. */
   sweep(): void {
     const nowMs = this.#clock.monotonicMs()
