@@ -29,8 +29,10 @@ export const update: Command = {
     }
     if (Object.keys(changes).length === 0)
       throw new CommandError('nothing to update: specify at least one option')
+    // The setting and the key are separate changes, so a power cut can leave only the setting.
+    const needsKey = autolock === true && (await fetchUnlockKey(context)) === ''
     await context.client.call('POST', '/swarm/update', {
-      query: { version: String(version.Index) },
+      query: { version: String(version.Index), rotateManagerUnlockKey: String(needsKey) },
       body: { ...spec, ...changes },
     })
     context.console.write('Swarm updated.\n')
