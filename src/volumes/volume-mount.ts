@@ -6,6 +6,7 @@
  */
 import { rm, writeFile } from 'node:fs/promises'
 import { isIP, isIPv4 } from 'node:net'
+import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { deadline, rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -14,6 +15,7 @@ import type { Volume } from '../store/specs/local-volume.ts'
 import { isAtOrBelow, readMountTable } from '../host/mount-table.ts'
 import { runCommand } from '../host/run-command.ts'
 import type { CommandResult } from '../host/run-command.ts'
+import { tryCreateMemoryDirectory } from '../host/files/memory-directory.ts'
 
 /** How long to wait for a server or a disk. */
 const MOUNT_TIMEOUT_MS = 30_000
@@ -33,24 +35,28 @@ export class VolumeMounter {
 
   /**
    * Mounts the volume unless it is already mounted. The options are passed in a temporary fstab
-   * file at `fstabPath`, because they may contain a password and any user can read a process's
-   * arguments.
+   * file, because they may contain a password and any user can read a process's arguments. The file
+   * is kept in memory, or at `fallbackPath` on a host without an in-memory file system.
    * @throws RUNTIME_FAILED with the reason
    */
-  async mount(volume: Volume, fstabPath: string): Promise<void> {
+  async mount(volume: Volume, fallbackPath: string): Promise<void> {
     const { name, mountpoint, options = {} } = volume
     const { type = '', device = '' } = options
     const subject = `volume "${name}": ${type} ${withoutPasswords(device)}`
     if (!(await isMountPoint(mountpoint))) {
       const line = await this.#fstabLine(volume)
-      await writeFile(fstabPath, line, { mode: 0o600 })
+      const memory = await tryCreateMemoryDirectory()
+      const fstabPath = memory === undefined ? fallbackPath : join(memory, 'fstab')
       try {
+        await writeFile(fstabPath, line, { mode: 0o600 })
         // Without `--read-write`, mount(8) silently falls back to read-only if writing is denied.
         const access = (options['o'] ?? '').split(',').includes('ro') ? [] : ['--read-write']
         const argv = ['mount', '--internal-only', ...access, '--fstab', fstabPath, mountpoint]
         assertSucceeded(subject, await this.#run(subject, argv))
       } finally {
-        await rm(fstabPath, { force: true })
+        if (memory !== undefined) await rm(memory, { recursive: true, force: true })
+        // A power cut may also have left this file behind under an earlier release.
+        await rm(fallbackPath, { force: true })
       }
       // With the `nofail` option, mount(8) reports success even if it failed.
       if (!(await isMountPoint(mountpoint))) {

@@ -153,29 +153,34 @@ testWithMounts('a volume with options stays mounted until its last container exi
   t.is(readFileSync(join(device, 'file'), 'utf8'), 'kept')
 })
 
-testWithMounts('a failed mount reports the reason without the password', async (t) => {
-  const { volumes, at: pathTo, createPlan } = await createFixture(t)
-  const attempt = async (Source: string, Options: Record<string, string>): Promise<Error> => {
-    const plan = await createPlan({ Source, VolumeOptions: { DriverConfig: { Options } } })
-    return await t.throwsAsync(volumes.prepare(plan), { code: 'RUNTIME_FAILED' })
-  }
-  const missingDevice = await attempt('gone', {
-    type: 'none',
-    o: 'bind,nofail',
-    device: '/does/not/exist',
-  })
-  t.regex(missingDevice.message, /^volume "gone": none \/does\/not\/exist: /)
-  const o = 'username=ann,password=secret,nofail'
-  const unknownType = await attempt('odd', { type: 'nosuchfs', o, device: '//127.0.0.1/x' })
-  t.false(unknownType.message.includes('secret'))
-  t.deepEqual((await readdir(pathTo('.records'))).toSorted(), ['gone', 'odd'])
-  // Files that someone mounted inside a volume by hand must not be deleted.
-  await volumes.create({ name: 'own' })
-  await mkdir(pathTo('own/deep'))
-  execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', pathTo('own/deep')])
-  await t.throwsAsync(volumes.remove('own'), { message: /something is mounted at .*own\/deep/ })
-  execFileSync('umount', [pathTo('own/deep')])
-})
+testWithMounts(
+  'a failed mount reports the reason, and neither shows nor stores the password',
+  async (t) => {
+    const { volumes, at: pathTo, createPlan } = await createFixture(t)
+    const attempt = async (Source: string, Options: Record<string, string>): Promise<Error> => {
+      const plan = await createPlan({ Source, VolumeOptions: { DriverConfig: { Options } } })
+      return await t.throwsAsync(volumes.prepare(plan), { code: 'RUNTIME_FAILED' })
+    }
+    const missingDevice = await attempt('gone', {
+      type: 'none',
+      o: 'bind,nofail',
+      device: '/does/not/exist',
+    })
+    t.regex(missingDevice.message, /^volume "gone": none \/does\/not\/exist: /)
+    const o = 'username=ann,password=secret,nofail'
+    // The link would preserve an fstab file that was written to the disk, however briefly.
+    await symlink(pathTo('.records/leaked'), pathTo('.records/.odd.mount'))
+    const unknownType = await attempt('odd', { type: 'nosuchfs', o, device: '//127.0.0.1/x' })
+    t.false(unknownType.message.includes('secret'))
+    t.deepEqual((await readdir(pathTo('.records'))).toSorted(), ['gone', 'odd'])
+    // Files that someone mounted inside a volume by hand must not be deleted.
+    await volumes.create({ name: 'own' })
+    await mkdir(pathTo('own/deep'))
+    execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', pathTo('own/deep')])
+    await t.throwsAsync(volumes.remove('own'), { message: /something is mounted at .*own\/deep/ })
+    execFileSync('umount', [pathTo('own/deep')])
+  },
+)
 
 test('options are validated with dockerd’s messages', (t) => {
   const cases: readonly (readonly [Record<string, string>, string | undefined])[] = [

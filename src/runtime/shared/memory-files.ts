@@ -5,32 +5,16 @@
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import {
-  chmod,
-  chown,
-  mkdir,
-  mkdtemp,
-  readFile,
-  rename,
-  rm,
-  statfs,
-  symlink,
-  writeFile,
-} from 'node:fs/promises'
+import { chmod, chown, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { hasErrno, readTextFile } from '../../base/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
+import { MEMORY_ROOTS, tryCreateMemoryDirectory } from '../../host/files/memory-directory.ts'
 import { copyLabel } from '../oci/security/selinux.ts'
 import { readIdMapping, withHostOwner } from './id-mapping.ts'
 import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
 import type { InjectedFile } from '../task-plan.ts'
-
-/** Candidate in-memory directories. Only root can write to the first. */
-const MEMORY_ROOTS = ['/run/skein', '/dev/shm'] as const
-
-/** `f_type` of tmpfs and ramfs (statfs(2)). */
-const MEMORY_TYPES: ReadonlySet<number> = new Set([0x01_02_19_94, 0x85_84_58_f6])
 
 /** Marker file that exists until the process has been notified that its files changed. */
 const NOTIFY_MARKER = 'untold'
@@ -155,20 +139,6 @@ async function ensureMemoryDirectory(directory: string): Promise<string | undefi
   const memoryDirectory = await tryCreateMemoryDirectory()
   if (memoryDirectory !== undefined) await writeFile(pointer, memoryDirectory, { mode: 0o600 })
   return memoryDirectory
-}
-
-async function tryCreateMemoryDirectory(): Promise<string | undefined> {
-  for (const memoryDirectory of MEMORY_ROOTS) {
-    try {
-      // Other users need access, because the API socket can be in the same directory.
-      await mkdir(memoryDirectory, { recursive: true, mode: 0o755 })
-      const { type } = await statfs(memoryDirectory)
-      if (MEMORY_TYPES.has(type)) return await mkdtemp(join(memoryDirectory, 'files-'))
-    } catch (error) {
-      if (!hasErrno(error, 'EACCES', 'EPERM', 'EROFS', 'ENOENT')) throw error
-    }
-  }
-  return undefined
 }
 
 /**
