@@ -13,12 +13,7 @@ import {
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import {
-  ENTRIES_MAX,
-  differingPaths,
-  mergeCatalogues,
-  newRevocations,
-} from './catalogue-changes.ts'
+import { ENTRIES_MAX, missingChanges, newRevocations } from './catalogue-changes.ts'
 import { displayName, shortDigest } from './image-paths.ts'
 import {
   VERSION_STEP_MAX,
@@ -85,8 +80,7 @@ function assertNothingLost(current: Repository, next: Repository): void {
   }
   // The holders of the root keys may discard what a removed key has signed.
   if (!isSignerTrusted(current, next.root)) return
-  const merged = mergeCatalogues(next.catalogue, current.catalogue)
-  const lost = differingPaths(merged, next.catalogue)
+  const lost = missingChanges(next.catalogue, current.catalogue)
   if (lost.length === 0) return
   const names = nameList(lost.map(displayName))
   throw updateRefusal(`the metadata lacks the swarm's changes to ${names}; ${advice}`)

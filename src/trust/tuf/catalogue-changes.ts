@@ -40,15 +40,16 @@ export function withoutPath(catalogue: Catalogue, path: string, serial: number):
 
 /** Merges two copies. The result has the lifetime of `base`. */
 export function mergeCatalogues(base: Catalogue, other: Catalogue): Catalogue {
-  const entries = new Map(base.entries)
-  for (const [path, theirs] of other.entries) {
-    const ours = entries.get(path) ?? theirs
-    const [newer, older] = isNewer(theirs, ours) ? [theirs, ours] : [ours, theirs]
-    entries.set(path, superseding(newer, digestsOf(older)))
-  }
   const removed = new Map(base.removed)
   for (const [path, serial] of other.removed) {
     removed.set(path, Math.max(serial, removed.get(path) ?? 0))
+  }
+  // Removals come first, or a removed entry would return as the history of a later signature.
+  const entries = entriesAfter(base, removed)
+  for (const [path, theirs] of entriesAfter(other, removed)) {
+    const ours = entries.get(path) ?? theirs
+    const [newer, older] = isNewer(theirs, ours) ? [theirs, ours] : [ours, theirs]
+    entries.set(path, superseding(newer, digestsOf(older)))
   }
   const revoked = new Map([...other.revoked, ...base.revoked])
   return applyRemovals({ ...base, entries, removed, revoked })
@@ -56,8 +57,9 @@ export function mergeCatalogues(base: Catalogue, other: Catalogue): Catalogue {
 
 /** Returns the paths that the copies signed for different digests, each unaware of the other. */
 export function conflictingPaths(a: Catalogue, b: Catalogue): string[] {
-  return [...a.entries].flatMap(([path, ours]) => {
-    const theirs = b.entries.get(path) ?? ours
+  const others = entriesAfter(b, a.removed)
+  return [...entriesAfter(a, b.removed)].flatMap(([path, ours]) => {
+    const theirs = others.get(path) ?? ours
     const [newer, older] = isNewer(theirs, ours) ? [theirs, ours] : [ours, theirs]
     const isHistoryFull = newer.superseded.length >= SUPERSEDED_MAX
     return isHistoryFull || digestsOf(newer).includes(older.digest) ? [] : [path]
@@ -70,6 +72,11 @@ export function differingPaths(a: Catalogue, b: Catalogue): string[] {
   return [...paths].filter(
     (path) => digestsOf(a.entries.get(path)).join() !== digestsOf(b.entries.get(path)).join(),
   )
+}
+
+/** Returns the paths for which `other` has a signature or removal that `catalogue` lacks. */
+export function missingChanges(catalogue: Catalogue, other: Catalogue): string[] {
+  return differingPaths(mergeCatalogues(catalogue, other), catalogue)
 }
 
 /** Returns the digests that are revoked in `after` but not in `before`. */
@@ -92,14 +99,15 @@ function superseding(entry: Entry, earlier: readonly string[]): Entry {
   return { ...entry, superseded: superseded.slice(0, SUPERSEDED_MAX) }
 }
 
-/** Keeps the later of a path's signature and its removal. */
+/** Returns the entries that were signed after the removal of their path, if there was one. */
+function entriesAfter({ entries }: Catalogue, removed: Catalogue['removed']): Map<string, Entry> {
+  return new Map([...entries].filter(([path, { serial }]) => serial > (removed.get(path) ?? 0)))
+}
+
+/** Drops the removed entries, and the oldest removals if there are too many. */
 function applyRemovals(catalogue: Catalogue): Catalogue {
-  const entries = new Map(
-    [...catalogue.entries].filter(([path, { serial }]) => {
-      return serial > (catalogue.removed.get(path) ?? 0)
-    }),
-  )
-  const removals = [...catalogue.removed].filter(([path]) => !entries.has(path))
-  const removed = new Map(removals.toSorted(([, a], [, b]) => b - a).slice(0, REMOVALS_MAX))
+  const entries = entriesAfter(catalogue, catalogue.removed)
+  const newestFirst = [...catalogue.removed].toSorted(([, a], [, b]) => b - a)
+  const removed = new Map(newestFirst.slice(0, REMOVALS_MAX))
   return { ...catalogue, entries, removed }
 }

@@ -68,13 +68,20 @@ export function catalogueJson(catalogue: Catalogue): z.input<typeof catalogueSch
 }
 
 /** @throws Error if Skein did not write the metadata */
-export function readCatalogue({ targets, unrecognizedFields }: Targets): Catalogue {
+export function readCatalogue({ targets, unrecognizedFields, version }: Targets): Catalogue {
   const entries = Object.fromEntries(Object.values(targets).map((file) => [file.path, file.custom]))
   const parsed = catalogueSchema.safeParse(
     Object.assign({}, unrecognizedFields['skein'], { entries }),
   )
-  if (parsed.success) return parsed.data
-  throw new Error(`targets has an invalid field ${parsed.error.issues[0]?.path.join('.')}`)
+  if (!parsed.success) {
+    throw new Error(`targets has an invalid field ${parsed.error.issues[0]?.path.join('.')}`)
+  }
+  const catalogue = parsed.data
+  const signatures = [...catalogue.entries].map(([name, { serial }]) => [name, serial] as const)
+  // Such a change would outrank every later one, even after its key has been removed.
+  const [ahead] = [...signatures, ...catalogue.removed].find(([, serial]) => serial > version) ?? []
+  if (ahead !== undefined) throw new Error(`${ahead} has a serial number above the version`)
+  return catalogue
 }
 
 export function buildTargets(

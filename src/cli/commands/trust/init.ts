@@ -1,4 +1,5 @@
 /** `skein trust init` and `keygen`, which set up a swarm or a signer. */
+import { ApiError } from '../../../client/connection.ts'
 import { emptyCatalogue } from '../../../trust/tuf/catalogue-changes.ts'
 import { generateKey } from '../../../trust/tuf/keys.ts'
 import { verifyRoots } from '../../../trust/tuf/repository.ts'
@@ -82,7 +83,15 @@ async function createRoot(context: CommandContext, args: Arguments): Promise<voi
   const root = signRoot({ version: 1, expiresMs, rootKeys, threshold, signers: [key] }, rootKeys)
   const local = { roots: [root], version: 0, catalogue: emptyCatalogue(YEAR_SECONDS) }
   const report = await storeKeys(keys, { rootKeys, threshold, key })
-  await publisher.publish({ local, key, isFirst: true })
+  // If the command is interrupted, the swarm may already depend on this root.
+  await directory.save(local)
+  try {
+    await publisher.publish({ local, key, isFirst: true })
+  } catch (error) {
+    const isRefused = error instanceof ApiError && error.status < 500
+    if (isRefused) await Promise.all([keys.discardNewKeys(), directory.discard()])
+    throw error
+  }
   context.console.write(`Public root: ${directory.rootFile}\n${report}`)
 }
 

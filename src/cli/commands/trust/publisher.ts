@@ -20,6 +20,7 @@ import { displayName, shortDigest } from '../../../trust/tuf/image-paths.ts'
 import {
   VERSION_STEP_MAX,
   isSignerTrusted,
+  parseRoot,
   timeText,
   verifyRepository,
   verifyRoots,
@@ -93,40 +94,58 @@ export class Publisher {
     )
   }
 
+  /** Returns the catalogue that publishing to a swarm with `remote` would start from. */
+  async preview(remote: Repository): Promise<Catalogue> {
+    const local = await this.localCopy()
+    return this.merge(local, remote, verifyRoots(extendRoots(local.roots, remote.files.roots)))
+  }
+
   /** Returns the published catalogue. */
   async publish(publication: Publication): Promise<Catalogue> {
     for (let attempt = 1; ; attempt += 1) {
       try {
         return await this.#attempt(publication)
       } catch (error) {
-        // After any other error, the swarm may have accepted the new keys.
-        if (!(error instanceof ApiError) || error.status >= 500) throw error
-        if (error.status === 409 && attempt < ATTEMPTS_MAX) continue
-        await this.keys.discardNewKeys()
-        throw error
+        const isContended = error instanceof ApiError && error.status === 409
+        if (!isContended || attempt === ATTEMPTS_MAX) throw error
       }
     }
   }
 
   /** @throws CommandError if the swarm has orphaned changes and the user has not chosen yet */
   merge(local: LocalCopy, remote: Repository, root: Repository['root']): Catalogue {
-    const { lifetimeSeconds } = (remote.version > local.version ? remote : local).catalogue
-    const merged = { ...mergeCatalogues(local.catalogue, remote.catalogue), lifetimeSeconds }
-    if (isSignerTrusted(remote, root)) return merged
+    const merged = mergeCatalogues(local.catalogue, remote.catalogue)
+    if (isSignerTrusted(remote, root)) {
+      const { lifetimeSeconds } = (remote.version > local.version ? remote : local).catalogue
+      return { ...merged, lifetimeSeconds }
+    }
+    // Anyone can invent a predecessor for a root, so it does not show that a key was ever valid.
+    const { version } = remote.root.signed
+    if (local.roots.every((text) => parseRoot(text).signed.version > version)) {
+      throw new CommandError(
+        `the swarm's root (version ${version}) is older than any that this machine has, so its ` +
+          'repository cannot be verified; run skein trust publish on a machine that has that root',
+      )
+    }
     if (remote.version - local.version > VERSION_STEP_MAX) {
       throw new CommandError(
         `a removed key has raised the swarm's version to ${remote.version}; see skein trust reset`,
       )
     }
+    const removals = [...merged.removed.keys()].filter((path) => {
+      return merged.removed.get(path) !== local.catalogue.removed.get(path)
+    })
+    const paths = new Set([...differingPaths(local.catalogue, merged), ...removals])
     const lines = [
-      ...differingPaths(local.catalogue, merged).map((path) => {
+      ...[...paths].map((path) => {
         return `  ${displayName(path)} ${merged.entries.get(path)?.digest ?? '(removed)'}`
       }),
       ...newRevocations(local.catalogue, merged).map(
         (digest) => `  ${digest} (revoked; kept either way)`,
       ),
     ]
-    if (lines.length === 0 || this.#orphaned === 'keep') return merged
+    if (lines.length === 0) return local.catalogue
+    if (this.#orphaned === 'keep') return merged
     if (this.#orphaned === 'drop') return { ...local.catalogue, revoked: merged.revoked }
     const command = this.#context.client.command === 'trust rotate' ? 'rotate' : 'publish'
     throw new CommandError(

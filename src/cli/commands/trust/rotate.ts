@@ -69,7 +69,18 @@ async function rotateRoot(context: CommandContext, args: Arguments): Promise<voi
   publisher.merge(local, remote, verifyRoots(chain))
   const signingKey = key ?? (await keys.signingKey(signers))
   const report = await storeKeys(keys, { rootKeys: newRootKeys ?? [], threshold, key })
-  await publisher.publish({ local: { ...local, roots: chain }, key: signingKey })
+  try {
+    await publisher.publish({ local: { ...local, roots: chain }, key: signingKey })
+  } catch (error) {
+    // Even a swarm that refuses the signed root has seen it, and can present it later.
+    if (report !== '') {
+      context.console.writeError(
+        'WARNING: the rotation may still take effect. Keep both the old and the new keys in ' +
+          `${publisher.directory.path}; skein trust info shows which ones are in use.\n`,
+      )
+    }
+    throw error
+  }
   const ids = signers.map(({ id }) => shortKeyId(id)).join(', ')
   context.console.write(
     `Root version ${next.version} has these signing keys: ${ids}\n${report}` +

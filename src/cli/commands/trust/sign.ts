@@ -60,9 +60,10 @@ export const revoke: Command = {
       throw invalidFlag('reason', reason, 'must be one line of at most 100 characters')
     }
     const publisher = new Publisher(context, args)
-    const { catalogue: current } = await fetchRepository(context)
+    const remote = await fetchRepository(context)
+    const copies = { swarm: remote.catalogue, merged: await publisher.preview(remote) }
     const digests = new Set<string>()
-    for (const image of args.positionals) digests.add(await digestToRevoke(context, current, image))
+    for (const image of args.positionals) digests.add(await digestToRevoke(context, copies, image))
     const revocation = { revokedAt: timeText(context.now()), reason }
     const added = [...digests].map((digest) => [digest, revocation] as const)
     const published = await publisher.publish({
@@ -139,6 +140,9 @@ async function resolveDigest(context: CommandContext, image: string): Promise<st
       headers: registryAuthHeader(image, context.environment),
     },
   )) as ResolvedJson
+  if (!DIGEST_PATTERN.test(Digest)) {
+    throw new CommandError(`the manager returned an invalid digest for ${image}`)
+  }
   if (Unconfirmed) {
     throw new CommandError(
       `no manager has ${image}, and a worker could give that name to any image; load it on a ` +
@@ -149,9 +153,10 @@ async function resolveDigest(context: CommandContext, image: string): Promise<st
   return Digest
 }
 
+/** A revocation is permanent and spreads to other swarms, so a tag must leave no doubt. */
 async function digestToRevoke(
   context: CommandContext,
-  { entries }: Catalogue,
+  { swarm, merged }: Readonly<Record<'swarm' | 'merged', Catalogue>>,
   image: string,
 ): Promise<string> {
   if (DIGEST_PATTERN.test(image)) return image
@@ -159,8 +164,24 @@ async function digestToRevoke(
     throw new CommandError(`${image}: give the whole digest; see: skein trust ls --no-trunc`)
   }
   const reference = parseReference(image)
-  const digest = reference.digest ?? entries.get(imagePath(reference))?.digest
-  return digest ?? (await resolveDigest(context, image))
+  if (reference.digest !== undefined) return reference.digest
+  const [inSwarm, signed] = [swarm, merged].map(
+    ({ entries }) => entries.get(imagePath(reference))?.digest,
+  )
+  if (signed !== undefined) {
+    if ((inSwarm ?? signed) === signed) return signed
+    throw new CommandError(
+      `${image} is signed for ${inSwarm} in the swarm, but for ${signed} in this machine's ` +
+        'copy; give the digest to revoke',
+    )
+  }
+  const digest = await resolveDigest(context, image)
+  const [path] = [...merged.entries].find(([, entry]) => digestsOf(entry).includes(digest)) ?? []
+  if (path === undefined) return digest
+  throw new CommandError(
+    `${image} is not signed, but its digest is signed as ${displayName(path)}; to revoke it ` +
+      `under every name, give the digest: ${digest}`,
+  )
 }
 
 async function warnAboutServices(

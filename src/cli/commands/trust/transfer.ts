@@ -3,11 +3,12 @@ import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { repositoryJson } from '../../../api/trust/trust-json.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
-import { byName, pluralise, shellWord } from '../../../base/wording.ts'
+import { byName, nameList, pluralise, shellWord } from '../../../base/wording.ts'
 import { targetContent } from '../../../trust/tuf/catalogue.ts'
-import { emptyCatalogue } from '../../../trust/tuf/catalogue-changes.ts'
+import { emptyCatalogue, missingChanges } from '../../../trust/tuf/catalogue-changes.ts'
 import { displayName } from '../../../trust/tuf/image-paths.ts'
-import { parseRoot, verifyRepository } from '../../../trust/tuf/repository.ts'
+import { isSignerTrusted, parseRoot, verifyRepository } from '../../../trust/tuf/repository.ts'
+import type { Repository } from '../../../trust/tuf/repository.ts'
 import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
@@ -50,22 +51,39 @@ export const importRepository: Command = {
   short: "Make an exported repository the swarm's, without needing a key",
   minimum: 1,
   maximum: 1,
-  flags: [],
-  async run(context, { positionals: [directory = ''] }) {
+  flags: [
+    { name: 'force', short: 'f', kind: 'boolean', help: 'Discard what only a removed key signed' },
+  ],
+  async run(context, args) {
+    const [directory = ''] = args.positionals
     const read = (name: string): Promise<string> => readText(join(directory, name))
     const timestamp = await read('timestamp.json')
     const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
     const exported = await Promise.all(names.toSorted(byName).map(read))
     const snapshot = await read('snapshot.json')
     const targets = await read('targets.json')
-    const { version } = verifyRepository({ roots: exported, timestamp, snapshot, targets })
+    const next = verifyRepository({ roots: exported, timestamp, snapshot, targets })
+    const current = await fetchFiles(context)
     // The two chains may start at different versions, and the swarm keeps its own start.
-    const roots = extendRoots((await fetchFiles(context))?.roots ?? [], exported)
+    const roots = extendRoots(current?.roots ?? [], exported)
+    if (current !== undefined && !args.flag('force'))
+      assertNoOrphans(verifyRepository(current), next)
     const body = repositoryJson({ roots, timestamp, snapshot, targets })
     await context.client.call('POST', '/skein/trust', { body })
-    context.console.write(`The swarm has version ${version}.\n`)
+    context.console.write(`The swarm has version ${next.version}.\n`)
     return 0
   },
+}
+
+/** The manager lets a new root discard a removed key's changes, so the user has to confirm that. */
+function assertNoOrphans(current: Repository, next: Repository): void {
+  if (next.version <= current.version || isSignerTrusted(current, next.root)) return
+  const lost = missingChanges(next.catalogue, current.catalogue).map(displayName)
+  if (lost.length === 0) return
+  throw new CommandError(
+    `the export lacks the swarm's changes to ${nameList(lost, 10)}, whose key it removes; to ` +
+      'keep them, run skein trust publish, or to discard them, add --force',
+  )
 }
 
 export const reset: Command = {

@@ -4,10 +4,10 @@
  */
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readFile, rename, stat } from 'node:fs/promises'
+import { mkdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
-import { writeFileDurably } from '../../../base/durable-file.ts'
+import { syncPath, writeFileDurably } from '../../../base/durable-file.ts'
 import { errorText } from '../../../base/errors.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
 import { catalogueJson, catalogueSchema } from '../../../trust/tuf/catalogue.ts'
@@ -70,6 +70,10 @@ export class TrustDirectory {
     await writePrivateFile(this.#copyFile, JSON.stringify({ roots, version, catalogue }))
     await writePrivateFile(this.rootFile, roots.at(-1) ?? '')
   }
+
+  async discard(): Promise<void> {
+    await Promise.all([this.#copyFile, this.rootFile].map((path) => rm(path, { force: true })))
+  }
 }
 
 /** @throws CommandError */
@@ -92,6 +96,7 @@ export async function writePrivateFile(path: string, text: string): Promise<void
     const temporary = `${path}.${randomUUID()}`
     await writeFileDurably(temporary, Buffer.from(text))
     await rename(temporary, path)
+    await syncPath(dirname(path))
   } catch (error) {
     throw new CommandError(`cannot write ${path}: ${errorText(error)}`)
   }

@@ -1,4 +1,5 @@
 /** Tests `skein trust` against a real socket and a real store. */
+import assert from 'node:assert/strict'
 import { mkdtemp, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,6 +12,12 @@ import { at } from '../../../base/assert.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { TestSigner } from '../../../image/testing/cosign-signatures.ts'
 import { TRUST_REPOSITORY_ID } from '../../../store/tables/trust.ts'
+import type { RepositoryFiles } from '../../../store/tables/trust.ts'
+import type { Catalogue } from '../../../trust/tuf/catalogue.ts'
+import { decodePrivateKey, generateKey } from '../../../trust/tuf/keys.ts'
+import type { SigningKey } from '../../../trust/tuf/keys.ts'
+import { verifyRepository } from '../../../trust/tuf/repository.ts'
+import { describeRoot, signCatalogue, signRoot } from '../../../trust/tuf/signing.ts'
 import { signedDigest, verifyImage } from '../../../trust/tuf/verify-image.ts'
 import { manager, runInProcess } from '../../testing/skein.ts'
 
@@ -290,6 +297,7 @@ test('keys that the swarm has refused are not left behind', async (t) => {
   swarm.proposer.propose = () => Promise.reject(new SwarmError('FAILED_PRECONDITION', 'too old'))
   t.regex(await ann.fails(swarm, 'init'), /too old/)
   t.deepEqual([await ann.keys('root-keys'), await ann.keys('signing-keys')], [[], []])
+  t.regex(await ann.fails(swarm, 'init'), /too old/)
 })
 
 test('bad input is refused and changes nothing', async (t) => {
@@ -321,4 +329,112 @@ test('bad input is refused and changes nothing', async (t) => {
   const pretty = JSON.stringify(JSON.parse(await readFile(ann.root, 'utf8')), undefined, 2)
   await writeFile(junk, `\uFEFF${pretty.replaceAll('\n', '\r\n')}`)
   await ann.ok(swarm, `init --root ${junk}`)
+})
+
+/** Signs a changed copy of the swarm's catalogue, as the holder of `key` could. */
+function resigned(swarm: Swarm, key: SigningKey, change: Partial<Catalogue>): RepositoryFiles {
+  const { files, version, catalogue } = verifyRepository(swarm.stored().files)
+  const options = { version: version + 1, nowMs: Date.now(), key }
+  return { ...files, ...signCatalogue({ ...catalogue, ...change }, options) }
+}
+
+async function readKey(path: string): Promise<SigningKey> {
+  const key = await decodePrivateKey(await readFile(path, 'utf8'), '')
+  assert(key !== undefined)
+  return key
+}
+
+const upload = (swarm: Swarm, files: RepositoryFiles) =>
+  swarm.post('/skein/trust', JSON.stringify(repositoryJson(files)))
+
+test('nothing is taken from a swarm that invents a root before the pinned one', async (t) => {
+  const { swarm, ann } = await setUp(t)
+  await ann.ok(swarm, 'rotate --root-expires 5y')
+  const [tampered, ci] = await Promise.all([startSwarm(t), newOperator(t)])
+  await ci.ok(swarm, `init --root ${ann.root}`)
+  // The invented root lists the real root key too, so the pinned root is a valid successor.
+  const key = generateKey()
+  const real = describeRoot(verifyRepository(swarm.stored().files).root)
+  const rootKeys = [...real.rootKeys, key]
+  const roots = [signRoot({ ...real, version: 1, rootKeys, signers: [key] }, [key])]
+  const removed = new Map([['images/docker.io/library/web:1', 1]])
+  t.is((await upload(tampered, { ...resigned(swarm, key, { removed }), roots })).status, 200)
+  const flag = `--key ${at(await ann.keys('signing-keys'), 0)}`
+  for (const command of [`sign web:2@${digest('b')}`, 'publish --orphaned drop']) {
+    t.regex(await ci.fails(tampered, `${command} ${flag}`), /older than any that this machine/)
+  }
+})
+
+test('a removed key leaves no unlisted change behind', async (t) => {
+  const { north, ann, bob, bobsId } = await setUpFleet(t)
+  const key = await readKey(at(await bob.keys('signing-keys'), 0))
+  const removal = (serial: number) => new Map([['images/docker.io/library/web:1', serial]])
+  // Such a removal would outrank every later signature of the tag.
+  const { text } = await upload(north, resigned(north, key, { removed: removal(1e9) }))
+  t.regex(text, /web:1 has a serial number above the version/)
+
+  await upload(north, resigned(north, key, { removed: removal(3), lifetimeSeconds: 1e9 }))
+  const rotation = `rotate --remove-signer ${bobsId}`
+  t.regex(await ann.fails(north, rotation), /web:1 \(removed\)/)
+  await ann.ok(north, `${rotation} --orphaned drop`)
+  const { catalogue } = verifyRepository(north.stored().files)
+  t.deepEqual([catalogue.removed.size, catalogue.lifetimeSeconds], [0, 365 * 24 * 3_600])
+})
+
+test('a manager cannot choose what is revoked, or have a malformed digest signed', async (t) => {
+  const { north, south, ann } = await setUpFleet(t)
+  await ann.ok(north, `sign db:1@${digest('1')}`)
+  await ann.ok(south, `sign db:1@${digest('2')} app:1@${digest('a')}`)
+  t.regex(await ann.fails(north, 'revoke db:1'), /1{64} in the swarm, but for sha256:2{64}/)
+  t.regex(await ann.fails(north, 'revoke web:1'), /web:1 is not signed.*signed as app:1/)
+  north.fixture.images.resolve = () => Promise.resolve({ digest: 'junk', platforms: [] })
+  t.regex(await ann.fails(north, 'sign web:1'), /invalid digest for web:1/)
+})
+
+test('a tag that is removed and signed again does not get its old digests back', async (t) => {
+  const { north, south, ann, bob } = await setUpFleet(t)
+  await bob.ok(south, 'sign web:1')
+  await bob.ok(north, 'publish')
+  await ann.ok(north, 'rm web:1')
+  await ann.ok(north, `sign web:1@${digest('b')}`)
+  await ann.ok(north, `export ${ann.directory}/north`)
+  await ann.ok(south, `import ${ann.directory}/north`)
+  t.notRegex(await bob.ok(south, 'publish'), /WARNING/)
+  t.is(await bob.ok(south, 'ls -q --all'), `web:1@${digest('b')}\n`)
+})
+
+test('importing a rotation does not silently return a tag to an older digest', async (t) => {
+  const { north, south, ann, bob, bobsId } = await setUpFleet(t)
+  await ann.ok(north, 'sign web:1')
+  await ann.ok(south, 'publish')
+  await bob.ok(south, `sign web:1@${digest('b')}`)
+  await ann.ok(north, `rotate --remove-signer ${bobsId}`)
+  await ann.ok(north, 'renew')
+  await ann.ok(north, `export ${ann.directory}/north`)
+  const command = `import ${ann.directory}/north`
+  t.regex(await ann.fails(south, command), /lacks the swarm's changes to web:1.*--force/)
+  await ann.ok(south, `${command} --force`)
+  t.is(signedDigest(south.store, WEB), digest('a'))
+})
+
+test('signing works after the responses to init and rotate are lost', async (t) => {
+  const [swarm, ann] = await Promise.all([startSwarm(t), newOperator(t)])
+  const propose = swarm.proposer.propose.bind(swarm.proposer)
+  for (const command of ['init', 'rotate --new-signer --new-root-keys 1']) {
+    swarm.proposer.propose = async (...args) => {
+      await propose(...args)
+      throw new SwarmError('UNAVAILABLE', 'link lost')
+    }
+    t.regex(await ann.fails(swarm, command), /link lost/)
+    swarm.proposer.propose = propose
+    await ann.ok(swarm, 'sign web:1')
+  }
+  await ann.ok(swarm, 'rotate')
+})
+
+test('the keys of a refused rotation are kept, because the swarm has seen their root', async (t) => {
+  const { swarm, ann } = await setUp(t)
+  swarm.proposer.propose = () => Promise.reject(new SwarmError('FAILED_PRECONDITION', 'refused'))
+  t.regex(await ann.fails(swarm, 'rotate --new-root-keys 1'), /Keep both the old and the new keys/)
+  t.is((await ann.keys('root-keys')).length, 2)
 })
