@@ -16,6 +16,9 @@ import { Publisher, fetchRepository } from './publisher.ts'
 
 const REASON_PATTERN = /^\P{C}{0,100}$/u
 
+/** A whole or short image ID, which would otherwise be read as a name. */
+const IMAGE_ID_PATTERN = /^(?:sha256:[0-9a-f]+|[0-9a-f]{12,})$/
+
 export const sign: Command = {
   usage: '[OPTIONS] IMAGE[:TAG][@DIGEST] [IMAGE...]',
   short: 'Sign the digest that each tag refers to, or the given digest',
@@ -125,7 +128,7 @@ export const publish: Command = {
 
 function tagPath(image: string): string {
   const reference = parseReference(image)
-  if (DIGEST_PATTERN.test(image) || (reference.digest && reference.tag === undefined)) {
+  if (IMAGE_ID_PATTERN.test(image) || (reference.digest && reference.tag === undefined)) {
     throw new CommandError(`${image}: a signature needs a name and a tag, such as web:1@sha256:…`)
   }
   return imagePath(reference)

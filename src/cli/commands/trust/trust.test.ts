@@ -312,6 +312,7 @@ test('bad input is refused and changes nothing', async (t) => {
     ['sign web:1 missing:1', /missing:1 was not found/],
     ['sign Web:1', /invalid reference format/],
     [`sign web@${digest('a')}`, /needs a name and a tag/],
+    ['sign 0123456789ab', /needs a name and a tag/],
     ['sign --expires 6m web:1', /between 1h and 100y/],
     [`sign --key ${junk} web:1`, /is not a private key/],
     [`sign --trust-dir ${junk}.d web:1`, /has no root; get root\.json/],
