@@ -1,7 +1,9 @@
 /** Tests how replicas create and keep audit events. */
 import test from 'ava'
 import { AUDIT_EVENTS_MAX, REFUSAL_EVENTS_MAX, SCALING_EVENTS_MAX } from './audit-event.ts'
+import { REPORT_NAME_MAX } from './violation-report.ts'
 import { encodeTransaction } from '../codec.ts'
+import { pack } from '../message-pack.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import {
   clusterDraft,
@@ -34,6 +36,13 @@ class AuditingReplica extends Replica {
 
   raise(): void {
     this.request([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
+  }
+
+  raiseToFormat3(): void {
+    const format = 3
+    this.request([{ type: 'raiseFormat', cluster: 'cluster', format, release: '0.3.0' }], {
+      format,
+    })
   }
 
   /** The events recorded after the format was raised. */
@@ -156,9 +165,7 @@ test("scaling decisions displace neither users' events nor those of a quieter se
   const replica = new AuditingReplica()
   replica.raise()
   const format = 3
-  replica.request([{ type: 'raiseFormat', cluster: 'cluster', format, release: '0.3.0' }], {
-    format,
-  })
+  replica.raiseToFormat3()
   replica.request([create.service('quiet', 'quiet'), create.service('busy', 'busy')], { format })
   const byUsers = replica.store.audit()
   const scale = (id: string, from: number): void => {
@@ -181,9 +188,7 @@ test("refusals displace neither users' events nor those of a quieter node", asyn
   const replica = new AuditingReplica()
   replica.raise()
   const format = 3
-  replica.request([{ type: 'raiseFormat', cluster: 'cluster', format, release: '0.3.0' }], {
-    format,
-  })
+  replica.raiseToFormat3()
   const byUsers = replica.store.audit()
   replica.request([violationAction('quiet')], { format })
   for (let count = 0; count < REFUSAL_EVENTS_MAX + 10; count += 1) {
@@ -196,4 +201,31 @@ test("refusals displace neither users' events nor those of a quieter node", asyn
   const restored = new StoreStateMachine()
   await restored.restore(chunked(await snapshotBytes(replica.machine), 10_000), replica.store.index)
   t.deepEqual(restored.store.audit(), events)
+})
+
+test("a node's report needs format 3, and cannot put arbitrary data in the log", (t) => {
+  const replica = new AuditingReplica()
+  replica.raise()
+  const action = violationAction('long')
+  const feed = (format: number, changes: object = {}): void => {
+    const actions = [{ ...action, report: { ...action.report, ...changes } }]
+    const body = pack({ requestId: `report-${replica.store.index}`, at: AT, actions })
+    replica.feed(Buffer.concat([Buffer.of(format), body]))
+  }
+  const reports = () => replica.store.audit().filter(({ violation }) => violation !== undefined)
+  feed(2)
+  feed(3)
+  replica.raiseToFormat3()
+  const node = nodeDraft('long')
+  const description = { ...node.description, hostname: 'h'.repeat(60_000) }
+  replica.apply([create.node({ ...node, description })])
+  for (const at of ['now', '+275760-09-13T00:00:00.000Z', '2026-13-01T00:00:00.000Z'])
+    feed(3, { at })
+  for (const rules of [null, [null], [{ rule: 1 }]]) feed(3, { rules })
+  feed(3, { outcome: 'change' })
+  t.deepEqual(reports(), [])
+
+  feed(3, { padding: 'x' })
+  t.like(reports(), [{ nodeId: 'long', nodeName: 'h'.repeat(REPORT_NAME_MAX) }])
+  t.deepEqual(reports()[0]?.violation, action.report)
 })

@@ -15,7 +15,7 @@ import {
 } from './audit-event.ts'
 import type { AuditEvent, AuditedChange, Origin } from './audit-event.ts'
 import { changedRules } from './policy-changes.ts'
-import { knownFields } from './violation-report.ts'
+import { REPORT_NAME_MAX, knownFields } from './violation-report.ts'
 import { featuresAt } from '../features.ts'
 import { isRecord } from '../plain-value.ts'
 import type { Action, ReportViolationAction, Transaction } from '../transactions/transaction.ts'
@@ -88,7 +88,9 @@ function buildViolationEvent(
 ): AuditEvent {
   const violation = knownFields(report)
   const { at, user, command } = violation
-  const nodeName = store.get('nodes', nodeId)?.description.hostname ?? ''
+  // A worker chooses its hostname, and every event has a copy of it.
+  const hostname = store.get('nodes', nodeId)?.description.hostname ?? ''
+  const nodeName = hostname.slice(0, REPORT_NAME_MAX).toWellFormed()
   return { index, at, user, nodeId, nodeName, command, changes: [], more: 0, violation }
 }
 

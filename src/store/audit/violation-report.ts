@@ -32,12 +32,18 @@ export interface ViolationReport {
   readonly dropped: number
 }
 
+/** Readers of the log parse the time, so a worker must not be able to put other text there. */
+const TIME =
+  /^\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])T(?:[01]\d|2[0-3])(?::[0-5]\d){2}\.\d{3}Z$/
+
+const time: Rule = (value) =>
+  typeof value === 'string' && TIME.test(value) ? undefined : 'is not a time'
 const name = textUpTo(REPORT_NAME_MAX)
 const rules = listOf(fields({ rule: name, field: name, reason: textUpTo(REPORT_REASON_MAX) }))
 
 /** Workers send these reports, so every field has a limit. */
 export const violationReport: Rule = fields({
-  at: textUpTo(40),
+  at: time,
   user: name,
   command: name,
   outcome: oneOf(['refused', 'warned']),
