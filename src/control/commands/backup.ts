@@ -43,6 +43,11 @@ import { hasSchedule } from '../../store/specs/job-schedule.ts'
 
 const VERSION = 1
 
+/** Older releases refuse this version. They would restore the services without their policy. */
+const POLICY_VERSION = 2
+
+const VERSIONS: readonly unknown[] = [VERSION, POLICY_VERSION]
+
 /** One object in a backup. */
 export type SavedObject =
   | { readonly table: 'networks'; readonly id: string; readonly spec: NetworkSpec }
@@ -102,7 +107,8 @@ export function saveDefinitions(store: StoreView): Uint8Array {
   const trust = store.get('trust', TRUST_REPOSITORY_ID)?.files ?? null
   const identity = readAuthority(store)?.spec ?? null
   const policy = store.get('policies', POLICY_ID)?.spec ?? null
-  return pack({ version: VERSION, objects, repositories, trust, webhooks, identity, policy })
+  const version = policy === null ? VERSION : POLICY_VERSION
+  return pack({ version, objects, repositories, trust, webhooks, identity, policy })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -124,7 +130,7 @@ function saveService(store: StoreView, service: Service): object {
  */
 export function parseDefinitions(bytes: Uint8Array): Definitions {
   const value = unpack(bytes)
-  if (isRecord(value) && value['version'] === VERSION && Array.isArray(value['objects'])) {
+  if (isRecord(value) && VERSIONS.includes(value['version']) && Array.isArray(value['objects'])) {
     // The casts are safe: only `saveDefinitions` writes this data, and a backup is encrypted.
     const repositories = (value['repositories'] ?? []) as readonly string[]
     const webhooks = (value['webhooks'] ?? []) as readonly WebhookDefinition[]

@@ -6,6 +6,8 @@ import type { ExecutionContext } from 'ava'
 import type { StatusReport } from '../../../api/problems/status-report.ts'
 import { send } from '../../../api/testing/client.ts'
 import { createService } from '../../../api/testing/manager-steps.ts'
+import { saveDefinitions } from '../../../control/commands/backup.ts'
+import { unpack } from '../../../store/message-pack.ts'
 import { POLICY_ID } from '../../../store/tables/policy.ts'
 import { manager, runInProcess } from '../../testing/skein.ts'
 
@@ -150,7 +152,10 @@ test('concurrent applies all succeed, and one of the files wins as a whole', asy
 test('a backup restores the policy before the services, and never replaces one', async (t) => {
   const original = await start(t)
   await createService(original.fixture, { Name: 'web' })
+  const saved = (): unknown => unpack(saveDefinitions(original.fixture.swarm.store))
+  t.like(saved(), { version: 1 })
   await original.withFile('apply', 'admission: {limits: enforce}')
+  t.like(saved(), { version: 2 }, 'release 0.2.0 refuses the backup, and does not drop the policy')
   const { text } = await send(original.fixture.socketPath, { path: '/skein/backup' })
   const { Key, Data } = JSON.parse(text) as Record<'Key' | 'Data', string>
   const body = Buffer.concat([Buffer.from(`${Key}\n`), Buffer.from(Data, 'base64')])
