@@ -2,11 +2,13 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import type { AuditEventJson } from '../api/swarm/audit-text.ts'
 import { send } from '../api/testing/client.ts'
 import { REFUSAL_EVENTS_MAX } from '../store/audit/audit-event.ts'
 import { violationAction } from '../store/testing/fixtures.ts'
+import { run } from './run.ts'
 import { SKEIN, manager, runInProcess, skein } from './testing/skein.ts'
 
 test('skein audit shows who changed what, on which node and with which command', async (t) => {
@@ -105,4 +107,27 @@ test('--follow prints new events, and says how to continue when the daemon stops
   const [[exitCode], errors] = await ended
   t.is(exitCode, 1)
   t.regex(errors.join(''), new RegExp(`stream ended.*use --after ${index}\n`))
+})
+
+test('--follow prints the next event only when its reader has room for it', async (t) => {
+  const fixture = await manager()
+  const { proposer } = fixture.swarm
+  for (const name of ['a', 'b']) await proposer.propose([violationAction('n1', name)])
+  const steps: string[] = []
+  const { promise: printedBoth, resolve } = Promise.withResolvers<void>()
+  const write = (): void => {
+    if (steps.includes('write')) resolve()
+    steps.push('write')
+  }
+  const drained = async (): Promise<void> => void steps.push(await setImmediate('drained'))
+  const exited = run(['audit', '--follow', '--json'], {
+    console: { isTerminal: false, columns: 80, write, drained, writeError: () => undefined },
+    environment: { SKEIN_HOST: `unix://${fixture.socketPath}` },
+    now: () => 0,
+    interruption: () => new AbortController().signal,
+  })
+  await printedBoth
+  await fixture.close()
+  await exited
+  t.deepEqual(steps, ['write', 'drained', 'write', 'drained'])
 })

@@ -1,4 +1,5 @@
 /** Connects the CLI to its process: the terminal, environment variables, the clock and Ctrl-C. */
+import { once } from 'node:events'
 import type { CommandContext, Console } from './parser/command.ts'
 
 /** Everything a command needs except the API client. */
@@ -36,6 +37,9 @@ function processConsole(): Console {
     }),
     write: (text) => {
       process.stdout.write(text)
+    },
+    drained: async () => {
+      if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
     },
     writeError: (text) => {
       process.stderr.write(text)

@@ -87,6 +87,7 @@ async function follow(context: CommandContext, args: Arguments, query: Query): P
       if (format !== '') await printEvents(context, args, [event])
       else context.console.write(`${printableLine(Object.values(rowOf(event)).join('   '))}\n`)
       last = String(event.Index)
+      await context.console.drained?.()
     }
   } catch (error) {
     if (!hasErrno(error, 'ECONNRESET')) throw error
