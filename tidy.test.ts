@@ -31,7 +31,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   runtime: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'network/local/local-network.ts'],
   volumes: ['base', 'formats', 'host', 'identity', 'store', 'runtime'],
   agent: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'runtime'],
-  control: ['base', 'formats', 'store', 'policy/network'],
+  control: ['base', 'formats', 'store', 'policy/network', 'policy/workload.ts'],
   api: [
     'base',
     'formats',

@@ -1,5 +1,10 @@
 /** Identifies what a policy rule is applied to, and describes how it breaks a rule. */
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { RuleMode, Selector } from '../store/tables/policy.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import type { StoreView } from '../store/view.ts'
+
+const STACK_LABEL = 'com.docker.stack.namespace'
 
 export type Workload =
   | { readonly kind: 'service'; readonly name: string; readonly stack: string | undefined }
@@ -13,6 +18,17 @@ export interface Violation {
   readonly field: string
   /** What is wrong with the field, and what to do about it. It never includes a secret. */
   readonly reason: string
+}
+
+export function serviceWorkload({ Name, Labels }: Pick<ServiceSpec, 'Name' | 'Labels'>): Workload {
+  return { kind: 'service', name: Name, stack: Labels?.[STACK_LABEL] }
+}
+
+/** A task that outlives its service is identified by its own copy of the name and labels. */
+export function taskWorkload(store: Pick<StoreView, 'get'>, task: Task): Workload {
+  const { Labels = {} } = task.spec.ContainerSpec
+  const service = store.get('services', task.serviceId)
+  return serviceWorkload(service?.spec ?? { Name: task.serviceName, Labels })
 }
 
 export function isSelected(selector: Selector | undefined, workload: Workload): boolean {

@@ -9,7 +9,7 @@ import { checkSignature, digestOfContent } from '../../policy/admission/signatur
 import { fieldName, taskTraits } from '../../policy/admission/task-traits.ts'
 import { userTraits } from '../../policy/admission/user-traits.ts'
 import { networkViolations, unenforcedViolations } from '../../policy/network/violations.ts'
-import { serviceWorkload } from '../../policy/network/restrictions.ts'
+import { serviceWorkload } from '../../policy/workload.ts'
 import type { Violation, Workload } from '../../policy/workload.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'

@@ -1,6 +1,6 @@
 /** Finds the parts of a valid policy that probably do not do what its author meant. */
 import { findClosest } from '../../base/suggestions.ts'
-import { serviceWorkload } from '../../policy/network/restrictions.ts'
+import { serviceWorkload } from '../../policy/workload.ts'
 import { rulesOf } from '../../store/audit/policy-changes.ts'
 import type { NetworkRule, PolicySpec } from '../../store/tables/policy.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'

@@ -5,7 +5,8 @@
  * `manager/scheduler/filter.go`.
  */
 import { memoryText } from '../../formats/size-text.ts'
-import { enforcedRule, networkRules, serviceWorkload } from '../../policy/network/restrictions.ts'
+import { enforcedRule, networkRules } from '../../policy/network/restrictions.ts'
+import { serviceWorkload } from '../../policy/workload.ts'
 import { features } from '../../store/features.ts'
 import type { Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'

@@ -9,11 +9,8 @@
  * Invariant: after `refresh`, the names match the store and this node's tasks, apart from changes
  * that arrived later. A long refresh yields between services, and queries wait for it to finish.
  */
-import {
-  hasNoOutsideAccess,
-  networkRules,
-  taskWorkload,
-} from '../../policy/network/restrictions.ts'
+import { hasNoOutsideAccess, networkRules } from '../../policy/network/restrictions.ts'
+import { taskWorkload } from '../../policy/workload.ts'
 import { ipv4Range, isInRange, parseIpv4 } from '../../base/ipv4.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Task } from '../../store/tables/tasks.ts'

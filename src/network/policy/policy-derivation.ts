@@ -4,7 +4,8 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { TimeSlices } from '../../base/time-slices.ts'
-import { networkRules, serviceWorkload, taskWorkload } from '../../policy/network/restrictions.ts'
+import { networkRules } from '../../policy/network/restrictions.ts'
+import { serviceWorkload, taskWorkload } from '../../policy/workload.ts'
 import { runtimeFor, usesAddedRuntime } from '../../store/tables/node-runtimes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'

@@ -1,13 +1,9 @@
 /** Works out which network rules restrict a service. This module is pure. */
-import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import type { NetworkRule } from '../../store/tables/policy.ts'
-import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isSelected } from '../workload.ts'
 import type { Workload } from '../workload.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
 
 const NO_RULES: readonly NetworkRule[] = []
 
@@ -16,17 +12,6 @@ export type Direction = 'from' | 'to'
 
 export function networkRules(store: Pick<StoreView, 'get'>): readonly NetworkRule[] {
   return store.get('policies', POLICY_ID)?.spec.network ?? NO_RULES
-}
-
-export function serviceWorkload({ Name, Labels }: Pick<ServiceSpec, 'Name' | 'Labels'>): Workload {
-  return { kind: 'service', name: Name, stack: Labels?.[STACK_LABEL] }
-}
-
-/** A task that outlives its service is identified by its own copy of the name and labels. */
-export function taskWorkload(store: Pick<StoreView, 'get'>, task: Task): Workload {
-  const { Labels = {} } = task.spec.ContainerSpec
-  const service = store.get('services', task.serviceId)
-  return serviceWorkload(service?.spec ?? { Name: task.serviceName, Labels })
 }
 
 export function isTarget(rule: NetworkRule, workload: Workload): boolean {

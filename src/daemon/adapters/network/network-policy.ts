@@ -13,7 +13,8 @@ import type {
   RuleCount,
 } from '../../../network/policy/policy-reconciler.ts'
 import { FAILURE_RETRY_MS } from '../../../network/store-follower.ts'
-import { enforcedRule, networkRules, taskWorkload } from '../../../policy/network/restrictions.ts'
+import { enforcedRule, networkRules } from '../../../policy/network/restrictions.ts'
+import { taskWorkload } from '../../../policy/workload.ts'
 import type { Refusals } from '../../../policy/refusals.ts'
 import type { Executor } from '../../../runtime/executor.ts'
 import type { NetworkRule } from '../../../store/tables/policy.ts'
