@@ -1,5 +1,5 @@
 /** Checks the admission rules on a manager and a worker, including the table in their reference. */
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, readlinkSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import ava from 'ava'
 import { parse } from 'yaml'
@@ -18,6 +18,7 @@ const test = testRequiring(...NEEDS).serial
 const SLEEP = ['/bin/sleep', '600']
 const EXIT = ['/bin/sh', '-c', ':']
 const PASSWD = 'root:x:0:0::/:\nadmin:x:0:0::/:\napp:x:1000:1000::/:\n'
+const SIGNED_DEFAULTS = { User: '1000', WorkingDir: '/bin', StopSignal: 'SIGKILL' }
 
 const swarm = new TestSwarm(2, 236)
 const [manager, worker] = [swarm.node(0), swarm.node(1)]
@@ -35,7 +36,7 @@ async function start(): Promise<void> {
   const names = ['app:1', 'registry.example.com/app:1', 'registry.example.com.evil/app:1']
   const folder = sourceFolder(manager, {
     'app.tar': dockerArchive(names, [busyboxLayer(), users]),
-    'signed.tar': dockerArchive(['app:signed'], [busyboxLayer()]),
+    'signed.tar': dockerArchive(['app:signed'], [busyboxLayer()], { config: SIGNED_DEFAULTS }),
   })
   for (const node of swarm.daemons) {
     for (const file of ['app.tar', 'signed.tar'])
@@ -189,6 +190,29 @@ async function signImage(): Promise<void> {
     if (code !== 0) throw new Error(stderr)
   }
 }
+
+test("an empty user, directory or stop signal means the image's", async (t) => {
+  await prepare({ 'root-user': 'enforce' })
+  const empty = ['--user', '', '--workdir', '', '--stop-signal', '', '--stop-grace-period', '1h']
+  await skeinOk(
+    manager,
+    'service',
+    'create',
+    '-d',
+    '--name',
+    'empty',
+    ...empty,
+    'app:signed',
+    ...SLEEP,
+  )
+  await untilRunning('empty', 1)
+  const [task] = await tasksOf('empty')
+  const directory = `/proc/${task?.Status.ContainerStatus?.PID}`
+  t.regex(readFileSync(`${directory}/status`, 'utf8'), /^Uid:\s1000\s/m)
+  t.regex(readlinkSync(`${directory}/cwd`), /\/bin$/)
+  await prepare()
+  await until('the task has stopped', () => Promise.resolve(!existsSync(`${directory}/cwd`)))
+})
 
 test('a node refuses what only it can see: a name for root, a link and a volume that binds', async (t) => {
   const allowed = join(swarm.directory, 'allowed')

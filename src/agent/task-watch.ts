@@ -184,7 +184,7 @@ export function stopOptions(record: TaskRecord): {
 } {
   const container = record.task.spec.ContainerSpec
   return {
-    signalName: container.StopSignal ?? record.imageStopSignal ?? STOP_SIGNAL_DEFAULT,
+    signalName: container.StopSignal || record.imageStopSignal || STOP_SIGNAL_DEFAULT,
     graceMs: stopGraceMs(container),
   }
 }

@@ -5,7 +5,7 @@ import type { Trait } from './traits.ts'
 
 export interface UserSetting {
   readonly field: string
-  /** `USER[:GROUP]`, or undefined if the image's user applies. */
+  /** `USER[:GROUP]`, or empty if the image's user applies. */
   readonly user: string | undefined
   /** Undefined if the image is not known yet. */
   readonly imageUser?: string | undefined
@@ -17,7 +17,7 @@ const ADVICE = 'set another user, such as --user 1000'
 export function userTraits(setting: UserSetting): Trait[] {
   const name = nameOf(setting)
   if (name === undefined || !/^(?:0*|root)$/.test(name)) return []
-  const origin = setting.user === undefined ? ", the image's default user," : ''
+  const origin = setting.user ? '' : ", the image's default user,"
   return [rootTrait(setting, `running as root${origin}`)]
 }
 
@@ -35,7 +35,7 @@ export async function resolvedUserTraits(
 }
 
 function nameOf({ user, imageUser }: UserSetting): string | undefined {
-  return (user ?? imageUser)?.split(':', 1)[0]
+  return (user || imageUser)?.split(':', 1)[0]
 }
 
 function rootTrait({ field }: UserSetting, subject: string): Trait {

@@ -175,7 +175,7 @@ export class ContainerBundles implements SecurityCapability {
       const sources = [...etcFiles, ...injected].map(({ source }) => source)
       await relabel(labels.files, sources)
     }
-    const cwd = container.Dir ?? config.workingDirectory
+    const cwd = container.Dir || config.workingDirectory
     const usedDestinations = new Set([...mounts, ...injected].map((mount) => mount.destination))
     const init = container.Init === true ? initMount() : undefined
     const command = commandLine(config, container)
@@ -225,6 +225,6 @@ async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
     readTextInRoot(root, '/etc/passwd'),
     readTextInRoot(root, '/etc/group'),
   ])
-  const user = container.User ?? plan.image.config.user
+  const user = container.User || plan.image.config.user
   return resolveUser({ user, groups: container.Groups ?? [], passwd, group })
 }

@@ -181,6 +181,7 @@ test('SELinux: each container has its own categories unless overridden', async (
     'the labels are stable across restarts',
   )
   t.not(containerLabels('other', host).files, files)
+  t.is(containerLabels('one', host, { Level: '' }).files, files)
   t.deepEqual(containerLabels('one', host, { Type: 'spc_t', Level: 's0:c7' }), {
     process: 'u:r:spc_t:s0:c7',
     files: 'u:object_r:files_t:s0:c7',

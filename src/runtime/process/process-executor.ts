@@ -330,7 +330,7 @@ export class ProcessExecutor implements Executor {
       portVariables(ports),
       plan.env,
     )
-    const directory = container.Dir ?? config.workingDirectory
+    const directory = container.Dir || config.workingDirectory
     const cwd = isAbsolute(directory) ? directory : `/${directory}`
     const { uid, gid } = user
     // The other modes cannot switch users: a user namespace maps only one ID, and proot runs
@@ -415,7 +415,7 @@ async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
     }
     return ''
   }
-  const user = container.User ?? plan.image.config.user
+  const user = container.User || plan.image.config.user
   const groups = container.Groups ?? []
   return resolveUser({
     user,

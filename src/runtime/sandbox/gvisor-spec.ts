@@ -58,13 +58,10 @@ export async function adaptSpec(
 }
 
 function impossibleRequests({ task, image }: TaskPlan): Requests {
-  const {
-    Sysctls = {},
-    Mounts = [],
-    StopSignal = image.config.stopSignal,
-  } = task.spec.ContainerSpec
+  const { Sysctls = {}, Mounts = [], StopSignal } = task.spec.ContainerSpec
+  const stopSignal = StopSignal || image.config.stopSignal
   return {
-    'a real-time stop signal': StopSignal !== undefined && isRealTime(signalNumber(StopSignal)),
+    'a real-time stop signal': stopSignal !== undefined && isRealTime(signalNumber(stopSignal)),
     sysctls: Object.keys(Sysctls).length > 0,
     'shared bind mounts': Mounts.some(isSharedBind),
   }

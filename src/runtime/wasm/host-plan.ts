@@ -23,7 +23,7 @@ export function moduleSettings({ task, image: { config }, env }: TaskPlan): Modu
     .flatMap((entry) => entry.slice('PATH='.length).split(':'))
   // Other runtimes accept the bare name of a module in the image's root.
   const others = name.includes('/') ? [] : ['/', ...searchPath]
-  const directories = [container.Dir ?? config.workingDirectory, ...others]
+  const directories = [container.Dir || config.workingDirectory, ...others]
   return { paths: directories.map((path) => resolve('/', path, name)), argv, env: variables }
 }
 

@@ -156,6 +156,7 @@ export interface ContainerSpec {
    * The volume options of `Mounts`, which may contain server passwords, encoded like `SealedEnv`.
    */
   readonly SealedOptions?: string
+  /** As in Docker, an empty `Dir`, `User` or `StopSignal` means that the image's applies. */
   readonly Dir?: string
   readonly User?: string
   readonly Groups?: readonly string[]

@@ -43,7 +43,8 @@ export function containerLabels(
   host: Required<SelinuxLabels>,
   overrides: NonNullable<ContainerSpec['Privileges']>['SELinuxContext'] = {},
 ): SelinuxLabels {
-  const { User: user, Role: role, Type: type, Level: level = deriveLevel(taskId) } = overrides
+  const { User: user, Role: role, Type: type } = overrides
+  const level = overrides.Level || deriveLevel(taskId)
   const files = withParts(host.files, { user, level })
   if (overrides.Disable === true) return { files }
   return { process: withParts(host.process, { user, role, type, level }), files }
