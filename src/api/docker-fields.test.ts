@@ -177,8 +177,11 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'runtime/oci/security/selinux.ts': [`${CONTAINER}.Privileges.SELinuxContext`],
   'runtime/oci/spec.ts': [
     ...['ReadOnly', 'CapabilityAdd', 'CapabilityDrop', 'OomScoreAdj', 'Sysctls'],
-    ...['Privileges.Seccomp', 'Privileges.AppArmor', 'Privileges.NoNewPrivileges'],
+    ...['Privileges.Seccomp.Profile', 'Privileges.NoNewPrivileges'],
   ].map((field) => `${CONTAINER}.${field}`),
+  'store/specs/security-modes.ts': ['Seccomp', 'AppArmor'].map(
+    (module) => `${CONTAINER}.Privileges.${module}.Mode`,
+  ),
   'api/services/image-pin.ts': [`${CONTAINER}.Image`],
   'cluster/keys/sealed-specs.ts': [`${CONTAINER}.Env`],
 }

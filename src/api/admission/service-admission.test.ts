@@ -6,6 +6,8 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { manager, runInProcess } from '../../cli/testing/skein.ts'
 import { admittedPath } from '../../policy/admission/admitted-file.ts'
+import { nodeDraft, taskDraft } from '../../store/testing/fixtures.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import type { Builder } from '../build/ports.ts'
 import { send } from '../testing/client.ts'
 
@@ -32,6 +34,9 @@ async function startSwarm(t: ExecutionContext, extra: Parameters<typeof manager>
   return {
     fixture,
     post,
+    write: (...actions: readonly Action[]) =>
+      fixture.components.context()?.proposer.propose(actions),
+    service: (name: string) => swarm.store.find('services', 'name', name)[0] ?? t.fail(name),
     ok: (line: string) => expect(line, true),
     refused: async (line: string, reason = REFUSED) =>
       t.regex(await expect(line, false), reason, line),
@@ -74,6 +79,7 @@ test('a violating service can shrink, be relabelled and be fixed, but starts no 
   await refused('service scale -d web=4')
   await refused('service update -d --env-add A=1 web')
   await refused('service update -d --publish-add 80 web')
+  await refused('service update -d --label-add skein.autoscale=cpu:50%,min:4,max:5 web')
   await refused('service rebalance -d web')
   await refused('service run -d --replace job')
   await refused('service update -d --label-add a=b job')
@@ -85,6 +91,39 @@ test('a violating service can shrink, be relabelled and be fixed, but starts no 
   t.is(await ok('service update -d -u 1000 web'), '')
   await refused('service rollback -d web')
   await ok('service rm job')
+})
+
+test('an unfinished update can be rolled back to a violating spec', async (t) => {
+  const { apply, ok, write, service } = await startSwarm(t)
+  await ok('service create -d --name web -u 0 web:1')
+  await apply({ admission: { 'root-user': 'enforce' } })
+  await ok('service update -d -u 1000 web')
+  const { meta, previousSpec: _previous, ...rest } = service('web')
+  const object = { ...rest, updateStatus: { state: 'paused', startedAt: '', message: '' } } as const
+  await write({ type: 'update', table: 'services', object, version: meta.version })
+  t.regex(await ok('service rollback -d web'), /violates policy rule "root-user"/)
+  t.is(service('web').spec.TaskTemplate.ContainerSpec.User, '0')
+})
+
+test('a manager without the image asks the node that runs it for its user, or else warns', async (t) => {
+  const chunks = [Buffer.from(JSON.stringify({ Config: { User: '' } }))]
+  const { apply, ok, refused, write, service } = await startSwarm(t, {
+    remoteContainers: {
+      nodeOfExec: () => undefined,
+      find: () => undefined,
+      forward: () => Promise.resolve({ type: 'bytes', status: 200, headers: {}, chunks }),
+    },
+  })
+  await ok('service create -d --name web absent:1')
+  const { id: serviceId, spec } = service('web')
+  const task = taskDraft('task', { serviceId, spec: spec.TaskTemplate })
+  await apply({ admission: { 'root-user': 'enforce' } })
+  await write(
+    { type: 'create', table: 'nodes', object: nodeDraft(task.nodeId) },
+    { type: 'create', table: 'tasks', object: task },
+  )
+  await refused('service update -d --env-add A=1 web', /the image's default user/)
+  t.regex(await ok('service update -d --image absent:2 web'), /only the nodes can check/)
 })
 
 test('a service cannot drop the label that gives it an exception', async (t) => {

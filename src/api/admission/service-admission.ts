@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { resolveAttachments } from '../../control/allocator/networks.ts'
+import { autoscalePolicyOf } from '../../control/orchestrator/autoscaled-count.ts'
 import { isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
 import { isSameTemplate } from '../../control/orchestrator/task-template.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
@@ -22,6 +23,7 @@ import { partitionContract } from '../../store/specs/partition-contract.ts'
 import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { PolicySpec } from '../../store/tables/policy.ts'
+import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
@@ -30,6 +32,7 @@ import { decodeRegistryAuth } from '../images/registry-auth.ts'
 import type { ApiComponents } from '../ports.ts'
 import { IMAGE_ID, isUnresolvedError, resolveReference } from '../services/image-pin.ts'
 import type { PinnedSpec } from '../services/image-pin.ts'
+import { findImageUser } from './image-user.ts'
 
 interface Findings {
   /** Pinned to the verified digest if signatures are enforced. */
@@ -63,14 +66,22 @@ export class ServiceAdmission {
     const isReplaced =
       requested.warnings.length > 0 && imageOf(found.spec) !== imageOf(requested.spec)
     const kept = isReplaced ? [missingImageWarning(requested.spec)] : requested.warnings
-    return { spec: found.spec, warnings: [...kept, ...this.#judge(found)] }
+    const warnings = [...kept, ...this.#judge(found)]
+    if (current !== undefined) warnings.push(...(await this.#uncheckedWarnings(found.spec)))
+    return { spec: found.spec, warnings }
   }
 
-  /** Returns the warnings. The image may have been superseded since `previous` was admitted. */
-  async admitRollback(previous: ServiceSpec, current: ServiceSpec): Promise<readonly string[]> {
+  /** Returns the warnings. The image may have been superseded since it was admitted. */
+  async admitRollback(service: Service): Promise<readonly string[]> {
+    const { spec: current, previousSpec: previous = current, updateStatus } = service
     const found = { ...(await this.#examine(previous, () => false)), spec: previous }
-    const isSame = this.#keepsTasks(previous, current)
-    return isSame ? await this.#judgeSameTasks(found, current) : this.#judge(found)
+    if (this.#keepsTasks(previous, current)) return await this.#judgeSameTasks(found, current)
+    // A failed attempt to fix a violation must not leave the service down. An automatic rollback
+    // does the same, and only nodes that have run the previous spec accept its tasks.
+    const isUnfinished = updateStatus?.state === 'updating' || updateStatus?.state === 'paused'
+    const isUntrusted = isRefused(found.violations.filter(({ rule }) => rule === 'signatures'))
+    if (!isUnfinished || isUntrusted) return this.#judge(found)
+    return warningsFor(serviceWorkload(previous), found.violations)
   }
 
   /** Admits a spec that was stored earlier, for a request that starts new tasks from it. */
@@ -105,7 +116,7 @@ export class ServiceAdmission {
   async #judgeSameTasks(found: Findings, current: ServiceSpec): Promise<string[]> {
     const { spec, violations } = found
     const runsJob = isJob(spec) && !hasSchedule(spec.Labels)
-    const addsTasks = runsJob || replicasOf(spec) > replicasOf(current)
+    const addsTasks = runsJob || this.#replicasMax(spec) > this.#replicasMax(current)
     if (addsTasks || !isRefused(violations)) return this.#judge(found)
     // A label can remove an exception, or change a path through a template.
     const before = await this.#settingViolations(current)
@@ -114,6 +125,10 @@ export class ServiceAdmission {
     }
     const added = violations.filter((item) => !before.some((old) => isSameViolation(old, item)))
     return isRefused(added) ? this.#judge(found) : warningsFor(serviceWorkload(spec), violations)
+  }
+
+  #replicasMax(spec: ServiceSpec): number {
+    return autoscalePolicyOf(this.#store, spec)?.max ?? replicasOf(spec)
   }
 
   /** Whether the leader will leave the service's tasks as they are (`outdated-tasks.ts`). */
@@ -142,12 +157,28 @@ export class ServiceAdmission {
 
   async #settingViolations(spec: ServiceSpec): Promise<Violation[]> {
     const { admission, network } = this.#policy
-    const image =
-      admission.rootUser && (await this.#components.imageCommands?.inspect(imageOf(spec)))
-    const imageUser = image && (image.config.User ?? '')
+    const imageUser = await this.#imageUser(spec)
     return [
       ...serviceViolations(this.#store, admission, { spec, imageUser }),
       ...networkViolations(this.#store, network, spec),
+    ]
+  }
+
+  async #imageUser(spec: ServiceSpec): Promise<string | undefined> {
+    const rule = ruleFor(this.#policy.admission, 'rootUser', serviceWorkload(spec))
+    return rule && (await findImageUser(this.#components, spec, this.#request.signal))
+  }
+
+  /** Warns if a node may reject a new task after the old one has been stopped. */
+  async #uncheckedWarnings(spec: ServiceSpec): Promise<string[]> {
+    const rule = ruleFor(this.#policy.admission, 'rootUser', serviceWorkload(spec))
+    const isSafe = spec.UpdateConfig?.Order === 'start-first' || isJob(spec)
+    if (rule?.mode !== 'enforce' || isSafe || spec.TaskTemplate.ContainerSpec.User) return []
+    if ((await this.#imageUser(spec)) !== undefined) return []
+    return [
+      `this manager does not have the image of service "${spec.Name}", so only the nodes can check ` +
+        'policy rule "root-user". If the image runs as root, the update stops a task without ' +
+        'replacing it. To find out in advance, pull the image on this manager.',
     ]
   }
 

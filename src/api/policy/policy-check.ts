@@ -18,6 +18,7 @@ import type { PolicySpec } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
+import { findImageUser } from '../admission/image-user.ts'
 import { settingsOf, standaloneTraits } from '../admission/container-traits.ts'
 import type { NodeContainer } from '../containers/container-ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
@@ -68,9 +69,9 @@ class PolicyCheck {
     const { admission, network } = policy
     const { spec } = service
     const workload = serviceWorkload(spec)
-    const { Image: reference } = spec.TaskTemplate.ContainerSpec
-    const image = admission.rootUser && (await this.#components.imageCommands?.inspect(reference))
-    const imageUser = image && (image.config.User ?? '')
+    const imageUser =
+      ruleFor(admission, 'rootUser', workload) &&
+      (await findImageUser(this.#components, spec, this.#scope.signal))
     return toJson(workload, [
       ...(await this.#signature(workload, spec.TaskTemplate)),
       ...serviceViolations(store, admission, { spec, imageUser }),

@@ -185,10 +185,9 @@ async function admitUpdate(
   { service, proposed, rollback }: { service: Service; proposed: PinnedSpec; rollback: boolean },
 ): Promise<PinnedSpec> {
   const admission = await serviceAdmission(components, request)
-  const { spec: current, previousSpec = current } = service
   if (admission === undefined) return proposed
-  if (!rollback) return await admission.admit(proposed, current)
-  return { ...proposed, warnings: await admission.admitRollback(previousSpec, current) }
+  if (!rollback) return await admission.admit(proposed, service.spec)
+  return { ...proposed, warnings: await admission.admitRollback(service) }
 }
 
 /** A rollback ignores the spec that the client has sent. */

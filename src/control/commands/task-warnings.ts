@@ -4,6 +4,7 @@ import type { Features, Feature } from '../../store/features.ts'
 import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
+import { DISABLED_MODES } from '../../store/specs/security-modes.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { rebalanceWarnings } from '../rebalancing/eligibility.ts'
 import { pinWarnings } from '../volumes/volume-notices.ts'
@@ -54,8 +55,8 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
       networks.some(({ Aliases }) => (Aliases ?? []).some((alias) => alias.includes('{{'))),
       'templates in network aliases: not supported, as in Docker; the alias is used literally',
     ),
-    ...modeWarning('seccomp', seccomp?.Mode, ['unconfined', 'custom']),
-    ...modeWarning('AppArmor', appArmor?.Mode, ['disabled']),
+    ...modeWarning('seccomp', seccomp?.Mode, [...DISABLED_MODES, 'custom']),
+    ...modeWarning('AppArmor', appArmor?.Mode, DISABLED_MODES),
   ]
 }
 

@@ -99,7 +99,9 @@ test('a volume cannot hide a bind mount or a disk, and its password is not shown
 test('weaker confinement counts as privileged, and an exception covers only its own rule', (t) => {
   const weaker = [
     { Seccomp: { Mode: 'unconfined' } },
-    { Seccomp: { Mode: 'custom' } },
+    { Seccomp: { Mode: 'Disabled' } },
+    { Seccomp: { Mode: 'Custom' } },
+    { AppArmor: { Mode: 'unconfined' } },
     { AppArmor: { Mode: 'disabled' } },
     { SELinuxContext: { Type: 'spc_t' } },
   ]
@@ -118,10 +120,10 @@ test('only listed and default capabilities may be added', (t) => {
 })
 
 test('every spelling of root is refused, except in a user namespace', (t) => {
-  for (const User of ['', '0', '00', '0:0', ':1000', 'root', 'root:users']) {
+  for (const User of ['0', '00', '0:0', ':1000', 'root', 'root:users']) {
     t.deepEqual(broken({ User }), ['root-user'], User)
   }
-  t.deepEqual(broken({ User: '1000:0' }), [])
+  for (const User of ['1000:0', '']) t.deepEqual(broken({ User }), [], User)
   t.deepEqual(broken({ User: '0' }, { 'skein.userns': 'remap' }), [])
 })
 
@@ -134,7 +136,7 @@ test('a name is looked up in the topmost passwd file, and a link there is not tr
   await writeFile(passwd('admin'), 'app:x:0:0::/:\n')
   await symlink('/lower/passwd', passwd('link'))
   const isRoot = async (...layers: readonly string[]): Promise<boolean> => {
-    const setting = { field: 'User', user: undefined, imageUser: 'app:app' }
+    const setting = { field: 'User', user: '', imageUser: 'app:app' }
     return (
       (
         await resolvedUserTraits(

@@ -1,5 +1,6 @@
 /** Derives the traits of a service's task or a standalone container from its settings. */
 import type { HostAccess } from '../../store/specs/device-options.ts'
+import { isCustom, isDisabled } from '../../store/specs/security-modes.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { mountTraits } from './mount-traits.ts'
 import { privilegedTraits } from './traits.ts'
@@ -86,9 +87,9 @@ function accessTraits({ kind, spec, access = spec.RunOptions ?? {} }: TaskSettin
 function weakenedConfinement(privileges: ContainerSpec['Privileges']): string[] {
   const { Seccomp, AppArmor, SELinuxContext } = privileges ?? {}
   const settings = {
-    'running without seccomp': Seccomp?.Mode === 'unconfined',
-    'a custom seccomp profile': Seccomp?.Mode === 'custom',
-    'running without AppArmor': AppArmor?.Mode === 'disabled',
+    'running without seccomp': isDisabled(Seccomp),
+    'a custom seccomp profile': isCustom(Seccomp),
+    'running without AppArmor': isDisabled(AppArmor),
     'running without an SELinux label': SELinuxContext?.Disable === true,
     'a custom SELinux type': Boolean(SELinuxContext?.Type),
   }

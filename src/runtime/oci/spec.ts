@@ -4,6 +4,7 @@
  * `config.md`, `config-linux.md`; Docker's defaults.
  */
 import type { TaskPlan } from '../executor.ts'
+import { isCustom, isDisabled } from '../../store/specs/security-modes.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
@@ -182,11 +183,6 @@ export function restrictedPathsOf(
   return restrictedPaths(settingsOf(plan), { masked, readonly: READONLY_PATHS })
 }
 
-/** Whether the service disables a security module. */
-function isDisabled(module: { readonly Mode?: string } | undefined): boolean {
-  return ['disabled', 'unconfined'].includes(module?.Mode?.toLowerCase() ?? '')
-}
-
 /**
  * Returns the entry for the network namespace. A task on the `host` network gets none, and so
  * shares the daemon's namespace.
@@ -234,8 +230,8 @@ function seccompSection(
   const requested = plan.task.spec.ContainerSpec.Privileges?.Seccomp
   if (isDisabled(requested) || (settingsOf(plan).isPrivileged === true && requested === undefined))
     return undefined
-  if (requested?.Mode?.toLowerCase() !== 'custom') return seccomp(capabilities)
-  return customSeccompFilter(requested.Profile ?? '', { capabilities, architecture: process.arch })
+  if (!isCustom(requested)) return seccomp(capabilities)
+  return customSeccompFilter(requested?.Profile ?? '', { capabilities, architecture: process.arch })
 }
 
 function networkSysctls({ plan, host }: SpecInputs): Readonly<Record<string, string>> {
