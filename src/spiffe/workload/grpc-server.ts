@@ -4,7 +4,8 @@
  */
 import { once } from 'node:events'
 import { createServer } from 'node:http2'
-import type { Http2Server, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
+import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
+import { Server } from 'node:net'
 import type { Socket } from 'node:net'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
@@ -12,6 +13,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { firstMessage, frameMessage, isCompressed } from '../../formats/grpc-frames.ts'
+import { COSTS, InputBudget } from './input-budget.ts'
 
 /** Further connections are closed immediately. Each process of a task may have its own. */
 export const CONNECTIONS_MAX = 64
@@ -61,13 +63,14 @@ interface Components {
 
 export class GrpcServer {
   readonly #components: Components
-  readonly #server: Http2Server
+  readonly #server = new Server()
   readonly #connections = new Set<Socket>()
   #callCount = 0
 
   constructor(components: Components) {
     this.#components = components
-    this.#server = createServer({
+    const budget = new InputBudget(components.clock)
+    const http2 = createServer({
       maxSessionMemory: CONNECTION_MEGABYTES_MAX,
       settings: {
         maxConcurrentStreams: STREAMS_PER_CONNECTION_MAX,
@@ -78,8 +81,11 @@ export class GrpcServer {
     this.#server.on('connection', (socket: Socket) => {
       this.#connections.add(socket)
       socket.once('close', () => this.#connections.delete(socket))
+      budget.spend(COSTS.connection)
+      http2.emit('connection', budget.throttle(socket))
     })
-    this.#server.on('stream', (stream: ServerHttp2Stream, headers) => {
+    http2.on('stream', (stream: ServerHttp2Stream, headers) => {
+      budget.spend(COSTS.call)
       void this.#serve(stream, headers)
     })
   }
@@ -143,13 +149,19 @@ type Status = { readonly 'grpc-status': number; readonly 'grpc-message'?: string
 /** Reads the first message. Anything after it is discarded as it arrives. */
 function readRequest(stream: ServerHttp2Stream): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    let received = Buffer.alloc(0)
+    let buffer = Buffer.alloc(0)
+    let length = 0
     const fail = (code: ErrorCode, reason: string): void => {
       stream.off('data', onData)
       reject(new SwarmError(code, `request: ${reason}`))
     }
     const onData = (chunk: Buffer): void => {
-      received = Buffer.concat([received, chunk])
+      // Double the buffer, or a request in tiny pieces would take quadratic time.
+      if (length + chunk.length > buffer.length) {
+        buffer = Buffer.concat([buffer], 2 * length + chunk.length)
+      }
+      length += chunk.copy(buffer, length)
+      const received = buffer.subarray(0, length)
       const message = firstMessage(received)
       if (isCompressed(received)) fail('UNIMPLEMENTED', 'compression is not supported')
       else if (received.length > REQUEST_BYTES_MAX) {
