@@ -172,7 +172,7 @@ testUnless(missing).serial(
     await worker.start()
     await until('the reason', async () => {
       const { stdout, stderr } = await skein(worker, 'info')
-      return /identity \/waiting has no valid certificate: .*no manager/.test(stdout + stderr)
+      return /identity \/waiting has no certificate: .*no manager/.test(stdout + stderr)
     })
     t.is((await scrape(worker)).value('skein_identity_valid', { path: '/waiting' }), 0)
     t.deepEqual(swarm.containerPids([worker]), [])

@@ -11,21 +11,14 @@ import { makeDemoImage } from '../../scripts/make-image.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { runInProcess } from '../../src/cli/testing/skein.ts'
 import { TestSwarm } from '../harness/swarm.ts'
+import { CLOCK_AT_1970 } from '../harness/wrong-clock.ts'
 
 const test = ava.serial
 const cosignTest = testRequiring('cosign').serial
 
-/** Starts a process's wall clock at 1970, like that of a board without a battery. */
-const CLOCK_AT_1970 = `const now = () => Math.round(performance.now())
-globalThis.Date = new Proxy(Date, {
-  construct: (type, args, target) => Reflect.construct(type, args.length ? args : [now()], target),
-  get: (type, name) => (name === 'now' ? now : type[name]),
-})`
-
-const env = { NODE_OPTIONS: `--import="data:text/javascript,${encodeURIComponent(CLOCK_AT_1970)}"` }
 /** The single executable ignores `NODE_OPTIONS`, so the worker always runs from the checkout. */
 const program = { command: [join(ROOT, 'skein')], flags: ['--isolation', 'copy'] }
-const swarm = new TestSwarm(2, 230, [{}, { env, program }])
+const swarm = new TestSwarm(2, 230, [{}, { env: CLOCK_AT_1970, program }])
 const [manager, worker] = [swarm.node(0), swarm.node(1)]
 const path = (...names: readonly string[]): string => join(swarm.directory, ...names)
 

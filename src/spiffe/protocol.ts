@@ -3,7 +3,7 @@
 export const X509_METHOD = 'identity.x509'
 export const JWT_METHOD = 'identity.jwt'
 
-/** Managers ask other nodes for their wall time, and whether they have followed a rotation. */
+/** Managers ask each other for their wall time, and nodes whether they have followed a rotation. */
 export const CLOCK_METHOD = 'identity.clock'
 export const PROGRESS_METHOD = 'identity.progress'
 
@@ -21,6 +21,8 @@ export interface X509Response {
   readonly certificate: Uint8Array
   /** The certificate's remaining lifetime, so that renewal does not depend on the node's clock. */
   readonly lifetimeMs: number
+  /** Whether no manager's clock has been set, so the certificate may expire too early. */
+  readonly isExpiryGuessed: boolean
 }
 
 export interface JwtRequest {

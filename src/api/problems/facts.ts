@@ -17,6 +17,8 @@ export interface LocalFacts {
   }
   /** Daemon only. */
   readonly isLowOnDisk?: boolean
+  /** Daemon only. */
+  readonly identityProblem?: string | undefined
 }
 
 export interface NodeFacts {
@@ -34,6 +36,8 @@ export interface NodeFacts {
   readonly isLowOnDisk?: boolean
   /** Daemon only. */
   readonly unlockProblem?: string | undefined
+  /** Daemon only. */
+  readonly identityProblem?: string | undefined
 }
 
 export interface ServiceFacts {

@@ -272,6 +272,21 @@ test('a nearly full disk remains the same problem when it stops its node', async
   t.regex(problems()[0]?.Advice ?? '', /^free disk space on the node; /)
 })
 
+test("invalid identities come from a node's report, and from this node's own state", async (t) => {
+  const { swarm, sources, problems } = await start(2)
+  const identityProblem = 'the SPIFFE identity /web has expired'
+  for (const id of ['n0', 'n1']) {
+    swarm.updateNode(id, ({ description }) => ({
+      description: { ...description, identityProblem },
+    }))
+  }
+  const expected = { Kind: 'identity-invalid', SubjectID: 'n1', Reason: identityProblem }
+  t.is(problems().length, 1)
+  t.like(problems(), [expected])
+  Object.assign(sources, { identityDefects: () => identityProblem })
+  t.like(problems(), [{ ...expected, SubjectID: 'n0' }, expected])
+})
+
 const DIGEST = `sha256:${'a'.repeat(64)}`
 
 /** Starts a service, by default on `n0`. `reportCopy` sets the state of all requested copies. */

@@ -36,11 +36,19 @@ export function replicaStatusReport(components: ProblemSources): StatusReport {
   return workerReport(localFacts(components), facts, components.clock.wallMs())
 }
 
-function swarmFacts({ swarm, clock, pullPolicy }: ProblemSources, store: StoreView): SwarmFacts {
+function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
+  const { swarm, clock, pullPolicy } = components
   const cache = caches.get(store) ?? new ServiceHealthCache({ store, clock })
   caches.set(store, cache)
   const services = cache.services()
-  const nodes = store.list('nodes').map((node) => nodeFacts(node, swarm))
+  const { nodeId } = swarm.status()
+  const nodes = store.list('nodes').map((node) => {
+    const facts = nodeFacts(node, swarm)
+    // Without a leader, this node cannot update its record.
+    return node.id === nodeId
+      ? { ...facts, identityProblem: components.identityDefects?.() }
+      : facts
+  })
   const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)
   return {
     nodes,

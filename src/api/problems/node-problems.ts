@@ -45,6 +45,7 @@ export function localProblems(local: LocalFacts): Problem[] {
   return [
     ...(isWorker && Reason === '' ? [] : [error]),
     ...diskProblems(subject, { isLow: local.isLowOnDisk, error: Reason }),
+    ...identityProblems(subject, local.identityProblem),
   ]
 }
 
@@ -146,6 +147,7 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
     ...(problem === undefined ? [] : [{ ...problem, ...subject }]),
     ...diskProblems(subject, { isLow: node.isLowOnDisk, error: node.Status.Message }),
     ...unlockProblems(subject, node),
+    ...identityProblems(subject, node.identityProblem),
   ]
   // The store records when the node last changed, but not which field did.
   return problems.map((found) => ({ ...found, ...since(context.nowMs, [node.UpdatedAt]) }))
@@ -185,6 +187,15 @@ function unlockProblems(
   const Reason = `this manager may stay locked after a restart: ${unlockProblem}`
   const Advice = `keep the unlock key at hand, and run skein doctor on ${subject.Subject}`
   return [{ Kind: 'tpm-unlock-failing', ...subject, State: 'at risk', Reason, Advice }]
+}
+
+function identityProblems(
+  subject: Pick<Problem, 'SubjectID' | 'Subject'>,
+  Reason: string | undefined,
+): Problem[] {
+  if (Reason === undefined) return []
+  const Advice = `for the cause, run skein info on ${subject.Subject}`
+  return [{ Kind: 'identity-invalid', ...subject, State: 'error', Reason, Advice }]
 }
 
 function diskProblems(

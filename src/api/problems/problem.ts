@@ -11,6 +11,7 @@ export const PROBLEM_KINDS = [
   'node-unavailable',
   'disk-nearly-full',
   'tpm-unlock-failing',
+  'identity-invalid',
   'last-image-copy',
   'trust-expiry',
   'volume-moved',

@@ -18,7 +18,10 @@ import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
 type Swarm = Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
 
 /** The part of the API's components from which problems are derived. */
-export interface ProblemSources extends Pick<ApiComponents, 'describe' | 'clock' | 'pullPolicy'> {
+export interface ProblemSources extends Pick<
+  ApiComponents,
+  'describe' | 'clock' | 'pullPolicy' | 'identityDefects'
+> {
   readonly swarm: Swarm
   context(): { readonly store: StoreView } | undefined
 }
@@ -37,6 +40,7 @@ export function localFacts(components: ProblemSources): LocalFacts {
       RemoteManagers: remoteManagers.map(({ address }) => ({ Addr: address })),
     },
     isLowOnDisk: isLowOnDisk === true || reported?.isLowOnDisk === true,
+    identityProblem: components.identityDefects?.(),
   }
 }
 
@@ -52,6 +56,7 @@ export function nodeFacts(node: Node, swarm: Swarm): NodeFacts {
       : undefined,
     isLowOnDisk: node.description.isLowOnDisk === true,
     unlockProblem: node.description.unlockProblem,
+    identityProblem: node.description.identityProblem,
   }
 }
 

@@ -13,6 +13,7 @@ import type {
   IdentitiesComponents,
   NodeIdentities,
 } from '../../spiffe/workload/node-identities.ts'
+import { truncateReportText } from '../../store/report-limits.ts'
 
 interface Components extends Pick<IdentitiesComponents, 'authority' | 'clock' | 'random' | 'log'> {
   /** The agent is created later, because it needs this hook. */
@@ -74,6 +75,14 @@ export class LazyIdentities implements TaskHook {
 
   problems(): readonly string[] {
     return this.certificates().flatMap(({ problem }) => problem ?? [])
+  }
+
+  /** Lists the invalid identities. The text omits the causes, so that it rarely changes. */
+  defects(): string | undefined {
+    const messages = this.certificates().flatMap(({ path, defect }) =>
+      defect === undefined ? [] : [`the SPIFFE identity ${path} ${defect}`],
+    )
+    return messages.length === 0 ? undefined : truncateReportText(messages.toSorted().join('; '))
   }
 
   /** Call it when the agent begins to stop, or after it has removed its tasks. */

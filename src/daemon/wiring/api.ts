@@ -128,6 +128,7 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     pullPolicy: images.pullPolicy,
     localNetworks,
     identityProblems: () => swarm.attachment?.identities.problems(),
+    identityDefects: () => swarm.attachment?.identities.defects(),
     networkProblems,
     networkFaults: () => networkProblems().filter((problem) => !isSlowPathNote(problem)),
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),

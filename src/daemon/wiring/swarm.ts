@@ -47,11 +47,17 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
     hooks,
   }
   const tpm = await openTpm(startup)
+  const describe = nodeDescriber(options, host, engine, tpm)
+  // `describe` is first called before `swarm` is assigned.
+  let getIdentityProblem: (() => string | undefined) | undefined = undefined
   const swarm = await Swarm.open<MemberServices>(
     {
       ...base,
       tpm,
-      describe: nodeDescriber(options, host, engine, tpm),
+      describe: (stored?: NodeDescription) => {
+        const identityProblem = getIdentityProblem?.()
+        return identityProblem ? { ...describe(stored), identityProblem } : describe(stored)
+      },
       onHostChange: (listener) => onHostChange(host, engine, tpm, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
       attach: (member, addresses) => {
@@ -76,6 +82,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
   // waiting tasks before the swarm closes.
   started.use(engine.apiSocket)
   refs.swarm.set(swarm)
+  getIdentityProblem = () => swarm.attachment?.identities.defects()
   if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
   return { swarm, relayListener, hooks }
 }

@@ -11,7 +11,7 @@ import type { JwtRequest, JwtResponse, X509Request, X509Response } from '../prot
 import { isIssuedBy, readTrustBundle } from '../trust-bundle.ts'
 import { parseMessage } from './requests.ts'
 
-/** Covers the manager's wait for its replica and for other nodes' clocks. */
+/** Covers the manager's wait for its replica and for other managers' clocks. */
 const REQUEST_TIMEOUT_MS = 7_000
 
 /** How long to wait for this replica to receive the root that signed a certificate. */
@@ -22,6 +22,7 @@ const x509Response = z.object({
   ...common,
   certificate: z.instanceof(Uint8Array),
   lifetimeMs: z.number().positive(),
+  isExpiryGuessed: z.boolean(),
 })
 const jwtResponse = z.object({ ...common, token: z.string() })
 

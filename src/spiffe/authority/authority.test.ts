@@ -263,6 +263,7 @@ test('malformed requests are refused, and each node has its own rate limit', asy
   const request = { taskId: 'web', audience: ['db'] }
   await t.throwsAsync(issuer.jwt(request, 'w'), { code: 'RESOURCE_EXHAUSTED' })
   await t.throwsAsync(issuer.jwt(0, 'm'), invalid)
+  await t.notThrowsAsync(issuer.x509({ taskId: 'web', publicKey }, 'w'))
   await clock.advance(1_000)
   await t.notThrowsAsync(issuer.jwt(request, 'w'))
 })
@@ -290,10 +291,15 @@ test('a node skips a manager that has missed a rotation, and rejects unknown roo
   await t.throwsAsync(misled.x509({ taskId: 'web', publicKey }), { message: /not in this node's/ })
 })
 
-test('expiry dates follow the majority of the clocks that have been set', async (t) => {
+test("expiry dates follow the majority of the managers' clocks that have been set", async (t) => {
   const now = Date.UTC(2030, 0, 1)
   const [behind, ahead] = [now - 200 * DAY_MS, Date.UTC(2099, 0, 1)]
-  const { store } = new TwoNodes()
+  const swarm = new TwoNodes()
+  const { store } = swarm
+  for (const id of ['0', '1', '2', '3']) {
+    const object = nodeDraft(id, { spec: { Role: 'manager', Availability: 'active' } })
+    swarm.write({ type: 'create', table: 'nodes', object })
+  }
   const cases: readonly (readonly [own: number, others: readonly unknown[], expected: number])[] = [
     [now, [], now],
     [0, [now], now],
@@ -312,12 +318,26 @@ test('expiry dates follow the majority of the clocks that have been set', async 
       request: (to: string, method: string) =>
         Promise.resolve(method === CLOCK_METHOD && others[Number(to)]),
     }
-    t.is(
-      await new SigningTime({ store, mesh, clock }).nowMs(),
-      expected,
-      JSON.stringify([own, others]),
-    )
+    const { nowMs } = await new SigningTime({ store, mesh, clock }).now()
+    t.is(nowMs, expected, JSON.stringify([own, others]))
   }
+})
+
+test('a worker cannot move expiry dates with its clock or with the time of a report', async (t) => {
+  const [now, ahead] = [Date.UTC(2030, 0, 1), Date.UTC(2030, 6, 1)]
+  const { store } = new TwoNodes()
+  const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '2099-01-01T00:00:00Z' }
+  const list = store.list.bind(store)
+  Object.assign(store, {
+    list: (table: 'nodes') => list(table).map((row) => (row.id === 'w' ? { ...row, meta } : row)),
+  })
+  const mesh = { peers: () => [linkedPeer('w')], request: () => Promise.resolve(ahead) }
+  const timeAt = (own: number) => {
+    const clock = Object.assign(new ManualClock(), { wallMs: () => own })
+    return new SigningTime({ store, mesh, clock }).now()
+  }
+  t.deepEqual(await timeAt(now), { nowMs: now, isGuess: false })
+  t.deepEqual(await timeAt(0), { nowMs: Date.parse(FIXTURE_TIME), isGuess: true })
 })
 
 test('a planned rotation waits for offline nodes, renewals and tokens, under any leader', async (t) => {

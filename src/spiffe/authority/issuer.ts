@@ -24,7 +24,10 @@ import { TOKEN_LIFETIME_MS, jwtRequest, parseMessage, x509Request } from './requ
 import { RootKeys } from './root-keys.ts'
 import { SigningTime } from './signing-time.ts'
 
-/** Requests per node. A burst covers a node that renews the identities of all its services. */
+/**
+ * Requests per node. A burst covers a node that renews the identities of all its services. Tokens
+ * are counted separately, so that containers cannot use up their node's requests for certificates.
+ */
 export const REQUEST_LIMIT = { burst: 500, perSecond: 50 }
 
 /** How long a request waits for its task and the authority to reach this replica. */
@@ -66,33 +69,34 @@ export class Issuer {
 
   /** @throws INVALID_ARGUMENT, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAVAILABLE */
   async x509(body: unknown, from: string): Promise<Versioned<X509Response>> {
-    this.#charge(from)
+    this.#charge(from, 'certificates')
     const request = parseMessage(x509Request, body)
     const { task, authority, ...subject } = await this.#authorise(request, from)
     if (isStopping(task)) throw denial(task.id, 'it is being stopped')
     const { lifetimeMs } = authority.spec
     const keys = await this.#keysOf(authority)
-    const expiresMs = (await this.#time.nowMs()) + lifetimeMs
+    const { nowMs, isGuess: isExpiryGuessed } = await this.#time.now()
+    const expiresMs = nowMs + lifetimeMs
     const certificate = await keys.signCertificate({ ...subject, expiresMs }, request.publicKey)
-    return { ...subject, certificate, lifetimeMs, version: authority.meta.version }
+    return { ...subject, certificate, lifetimeMs, isExpiryGuessed, version: authority.meta.version }
   }
 
   /** @throws the same errors as {@link x509} */
   async jwt(body: unknown, from: string): Promise<Versioned<JwtResponse>> {
-    this.#charge(from)
+    this.#charge(from, 'tokens')
     const request = parseMessage(jwtRequest, body)
     const { task, authority, ...subject } = await this.#authorise(request, from)
     if (this.#shouldHaveStopped(task)) throw denial(task.id, 'it should have stopped by now')
     const keys = await this.#keysOf(authority)
-    const expiresMs = (await this.#time.nowMs()) + TOKEN_LIFETIME_MS
+    const expiresMs = (await this.#time.now()).nowMs + TOKEN_LIFETIME_MS
     const token = await keys.signToken({ ...subject, expiresMs }, request.audience)
     return { ...subject, token, version: authority.meta.version }
   }
 
-  #charge(from: string): void {
-    const seconds = this.#buckets.take(from)
+  #charge(from: string, kind: 'certificates' | 'tokens'): void {
+    const seconds = this.#buckets.take(`${from} ${kind}`)
     if (seconds === 0) return
-    const message = `node ${from}: too many requests for identities; try again in ${seconds} s`
+    const message = `node ${from}: too many requests for ${kind}; try again in ${seconds} s`
     throw new SwarmError('RESOURCE_EXHAUSTED', message)
   }
 

@@ -1,7 +1,8 @@
 /**
  * Estimates the current time, from which a manager calculates expiry dates. Its own clock may be
- * wrong, so it takes the median of that clock and those of some linked nodes. The estimate is never
- * stored, so a wrong clock has no effect once it has been corrected.
+ * wrong, so it takes the median of that clock and those of the linked managers. Workers have no
+ * say, because they could extend their own identities. The estimate is never stored, so a wrong
+ * clock has no effect once it has been corrected.
  */
 import { at } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -33,6 +34,7 @@ interface Components {
 interface Estimate {
   /** The estimated time minus this node's wall time. */
   readonly offsetMs: number
+  readonly isGuess: boolean
   readonly wallMs: number
   readonly monotonicMs: number
 }
@@ -46,11 +48,13 @@ export class SigningTime {
     this.#components = components
   }
 
-  async nowMs(): Promise<number> {
+  /** The time is a guess if no manager's clock has been set. It is then probably too early. */
+  async now(): Promise<{ readonly nowMs: number; readonly isGuess: boolean }> {
     if (this.#estimate === undefined || this.#isStale(this.#estimate)) {
       this.#estimate = await this.#refresh()
     }
-    return this.#components.clock.wallMs() + this.#estimate.offsetMs
+    const { offsetMs, isGuess } = this.#estimate
+    return { nowMs: this.#components.clock.wallMs() + offsetMs, isGuess }
   }
 
   #isStale({ wallMs, monotonicMs }: Estimate): boolean {
@@ -62,16 +66,15 @@ export class SigningTime {
   async #measure(): Promise<Estimate> {
     const { store, mesh, clock } = this.#components
     const [wallMs, monotonicMs] = [clock.wallMs(), clock.monotonicMs()]
-    const isManager = (id: string): number =>
-      Number(store.get('nodes', id)?.spec.Role === 'manager')
     const peers = mesh
       .peers()
       .flatMap(({ nodeId, link }) => (link === 'up' ? [nodeId] : []))
-      .toSorted((a, b) => isManager(b) - isManager(a))
+      .filter((id) => store.get('nodes', id)?.spec.Role === 'manager')
       .slice(0, PEERS_MAX)
     const answers = await Promise.all(peers.map((id) => this.#ask(id)))
-    const nowMs = medianTime([wallMs, ...answers.flat()]) ?? lastKnownTime(store)
-    return { offsetMs: nowMs - wallMs, wallMs, monotonicMs }
+    const medianMs = medianTime([wallMs, ...answers.flat()])
+    const offsetMs = (medianMs ?? lastKnownTime(store)) - wallMs
+    return { offsetMs, isGuess: medianMs === undefined, wallMs, monotonicMs }
   }
 
   /** Returns the node's wall time, or an empty list if it gives no valid answer. */
@@ -99,9 +102,12 @@ function medianTime(timesMs: readonly number[]): number | undefined {
   return later - earlier < TIE_GAP_MAX_MS ? later : earlier
 }
 
-/** Returns the time of the latest change to a service or node, for when no clock has been set. */
+/**
+ * Returns the time of the latest change to a service or the swarm's settings. Nodes and tasks are
+ * left out, because workers supply the times of their changes.
+ */
 function lastKnownTime(store: Components['store']): number {
-  const objects = [...store.list('services'), ...store.list('nodes')]
+  const objects = [...store.list('services'), ...store.list('cluster')]
   const timesMs = objects.map(({ meta }) => Date.parse(meta.updatedAt))
   return timesMs.reduce((latest, ms) => (ms > latest ? ms : latest), EARLIEST_MS)
 }

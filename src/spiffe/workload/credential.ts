@@ -105,17 +105,27 @@ export class Credential {
 
   /** Whether peers will accept the certificate, as far as this node can tell. */
   get isValid(): boolean {
-    const svid = this.#svid
-    if (svid === undefined || this.#components.clock.wallMs() > expiryOf(svid)) return false
-    if (this.#receipt !== undefined && this.#ageMs() >= this.#receipt.lifetimeMs) return false
-    return svid.bundle.roots.some((root) => isIssuedBy(svid.certificate, root))
+    return this.#svid !== undefined && this.defect === undefined
   }
 
-  /** Explains why the certificate is missing or overdue, if it is. */
+  /** Says why peers will not accept the identity. The first request gets time to succeed. */
+  get defect(): string | undefined {
+    const svid = this.#svid
+    if (svid === undefined) return this.#failure && 'has no certificate'
+    const isTooOld = this.#receipt !== undefined && this.#ageMs() >= this.#receipt.lifetimeMs
+    if (isTooOld || this.#components.clock.wallMs() > expiryOf(svid)) return 'has expired'
+    const isTrusted = svid.bundle.roots.some((root) => isIssuedBy(svid.certificate, root))
+    return isTrusted ? undefined : 'is no longer trusted'
+  }
+
+  /** Explains why the certificate is missing, invalid or overdue, if it is. */
   get problem(): string | undefined {
-    if (this.#failure === undefined) return undefined
-    const state = this.isValid ? 'cannot renew its certificate' : 'has no valid certificate'
-    return `the SPIFFE identity ${this.path} ${state}: ${this.#failure}`
+    const { defect } = this
+    if (defect === undefined && this.#failure === undefined) return undefined
+    const cause =
+      this.#failure ??
+      (this.#isDue() ? 'it is being renewed' : 'check the clocks of this node and the managers')
+    return `the SPIFFE identity ${this.path} ${defect ?? 'cannot be renewed'}: ${cause}`
   }
 
   /** @throws if `signal` aborts */
@@ -179,14 +189,27 @@ export class Credential {
 
   #isDue(): boolean {
     if (this.#svid === undefined || this.#receipt === undefined) return true
-    const { spiffeId, certificate, bundle } = this.#svid
     const halfMs = this.#receipt.lifetimeMs / 2
     const ageMs = this.#ageMs()
-    if (ageMs >= halfMs || spiffeId !== this.#idIn(bundle)) return true
+    if (ageMs >= halfMs || this.#isSuperseded(this.#svid)) return true
     const isOldByWallClock = this.#components.clock.wallMs() > expiryOf(this.#svid) - halfMs
-    if (ageMs >= WALL_CHECK_MS && isOldByWallClock) return true
+    return ageMs >= WALL_CHECK_MS && isOldByWallClock
+  }
+
+  /** Whether the trust domain or the root that signs has changed. */
+  #isSuperseded({ spiffeId, certificate, bundle }: Svid): boolean {
     const signer = bundle.roots.at(-1)
-    return signer === undefined || !isIssuedBy(certificate, signer)
+    if (signer === undefined || spiffeId !== this.#idIn(bundle)) return true
+    return !isIssuedBy(certificate, signer)
+  }
+
+  /** Whether the new certificate expires sooner only because the managers' clocks are behind. */
+  #isStepBack(response: X509Response): boolean {
+    const svid = this.#svid
+    if (svid === undefined || !this.isValid || this.#isSuperseded(svid)) return false
+    const expiryMs = expiryOf(response)
+    if (expiryMs >= expiryOf(svid)) return false
+    return response.isExpiryGuessed || expiryMs < this.#components.clock.wallMs()
   }
 
   #idIn({ trustDomain }: TrustBundle): string {
@@ -233,6 +256,10 @@ export class Credential {
     if (bundle === undefined || spiffeId !== this.#idIn(bundle)) {
       throw new SwarmError('UNAVAILABLE', `a manager issued the unexpected identity ${spiffeId}`)
     }
+    if (this.#isStepBack(response)) {
+      const message = "the managers' clocks are behind, so a new certificate would expire sooner"
+      throw new SwarmError('UNAVAILABLE', message)
+    }
     const svid = { spiffeId, certificate, privateKey, bundle, bundleIndex }
     // Save it first, so that no task starts with an identity that a power cut would lose.
     await this.#save(svid)
@@ -256,7 +283,7 @@ export class Credential {
   }
 }
 
-function expiryOf({ certificate }: Svid): number {
+function expiryOf({ certificate }: Pick<Svid, 'certificate'>): number {
   return new X509Certificate(certificate).validToDate.getTime()
 }
 

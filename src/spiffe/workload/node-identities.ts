@@ -48,6 +48,8 @@ export interface CertificateReport {
   readonly isValid: boolean
   /** A wall time, or undefined if the node has no certificate yet. */
   readonly expiryMs: number | undefined
+  /** Why peers will not accept it, such as `has expired`. */
+  readonly defect: string | undefined
   readonly problem: string | undefined
 }
 
@@ -201,14 +203,15 @@ export class NodeIdentities {
 
   /**
    * Returns a task with the same identity that the managers know. They have not heard of a task
-   * that this node restarted while there was no leader.
+   * that this node restarted while there was no leader. The desired state of a job's task is
+   * `complete`.
    */
   #knownTaskId(task: Task): string {
     const { store, nodeId } = this.#components
     const name = credentialName(task)
     const known = store.find('tasks', 'nodeId', nodeId).find((other) => {
       const isActive =
-        !isTerminal(other.status.state) && compareTaskStates(other.desiredState, 'running') <= 0
+        !isTerminal(other.status.state) && compareTaskStates(other.desiredState, 'complete') <= 0
       return isActive && other.serviceId === task.serviceId && credentialName(other) === name
     })
     return (known ?? task).id

@@ -21,6 +21,7 @@ import type { TrustBundle } from '../protocol.ts'
 import { Credential, WALL_CHECK_MS } from './credential.ts'
 import type { Svid } from './credential-files.ts'
 import * as grpc from './grpc-server.ts'
+import { BURST_MS, BYTES_PER_SECOND } from './input-budget.ts'
 import { messages } from './messages.ts'
 import { listenForTask } from './task-socket.ts'
 import { WorkloadClient, first, next } from './testing/workload-client.ts'
@@ -51,6 +52,8 @@ class Node {
   stored: Svid | undefined
   isDiskFull = false
   wallOffsetMs = 0
+  /** How far the managers' time is behind, and whether they know that. */
+  managerTime = { lagMs: 0, isExpiryGuessed: false }
   requests = 0
 
   async open(t: ExecutionContext): Promise<Credential> {
@@ -74,9 +77,10 @@ class Node {
         readBundle: () => this.replica,
         requestCertificate: async (publicKey) => {
           await this.#ask()
-          const subject = { spiffeId: ID, expiresMs: clock.wallMs() + 2 * HOUR_MS }
+          const { lagMs, isExpiryGuessed } = this.managerTime
+          const subject = { spiffeId: ID, expiresMs: clock.wallMs() + 2 * HOUR_MS - lagMs }
           const certificate = await this.signer.keys.signCertificate(subject, publicKey)
-          return { spiffeId: ID, certificate, lifetimeMs: 2 * HOUR_MS }
+          return { spiffeId: ID, certificate, lifetimeMs: 2 * HOUR_MS, isExpiryGuessed }
         },
       },
       { name: 'api', path: '/shop/api' },
@@ -188,6 +192,24 @@ test('a lone node starts tasks with its stored certificate and bundle, even afte
   t.true(credential.isValid, 'a task gets a new certificate if a manager is reachable')
 })
 
+test('a manager whose clock is behind does not replace a valid certificate', async (t) => {
+  const node = new Node()
+  await (await node.issued(t)).close()
+  const { stored } = node
+  for (const managerTime of [
+    { lagMs: HOUR_MS, isExpiryGuessed: true },
+    { lagMs: 3 * HOUR_MS, isExpiryGuessed: false },
+  ]) {
+    node.managerTime = managerTime
+    const credential = await node.issued(t)
+    t.is(credential.svid, stored)
+    t.regex(credential.problem ?? '', /cannot be renewed: the managers' clocks are behind/)
+    await credential.close()
+  }
+  node.stored = undefined
+  t.regex((await node.issued(t)).problem ?? '', /has expired: check the clocks/)
+})
+
 test('a full disk does not hold a certificate back, and it is stored later', async (t) => {
   const node = new Node()
   node.isDiskFull = true
@@ -214,7 +236,7 @@ socketTest(
     node.replica = { bundle: bundleOf(NEW), index: 11 }
     credential.refresh()
     t.is((await next(svids)).tls.cert, before.tls.cert)
-    t.false(credential.isValid)
+    t.is(credential.defect, 'is no longer trusted')
     const trustDomainId = 'spiffe://example.org'
     t.deepEqual(messages.decode('X509Bundles', await next(roots)), {
       bundles: [{ trustDomainId, content: Buffer.from(NEW.root.certificate) }],
@@ -309,6 +331,25 @@ socketTest('connections, open calls and the time for a request are limited', asy
   await until(() => node.clock.pending > timers)
   await node.clock.advance(grpc.REQUEST_TIMEOUT_MS)
   t.like(await response, [{ 'grpc-status': '4' }])
+})
+
+socketTest('a task that sends too much is slowed down on all its connections', async (t) => {
+  const node = new Node()
+  const { connect } = await node.serve(t)
+  const [greedy, other] = [connect(), connect()]
+  await other.fetchSvid()
+  const burstBytes = (BYTES_PER_SECOND * BURST_MS) / 1_000
+  let isAnswered = false
+  const timers = node.clock.pending
+  const upload = greedy.open('FetchX509SVID').on('error', () => {})
+  upload.resume().write(Buffer.concat([frameMessage(new Uint8Array()), Buffer.alloc(burstBytes)]))
+  await once(upload, 'response')
+  await until(() => node.clock.pending > timers)
+  const answer = other.fetchSvid().finally(() => (isAnswered = true))
+  await until(() => node.clock.pending > timers + 1)
+  t.false(isAnswered)
+  await node.clock.advance(BURST_MS)
+  t.is((await answer).spiffeId, ID)
 })
 
 socketTest('a client that does not read is sent only the latest update afterwards', async (t) => {

@@ -94,6 +94,8 @@ export interface NodeDescription {
   readonly isLowOnDisk?: boolean
   /** Why the TPM may not unlock this manager after a restart (`--unlock-tpm`). */
   readonly unlockProblem?: string
+  /** Lists the SPIFFE identities of the node's tasks that peers will not accept. */
+  readonly identityProblem?: string
 }
 
 /** A member of the swarm. Its `id` is derived from its key and never changes. */
@@ -136,6 +138,7 @@ export const nodeDescription = fields({
   devices: maybe(listOf(text)),
   remapProblem: maybe(text),
   unlockProblem: maybe(text),
+  identityProblem: maybe(text),
 })
 
 export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {

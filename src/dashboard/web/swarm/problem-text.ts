@@ -15,6 +15,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
   'tpm-unlock-failing': (node) => `Manager ${node} may stay locked after a restart`,
+  'identity-invalid': (node) => `Tasks on ${node} have no valid identity`,
   'last-image-copy': (image, state) => `Image ${image} is ${state}`,
   'trust-expiry': (_subject, state) =>
     `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
