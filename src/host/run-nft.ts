@@ -16,7 +16,7 @@ const NOT_FOUND = 127
 
 /**
  * Runs a script in the network namespace at `netns`, or in the current one.
- * @throws UNAVAILABLE if `nft` is not installed; RUNTIME_FAILED with its error output
+ * @throws UNAVAILABLE if `nft` is not installed; RUNTIME_FAILED with its first error
  */
 export async function runNft(script: string, netns?: string): Promise<void> {
   await run(['-f', '-'], script, netns)
@@ -34,7 +34,9 @@ async function run(args: readonly string[], input: string, netns?: string): Prom
   if (code === 0) return stdout
   if (code === NOT_FOUND) throw notInstalledError()
   const status = code === undefined ? 'was killed' : `exit code ${code}`
-  throw new SwarmError('RUNTIME_FAILED', `nft: ${stderr.trim() || status}`)
+  // After one failure, nft repeats its error for every later statement, with the statement's text.
+  const [firstError] = stderr.trim().split('\n')
+  throw new SwarmError('RUNTIME_FAILED', `nft: ${firstError || status}`)
 }
 
 async function start(argv: readonly string[], input: string): Promise<CommandResult> {
