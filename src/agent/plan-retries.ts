@@ -1,4 +1,4 @@
-/** Decides whether to try again when a task's image or runtime is unavailable. */
+/** Decides whether to try again when a task's image, runtime or network is unavailable. */
 import { isSwarmError } from '../base/errors.ts'
 import type { Semaphore } from '../base/semaphore.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
@@ -11,20 +11,19 @@ const RETRY_MS = 2_000
 /** After this many attempts, the task is rejected and can be rescheduled. */
 const ATTEMPTS_MAX = 5
 
-const RUNTIME_RETRY_MS = 15_000
+const SLOW_RETRY_MS = 15_000
 
 /**
  * Returns the delay before the next attempt, or undefined to reject the task. A task that the node
- * has restarted on its own keeps waiting for its runtime, because no leader can replace it.
+ * has restarted on its own keeps waiting, because no leader can replace it.
  */
 export function planRetryDelayMs(
-  runtimes: Pick<Runtimes, 'isFailing'>,
-  { task, origin }: Pick<TaskRecord, 'task' | 'origin'>,
+  { origin }: Pick<TaskRecord, 'origin'>,
   { error, attempt }: { readonly error: unknown; readonly attempt: number },
 ): number | undefined {
   if (!isSwarmError(error, 'UNAVAILABLE')) return undefined
   if (attempt < ATTEMPTS_MAX) return RETRY_MS
-  return origin === 'local' && runtimes.isFailing(task.spec) ? RUNTIME_RETRY_MS : undefined
+  return origin === 'local' ? SLOW_RETRY_MS : undefined
 }
 
 /**

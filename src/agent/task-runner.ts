@@ -361,12 +361,12 @@ export class TaskRunner {
   }
 
   async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {
-    const { runtimes, clock } = this.#components
+    const { clock } = this.#components
     for (let attempt = 1; ; attempt += 1) {
       try {
         return await this.#components.plan(this.#record, { signal, onWaiting: this.#onWaiting })
       } catch (error) {
-        const delayMs = planRetryDelayMs(runtimes, this.#record, { error, attempt })
+        const delayMs = planRetryDelayMs(this.#record, { error, attempt })
         if (delayMs === undefined) throw error
         await this.#onWaiting(errorText(error))
         await delay(clock, delayMs, signal)
@@ -455,8 +455,7 @@ export class TaskRunner {
   async #releaseAndReport(): Promise<RestartState | undefined> {
     const exitedByItself = !this.#stopping.signal.aborted
     await this.#release()
-    // An agent that is stopping tracks only some of its tasks, so leave the restart decision to the
-    // next agent.
+    // An agent that is stopping starts no tasks, so leave the restart decision to the next agent.
     this.#components.signal.throwIfAborted()
     if (exitedByItself) return this.#components.onEnded(this)
     this.#components.onStatus(this)

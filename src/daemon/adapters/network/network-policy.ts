@@ -175,9 +175,10 @@ export function networkPolicyHook(components: HookComponents): TaskHook {
     async complete(plan, { task }) {
       // The rule may have arrived while the image was being fetched.
       const rule = ruleFor(task)
-      if (rule === undefined) return plan
-      await assertEnforceable(task, rule)
-      await policy()?.ensure({ isRestricted: true })
+      if (rule !== undefined) await assertEnforceable(task, rule)
+      // Connecting the task waits for the rules too, but only a failure here is retried.
+      const isRestricted = rule !== undefined
+      if (isRestricted || plan.networking !== undefined) await policy()?.ensure({ isRestricted })
       return plan
     },
   }
