@@ -32,6 +32,8 @@ taskTest('a restarted agent adopts running tasks without disturbing them', async
   const id = await fixture.run({ script: 'sleep 600' })
   const { status } = await fixture.cluster.untilState(id, 'running')
   const identity = identifyProcess(status.container?.pid ?? 0)
+  await fixture.agent.stop()
+  t.is(countTasks(fixture.agent).running, 1, 'the network still follows a stopped agent')
   await fixture.restart()
   t.is(
     fixture.agent.tasks()[0]?.status.state,

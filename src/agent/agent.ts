@@ -195,7 +195,7 @@ export class Agent {
     void this.#track(this.#restarts.run(this.#stopping.signal))
   }
 
-  /** Stops watching and reporting. Containers keep running. */
+  /** Stops watching and reporting. Containers keep running, and `tasks` still lists them. */
   async stop(): Promise<void> {
     this.#unwatchStore()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
@@ -206,7 +206,7 @@ export class Agent {
   async removeAll(): Promise<void> {
     this.#unwatchStore()
     // Loop, because a task that exits in the meantime may still get a successor.
-    while (this.#runners.size > 0) {
+    while (this.#runners.size > 0 && !this.#stopping.signal.aborted) {
       for (const { runner } of this.#runners.values()) runner.remove()
       await Promise.all([...this.#runners.values()].map(({ finished }) => finished))
     }
@@ -315,12 +315,8 @@ export class Agent {
     }
     const { state } = task.status
     if (isTerminal(state) || compareTaskStates(state, 'assigned') < 0) return
-    this.#launch({
-      task,
-      origin: 'store',
-      seenIndex: this.#components.store.index,
-      status: task.status,
-    })
+    const seenIndex = this.#components.store.index
+    this.#launch({ task, origin: 'store', seenIndex, status: task.status })
   }
 
   #onRemoved(taskId: string): void {
@@ -332,6 +328,8 @@ export class Agent {
     const runner = new TaskRunner(record, this.#runnerComponents)
     const finished = this.#track(
       runner.run().finally(() => {
+        // The tasks of a stopped agent keep running, and the network must not drop them.
+        if (this.#stopping.signal.aborted) return
         this.#runners.delete(runner.id)
         this.#contracts.onTaskRemoved()
         this.#notify()

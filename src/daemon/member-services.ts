@@ -277,11 +277,8 @@ export class MemberServices implements AttachedServices {
     this.logs.close()
     await this.tracer.close()
     await this.authority.close()
-    // Stop the agent first, so that no task starts without its network. A stopping agent forgets
-    // its tasks, which must not remove their rules or identities.
-    if (!options.purge) {
-      await Promise.all([this.#network?.policy?.stop(), this.identities.close(), this.agent.stop()])
-    }
+    // Stop the agent first, so that no task starts without its network.
+    if (!options.purge) await Promise.all([this.identities.close(), this.agent.stop()])
     await overlays.stop()
     if (options.purge) await localNetworks.leaveSwarm()
     const [clients = { open: 0, cut: 0 }, nodes] = await Promise.all([
