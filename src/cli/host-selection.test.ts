@@ -14,6 +14,7 @@ const [socket, file] = [join(directory, 'api.sock'), join(directory, 'files', 's
 await mkdir(join(directory, 'files'))
 await writeFile(file, 'services: {web: {image: "web:1"}}')
 await writeFile(join(directory, 'files', 'Dockerfile'), 'FROM scratch')
+await writeFile(join(directory, 'files', 'policy.yml'), 'admission: {privileged: warn}')
 
 /** A daemon that counts its requests and refuses them all. */
 let requestCount = 0
@@ -57,6 +58,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   cp: `x:/x ${directory}`,
   daemon: '--balancer x',
   doctor: 'x',
+  'identity update': '--trust-domain x',
   import: file,
   'image import': file,
   load: `-i ${file}`,
@@ -67,6 +69,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'secret create': `x ${file}`,
   'secret rotate': `x ${file}`,
   'node update': '--label-add x=x x',
+  'policy apply': join(directory, 'files', 'policy.yml'),
   'service scale': 'x=1',
   'stack deploy': `-c ${file} x`,
   'swarm join': '--token x x',

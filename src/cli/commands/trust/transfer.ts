@@ -56,6 +56,7 @@ export const importRepository: Command = {
   ],
   async run(context, args) {
     const [directory = ''] = args.positionals
+    const current = await fetchFiles(context)
     const read = (name: string): Promise<string> => readText(join(directory, name))
     const timestamp = await read('timestamp.json')
     const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
@@ -63,7 +64,6 @@ export const importRepository: Command = {
     const snapshot = await read('snapshot.json')
     const targets = await read('targets.json')
     const next = verifyRepository({ roots: exported, timestamp, snapshot, targets })
-    const current = await fetchFiles(context)
     // The two chains may start at different versions, and the swarm keeps its own start.
     const roots = extendRoots(current?.roots ?? [], exported)
     if (current !== undefined && !args.flag('force'))

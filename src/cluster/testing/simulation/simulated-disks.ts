@@ -84,13 +84,17 @@ export class SimulatedDisk {
   async mkdir(): Promise<void> {}
 
   async open(path: string, flags: string): Promise<object> {
-    assert(flags === 'r' || flags === 'w', `the simulated disk cannot open files with "${flags}"`)
-    return {
+    assert(['r', 'r+', 'w'].includes(flags), `the simulated disk cannot open files with "${flags}"`)
+    const handle = {
       chmod: async () => {},
       writeFile: async (content: Uint8Array) => void this.#files.set(path, content),
       sync: () => delay(this.#clock, this.#random.integer(SYNC_MAX_MS + 1)),
       [Symbol.asyncDispose]: async () => {},
     }
+    if (flags !== 'r+') return handle
+    // A member uses this mode only to erase a key file that it has replaced or removed.
+    const { length: size } = await this.readFile(path)
+    return { ...handle, stat: async () => ({ size, nlink: 0 }), writeFile: async () => {} }
   }
 
   async readdir(path: string): Promise<string[]> {
