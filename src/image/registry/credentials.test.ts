@@ -256,7 +256,7 @@ for (const [title, statedSeconds, rejections] of [
       } else if (Number(authorization.replace('Bearer ', '')) <= clock.monotonicMs()) {
         rejected++
         send(response, 401, '', { 'www-authenticate': 'Basic realm="harbor"' })
-      } else if (request.startsWith('HEAD')) clock.stall(11_000)
+      } else if (/^HEAD .*manifests\/1$/.test(request)) clock.stall(11_000)
       return response.headersSent
     }
     await pull(await fixture.store({ clock }), `${registry.host}/web:1`)
