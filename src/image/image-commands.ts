@@ -102,7 +102,8 @@ export class LocalImageCommands implements ImageCommands {
       const subject = `image ${names[0] ?? digest}`
       if (image === undefined) throw noMatchingPlatform(subject, requested ?? parts.host)
       const savedTree = requested === undefined ? tree : await local.tree(image.digest)
-      images.push({ tree: savedTree, image, names })
+      const isSigned = savedTree.digest !== digest && parts.signatures.has(digest)
+      images.push({ tree: savedTree, image, names, ...(isSigned && { signedIndex: tree }) })
     }
     for (const { tree } of images) await this.#components.events.emit('save', tree.digest)
     return writeArchive(parts, images)

@@ -7,7 +7,7 @@
  * The index is unchanged, so the image keeps its digest. Layers that are only stored as
  * uncompressed tars are saved in that form, under a new manifest. The original manifests and
  * indexes are included too and are referenced by an annotation, so Skein restores the original
- * digest on load.
+ * digest on load. So is a signed index of which only one platform is saved.
  *
  * Signatures are not listed in `index.json`, where other engines would mistake them for images.
  * Sources: OCI image-spec `image-layout.md`; moby `image/tarexport/save.go`.
@@ -26,7 +26,7 @@ import { digestHex, digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { hasOriginalBlobs, describeStoredLayer, convertImage } from './image-conversion.ts'
 import type { BlobSource } from './image-conversion.ts'
-import { blobsOf, documentsOf, readImageTree } from '../oci/image-tree.ts'
+import { blobsOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
 import type { Descriptor, ManifestDocument } from '../oci/oci-document.ts'
@@ -40,6 +40,8 @@ export interface SavedImage {
   readonly image: PlatformImage
   /** Canonical names. An image without names is identified by its digest. */
   readonly names: readonly string[]
+  /** The signed index that `tree` was selected from. The signatures apply only along with it. */
+  readonly signedIndex?: ImageTree
 }
 
 /** An image as listed in an archive's metadata files. */
@@ -90,11 +92,11 @@ export async function* writeArchive(
   const listed: ListedImage[] = []
   const blobs = new Map<Digest, BlobSource>()
   for (const image of images) {
-    const { names } = image
+    const { names, signedIndex: original = image.tree } = image
     const writable = await toWritableForm(content, image)
     const root = await describeRoot(writable.content, writable.tree.digest)
-    const annotations = { [DIGEST_ANNOTATION]: image.tree.digest }
-    const isConverted = writable.tree.digest !== image.tree.digest
+    const annotations = { [DIGEST_ANNOTATION]: original.digest }
+    const isConverted = writable.tree.digest !== original.digest
     listed.push({
       root: isConverted ? { ...root, annotations } : root,
       manifest: writable.image.manifest,
@@ -105,13 +107,13 @@ export async function* writeArchive(
     const digests = [
       ...writable.tree.indexes,
       ...complete.flatMap(blobsOf),
-      ...image.tree.indexes,
+      ...original.indexes,
       ...originals,
     ]
     for (const digest of digests) blobs.set(digest, writable.content)
   }
   for (const [path, bytes] of archiveDocuments(listed)) yield tarMember({ path }, bytes)
-  for (const digest of new Set(images.flatMap(({ tree }) => documentsOf(tree)))) {
+  for (const digest of blobs.keys()) {
     if (!signatures.has(digest)) continue
     yield tarMember({ path: signaturesPath(digest) }, encodeJson(await signatures.read(digest)))
   }
