@@ -364,6 +364,8 @@ export interface ImageCost {
 export interface ImagePeers {
   /** Returns the IDs of the nodes that are currently reachable. */
   peers(): readonly string[]
+  /** Returns the number of unreachable nodes. Without this method, there are none. */
+  unreachableCount?(): number
   /**
    * Returns a hub that is linked to a reachable node, if this node is not. A request to such a node
    * first opens a link. Without this method, all peers are treated as linked.

@@ -13,4 +13,6 @@ export interface FoundSignatures {
   readonly signatures: readonly ImageSignature[]
   /** Why the search may have missed some, for example because the registry is unreachable. */
   readonly problems: readonly string[]
+  /** Whether one of the problems may go away by itself. */
+  readonly isIncomplete?: boolean
 }

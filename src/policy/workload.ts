@@ -18,6 +18,8 @@ export interface Violation {
   readonly field: string
   /** What is wrong with the field, and what to do about it. It never includes a secret. */
   readonly reason: string
+  /** Set if the check lacked something that may become available, such as another node. */
+  readonly isInconclusive?: true
 }
 
 export function serviceWorkload({ Name, Labels }: Pick<ServiceSpec, 'Name' | 'Labels'>): Workload {

@@ -2,7 +2,10 @@
 export type Verdict =
   /** `signer` is for users, for example `cosign key "ci"`. */
   | { readonly kind: 'signed'; readonly signer: string }
-  /** Another method may still accept the image. */
-  | { readonly kind: 'unsigned'; readonly reason: string }
+  /**
+   * Another method may still accept the image. `isInconclusive` is set if a node or registry that
+   * may have a signature could not be asked.
+   */
+  | { readonly kind: 'unsigned'; readonly reason: string; readonly isInconclusive?: true }
   /** The image is refused whatever other methods say, for example because it was revoked. */
   | { readonly kind: 'refused'; readonly reason: string }

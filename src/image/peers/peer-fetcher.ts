@@ -209,6 +209,10 @@ export class PeerFetcher implements ImageSource {
     return true
   }
 
+  get unreachableCount(): number {
+    return this.#components.peers.unreachableCount?.() ?? 0
+  }
+
   /**
    * Passes each peer's unchecked signatures of `digest` to `examine`, until that returns true.
    * Returns the failures.

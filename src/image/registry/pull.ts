@@ -68,10 +68,11 @@ export async function pullImage(
     if (downloaded.has(progress.id)) progress.report('Pull complete')
   }
   await unpackImage(parts, image, { signal, onUnpacked })
+  // Signatures come first, so that an interrupted pull leaves no image without them.
+  for (const status of await signatures.pull(repository, digest, signal)) onStep({ status })
   options.onUse(digest)
   await nameImages(parts, local, [{ tree, tags: names }], { ...options, isPull: true })
 
-  for (const status of await signatures.pull(repository, digest, signal)) onStep({ status })
   onStep({ status: `Digest: ${digest}` })
   const displayName = parsed.digest === undefined ? names.map(familiarName).join() : reference
   const isNew = !isKnown || !hasName || downloaded.size > 0

@@ -1,5 +1,7 @@
 /** Downloads and uploads the signatures of one image in a registry. */
 import type { Clock } from '../../base/clock.ts'
+import { deadline } from '../../base/deadline.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import { isSameSignature, signaturesOf } from '../oci/cosign-signature.ts'
 import type { ImageSignature } from '../oci/cosign-signature.ts'
 import { isDigest, sha256 } from '../oci/digest.ts'
@@ -27,6 +29,15 @@ import type { Artifact, Entry } from './signature-manifests.ts'
 
 /** The time limit for retrying one request. */
 const RETRY_MS = 3_000
+/** The time limit for asking whether an image has signatures, if nothing depends on the answer. */
+const OPTIONAL_TIMEOUT_MS = 2_000
+
+interface Options {
+  readonly digest: Digest
+  readonly signal: AbortSignal
+  /** If true, requests get little time and no retry until the registry lists a signature. */
+  readonly isOptional?: boolean
+}
 
 interface Referrers {
   readonly entries: readonly Entry[]
@@ -40,24 +51,33 @@ export class RegistrySignatures {
   readonly #repository: Repository
   readonly #digest: Digest
   readonly #signal: AbortSignal
+  #isOptional: boolean
 
   constructor(
     { clock, repository }: { readonly clock: Clock; readonly repository: Repository },
-    { digest, signal }: { readonly digest: Digest; readonly signal: AbortSignal },
+    { digest, signal, isOptional = false }: Options,
   ) {
     this.#clock = clock
     this.#repository = repository
     this.#digest = digest
     this.#signal = signal
+    this.#isOptional = isOptional
   }
 
   /**
-   * Downloads one format after the other, so that a failure in the second does not lose the first.
+   * Downloads one format after the other, so that a failure in one does not hide the other.
    * @yields the signatures in each format
    */
   async *download(): AsyncGenerator<readonly ImageSignature[], void> {
-    yield await this.#read(await this.#layers(simpleSignaturesTag(this.#digest)))
+    let failure: Error | undefined
+    try {
+      yield await this.#read(await this.#layers(simpleSignaturesTag(this.#digest)))
+    } catch (error) {
+      if (!isSwarmError(error) || error.code === 'TIMED_OUT' || this.#signal.aborted) throw error
+      failure = error
+    }
     yield await this.#readBundles(await this.#referrers())
+    if (failure !== undefined) throw failure
   }
 
   /** Adds the signatures that the registry lacks, and keeps those that it has. */
@@ -86,7 +106,7 @@ export class RegistrySignatures {
   }
 
   async #referrers(): Promise<Referrers> {
-    const listed = await this.#retry(() => this.#repository.referrers(this.#digest, this.#signal))
+    const listed = await this.#request((signal) => this.#repository.referrers(this.#digest, signal))
     const entries = listed && decodeReferrers(listed)
     if (entries !== undefined) return { entries, isTagged: false }
     const tagged = await this.#document(referrersTag(this.#digest))
@@ -102,8 +122,9 @@ export class RegistrySignatures {
   }
 
   async #read(layers: readonly Entry[]): Promise<readonly ImageSignature[]> {
+    if (layers.length > 0) this.#isOptional = false
     const readBlob = (digest: Digest): Promise<Uint8Array> =>
-      this.#retry(() => this.#repository.fetchSmallBlob(digest, this.#signal))
+      this.#request((signal) => this.#repository.fetchSmallBlob(digest, signal))
     return signaturesOf(this.#digest, await readSignatures(layers, readBlob))
   }
 
@@ -113,12 +134,13 @@ export class RegistrySignatures {
   }
 
   async #document(reference: string): Promise<Uint8Array | undefined> {
-    const [repository, signal] = [this.#repository, this.#signal]
+    const repository = this.#repository
     // Most images have no signatures. Unlike a GET, a HEAD is exempt from Docker Hub's pull limit.
     const isAbsent =
-      !isDigest(reference) && (await this.#retry(() => repository.lacksManifest(reference, signal)))
+      !isDigest(reference) &&
+      (await this.#request((signal) => repository.lacksManifest(reference, signal)))
     if (isAbsent) return undefined
-    const request = this.#retry(() => repository.manifest(reference, signal))
+    const request = this.#request((signal) => repository.manifest(reference, signal))
     return (await unlessMissing(request))?.bytes
   }
 
@@ -134,13 +156,20 @@ export class RegistrySignatures {
 
   async #putDocument(reference: string, mediaType: string, bytes: Uint8Array): Promise<void> {
     const headers = { 'Content-Type': mediaType }
-    const request = { method: 'PUT', headers, body: bytesBody(bytes), signal: this.#signal }
-    await this.#retry(() => this.#repository.send(`manifests/${reference}`, request))
+    const request = { method: 'PUT', headers, body: bytesBody(bytes) }
+    await this.#request((signal) =>
+      this.#repository.send(`manifests/${reference}`, { ...request, signal }),
+    )
   }
 
   /** Unlike `Repository.failover`, this never moves on from a mirror that has no signatures. */
-  #retry<T>(request: () => Promise<T>): Promise<T> {
-    return new Retries(this.#clock, { limitMs: RETRY_MS, signal: this.#signal }).run(request)
+  async #request<T>(send: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const signal = this.#signal
+    if (this.#isOptional) {
+      using limit = deadline(this.#clock, OPTIONAL_TIMEOUT_MS, this.#repository.host, signal)
+      return await send(limit.signal)
+    }
+    return await new Retries(this.#clock, { limitMs: RETRY_MS, signal }).run(() => send(signal))
   }
 }
 

@@ -45,6 +45,9 @@ interface Search {
   /** Some of the untrusted signatures, for error messages. */
   readonly others: ImageSignature[]
   readonly problems: string[]
+  /** Set for a pull, which must not wait long for signatures that most images do not have. */
+  readonly isOptional?: boolean
+  isIncomplete?: boolean
   trusted?: ImageSignature
 }
 
@@ -65,10 +68,10 @@ export class SignatureFinder {
     examine(search, await this.#components.parts.signatures.read(digest))
     if (search.trusted === undefined) await this.#searchPeers(search)
     if (search.trusted === undefined) await this.#searchRegistries(reference, search, options)
-    if (search.trusted === undefined)
-      return { signatures: search.others, problems: search.problems }
-    await this.#keep(digest, [search.trusted], 'verified')
-    return { signatures: [search.trusted, ...search.others], problems: [] }
+    const { trusted, others, problems, isIncomplete = false } = search
+    if (trusted === undefined) return { signatures: others, problems, isIncomplete }
+    await this.#keep(digest, [trusted], 'verified')
+    return { signatures: [trusted, ...others], problems: [] }
   }
 
   /** Returns the signatures of this node and its peers, for a client that verifies them itself. */
@@ -85,7 +88,7 @@ export class SignatureFinder {
   /** Fetches the signatures of an image that a user pulls. Returns the lines to print. */
   async pull(repository: Repository, digest: Digest, signal: AbortSignal): Promise<string[]> {
     const search: Search = { digest, signal, isTrusted: () => false, others: [], problems: [] }
-    await this.#searchRepository(repository, search)
+    await this.#searchRepository(repository, { ...search, isOptional: true })
     const { others, problems } = search
     return [
       ...(others.length > 0 ? [`Pulled ${countSignatures(others.length)}`] : []),
@@ -111,7 +114,9 @@ export class SignatureFinder {
   async #searchPeers(search: Search): Promise<void> {
     const { digest, signal } = search
     const received: ImageSignature[] = []
-    const failures = await this.#components.fetcher?.searchSignatures(digest, signal, (values) => {
+    const { fetcher } = this.#components
+    const unreachable = fetcher?.unreachableCount ?? 0
+    const failures = await fetcher?.searchSignatures(digest, signal, (values) => {
       const signatures = signaturesOf(digest, values.slice(0, SIGNATURES_MAX))
       examine(search, signatures)
       addDistinct(received, signatures)
@@ -120,6 +125,12 @@ export class SignatureFinder {
     await this.#keep(digest, received, 'peer')
     const [failure] = failures ?? []
     if (failure !== undefined) search.problems.push(`a node did not answer: ${errorText(failure)}`)
+    if (unreachable > 0) {
+      search.problems.push(
+        `${unreachable} ${unreachable === 1 ? 'node is' : 'nodes are'} unreachable`,
+      )
+    }
+    if (unreachable > 0 || failures?.some(isTemporary)) search.isIncomplete = true
   }
 
   async #searchRegistries(
@@ -140,9 +151,10 @@ export class SignatureFinder {
 
   async #searchRepository(repository: Repository, search: Search): Promise<void> {
     const { clock } = this.#components
-    const { digest } = search
+    const { digest, isOptional = false } = search
     using limit = deadline(clock, REGISTRY_TIMEOUT_MS, repository.host, search.signal)
-    const remote = new RegistrySignatures({ clock, repository }, { digest, signal: limit.signal })
+    const options = { digest, isOptional, signal: limit.signal }
+    const remote = new RegistrySignatures({ clock, repository }, options)
     try {
       for await (const signatures of remote.download()) {
         examine(search, signatures)
@@ -153,6 +165,7 @@ export class SignatureFinder {
       if (search.signal.aborted) throw abortError('signatures', search.signal)
       if (!isSwarmError(error)) throw error
       search.problems.push(error.message.replace(`${repository.config.subject}: `, ''))
+      if (isTemporary(error)) search.isIncomplete = true
     }
   }
 
@@ -169,6 +182,10 @@ export class SignatureFinder {
       this.#components.log.warn({ image: digest, err: error }, 'failed to store signatures')
     }
   }
+}
+
+function isTemporary(error: unknown): boolean {
+  return isSwarmError(error, 'UNAVAILABLE') || isSwarmError(error, 'TIMED_OUT')
 }
 
 function examine(search: Search, signatures: readonly ImageSignature[]): void {

@@ -10,7 +10,7 @@ import type { ImageSignature } from '../oci/cosign-signature.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
-import { hostPlatform } from '../oci/platform.ts'
+import { formatPlatform, hostPlatform } from '../oci/platform.ts'
 import { METHODS } from '../peers/peer-protocol.ts'
 import type { ImagePeers, LookupOptions } from '../ports.ts'
 import { OPEN_ACCESS } from '../swarm-ports.ts'
@@ -130,6 +130,63 @@ test('a pull succeeds with a warning if the registry withholds the signatures', 
   const lines = await pull(await fixture.store(), name)
   t.regex(lines.join('\n'), /Warning: cannot look for cosign signatures: \S+ denied access/)
   t.regex(lines.at(-1) ?? '', /^Status: Downloaded newer image/)
+})
+
+test('a pull neither retries nor waits long when it asks for signatures', async (t) => {
+  const { fixture, registry, name } = await setUp(t)
+  registry.add('web', '1', buildImage())
+  const store = await fixture.store()
+  const lookups = /sha256-|referrers/
+  registry.intercept = (line, response) => lookups.test(line) && (send(response, 503, ''), true)
+  t.regex((await pull(store, name)).join('\n'), /Warning: .* status 503/)
+  t.is(registry.count(lookups), 2)
+  registry.intercept = (line) => lookups.test(line)
+  t.regex((await pull(store, name)).join('\n'), /Warning: .* no answer within 2000 ms/)
+  t.is(registry.count(lookups), 3)
+})
+
+test('an error for one format does not hide a signature in the other', async (t) => {
+  const { fixture, registry, name } = await setUp(t)
+  const { root } = buildImage()
+  publish(registry, root, { bundles: [ci.bundle(root.digest)] })
+  registry.intercept = (line, response) => line.endsWith('.sig') && (send(response, 403, ''), true)
+  t.is(await check(await fixture.store(), root, name), SIGNED)
+})
+
+test('a search is incomplete only while a node or the registry is unavailable', async (t) => {
+  const { fixture, registry, network, name } = await setUp(t)
+  let unreachable = 0
+  const peers = { ...network.node('a'), unreachableCount: () => unreachable }
+  const store = await fixture.store({ peers })
+  const query = { digest: buildImage().root.digest, isTrusted: () => false }
+  t.like(await store.signatures(name, query), { isIncomplete: false })
+  registry.intercept = (_line, response) => (send(response, 403, ''), true)
+  t.like(await store.signatures(name, query), { isIncomplete: false })
+  registry.intercept = (_line, response) => (send(response, 503, '', { 'retry-after': '60' }), true)
+  t.like(await store.signatures(name, query), { isIncomplete: true })
+  unreachable = 1
+  const problems = ['1 node is unreachable']
+  t.like(await store.signatures('web:1', query), { isIncomplete: true, problems })
+})
+
+test("saving one platform keeps the index's digest and signatures", async (t) => {
+  const { fixture } = await setUp(t)
+  const layout = new Layout()
+  const foreign = { os: 'linux', architecture: 's390x' }
+  const root = layout.index([
+    { ...layout.image([gzipLayer]), platform: hostPlatform() },
+    { ...layout.image([], { platform: foreign }), platform: foreign },
+  ])
+  const source = await fixture.store()
+  await load(source, archiveOf({ layout, root }, [ci.bundle(root.digest)]))
+  for (const platform of [hostPlatform(), foreign].map(formatPlatform)) {
+    const chunks = await source.commands.save(['web:1'], { platform })
+    const other = await fixture.store()
+    await load(other, Buffer.concat(await toArray(chunks)))
+    t.is((await other.find('web:1'))?.digest, root.digest)
+    t.is(await check(other, root), SIGNED)
+    t.is(other.endpoint.sizeOf(sha256(gzipLayer.blob)) === undefined, platform === 'linux/s390x')
+  }
 })
 
 test('an unsigned image costs no requests for signatures unless it is verified', async (t) => {

@@ -40,7 +40,7 @@ export async function verifySignatures(
     const { name, digest, reference = name } = image
     const verdict = await verifyCosignImage(images, { reference, digest }, cosignKeys, options)
     if (verdict.kind !== 'unsigned') return verdict
-    reasons.push(verdict.reason)
+    return { ...verdict, reason: [...reasons, verdict.reason].join(', and ') }
   }
   const none = 'the swarm has no trust repository, and the policy lists no cosign keys'
   return { kind: 'unsigned', reason: reasons.join(', and ') || none }
@@ -68,15 +68,18 @@ export async function checkSignature(
 ): Promise<SignatureResult> {
   const { field, reference } = setting
   let problem: string | undefined
+  let isInconclusive = false
   for (const image of await identify(sources, setting)) {
     const verdict = await verifySignatures(sources, image, cosignKeys, options)
     if (verdict.kind === 'signed') return { violations: [], pinned: pinnedName(image) }
+    if (verdict.kind === 'unsigned' && verdict.isInconclusive) isInconclusive = true
     const advice = verdict.kind === 'unsigned' ? 'sign it, or use' : 'use'
     problem ??= `${verdict.reason}; ${advice} an image with a valid signature`
   }
   problem ??= 'its name or digest is unknown, so it has no signature; load or push a signed image'
   const reason = `image ${reference.split('@', 1)[0]}: ${problem}`
-  return { violations: [{ rule: 'signatures', mode, field, reason }] }
+  const violation = { rule: 'signatures', mode, field, reason }
+  return { violations: [isInconclusive ? { ...violation, isInconclusive } : violation] }
 }
 
 /**

@@ -48,7 +48,8 @@ export async function verifyCosignImage(
   }
   const reason = describeUntrusted(found.signatures.length)
   const problems = found.problems.length === 0 ? '' : ` (${found.problems.join('; ')})`
-  return { kind: 'unsigned', reason: `${reason}${problems}` }
+  const verdict = { kind: 'unsigned', reason: `${reason}${problems}` } as const
+  return found.isIncomplete === true ? { ...verdict, isInconclusive: true } : verdict
 }
 
 function describeUntrusted(count: number): string {

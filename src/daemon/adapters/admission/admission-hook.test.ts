@@ -10,6 +10,7 @@ import { MemoryImages } from '../../../api/testing/memory-images.ts'
 import { systemClock } from '../../../base/clock.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { timeoutSignal } from '../../../base/testing/until.ts'
+import { TestSigner } from '../../../image/testing/cosign-signatures.ts'
 import { admittedPath } from '../../../policy/admission/admitted-file.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
 import type { TaskRecord } from '../../../runtime/task-directory.ts'
@@ -37,14 +38,16 @@ async function newNode(t: ExecutionContext) {
   await mkdir(join(directory, 'swarm'))
   const store = new Store()
   const seen = { delaysMs: [] as number[], fetches: 0, refusals: 0 }
+  const images = new MemoryImages()
   const components = {
     store,
-    images: new MemoryImages(),
+    images,
     volumes: { find: () => Promise.resolve(undefined) },
     runtimes: { remapping: { isDefault: false } },
     refusals: { record: () => void seen.refusals++ },
     clock: {
       ...systemClock,
+      monotonicMs: () => seen.delaysMs.reduce((sum, delayMs) => sum + delayMs, 0),
       after(delayMs: number, callback: () => void) {
         seen.delaysMs.push(delayMs)
         return systemClock.after(0, callback)
@@ -63,6 +66,7 @@ async function newNode(t: ExecutionContext) {
   write({ type: 'create', table: 'cluster', object: clusterDraft({ format: LATEST_FORMAT }) })
   return {
     seen,
+    images,
     hasFile: () => existsSync(admittedPath(directory)),
     apply(admission: AdmissionRules): void {
       write({
@@ -83,7 +87,7 @@ async function newNode(t: ExecutionContext) {
         seen.fetches += 1
         return Promise.resolve({ task, image } as unknown as TaskPlan)
       })
-      return plan(record, timeoutSignal())
+      return plan(record, { signal: timeoutSignal(), onWaiting: () => Promise.resolve() })
     },
   }
 }
@@ -117,6 +121,22 @@ test('a policy that arrives after a reboot spares the tasks that had started, an
   await node.start(older)
   await t.throwsAsync(node.start(older, 'sha256:b'), REFUSED)
   await t.throwsAsync(node.start(waiting), REFUSED)
+})
+
+test('a task waits for an unreachable signature, with a limit only if it would be replaced', async (t) => {
+  const node = await newNode(t)
+  const [signer, digest] = [new TestSigner('ci'), `sha256:${'a'.repeat(64)}`]
+  node.apply({ signatures: { mode: 'enforce', cosignKeys: [signer.publicKey] } })
+  node.images.signatures = () => {
+    const signatures = node.seen.delaysMs.length < 40 ? [] : [signer.bundle(digest)]
+    return Promise.resolve({ signatures, problems: [], isIncomplete: true })
+  }
+  const record = newRecord({ Image: `web@${digest}` })
+  await t.throwsAsync(node.start(record), REFUSED)
+  t.deepEqual(node.seen.delaysMs.slice(0, 2), [2000, 4000])
+  const spec = { ...record.task.spec, RestartPolicy: { Condition: 'none' } } as const
+  await node.start({ ...record, task: { ...record.task, spec } })
+  t.is(node.seen.refusals, 1)
 })
 
 test('an image from a forbidden registry is not fetched, and repeated refusals are delayed', async (t) => {

@@ -1,5 +1,5 @@
 /** Connects the admission rules to the agent. The checks are loaded when there is a rule. */
-import type { TaskHook } from '../../../agent/task-hooks.ts'
+import type { TaskHook, TaskWait } from '../../../agent/task-hooks.ts'
 import { Lazy } from '../../../base/lazy.ts'
 import { admissionRules } from '../../../policy/admission/admitted-file.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
@@ -37,12 +37,18 @@ export class AdmissionHook implements TaskHook {
     await (await this.#checks.get()).checkTemplate(rules, record.task, signal)
   }
 
-  async complete(plan: TaskPlan, { task }: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
+  async complete(
+    plan: TaskPlan,
+    { task }: TaskRecord,
+    signal: AbortSignal,
+    onWaiting: TaskWait['onWaiting'],
+  ): Promise<TaskPlan> {
     const rules = admissionRules(this.#store)
     const { digest } = plan.image
     const earlier = rules && this.#admitted.find(task, digest)
     const allowedPaths =
-      rules && (await (await this.#checks.get()).checkPlan(rules, plan, { earlier, signal }))
+      rules &&
+      (await (await this.#checks.get()).checkPlan(rules, plan, { earlier, signal, onWaiting }))
     await this.#admitted.add(task, { digest, allowedPaths })
     return plan
   }

@@ -1,13 +1,16 @@
 /** Applies the admission rules to the tasks that are assigned to this node. */
+import type { TaskWait } from '../../../agent/task-hooks.ts'
+import { backoffMs } from '../../../base/backoff.ts'
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import { delay } from '../../../base/clock.ts'
 import type { Clock } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { RegistryCredentials } from '../../../image/ports.ts'
 import type { Admission } from '../../../policy/admission/admitted-file.ts'
+import { admissionRules } from '../../../policy/admission/admitted-file.ts'
 import { enforcedPaths, escapedMounts } from '../../../policy/admission/node-mounts.ts'
 import { nodeViolations } from '../../../policy/admission/node-violations.ts'
-import type { NodeSources } from '../../../policy/admission/node-violations.ts'
+import type { Candidate, NodeSources } from '../../../policy/admission/node-violations.ts'
 import { isRefused, refusal } from '../../../policy/admission/outcome.ts'
 import { traitViolations } from '../../../policy/admission/rules.ts'
 import { taskTraits } from '../../../policy/admission/task-traits.ts'
@@ -17,7 +20,11 @@ import { taskWorkload } from '../../../policy/workload.ts'
 import type { Violation } from '../../../policy/workload.ts'
 import type { Runtimes } from '../../../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
-import { RESTART_DELAY_DEFAULT_NS, restartDelayNs } from '../../../store/specs/restart-policy.ts'
+import {
+  RESTART_DELAY_DEFAULT_NS,
+  restartDelayNs,
+  shouldRestart,
+} from '../../../store/specs/restart-policy.ts'
 import { isRemapped } from '../../../store/specs/user-namespace.ts'
 import type { AdmissionRules } from '../../../store/tables/policy.ts'
 import { isOnHostNetwork } from '../../../store/tables/tasks.ts'
@@ -28,6 +35,10 @@ const NANOSECONDS_PER_MS = 1e6
 
 /** Beyond this many refused services, the oldest one gets another refusal without a delay. */
 const REFUSED_SERVICES_MAX = 1_000
+
+const SEARCH_BACKOFF = { minMs: 2_000, maxMs: 30_000 }
+/** After this time, a task that waits for a signature is rejected, so that it can move. */
+const SEARCH_LIMIT_MS = 5 * 60_000
 
 export interface TaskCheckComponents extends NodeSources {
   readonly store: StoreView
@@ -64,9 +75,9 @@ export class TaskChecks {
   async checkPlan(
     rules: AdmissionRules,
     { task, image }: TaskPlan,
-    { earlier, signal }: { readonly earlier: Admission | undefined; readonly signal: AbortSignal },
+    { earlier, ...wait }: TaskWait & { readonly earlier: Admission | undefined },
   ): Promise<Admission['allowedPaths']> {
-    const { store, volumes, runtimes, log, credentialsOf } = this.#components
+    const { store, volumes, runtimes, log } = this.#components
     const workload = taskWorkload(store, task)
     const allowedNow = enforcedPaths(rules, workload)
     if (earlier !== undefined) {
@@ -78,18 +89,40 @@ export class TaskChecks {
     }
     const isInNamespace = isRemapped(task.spec, runtimes.remapping.isDefault)
     const candidate = { ...settingsOf(task), workload, image, isRemapped: isInNamespace }
-    const violations = await nodeViolations(this.#components, rules, candidate, {
-      acceptsSuperseded: true,
-      credentials: credentialsOf(task),
-      lookup: task.spec.ImageLookup ?? 'legacy',
-      isRepeated: true,
-      signal,
-    })
-    if (isRefused(violations)) await this.#refuse(task, violations, signal)
+    const violations = await this.#findViolations(task, candidate, wait)
+    if (isRefused(violations)) await this.#refuse(task, violations, wait.signal)
     if (violations.length > 0) {
       log.warn({ service: task.serviceName, violations }, 'a task violates the policy')
     }
-    return allowedNow
+    return enforcedPaths(admissionRules(store) ?? {}, workload)
+  }
+
+  /**
+   * Waits while the only obstacle is a signature that an unreachable node or registry may have. A
+   * task that would not be replaced waits without a time limit.
+   */
+  async #findViolations(
+    task: Task,
+    candidate: Candidate,
+    { signal, onWaiting }: TaskWait,
+  ): Promise<Violation[]> {
+    const { store, clock, credentialsOf } = this.#components
+    const limitMs = clock.monotonicMs() + (shouldRestart(task) ? SEARCH_LIMIT_MS : Infinity)
+    for (let attempt = 0; ; attempt += 1) {
+      const rules = admissionRules(store) ?? {}
+      const violations = await nodeViolations(this.#components, rules, candidate, {
+        acceptsSuperseded: true,
+        credentials: credentialsOf(task),
+        lookup: task.spec.ImageLookup ?? 'legacy',
+        isRepeated: true,
+        signal,
+      })
+      const [only, ...others] = violations.filter(({ mode }) => mode === 'enforce')
+      const shouldWait = only?.isInconclusive === true && others.length === 0
+      if (!shouldWait || clock.monotonicMs() >= limitMs) return violations
+      await onWaiting(`waiting for a signature: ${only.reason}`)
+      await delay(clock, backoffMs(attempt, SEARCH_BACKOFF), signal)
+    }
   }
 
   /**

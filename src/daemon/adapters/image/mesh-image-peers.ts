@@ -54,6 +54,10 @@ export class MeshImagePeers implements ImagePeers {
     return peers.filter((peer) => peer.reachable).map((peer) => peer.nodeId)
   }
 
+  unreachableCount(): number {
+    return (this.#mesh?.peers() ?? []).filter((peer) => !peer.reachable).length
+  }
+
   hubOf(nodeId: string): string | undefined {
     return this.#peer(nodeId)?.hub
   }
