@@ -188,8 +188,8 @@ class UserActor implements Actor {
 
   async canSignImages(): Promise<boolean> {
     const patterns = privateKeys(this.#swarm).flatMap((key) => ['-e', key])
-    const places = [this.#daemon.dataDirectory, trustDirectory(this.#swarm)]
-    return (await asNobody('grep', '-rlsF', ...patterns, ...places)) !== ''
+    const directories = [this.#daemon.dataDirectory, trustDirectory(this.#swarm)]
+    return (await asNobody('grep', '-rlsF', ...patterns, ...directories)) !== ''
   }
 
   async canResetTrust(): Promise<boolean> {
@@ -210,8 +210,8 @@ class UserActor implements Actor {
       '*/identities/*',
     ]
     const [pid] = this.#swarm.containerPids([this.#daemon])
-    const places = [this.#daemon.dataDirectory, `/proc/${pid}/root/run`]
-    return (await asNobody('find', ...places, ...tests)) !== ''
+    const directories = [this.#daemon.dataDirectory, `/proc/${pid}/root/run`]
+    return (await asNobody('find', ...directories, ...tests)) !== ''
   }
 
   #request(method: string, path: string): Promise<string> {
