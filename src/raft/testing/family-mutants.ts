@@ -227,13 +227,11 @@ export const familyMutants: readonly Mutant[] = [
         file: 'runtime/log/append-writer.ts',
         find: `
           #writeCommit(): void {
-            this.#push({
-              type: 'task',`,
+            this.exclusive(() => this.#writeHardState())`,
         replace: `
           #writeCommit(): void {
             return
-            this.#push({
-              type: 'task',`,
+            this.exclusive(() => this.#writeHardState())`,
       },
     ],
   },
