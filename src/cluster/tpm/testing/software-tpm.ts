@@ -2,7 +2,6 @@
 import { execFile, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -47,8 +46,16 @@ export class SoftwareTpm implements AsyncDisposable {
     ]
     const child = spawn('swtpm', ['socket', ...args], { stdio: 'ignore' })
     this.#child = child
-    await until(() => child.exitCode !== null || [control, this.#socket].every(existsSync))
+    // The sockets' files exist before swtpm listens on them.
+    await until(async () => child.exitCode !== null || (await this.#isAnswering()))
     if (child.exitCode !== null) throw new Error(`swtpm exited with code ${child.exitCode}`)
+  }
+
+  #isAnswering(): Promise<boolean> {
+    return this.run('getcap', 'handles-transient').then(
+      () => true,
+      () => false,
+    )
   }
 
   /** Stops the TPM without an orderly shutdown. Its PCRs are reset when it starts again. */
