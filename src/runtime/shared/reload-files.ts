@@ -4,11 +4,11 @@
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
-import { readTextFile } from '../../base/json-file.ts'
 import { signalProcess } from '../../host/process-identity.ts'
 import type { ReloadCapability, ReloadRequest } from '../capabilities.ts'
 import { markNotified, replaceMemoryFiles } from './memory-files.ts'
 import { canReplaceMounts } from './replace-mount.ts'
+import { handlesSignal } from './signal-handlers.ts'
 import { TaskFiles } from './task-files.ts'
 
 const POLL_MS = 100
@@ -33,12 +33,4 @@ async function reloadFiles(
   }
   signalProcess(identity, signalNumber)
   await markNotified(directory)
-}
-
-/** Whether the process has a handler for the signal, or blocks it to receive it synchronously. */
-export async function handlesSignal(pid: number, number: number): Promise<boolean> {
-  const text = (await readTextFile(`/proc/${pid}/status`)) ?? ''
-  return [...text.matchAll(/^Sig(?:Cgt|Blk):\s*([\da-f]+)$/gm)].some(([, mask]) => {
-    return ((BigInt(`0x${mask}`) >> BigInt(number - 1)) & 1n) === 1n
-  })
 }

@@ -48,6 +48,8 @@ export function hostPlan(plan: TaskPlan, host: HostFiles): TaskPlan {
     ...task.spec.ContainerSpec,
     Command: [...host.command(directory), ...(isSea() ? [WASM_HOST_COMMAND] : []), script.path],
     Args: [],
+    // The host has no children to reap, and an init process would hide its signal handlers.
+    Init: false,
     Mounts: [...mounts, ...hostMounts],
   }
   return {

@@ -15,7 +15,9 @@ import { text } from 'node:stream/consumers'
 import test from 'ava'
 import { firstMissing, testUnless } from '../../base/testing/needs.ts'
 import { timeoutSignal } from '../../base/testing/until.ts'
+import { signalNumber } from '../../formats/signals.ts'
 import { requireCapability } from '../classes/runtimes.ts'
+import { handlesSignal } from '../shared/signal-handlers.ts'
 import { capabilityConformance } from '../testing/capability-conformance.ts'
 import {
   executorConformance,
@@ -181,6 +183,13 @@ withContainers('a stop signal is not lost while the host is starting', async (t)
   const { directory } = await startTask(t, fixture, running('spin'))
   await executor.stop(directory, { signalName: 'SIGTERM', graceMs: 600_000 })
   t.like(await executor.wait(directory, { signal: timeoutSignal() }), { exitCode: 143 })
+})
+
+withContainers('an init process does not hide the host’s signal handlers', async (t) => {
+  const { directory } = await startTask(t, fixture, running('print up spin', { Init: true }))
+  await untilOutput(directory, 'up')
+  const found = await executor.inspect(directory)
+  t.true(found.state === 'running' && (await handlesSignal(found.pid, signalNumber('SIGPWR'))))
 })
 
 withContainers('a trap and a missing module are explained in the log', async (t) => {
