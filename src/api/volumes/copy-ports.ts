@@ -1,0 +1,45 @@
+/** Copying volumes between nodes. Any manager can ask for a copy between any two nodes. */
+
+export interface CopyRequest {
+  /** All of these volumes are copied as they were at the same moment. */
+  readonly volumes: readonly string[]
+  readonly fromNodeId: string
+  readonly toNodeId: string
+  /**
+   * What to do with a volume at the destination that is not an unchanged earlier copy: fail,
+   * keep it under another name, or replace it.
+   */
+  readonly existing: 'refuse' | 'keep' | 'replace'
+  /** Whether to pause the containers that use the volumes, or to fail if any of them is running. */
+  readonly containers: 'pause' | 'stopped'
+}
+
+export interface CopyProgress {
+  readonly phase: 'snapshot' | 'transfer' | 'install'
+  readonly doneBytes: number
+  readonly totalBytes: number
+}
+
+export interface CopyResult {
+  /** The age of the snapshot when the copy finished. It does not depend on the nodes' clocks. */
+  readonly ageMs: number
+  readonly sizeBytes: number
+  readonly sentBytes: number
+  readonly pausedMs: number
+  /** The new names of the volumes that were kept at the destination. */
+  readonly keptAs: readonly string[]
+}
+
+export interface VolumeCopier {
+  /**
+   * Repeating a request that failed or was aborted resumes its transfer.
+   * @throws NOT_FOUND, ALREADY_EXISTS, FAILED_PRECONDITION, UNAVAILABLE, STORAGE_FULL, ABORTED
+   */
+  copy(
+    request: CopyRequest,
+    options: {
+      readonly signal: AbortSignal
+      readonly onProgress?: (progress: CopyProgress) => void
+    },
+  ): Promise<CopyResult>
+}
