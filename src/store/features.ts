@@ -120,6 +120,8 @@ const FIRST_FORMATS = {
   tmpfsOptions: 3,
   /** The store has a TUF repository of signed images. */
   trust: 3,
+  /** Leaders copy and move the volumes of services. Older leaders would ignore the labels. */
+  volumeMoves: 3,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -52,6 +52,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'taskRuns',
     'tmpfsOptions',
     'trust',
+    'volumeMoves',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

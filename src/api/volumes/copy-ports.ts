@@ -12,6 +12,11 @@ export interface CopyRequest {
   readonly existing: 'refuse' | 'keep' | 'replace'
   /** Whether to pause the containers that use the volumes, or to fail if any of them is running. */
   readonly containers: 'pause' | 'stopped'
+  /**
+   * With stopped containers: afterwards, the source also counts as an unchanged copy, unless it has
+   * been used since the snapshot.
+   */
+  readonly markSource?: boolean
 }
 
 export interface CopyProgress {
@@ -42,4 +47,13 @@ export interface VolumeCopier {
       readonly onProgress?: (progress: CopyProgress) => void
     },
   ): Promise<CopyResult>
+  /**
+   * Returns, for each volume, whether the node has an unchanged copy, other data or nothing.
+   * @throws UNAVAILABLE, ABORTED
+   */
+  inspect(
+    nodeId: string,
+    volumes: readonly string[],
+    options: { readonly signal: AbortSignal },
+  ): Promise<readonly ('copy' | 'other' | 'missing')[]>
 }

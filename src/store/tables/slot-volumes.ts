@@ -2,10 +2,10 @@
  * The table of slot volumes: which node holds the node-local volumes of each slot of a replicated
  * service. The leader writes a record when a task with such a volume starts
  * (`control/volumes/volume-records.ts`). Like the volumes, a record outlives its tasks, its slot
- * and its service.
+ * and its service. It also lists the copies of the volumes on other nodes, and the state of a move.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
-import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
+import { fields, identifier, listOf, maybe, natural, oneOf, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 
@@ -18,6 +18,35 @@ export interface VolumeLocation {
   readonly volumes: readonly string[]
 }
 
+/** Data that a slot no longer uses. */
+export interface AbandonedLocation extends VolumeLocation {
+  /** Set for a copy that was newer than the data with which the slot continued. */
+  readonly isCopy?: true
+}
+
+/** A copy of one of a slot's volumes, which is the volume of the same name on another node. */
+export interface VolumeCopy {
+  readonly nodeId: string
+  readonly volume: string
+  /** When the snapshot was taken, by the wall clock of the manager that recorded it. */
+  readonly takenMs: number
+  /** The store's index when the copy was recorded. It orders copies without any clock. */
+  readonly index: number
+  /** Set if a move left the copy, as opposed to a user or a schedule asking for it. */
+  readonly isLeftover?: true
+}
+
+const MOVE_PHASES = ['blocked', 'first-copy', 'final-copy', 'checking', 'checked'] as const
+
+/** A slot's way to another node. `control/volumes/move-planner.ts` describes the phases. */
+export interface VolumeMove {
+  readonly phase: (typeof MOVE_PHASES)[number]
+  /** Empty while the move is blocked. */
+  readonly toNodeId: string
+  /** Why the move is blocked, or why the last attempt failed. */
+  readonly error?: string
+}
+
 /** The location of one slot's data. */
 export interface SlotVolumes extends StoredObject {
   /** Empty once the service has been removed. */
@@ -26,20 +55,43 @@ export interface SlotVolumes extends StoredObject {
   /** The location where the slot last ran. */
   readonly current: VolumeLocation
   /** Earlier locations, oldest first. They are kept until a user accepts the move. */
-  readonly abandoned: readonly VolumeLocation[]
+  readonly abandoned: readonly AbandonedLocation[]
+  /** Volumes that were renamed to make way for a copy. Also kept until a user accepts the move. */
+  readonly renamed?: readonly VolumeLocation[]
+  /** Present if the slot continued with a copy, until a user accepts the move. */
+  readonly usedCopy?: { readonly takenMs: number; readonly ageMs: number }
+  /** Oldest first. Never on the current node. */
+  readonly copies?: readonly VolumeCopy[]
+  /** Why the scheduled copy has failed or is overdue. */
+  readonly copyError?: string
+  /** Nodes that refused a copy because they have other data under the same name, oldest first. */
+  readonly occupiedNodeIds?: readonly string[]
+  readonly move?: VolumeMove
 }
 
 const location = fields({ nodeId: identifier, hostname: text, volumes: listOf(text) })
 
-export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId'> = {
+const copy = fields({ nodeId: identifier, volume: text, takenMs: natural, index: natural })
+
+export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId' | 'copyNodeId'> = {
   since: requiredFormat('slotVolumes'),
-  indexes: { serviceId: (record) => record.serviceId, nodeId: (record) => record.current.nodeId },
+  indexes: {
+    serviceId: (record) => record.serviceId,
+    nodeId: (record) => record.current.nodeId,
+    copyNodeId: ({ copies = [] }) => [...new Set(copies.map(({ nodeId }) => nodeId))],
+  },
   shape: fields({
     id: identifier,
     serviceId: text,
     slot: natural,
     current: location,
     abandoned: listOf(location),
+    renamed: maybe(listOf(location)),
+    usedCopy: maybe(fields({ takenMs: natural, ageMs: natural })),
+    copies: maybe(listOf(copy)),
+    copyError: maybe(text),
+    occupiedNodeIds: maybe(listOf(identifier)),
+    move: maybe(fields({ phase: oneOf(MOVE_PHASES), toNodeId: text, error: maybe(text) })),
   }),
 }
 

@@ -1,0 +1,155 @@
+/** Keeps track of the copies of each slot's volumes (`store/tables/slot-volumes.ts`). */
+import { isDeepStrictEqual } from 'node:util'
+import type { Clock } from '../../base/clock.ts'
+import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'
+import { proposeContended } from '../../store/transactions/contended-proposal.ts'
+import type { Action, Proposer } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+
+/** Maximum number of nodes with copies that a slot remembers. The oldest is forgotten first. */
+const COPY_NODES_MAX = 4
+
+/** Maximum length of a slot's lists of renamed volumes and occupied nodes. */
+export const LOCATIONS_MAX = 8
+
+/** The volumes that travel between two nodes. */
+export interface Route {
+  readonly volumes: readonly string[]
+  readonly fromNodeId: string
+  readonly toNodeId: string
+}
+
+export interface FinishedCopy extends Route {
+  readonly takenMs: number
+  /** The new names of the volumes that the destination had before. */
+  readonly keptAs: readonly string[]
+  readonly isLeftover: boolean
+}
+
+/** A node that has a copy of every volume of a slot. It is as old as the oldest of them. */
+export type CompleteCopy = Omit<VolumeCopy, 'volume'>
+
+/** Returns the slot's complete copies, newest first. */
+export function completeCopies({
+  current,
+  copies = [],
+}: Pick<SlotVolumes, 'current' | 'copies'>): CompleteCopy[] {
+  const needed = copies.filter(({ volume }) => current.volumes.includes(volume))
+  return [...Map.groupBy(needed, ({ nodeId }) => nodeId).values()]
+    .flatMap((onNode) => (onNode.length === current.volumes.length ? onNode.slice(0, 1) : []))
+    .toSorted((a, b) => b.index - a.index)
+}
+
+type OptionalField = Exclude<
+  keyof SlotVolumes,
+  'id' | 'meta' | 'serviceId' | 'slot' | 'current' | 'abandoned'
+>
+
+/** Returns the record with new optional fields. Undefined or an empty list removes a field. */
+export function withFields<T extends Pick<SlotVolumes, OptionalField>>(
+  record: T,
+  changes: { readonly [K in OptionalField]?: SlotVolumes[K] | undefined },
+): T {
+  const changed = { ...record }
+  for (const [name, value] of Object.entries(changes)) {
+    const isEmpty = value === undefined || (Array.isArray(value) && value.length === 0)
+    if (isEmpty) Reflect.deleteProperty(changed, name)
+    else Reflect.set(changed, name, value)
+  }
+  return changed
+}
+
+/** Returns the actions that write those of the records that differ from the stored ones. */
+export function writeRecords(store: StoreView, records: readonly SlotVolumes[]): Action[] {
+  return records
+    .filter((record) => !isDeepStrictEqual(record, store.get('slotVolumes', record.id)))
+    .map(({ meta, ...object }) => {
+      return { type: 'update', table: 'slotVolumes', object, version: meta.version }
+    })
+}
+
+export function withoutCopies(
+  record: SlotVolumes,
+  nodeId: string,
+  volumes: readonly string[],
+): SlotVolumes {
+  const copies = record.copies?.filter(
+    (copy) => copy.nodeId !== nodeId || !volumes.includes(copy.volume),
+  )
+  return withFields(record, { copies })
+}
+
+/**
+ * Returns the records that a finished copy affects, as they are afterwards: those of the slots that
+ * own the volumes, and those of other slots whose copies it has replaced.
+ */
+export function recordsAfterCopy(store: StoreView, copy: FinishedCopy): SlotVolumes[] {
+  const { volumes, fromNodeId, toNodeId } = copy
+  const owners = store
+    .find('slotVolumes', 'nodeId', fromNodeId)
+    .filter(({ current }) => current.volumes.some((name) => volumes.includes(name)))
+  const others = store
+    .find('slotVolumes', 'copyNodeId', toNodeId)
+    .filter((record) => !owners.some(({ id }) => id === record.id))
+  return [
+    ...owners.map((record) => withCopy(store, record, copy)),
+    ...others.map((record) => withoutCopies(record, toNodeId, volumes)),
+  ]
+}
+
+function withCopy(store: StoreView, record: SlotVolumes, copy: FinishedCopy): SlotVolumes {
+  const { toNodeId: nodeId, takenMs, keptAs } = copy
+  const entry = {
+    nodeId,
+    takenMs,
+    index: store.index,
+    ...(copy.isLeftover && { isLeftover: true as const }),
+  }
+  const own = record.current.volumes.filter((name) => copy.volumes.includes(name))
+  const all = [
+    ...(withoutCopies(record, nodeId, own).copies ?? []),
+    ...own.map((volume) => ({ ...entry, volume })),
+  ].filter((other) => store.get('nodes', other.nodeId) !== undefined)
+  const nodeIds = [...new Set(all.toReversed().map((other) => other.nodeId))]
+  const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
+  const renamed = keptAs.length === 0 ? [] : [{ nodeId, hostname, volumes: keptAs }]
+  // The names of the abandoned volumes now belong to the copy.
+  const abandoned = record.abandoned.flatMap((location) => {
+    if (location.nodeId !== nodeId) return location
+    const volumes = location.volumes.filter((name) => !copy.volumes.includes(name))
+    return volumes.length === 0 ? [] : { ...location, volumes }
+  })
+  return withFields(
+    { ...record, abandoned },
+    {
+      copies: all.filter((other) => nodeIds.indexOf(other.nodeId) < COPY_NODES_MAX),
+      renamed: [...(record.renamed ?? []), ...renamed].slice(-LOCATIONS_MAX),
+      occupiedNodeIds: record.occupiedNodeIds?.filter((id) => id !== nodeId),
+      ...(own.length === record.current.volumes.length && { copyError: undefined }),
+    },
+  )
+}
+
+/** Returns the wall-clock time of a snapshot of the given age. */
+export function snapshotTimeMs(clock: Pick<Clock, 'wallMs'>, ageMs: number): number {
+  return Math.max(0, Math.round(clock.wallMs() - ageMs))
+}
+
+/**
+ * Records a copy that a user has made. Does nothing if it concerns no slot.
+ * @throws the errors of a proposal
+ */
+export async function recordCopy(
+  components: {
+    readonly store: StoreView
+    readonly proposer: Proposer
+    readonly clock: Pick<Clock, 'wallMs'>
+  },
+  route: Route,
+  { ageMs, keptAs }: { readonly ageMs: number; readonly keptAs: readonly string[] },
+): Promise<void> {
+  const { store, proposer, clock } = components
+  const copy = { ...route, takenMs: snapshotTimeMs(clock, ageMs), keptAs, isLeftover: false }
+  const derive = (): Action[] => writeRecords(store, recordsAfterCopy(store, copy))
+  if (derive().length > 0) await proposeContended(proposer, derive)
+}
