@@ -57,6 +57,24 @@ const nativeAddons: Plugin = {
   },
 }
 
+/** A change to one source file, with which tests imitate a later release. */
+export interface SourceEdit {
+  /** Relative to the repository. */
+  readonly path: string
+  readonly find: RegExp
+  readonly replacement: string
+}
+
+function sourceEdit({ path, find, replacement }: SourceEdit): Plugin {
+  const text = readFileSync(join(ROOT, path), 'utf8')
+  if (!find.test(text)) throw new Error(`${path} does not match ${find}`)
+  const edited = { contents: text.replace(find, replacement), loader: 'ts' } as const
+  return {
+    name: `edit ${path}`,
+    setup: (builder) => builder.onLoad({ filter: new RegExp(`/${path}$`) }, () => edited),
+  }
+}
+
 /** Output paths for the two JavaScript files in the single executable. */
 interface Bundle {
   /** The executable's entry point. */
@@ -72,10 +90,13 @@ interface Bundle {
  * Writes both files.
  * @throws if an import cannot be resolved, or the program is not ASCII
  */
-export async function bundle({ main, program }: Bundle): Promise<void> {
+export async function bundle(
+  { main, program }: Bundle,
+  edits: readonly SourceEdit[] = [],
+): Promise<void> {
   const common = {
     ...BUNDLE_OPTIONS,
-    plugins: [nativeAddons],
+    plugins: [nativeAddons, ...edits.map(sourceEdit)],
     // CommonJS packages expect `__filename` and `__dirname`. `import.meta` is only read when running
     // outside the executable.
     define: { __filename: '"/skein"', __dirname: '"/"', 'import.meta': '{}' },

@@ -27,12 +27,15 @@ const START_TIMEOUT_MS = 120_000
 const COMMAND_TIMEOUT_MS = 60_000
 const PING_INTERVAL_MS = 50
 const PROBE_INTERVAL_MS = 50
+const RESTART_DELAY_MS = 100
 
 /** The command that runs a daemon. */
 export interface Program {
   readonly command: readonly string[]
   /** Flags in addition to those for the data directory, socket, address and hostname. */
   readonly flags: readonly string[]
+  /** If set, a daemon that exits is started again, unless `kill` stopped it. */
+  readonly beforeRestart?: (status: number | NodeJS.Signals) => void
 }
 
 /** `--isolation copy` lets tests and the quickstart run even where mounts are not permitted. */
@@ -101,7 +104,11 @@ export class Daemon {
    */
   async start(): Promise<void> {
     mkdirSync(this.dataDirectory, { recursive: true })
-    const { command, flags } = this.#program
+    await this.#waitUntilReady(this.#spawn())
+  }
+
+  #spawn(): ChildProcess {
+    const { command, flags, beforeRestart } = this.#program
     const arguments_ = [
       ...['daemon', '--data-dir', this.dataDirectory, '--socket', this.socket],
       ...['--listen-addr', this.options.listenAddress, '--hostname', this.options.name],
@@ -123,7 +130,12 @@ export class Daemon {
     })
     this.#child = child
     closeSync(log)
-    await this.#waitUntilReady(child)
+    child.once('exit', () => {
+      if (beforeRestart === undefined || this.#child !== child) return
+      beforeRestart(exitStatus(child) ?? 0)
+      setTimeout(() => this.#child === child && this.#spawn(), RESTART_DELAY_MS)
+    })
+    return child
   }
 
   /**
@@ -165,7 +177,7 @@ export class Daemon {
     const deadline = Date.now() + START_TIMEOUT_MS * TIMEOUT_FACTOR
     while (Date.now() < deadline) {
       const status = exitStatus(child)
-      if (status !== null) {
+      if (status !== null && this.#program.beforeRestart === undefined) {
         throw new Error(
           `daemon ${this.options.name}: exited during startup (${status}):\n${this.log()}`,
         )

@@ -10,6 +10,7 @@ import { basename, join } from 'node:path'
 import { ARCHIVE_PATH } from '../src/dashboard/server/assets.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle } from './bundle.ts'
+import type { SourceEdit } from './bundle.ts'
 import { makeDebianPackage } from './debian.ts'
 import { PROCESSORS, isProcessor, modulesFor } from './processors.ts'
 import type { Processor } from './processors.ts'
@@ -36,20 +37,29 @@ interface BuildTarget {
   readonly directory: string
 }
 
+/** How a build for upgrade tests differs from the checkout. */
+interface Variant {
+  readonly version?: string
+  readonly edits?: readonly SourceEdit[]
+}
+
 /**
  * Builds `skein-VERSION-linux-ARCH` in the output directory and returns its path. If there is no
  * compiler for the architecture, prints which packages to install and exits.
  */
-export async function buildExecutable({ processor, directory }: BuildTarget): Promise<string> {
+export async function buildExecutable(
+  { processor, directory }: BuildTarget,
+  { version = packageVersion(), edits }: Variant = {},
+): Promise<string> {
   const platform = `linux-${processor}`
-  const target = join(directory, `skein-${packageVersion()}-${platform}`)
+  const target = join(directory, `skein-${version}-${platform}`)
   const addon = buildNetlinkAddon(processor)
   const keeper = join(ROOT, 'build/native', `skein-keeper-${PROCESSORS[processor].machine}`)
   const modules = modulesFor(processor)
   const scratch = mkdtempSync(join(ROOT, 'build/executable-'))
   try {
     const [code, program] = [join(scratch, 'main.cjs'), join(scratch, 'program.js')]
-    await bundle({ main: code, program })
+    await bundle({ main: code, program }, edits)
     const node = join(scratch, 'node')
     copyFileSync(join(modules, `node-${platform}/bin/node`), node)
     // Strip the binary, because half of it is debug information.
@@ -58,7 +68,7 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
     const assets = {
       'program.js': program,
-      'package.json': join(ROOT, 'package.json'),
+      'package.json': writeManifest(version, scratch),
       [basename(addon)]: addon,
       [basename(keeper)]: keeper,
       [basename(ARCHIVE_PATH)]: join(ROOT, ARCHIVE_PATH),
@@ -87,6 +97,14 @@ export async function buildExecutable({ processor, directory }: BuildTarget): Pr
   } finally {
     rmSync(scratch, { recursive: true })
   }
+}
+
+/** Writes a copy of the package manifest with this version, and returns its path. */
+function writeManifest(version: string, directory: string): string {
+  const path = join(directory, 'package.json')
+  const text = readFileSync(join(ROOT, 'package.json'), 'utf8')
+  writeFileSync(path, text.replace(/(?<="version": ")[^"]*/, version))
+  return path
 }
 
 /**

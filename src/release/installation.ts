@@ -1,4 +1,7 @@
-/** How this node's executable is replaced by a new release, and restored if that one fails. */
+/**
+ * How this node's executable is replaced by a new release, and restored if that one fails.
+ * `installation/local-installation.ts` implements it.
+ */
 
 /** A verified executable on this node's disk. */
 export interface StagedRelease {
@@ -24,13 +27,15 @@ export interface Installation {
   readonly executable: string
   /** Returns why this node cannot upgrade itself and what to do, or undefined if it can. */
   obstacle(): Promise<string | undefined>
+  /** Returns undefined if there was no attempt, or another version was installed by hand since. */
   trial(): Promise<Trial | undefined>
   /**
-   * Installs the release on trial. It runs once the daemon has exited and been restarted.
+   * Installs the release on trial. It runs once the daemon has exited and been restarted. It
+   * gets one start, from which `timeoutMs` counts. The staged file is copied and may be deleted.
    * @throws FAILED_PRECONDITION, STORAGE_FULL
    */
   begin(release: StagedRelease, timeoutMs: number): Promise<void>
-  /** Keeps the release that is on trial. */
+  /** Keeps the release that is on trial. @throws FAILED_PRECONDITION if it was rolled back */
   confirm(): Promise<void>
   /** Records why the release on trial is not healthy yet, as the reason for a later rollback. */
   noteProblem(reason: string): Promise<void>

@@ -1,0 +1,156 @@
+/**
+ * Executables for upgrade tests, all made from this checkout. They are cached by the content of the
+ * sources, in a directory that all checkouts on the machine share.
+ */
+import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, readdirSync } from 'node:fs'
+import { renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { ROOT } from '../../scripts/daemon-process.ts'
+import type { SourceEdit } from '../../scripts/bundle.ts'
+import { hasErrno } from '../../src/base/json-file.ts'
+import { packageVersion } from '../../src/host/program-files.ts'
+
+const CACHE = join(tmpdir(), `skein-test-builds-${process.getuid?.()}`)
+
+/** A build takes 100 MB, so one that no test has asked for in this long is deleted. */
+const UNUSED_MS_MAX = 30 * 60_000
+
+const [MAJOR, MINOR = 0] = packageVersion().split('.').map(Number)
+
+/** Returns a version that is `steps` minor releases ahead of this checkout. */
+const later = (steps: number): string => `${MAJOR}.${MINOR + steps}.0`
+
+type Recipe = { readonly version: string } & (
+  | { readonly edits: readonly SourceEdit[] }
+  // Replaces the entry point in a copy of the current build, if set.
+  | { readonly entryPoint: string | undefined }
+)
+
+const NEW_LOG_FIELD: SourceEdit = {
+  path: 'src/daemon/daemon.ts',
+  find: /(?= }, 'ready'\))/,
+  replacement: ', isTestBuild: true',
+}
+
+/** In ascending order of version. A recipe with `edits` takes a full build, the others a second. */
+const RECIPES = {
+  /** This checkout, or `SKEIN_TEST_PROGRAM` if that is set. */
+  current: { version: packageVersion(), edits: [] },
+  /** The current build with nothing but its version changed. */
+  relabelled: { version: later(1), entryPoint: undefined },
+  newer: { version: later(2), edits: [NEW_LOG_FIELD] },
+  /** Also reads and writes the next format of the store. */
+  'newer-format': {
+    version: later(3),
+    edits: [
+      NEW_LOG_FIELD,
+      {
+        path: 'src/store/format.ts',
+        find: /(?<=const RELEASES = \[.*)(?=\] as const)/,
+        replacement: `, '${later(3)}'`,
+      },
+    ],
+  },
+  /** Exits with 3, whatever the command. */
+  exits: { version: later(4), entryPoint: 'process.exit(3)' },
+  /** Never becomes ready, and ignores SIGTERM. */
+  hangs: { version: later(5), entryPoint: 'process.on("SIGTERM",()=>{});setInterval(()=>{},1e6)' },
+} as const satisfies Record<string, Recipe>
+
+export interface TestBuild {
+  /** Other tests use the same file, so copy it before you change it. */
+  readonly path: string
+  readonly version: string
+}
+
+export async function testBuild(kind: keyof typeof RECIPES): Promise<TestBuild> {
+  const recipe: Recipe = RECIPES[kind]
+  const { version } = recipe
+  const given = process.env['SKEIN_TEST_PROGRAM']
+  if (kind === 'current' && given !== undefined) return { path: given, version }
+  const name = `skein-${version}-linux-${process.arch}`
+  if ('edits' in recipe) {
+    const directory = await cached(`${sourceDigest()}-${kind}`, async (staging) => {
+      const { buildExecutable } = await import('../../scripts/executable.ts')
+      execFileSync('sh', ['scripts/build.sh'], { cwd: ROOT, stdio: 'pipe' })
+      const processor = process.arch === 'arm64' ? 'arm64' : 'x64'
+      await buildExecutable({ processor, directory: staging }, recipe)
+    })
+    return { path: join(directory, name), version }
+  }
+  const current = await testBuild('current')
+  const { ino, mtimeMs } = statSync(current.path)
+  const directory = await cached(`${ino}-${mtimeMs}-${kind}`, (staging) => {
+    const bytes = readFileSync(current.path)
+    setVersion(bytes, version)
+    if (recipe.entryPoint !== undefined) setEntryPoint(bytes, recipe.entryPoint)
+    writeFileSync(join(staging, name), bytes, { mode: 0o755 })
+  })
+  return { path: join(directory, name), version }
+}
+
+/** Returns the cache's directory for `key`, which `fill` creates if it is missing. */
+async function cached(key: string, fill: (staging: string) => unknown): Promise<string> {
+  const directory = join(CACHE, key)
+  if (!existsSync(directory)) {
+    mkdirSync(CACHE, { recursive: true })
+    removeUnused()
+    const staging = mkdtempSync(join(CACHE, 'staging-'))
+    try {
+      await fill(staging)
+      renameSync(staging, directory)
+    } catch (error) {
+      // Another process has made the same build in the meantime.
+      if (!hasErrno(error, 'ENOTEMPTY')) throw error
+    } finally {
+      rmSync(staging, { recursive: true, force: true })
+    }
+  }
+  utimesSync(directory, new Date(), new Date())
+  return directory
+}
+
+function removeUnused(): void {
+  for (const path of readdirSync(CACHE).map((name) => join(CACHE, name))) {
+    const usedMs = statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0
+    if (Date.now() - usedMs > UNUSED_MS_MAX) rmSync(path, { recursive: true, force: true })
+  }
+}
+
+function sourceDigest(): string {
+  const patterns = [
+    '{src,native}/**/*.*',
+    'scripts/{bundle,code-cache,executable}.ts',
+    'package*.json',
+    'cluster-tests/harness/test-builds.ts',
+  ]
+  const hash = createHash('sha256')
+  for (const path of globSync(patterns, { cwd: ROOT }).toSorted()) {
+    if (/\.test\.ts$|\/test(?:ing|data)\//.test(path)) continue
+    hash.update(path).update(readFileSync(join(ROOT, path)))
+  }
+  return hash.digest('hex').slice(0, 16)
+}
+
+/** Changes the package manifest in the executable. */
+function setVersion(bytes: Buffer, version: string): void {
+  const old = `"name": "skein",\n  "version": "${packageVersion()}"`
+  const start = indexOf(bytes, old)
+  bytes.write(`"name": "skein",\n  "version": "${version}"`.padEnd(old.length), start, old.length)
+}
+
+/** Replaces the body of `runProgram` in `src/executable.ts`, which has no code cache. */
+function setEntryPoint(bytes: Buffer, code: string): void {
+  const [head, tail] = ['function runProgram(isDaemon){', '.main()']
+  const start = indexOf(bytes, head) + head.length
+  bytes.write(code.padEnd(indexOf(bytes, tail, start) + tail.length - start), start)
+}
+
+function indexOf(bytes: Buffer, text: string, from = 0): number {
+  const index = bytes.indexOf(text, from)
+  if (index < 0) throw new Error(`the executable does not contain ${text}`)
+  return index
+}
