@@ -10,7 +10,8 @@ import { MemoryLayers } from '../testing/memory-layers.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
 import { lazyChannel } from './channel.ts'
 
-const system = { clock: systemClock, log: silentLogger, random: systemRandom, access: {} }
+const base = { clock: systemClock, log: silentLogger, random: systemRandom }
+const system = { ...base, access: { index: 0 } }
 
 test('a request opens its own channel, and other channels do not see the content', async (t) => {
   await using temporary = await temporaryDirectory()
