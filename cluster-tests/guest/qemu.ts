@@ -27,12 +27,26 @@ const CACHE = join(PROJECT, 'node_modules/.cache/skein-guest')
 const ROOT = join(CACHE, 'root')
 const BUSYBOX = '/bin/busybox'
 const FETCH_TIMEOUT_MS = 240_000
-/**
- * Modules that the initial RAM disk needs to reach the host's files. Dependencies are added
- * automatically.
- */
-const BOOT_MODULES = ['virtio_pci', 'virtio_console', '9pnet_virtio', '9p', 'overlay']
 const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+
+export const QEMU_ENVIRONMENT = {
+  PATH: SYSTEM_PATH,
+  LD_LIBRARY_PATH: `${ROOT}/usr/lib/x86_64-linux-gnu:${ROOT}/lib/x86_64-linux-gnu`,
+}
+
+/** The content of an initial RAM disk. */
+export interface RamDisk {
+  /** The path of the script that runs as PID 1. */
+  readonly script: string
+  /** Their dependencies are added automatically. */
+  readonly modules: readonly string[]
+}
+
+/** Reaches the host's files. */
+const SHARED_ROOT: RamDisk = {
+  script: join(import.meta.dirname, 'qemu-init.sh'),
+  modules: ['virtio_pci', 'virtio_console', '9pnet_virtio', '9p', 'overlay'],
+}
 
 /** QEMU's accelerator and CPU model. */
 interface Processor {
@@ -100,22 +114,35 @@ async function hasKvm(): Promise<boolean> {
   }
 }
 
+/**
+ * Returns a QEMU command for a long-lived guest, to which the caller adds its devices. The 9p share
+ * `modules` has the kernel's modules.
+ */
+export async function qemuCommand(ramDisk: RamDisk, parameters: string): Promise<string[]> {
+  const release = kernelRelease()
+  return [
+    ...programArguments(await selectProcessor()),
+    ...kernelArguments(release, ramDisk, parameters),
+    ...shareArguments('modules', moduleFolder(release), ',readonly=on'),
+  ]
+}
+
+function kernelRelease(): string {
+  return readFileSync(join(CACHE, 'complete'), 'utf8').trim()
+}
+
 async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult> {
-  const release = readFileSync(join(CACHE, 'complete'), 'utf8').trim()
-  const initrd = buildInitialRamDisk(release)
+  const release = kernelRelease()
   using control = new ControlFolder(run, ['session.sh'])
   control.write('module-folder', `${moduleFolder(release)}\n`)
   const { timeoutMs = TIMEOUT_MS } = run
   const { isTimedOut, output } = await runMachine({
     command: [
-      ...programArguments(),
-      ...machineArguments(run, control, processor),
-      ...kernelArguments(release, initrd, control),
+      ...programArguments(processor),
+      ...machineArguments(run, control),
+      ...kernelArguments(release, SHARED_ROOT),
     ],
-    environment: {
-      PATH: SYSTEM_PATH,
-      LD_LIBRARY_PATH: `${ROOT}/usr/lib/x86_64-linux-gnu:${ROOT}/lib/x86_64-linux-gnu`,
-    },
+    environment: QEMU_ENVIRONMENT,
     pipes: 0,
     timeoutMs,
   })
@@ -127,19 +154,21 @@ async function runWith(processor: Processor, run: GuestRun): Promise<GuestResult
   throw new GuestError(`qemu guest: ${problem}\n${output}\n${console}\n${stdout}\n${stderr}`)
 }
 
-function programArguments(): string[] {
+function programArguments(processor: Processor): string[] {
   const firmware = ['-L', `${ROOT}/usr/share/qemu`, '-L', `${ROOT}/usr/share/seabios`]
-  return [`${ROOT}/usr/bin/qemu-system-x86_64`, ...firmware]
+  return [
+    ...[`${ROOT}/usr/bin/qemu-system-x86_64`, ...firmware],
+    ...['-accel', processor.accelerator, '-cpu', processor.model, '-smp', '2'],
+    ...['-nodefaults', '-display', 'none', '-no-reboot', '-monitor', 'none'],
+  ]
 }
 
-function machineArguments(run: GuestRun, control: ControlFolder, processor: Processor): string[] {
+function machineArguments(run: GuestRun, control: ControlFolder): string[] {
   const shared = (run.writable ?? []).flatMap((path, index) =>
     shareArguments(`writable${index}`, path),
   )
   return [
-    ...['-accel', processor.accelerator, '-cpu', processor.model, '-smp', '2'],
     ...['-m', `${run.memoryMib ?? MEMORY_MIB}`],
-    ...['-nodefaults', '-display', 'none', '-no-reboot', '-monitor', 'none'],
     ...['-serial', `file:${control.file('console')}`, '-device', 'virtio-serial-pci'],
     ...outputPortArguments('stdout', control),
     ...outputPortArguments('stderr', control),
@@ -159,15 +188,16 @@ function shareArguments(tag: string, path: string, extraOptions = ''): string[] 
   return ['-fsdev', backend, '-device', `virtio-9p-pci,fsdev=${tag},mount_tag=${tag}`]
 }
 
-function kernelArguments(release: string, initrd: string, control: ControlFolder): string[] {
+function kernelArguments(release: string, ramDisk: RamDisk, ...extra: readonly string[]): string[] {
   const parameters = [
     'console=ttyS0 quiet panic=-1 mitigations=off tsc=reliable no_timer_check',
     // If systemd boots, skip its cache updates and the login prompt.
     'systemd.condition-needs-update=0 systemd.mask=serial-getty@ttyS0.service',
+    ...extra,
   ].join(' ')
   const image = join(ROOT, 'boot', `vmlinuz-${release}`)
-  if (!existsSync(image)) throw new GuestError(`qemu guest: ${image} is missing (${control.path})`)
-  return ['-kernel', image, '-initrd', initrd, '-append', parameters]
+  if (!existsSync(image)) throw new GuestError(`qemu guest: ${image} is missing`)
+  return ['-kernel', image, '-initrd', buildInitialRamDisk(release, ramDisk), '-append', parameters]
 }
 
 function moduleFolder(release: string): string {
@@ -179,10 +209,9 @@ function moduleFolder(release: string): string {
  * Builds a RAM disk with busybox, a few modules and the init script. It is cached per kernel and
  * script.
  */
-function buildInitialRamDisk(release: string): string {
-  const path = join(CACHE, `initrd-${release}.gz`)
-  const script = join(import.meta.dirname, 'qemu-init.sh')
-  const cachePath = join(CACHE, 'qemu-init.sh')
+function buildInitialRamDisk(release: string, { script, modules }: RamDisk): string {
+  const path = join(CACHE, `${basename(script, '.sh')}-${release}.gz`)
+  const cachePath = join(CACHE, basename(script))
   if (
     existsSync(path) &&
     existsSync(cachePath) &&
@@ -195,7 +224,7 @@ function buildInitialRamDisk(release: string): string {
     for (const name of ['bin', 'modules']) mkdirSync(join(folder, name))
     copyFileSync(BUSYBOX, join(folder, 'bin/busybox'))
     copyFileSync(script, join(folder, 'init'))
-    for (const [index, module] of bootModules(release).entries()) {
+    for (const [index, module] of bootModules(release, modules).entries()) {
       const name = `${String(index).padStart(2, '0')}-${basename(module)}`
       copyFileSync(module, join(folder, 'modules', name))
     }
@@ -216,9 +245,9 @@ function buildInitialRamDisk(release: string): string {
 }
 
 /** Returns the module paths in dependency order. */
-function bootModules(release: string): string[] {
+function bootModules(release: string, modules: readonly string[]): string[] {
   const base = moduleFolder(release).replace(/\/lib\/modules\/.*$/, '')
-  const paths = BOOT_MODULES.flatMap((module) =>
+  const paths = modules.flatMap((module) =>
     execFileSync('modprobe', ['-d', base, '-S', release, '--show-depends', module], {
       encoding: 'utf8',
       env: { PATH: SYSTEM_PATH },
