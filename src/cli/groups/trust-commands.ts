@@ -24,7 +24,7 @@ export const trust: Group = {
       load: async () => (await import('../commands/trust/init.ts')).keygen,
     },
     ls: {
-      short: 'List signed tags and revoked digests',
+      short: 'List signed tags, releases and bundles, and revoked digests',
       aliases: ['list'],
       load: async () => (await import('../commands/trust/show.ts')).list,
     },

@@ -158,7 +158,7 @@ export function withReadAhead(
  * Reads until `bytes` is full.
  * @throws STORAGE_CORRUPT if the file ends first
  */
-async function readFully(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
+export async function readFully(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
   for (let filled = 0; filled < bytes.length;) {
     const remaining = bytes.length - filled
     const { bytesRead } = await file.read(bytes, filled, remaining, position + filled)

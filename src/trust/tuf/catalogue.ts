@@ -12,7 +12,7 @@ import * as z from 'zod'
 export const DIGEST_PATTERN = /^sha256:[0-9a-f]{64}$/
 
 /** Printable ASCII, without the empty, `.` and `..` segments that would escape from an export. */
-const PATH_PATTERN = /^[a-z]+(?:\/(?!\.\.?(?:\/|$))[\w.:[\]-]+)+$/
+const PATH_PATTERN = /^[a-z]+(?:\/(?!\.\.?(?:\/|$))[\w.:+[\]-]+)+$/
 
 const digest = z.string().regex(DIGEST_PATTERN)
 const path = z.string().max(512).regex(PATH_PATTERN)

@@ -2,7 +2,7 @@
 import { isSwarmError } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Verdict } from '../verdict.ts'
-import type { Entry } from './catalogue.ts'
+import type { Catalogue, Entry } from './catalogue.ts'
 import { displayName, imagePath, isTagOf, shortDigest } from './image-paths.ts'
 import { expiryProblem, readRepository } from './repository.ts'
 import type { Repository } from './repository.ts'
@@ -41,7 +41,7 @@ export function verifyImage(
     return { kind: 'unsigned', reason: 'the swarm has no trust repository' }
   }
   const reason =
-    revocationReason(repository, image.digest) ??
+    revocationReason(repository.catalogue, image.digest) ??
     (options.nowMs === undefined ? undefined : expiryProblem(repository, options.nowMs))
   return reason === undefined
     ? findSignature(repository, image, options)
@@ -59,7 +59,7 @@ export function signedDigest(
   return readRepository(store)?.catalogue.entries.get(imagePath({ name, tag }))?.digest
 }
 
-function revocationReason({ catalogue }: Repository, digest: string): string | undefined {
+export function revocationReason(catalogue: Catalogue, digest: string): string | undefined {
   const revocation = catalogue.revoked.get(digest)
   if (revocation === undefined) return undefined
   const { revokedAt, reason } = revocation

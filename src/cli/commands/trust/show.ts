@@ -4,18 +4,21 @@ import { ApiError } from '../../../client/connection.ts'
 import { digestsOf } from '../../../trust/tuf/catalogue-changes.ts'
 import { displayName, shortDigest } from '../../../trust/tuf/image-paths.ts'
 import { shortKeyId } from '../../../trust/tuf/keys.ts'
+import { releaseProblem } from '../../../trust/tuf/releases.ts'
+import { expiryProblem } from '../../../trust/tuf/repository.ts'
 import { describeRoot } from '../../../trust/tuf/signing.ts'
 import type { ListedKey } from '../../../trust/tuf/signing.ts'
 import { registryAuthHeader } from '../../client/docker-credentials.ts'
 import { agoText, byName } from '../../output/human.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import { FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
 import { fetchRepository } from './publisher.ts'
+import { RELEASE_PATH_FLAG, assertHasTargets, pathOf, readReleases } from './release-targets.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',
-  short: 'List signed tags and revoked digests',
+  short: 'List signed tags, releases and bundles, and revoked digests',
   minimum: 0,
   maximum: 0,
   flags: [
@@ -44,7 +47,7 @@ export const list: Command = {
       const time = revocation?.revokedAt ?? signedAt
       const signatureStatus = signedAt === undefined ? 'superseded' : 'signed'
       return {
-        Image: name || '<none>',
+        Name: name || '<none>',
         Digest: isShort ? shortDigest(digest) : digest,
         Reference: name === '' ? digest : `${name}@${digest}`,
         Status: revocation === undefined ? signatureStatus : 'revoked',
@@ -53,7 +56,7 @@ export const list: Command = {
       }
     })
     const shown = rows.filter(({ Status }) => args.flag('all') || Status !== 'superseded')
-    const fields = ['Image', 'Digest', 'Status', 'Since', 'Reason']
+    const fields = ['Name', 'Digest', 'Status', 'Since', 'Reason']
     const columns = fields.map((field) => [field.toUpperCase(), field] as const)
     await printRows(context, shown, { args, identifier: 'Reference', columns })
     return 0
@@ -72,7 +75,7 @@ export const info: Command = {
     const lines = [
       `Version:         ${version}`,
       `Expires:         ${expires}`,
-      `Signed tags:     ${catalogue.entries.size}`,
+      `Signed names:    ${catalogue.entries.size}`,
       `Revoked digests: ${catalogue.revoked.size}`,
       `Signing keys:    ${keyList(signers)}`,
       `Root version:    ${root.signed.version}`,
@@ -86,13 +89,15 @@ export const info: Command = {
 }
 
 export const verify: Command = {
-  usage: 'IMAGE [IMAGE...]',
-  short: "Check images against the trust repository and the policy's cosign keys",
-  minimum: 1,
-  flags: [],
-  async run({ client, console, environment }, { positionals }) {
-    let exitCode = 0
-    for (const image of positionals) {
+  usage: '[OPTIONS] [IMAGE...]',
+  short: "Check images or releases against the trust repository and the policy's cosign keys",
+  minimum: 0,
+  flags: [RELEASE_PATH_FLAG],
+  async run(context, args) {
+    assertHasTargets(args, 'verify')
+    const { client, console, environment } = context
+    let exitCode = (await verifyReleases(context, args.list('release'))) ? 0 : 1
+    for (const image of args.positionals) {
       try {
         const options = { query: { image }, headers: registryAuthHeader(image, environment) }
         const result = await client.call('GET', '/skein/trust/verify', options)
@@ -110,6 +115,25 @@ export const verify: Command = {
     }
     return exitCode
   },
+}
+
+/** Returns whether every executable is signed. */
+async function verifyReleases(context: CommandContext, paths: readonly string[]): Promise<boolean> {
+  if (paths.length === 0) return true
+  const files = await readReleases(paths)
+  const repository = await fetchRepository(context)
+  let isSigned = true
+  for (const file of files) {
+    const problem =
+      releaseProblem(repository.catalogue, file) ?? expiryProblem(repository, context.now())
+    if (problem === undefined) {
+      context.console.write(`${pathOf(file)}@${file.digest} is signed by the trust repository\n`)
+      continue
+    }
+    context.console.writeError(`${file.path} is not trusted: ${problem}\n`)
+    isSigned = false
+  }
+  return isSigned
 }
 
 function keyList(keys: readonly ListedKey[]): string {

@@ -13,27 +13,43 @@ import { CommandError, invalidFlag } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { ORPHANED_FLAG, SIGNING_FLAGS } from './flags.ts'
 import { Publisher, fetchRepository } from './publisher.ts'
+import {
+  RELEASE_PATH_FLAG,
+  RELEASE_VERSION_FLAG,
+  assertHasTargets,
+  isListedPath,
+  pathOf,
+  readReleases,
+  releaseArguments,
+  versionPaths,
+} from './release-targets.ts'
 
 const REASON_PATTERN = /^\P{C}{0,100}$/u
 
 /** A whole or short image ID, which would otherwise be read as a name. */
 const IMAGE_ID_PATTERN = /^(?:sha256:[0-9a-f]+|[0-9a-f]{12,})$/
 
+/** The swarm's catalogue, and the result of merging it with this machine's. */
+type Copies = Readonly<Record<'swarm' | 'merged', Catalogue>>
+
 export const sign: Command = {
-  usage: '[OPTIONS] IMAGE[:TAG][@DIGEST] [IMAGE...]',
-  short: 'Sign the digest that each tag refers to, or the given digest',
-  minimum: 1,
-  flags: SIGNING_FLAGS,
+  usage: '[OPTIONS] [IMAGE[:TAG][@DIGEST]...]',
+  short: 'Sign the digest that each tag refers to, the given digest, or a release of Skein',
+  minimum: 0,
+  flags: [RELEASE_PATH_FLAG, ...SIGNING_FLAGS],
   async run(context, args) {
+    assertHasTargets(args, 'sign')
     const publisher = new Publisher(context, args)
     const digests = new Map<string, string>()
-    for (const image of args.positionals) {
-      const path = tagPath(image)
-      const digest = parseReference(image).digest ?? (await resolveDigest(context, image))
+    const add = (path: string, digest: string): void => {
       if ((digests.get(path) ?? digest) !== digest) {
         throw new CommandError(`${displayName(path)} is given with two different digests`)
       }
       digests.set(path, digest)
+    }
+    for (const file of await readReleases(args.list('release'))) add(pathOf(file), file.digest)
+    for (const image of args.positionals) {
+      add(tagPath(image), parseReference(image).digest ?? (await resolveDigest(context, image)))
     }
     const signedAt = timeText(context.now())
     await publisher.publish({
@@ -50,14 +66,16 @@ export const sign: Command = {
 }
 
 export const revoke: Command = {
-  usage: '[OPTIONS] IMAGE|DIGEST [IMAGE|DIGEST...]',
-  short: 'Permanently refuse the digest that each tag is signed for, or the given digest',
-  minimum: 1,
+  usage: '[OPTIONS] [NAME|DIGEST...]',
+  short: 'Permanently refuse the digest that a tag, release or bundle is signed for, or any digest',
+  minimum: 0,
   flags: [
-    { name: 'reason', kind: 'string', help: 'Reason to show when the image is refused' },
+    { name: 'reason', kind: 'string', help: 'Reason to show when the digest is refused' },
+    RELEASE_VERSION_FLAG,
     ...SIGNING_FLAGS,
   ],
   async run(context, args) {
+    assertHasTargets(args, 'revoke')
     const reason = args.text('reason')?.trim() ?? ''
     if (!REASON_PATTERN.test(reason)) {
       throw invalidFlag('reason', reason, 'must be one line of at most 100 characters')
@@ -65,8 +83,11 @@ export const revoke: Command = {
     const publisher = new Publisher(context, args)
     const remote = await fetchRepository(context)
     const copies = { swarm: remote.catalogue, merged: await publisher.preview(remote) }
-    const digests = new Set<string>()
-    for (const image of args.positionals) digests.add(await digestToRevoke(context, copies, image))
+    const { versions, files } = await releaseArguments(args)
+    const releases = versions.flatMap((version) => versionPaths(copies.merged, version))
+    const digests = new Set<string>(files.map(({ digest }) => digest))
+    for (const image of [...releases, ...args.positionals])
+      digests.add(await digestToRevoke(context, copies, image))
     const revocation = { revokedAt: timeText(context.now()), reason }
     const added = [...digests].map((digest) => [digest, revocation] as const)
     const published = await publisher.publish({
@@ -75,7 +96,7 @@ export const revoke: Command = {
     const signed = new Set([...published.entries.values()].flatMap(digestsOf))
     for (const digest of digests) {
       context.console.write(`${digest}\n`)
-      if (signed.has(digest)) continue
+      if (signed.has(digest) || files.some((file) => file.digest === digest)) continue
       context.console.writeError(
         `WARNING: no tag is signed for ${shortDigest(digest)}. It is revoked anyway; make sure ` +
           'that it is a digest (skein images --digests) and not an image ID.\n',
@@ -87,19 +108,24 @@ export const revoke: Command = {
 }
 
 export const remove: Command = {
-  usage: '[OPTIONS] IMAGE[:TAG] [IMAGE...]',
-  short: 'Remove the signatures of tags that are no longer used, without revoking them',
-  minimum: 1,
-  flags: SIGNING_FLAGS,
+  usage: '[OPTIONS] [NAME...]',
+  short: 'Remove the signatures of tags, releases or bundles, without revoking them',
+  minimum: 0,
+  flags: [RELEASE_VERSION_FLAG, ...SIGNING_FLAGS],
   async run(context, args) {
+    assertHasTargets(args, 'remove')
     const pinned = args.positionals.find((image) => image.includes('@'))
     if (pinned !== undefined) {
       throw new CommandError(`${pinned}: give only the tag, or use skein trust revoke`)
     }
-    const paths = [...new Set(args.positionals.map(tagPath))]
+    const { versions, files } = await releaseArguments(args)
+    const named = args.positionals.map((name) => (isListedPath(name) ? name : tagPath(name)))
+    let paths: readonly string[] = []
     let removed: readonly string[] = []
     const published = await new Publisher(context, args).publish({
       change(catalogue, serial) {
+        const releases = versions.flatMap((version) => versionPaths(catalogue, version))
+        paths = [...new Set([...releases, ...files.map(pathOf), ...named])]
         const missing = paths.filter((path) => !catalogue.entries.has(path)).map(displayName)
         if (missing.length > 0) throw new CommandError(`not signed: ${missing.join(', ')}`)
         removed = paths.flatMap((path) => digestsOf(catalogue.entries.get(path)))
@@ -159,31 +185,39 @@ async function resolveDigest(context: CommandContext, image: string): Promise<st
 /** A revocation is permanent and spreads to other swarms, so a tag must leave no doubt. */
 async function digestToRevoke(
   context: CommandContext,
-  { swarm, merged }: Readonly<Record<'swarm' | 'merged', Catalogue>>,
+  copies: Copies,
   image: string,
 ): Promise<string> {
   if (DIGEST_PATTERN.test(image)) return image
   if (image.startsWith('sha256:')) {
     throw new CommandError(`${image}: give the whole digest; see: skein trust ls --no-trunc`)
   }
-  const reference = parseReference(image)
-  if (reference.digest !== undefined) return reference.digest
-  const [inSwarm, signed] = [swarm, merged].map(
-    ({ entries }) => entries.get(imagePath(reference))?.digest,
-  )
-  if (signed !== undefined) {
-    if ((inSwarm ?? signed) === signed) return signed
-    throw new CommandError(
-      `${image} is signed for ${inSwarm} in the swarm, but for ${signed} in this machine's ` +
-        'copy; give the digest to revoke',
-    )
+  const [name = '', listed = ''] = image.split('@')
+  if (isListedPath(name) && DIGEST_PATTERN.test(listed)) return listed
+  if (isListedPath(image)) {
+    const digest = undisputedDigest(copies, image)
+    if (digest !== undefined) return digest
+    throw new CommandError(`not signed: ${image}`)
   }
+  const reference = parseReference(image)
+  const signed = reference.digest ?? undisputedDigest(copies, imagePath(reference))
+  if (signed !== undefined) return signed
   const digest = await resolveDigest(context, image)
-  const [path] = [...merged.entries].find(([, entry]) => digestsOf(entry).includes(digest)) ?? []
+  const { entries } = copies.merged
+  const [path] = [...entries].find(([, entry]) => digestsOf(entry).includes(digest)) ?? []
   if (path === undefined) return digest
   throw new CommandError(
     `${image} is not signed, but its digest is signed as ${displayName(path)}; to revoke it ` +
       `under every name, give the digest: ${digest}`,
+  )
+}
+
+function undisputedDigest({ swarm, merged }: Copies, path: string): string | undefined {
+  const [inSwarm, signed] = [swarm, merged].map(({ entries }) => entries.get(path)?.digest)
+  if (signed === undefined || (inSwarm ?? signed) === signed) return signed
+  throw new CommandError(
+    `${displayName(path)} is signed for ${inSwarm} in the swarm, but for ${signed} in this ` +
+      "machine's copy; give the digest to revoke",
   )
 }
 

@@ -13,6 +13,7 @@ import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { fetchFiles, fetchRepository } from './publisher.ts'
+import { isListedPath } from './release-targets.ts'
 import { readText } from './trust-directory.ts'
 
 export const exportRepository: Command = {
@@ -104,7 +105,7 @@ export const reset: Command = {
     const { entries, revoked } = catalogue
     if (!args.flag('force')) {
       throw new CommandError(
-        `this discards the root, ${pluralise(entries.size, 'signed tag')} and ` +
+        `this discards the root, ${pluralise(entries.size, 'signature')} and ` +
           `${pluralise(revoked.size, 'revocation')}; to go ahead, add --force`,
       )
     }
@@ -119,8 +120,16 @@ export const reset: Command = {
     }
     for (const [path, { digest }] of entries) {
       if (revoked.has(digest)) continue
-      context.console.write(`skein trust sign ${shellWord(`${displayName(path)}@${digest}`)}\n`)
+      context.console.write(`${signAgain(path, digest)}\n`)
     }
     return 0
   },
+}
+
+/** A release or a bundle is signed from its files, so its line is only a comment. */
+function signAgain(path: string, digest: string): string {
+  const reference = `${displayName(path)}@${digest}`
+  if (!isListedPath(path)) return `skein trust sign ${shellWord(reference)}`
+  const command = path.startsWith('releases/') ? 'trust sign --release PATH' : 'bundle create'
+  return `# ${reference}: skein ${command}`
 }

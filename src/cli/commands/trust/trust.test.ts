@@ -267,7 +267,7 @@ test('a signer refuses a swarm with another root, and a reset starts over', asyn
 
   await ann.ok(swarm, 'sign web:1')
   await ann.ok(swarm, `revoke ${digest('c')}`)
-  t.regex(await bob.fails(swarm, 'reset'), /1 signed tag and 1 revocation; .*--force/)
+  t.regex(await bob.fails(swarm, 'reset'), /1 signature and 1 revocation; .*--force/)
   t.regex(await bob.ok(swarm, 'reset --force'), /revoke sha256:c{64}\n.* sign web:1@sha256:a{64}/)
   t.regex((await bob.run(swarm, 'audit')).out, /trust reset .*trust repository removed/)
   t.regex(await bob.fails(swarm, 'init'), /already has a root; to share it/)

@@ -324,7 +324,7 @@ function mostCommonIndex(responses: Iterable<NonNullable<LayerResponse>>): Diges
   return [...counts].toSorted(([, a], [, b]) => b - a)[0]?.[0]
 }
 
-async function listDirectory(directory: string): Promise<readonly string[]> {
+export async function listDirectory(directory: string): Promise<readonly string[]> {
   try {
     return await readdir(directory)
   } catch (error) {
