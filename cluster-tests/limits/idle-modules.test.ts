@@ -40,6 +40,11 @@ const LOADED_ON_DEMAND = [
   'src/api/stats/stats-routes.ts',
   'src/api/swarm/',
   'src/api/trust/',
+  'src/api/executables/',
+  'src/daemon/adapters/release/',
+  'src/release/node-releases.ts',
+  'src/release/release-store.ts',
+  'src/release/trial-monitor.ts',
   'src/api/volumes/',
   'src/builder/node-builder.ts',
   // The CLI's entry point, which also starts the daemon, always loads `client/connection.ts`.

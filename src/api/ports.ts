@@ -21,6 +21,7 @@ import type { ContainerLifecycle, StopOptions } from '../runtime/standalone-cont
 import type { ClusterSpec } from '../store/specs/spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
+import type { ExecutableUploads } from './executables/ports.ts'
 import type { Alerts } from './alerts/ports.ts'
 import type { Dashboard } from './dashboard/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
@@ -287,6 +288,8 @@ export interface ApiComponents {
   readonly builder?: Builder
   /** If omitted, posting a stack file returns 501. */
   readonly stacks?: Stacks
+  /** If omitted, releases cannot be uploaded. */
+  readonly executableUploads?: () => Promise<ExecutableUploads>
   /** If omitted, `pull` returns 501. */
   readonly registries?: RegistryImages
   /** Undefined if the registry endpoint is disabled. */

@@ -195,6 +195,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./trust/trust-routes.ts')).trustRoutes,
   },
   {
+    areas: ['skein/executables'],
+    load: async () => (await import('./executables/executable-routes.ts')).executableRoutes,
+  },
+  {
     areas: ['skein/identity'],
     load: async () => (await import('./identity/identity-routes.ts')).identityRoutes,
   },

@@ -47,7 +47,9 @@ import {
 import { SealedSpecs } from './keys/sealed-specs.ts'
 import { relayedSites } from './links/relayed-sites.ts'
 import { FormatGate } from './upgrade/format-gate.ts'
+import type { FormatLimit } from './upgrade/format-limit.ts'
 import { HistoryWatch } from './links/history-watch.ts'
+import { Introductions } from './links/introductions.ts'
 import { joinAuthority } from './join/join-authority.ts'
 import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './keys/key-lock.ts'
@@ -93,6 +95,8 @@ export interface MemberComponents {
   readonly onHostChange?: OnHostChange
   /** If this is omitted, the member only dials known addresses and does not search for others. */
   readonly search?: SearchSettings | undefined
+  /** Set while this node's release is on trial. */
+  readonly formatLimit?: FormatLimit | undefined
   /** Returns the Raft stores. Defaults to those on disk, which simulations replace. */
   readonly raftStores?: typeof raftStores
 }
@@ -112,6 +116,7 @@ interface OpenedComponents {
   readonly store: Store
   readonly formats: MemberFormats
   readonly proofs: ManagerProofs
+  readonly introductions: Introductions
   readonly histories: HistoryWatch
   readonly metrics: RaftMetrics
 }
@@ -126,6 +131,8 @@ export class SwarmMember {
   readonly mesh: MeshHost
   readonly keys: ClusterKeys
   readonly formats: MemberFormats
+  readonly proofs: ManagerProofs
+  readonly introductions: Introductions
   readonly sealedSpecs: SealedSpecs
   readonly duplicates: DuplicateNotices
   readonly stepDowns: StepDownNotices
@@ -151,7 +158,7 @@ export class SwarmMember {
   private constructor(
     components: MemberComponents,
     options: MemberOptions,
-    { raft, store, formats, proofs, histories, metrics }: OpenedComponents,
+    { raft, store, formats, proofs, introductions, histories, metrics }: OpenedComponents,
   ) {
     const { mesh, keys, clock, random, log, describe, onHostChange } = components
     const { nodeId } = options.record
@@ -162,14 +169,15 @@ export class SwarmMember {
     this.mesh = mesh
     this.keys = keys
     this.formats = formats
+    this.proofs = proofs
+    this.introductions = introductions
     this.#log = log
     this.#historyWatch = histories
     this.#directory = options.directory
     this.sealedSpecs = new SealedSpecs({ store, keys, random })
     const sealed = (actions: readonly Action[]) => this.sealedSpecs.sealed(actions)
     this.proposer = new RaftProposer({ raft, mesh, store, formats, sealed, clock, random }, nodeId)
-    const { proposer } = this
-    const { sealedSpecs } = this
+    const { proposer, sealedSpecs } = this
     const decrypted = new DecryptedStore(store, sealedSpecs)
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
@@ -184,9 +192,8 @@ export class SwarmMember {
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
-    this.#removalWatch = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
-      this.#onRemoved?.(manager)
-    })
+    const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
+    this.#removalWatch = new RemovalWatch({ ...shared, proofs, introductions }, nodeId, onRemoved)
     this.#keyLock = new KeyLock({ ...shared, tpm: components.tpm }, components.keyFile, nodeId)
     this.#replicaWatchers = [
       this.#removalWatch,
@@ -197,7 +204,7 @@ export class SwarmMember {
       new SelfReport({ ...shared, ...self }, { nodeId, reachedAt }),
     ]
     const { search } = components
-    this.#connect = () => connectMember({ ...shared, onHostChange, search }, options)
+    this.#connect = () => connectMember({ ...shared, introductions, onHostChange, search }, options)
     mesh.handle(LEAVE_METHOD, (body, from) => handleLeaveRequest(this, from, body))
     serveUpgrades(this, mesh)
     servePathProbes(mesh)
@@ -227,8 +234,9 @@ export class SwarmMember {
     const siteRelay = new SiteRelay({ mesh, clock, log, siteOf, mayLead })
     const term = (): number => raft.term
     const histories = new HistoryWatch({ store, formats, clock, term })
+    const overMesh = new RaftTransport({ mesh, log, relay: siteRelay })
     const transport = new AuthorityGate({
-      transport: new FormatGate(new RaftTransport({ mesh, log, relay: siteRelay }), formats),
+      transport: new FormatGate(overMesh, formats, components.formatLimit),
       proofs,
       formats,
       histories,
@@ -255,7 +263,8 @@ export class SwarmMember {
       await raft.shutdown()
       throw error
     }
-    const opened = { raft, store, formats, proofs, histories, metrics }
+    const introductions = new Introductions({ store, mesh, proofs, log }, nodeId)
+    const opened = { raft, store, formats, proofs, introductions, histories, metrics }
     return new SwarmMember(components, options, opened)
   }
 

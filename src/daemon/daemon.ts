@@ -19,6 +19,7 @@ import { openApi } from './wiring/api.ts'
 import { openEngine } from './wiring/engine.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost } from './wiring/host.ts'
+import { ReleaseWiring } from './wiring/releases.ts'
 import { openSwarm } from './wiring/swarm.ts'
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */
@@ -66,10 +67,14 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   const host = await openHost(startup)
   // Volumes, node-local networks, the executor, images and standalone containers.
   const engine = await openEngine(startup, host)
+  // The trial of a new release, if this is one.
+  const upgrades = new ReleaseWiring(startup)
+  const formatLimit = await upgrades.readTrial()
   // The mesh, Raft and the store, then the agent, overlay networks and service logs.
-  const cluster = await openSwarm(startup, host, engine)
+  const node = { host, engine, ...(await openSwarm(startup, host, engine, formatLimit)) }
   // Monitoring, the registry endpoint and the Docker-compatible API.
-  await openApi(startup, { host, engine, ...cluster })
+  await openApi(startup, { ...node, releases: upgrades.serve(node) })
+  upgrades.finish(node)
 
   if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))
   return started.move()

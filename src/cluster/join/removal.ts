@@ -18,6 +18,7 @@ import type { MeshHost } from '../../mesh/mesh.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { HistoryMark, Store } from '../../store/store.ts'
 import { REMOVAL_CHECK_MAX_MS, REMOVAL_CHECK_MIN_MS } from '../limits.ts'
+import type { Introductions } from '../links/introductions.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
@@ -31,6 +32,7 @@ interface Components {
   readonly store: Store
   readonly raft: Pick<SwarmRaft, 'read'>
   readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'ownProof'>
+  readonly introductions?: Pick<Introductions, 'accept'>
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -167,7 +169,11 @@ export class RemovalWatch {
 
   /** @throws NOT_MANAGER, TIMED_OUT */
   async #handleInquiry(body: unknown, from: string): Promise<unknown> {
-    const { store, raft, proofs } = this.#components
+    const { store, raft, proofs, introductions } = this.#components
+    if (isRecord(body) && 'introduction' in body) {
+      introductions?.accept(body['introduction'], from)
+      return {}
+    }
     const proof = proofs.ownProof()
     if (proof === undefined) throw new SwarmError('NOT_MANAGER', 'this node is not a manager')
     const mark = decodeHistoryMark(body)

@@ -14,6 +14,7 @@ import type { Commit, StoreView } from '../../store/view.ts'
 import { KnownAddresses } from '../discovery/known-addresses.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { writeMembership } from '../membership-file.ts'
+import type { Introductions } from './introductions.ts'
 import { affectsMembers, membersOf } from './members.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import type { MembershipRecord } from '../membership-file.ts'
@@ -25,6 +26,7 @@ interface Components {
     'leader' | 'appliedIndex' | 'commitIndex' | 'onLeadership' | 'waitApplied'
   >
   readonly mesh: Pick<Mesh, 'peer' | 'onPeer' | 'setMembers'>
+  readonly introductions?: Pick<Introductions, 'members' | 'onChange'>
   readonly log: Logger
 }
 
@@ -73,6 +75,7 @@ export class MemberLinks {
       components.raft.onLeadership(() => this.#sync()),
       components.mesh.onPeer((peer) => this.#onPeer(peer)),
     ]
+    components.introductions?.onChange(() => this.#updateMesh())
     this.#unsubscribe = () => unsubscribers.forEach((unsubscribe) => unsubscribe())
     this.#sync()
   }
@@ -135,7 +138,9 @@ export class MemberLinks {
 
   #updateMesh(): void {
     const complete = this.#members.map((member) => this.#knownAddresses.withAllAddresses(member))
-    this.#components.mesh.setMembers(this.#withMetering(complete))
+    const introduced = this.#components.introductions?.members() ?? []
+    const unknown = introduced.filter(({ nodeId }) => !this.isMember(nodeId))
+    this.#components.mesh.setMembers(this.#withMetering([...complete, ...unknown]))
   }
 
   #save(): void {

@@ -12,6 +12,7 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { verifyCertificate } from '../../identity/certificate.ts'
 import { isRecord } from '../../identity/fields.ts'
+import { nodeIdOf, publicKeyOf } from '../../identity/peer-id.ts'
 import { decodeSuccessions, newestRoot } from '../../identity/root-succession.ts'
 import type { RootSuccession } from '../../identity/root-succession.ts'
 import type { Mesh } from '../../mesh/ports.ts'
@@ -198,6 +199,8 @@ export class ManagerProofs {
     const signer = newestRoot(root, roots)
     const { peerId, serial } = verifyCertificate(signer, certificate)
     const record = store.get('nodes', nodeId) ?? members.find((member) => member.nodeId === nodeId)
-    if (record?.peerId === peerId) this.#verified.set(nodeId, { serial, roots: [root, signer] })
+    // A manager that joined while this node was offline has no record here (`introductions.ts`).
+    const isOwn = record ? record.peerId === peerId : nodeIdOf(publicKeyOf(peerId)) === nodeId
+    if (isOwn) this.#verified.set(nodeId, { serial, roots: [root, signer] })
   }
 }

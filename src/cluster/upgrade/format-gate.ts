@@ -9,14 +9,21 @@ import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/inde
 import type { TransportHandler } from '../../raft/index.ts'
 import { readFormatByte } from '../../store/codec.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import type { FormatLimit } from './format-limit.ts'
 import type { MemberFormats } from './member-formats.ts'
 
 /** Wraps a transport and filters the messages for each member. */
 export class FormatGate implements Transport {
   readonly #transport: Transport
   readonly #formats: Pick<MemberFormats, 'linked' | 'isBehind'>
+  readonly #limit: FormatLimit | undefined
 
-  constructor(transport: Transport, formats: Pick<MemberFormats, 'linked' | 'isBehind'>) {
+  constructor(
+    transport: Transport,
+    formats: Pick<MemberFormats, 'linked' | 'isBehind'>,
+    limit?: FormatLimit,
+  ) {
+    this.#limit = limit
     this.#transport = transport
     this.#formats = formats
   }
@@ -24,9 +31,16 @@ export class FormatGate implements Transport {
   start(handler: TransportHandler): void {
     this.#transport.start({
       onMessage: (from, message) => {
-        if (!this.#formats.isBehind(from)) handler.onMessage(from, message)
+        if (this.#formats.isBehind(from)) return
+        if (this.#limit?.withholds((format) => isReadable(message, format)) === true) return
+        handler.onMessage(from, message)
       },
-      onSnapshot: (from, transfer) => handler.onSnapshot(from, transfer),
+      onSnapshot: async (from, transfer) => {
+        if (this.#limit?.withholds((format) => format >= LATEST_FORMAT) === true) {
+          throw new SwarmError('UNAVAILABLE', 'snapshot: the release of this node is on trial')
+        }
+        await handler.onSnapshot(from, transfer)
+      },
       onUnreachable: (peer, reason) => handler.onUnreachable(peer, reason),
     })
   }

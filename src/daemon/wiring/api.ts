@@ -118,6 +118,7 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     identities: {
       laggingNodes: async () => (await swarm.attachment?.authority.laggingNodes()) ?? [],
     },
+    executableUploads: async () => (await (await node.releases.get()).upgrade.store()).uploads,
     context: () => swarm.member?.context,
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),

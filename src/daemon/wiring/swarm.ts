@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { enforcesNetworkRules } from '../adapters/network/network-policy.ts'
 import { Swarm } from '../../cluster/swarm.ts'
 import type { TpmUnlock } from '../../cluster/tpm/tpm-unlock.ts'
+import type { FormatLimit } from '../../cluster/upgrade/format-limit.ts'
 import { RelayListener } from '../../containers/container-relay.ts'
 import { isLowOnDisk } from '../../host/disk-space.ts'
 import type { Executor } from '../../runtime/executor.ts'
@@ -29,7 +30,12 @@ export interface Cluster {
 }
 
 /** Resumes the membership stored in the data directory, if there is one. */
-export async function openSwarm(startup: Startup, host: Host, engine: Engine): Promise<Cluster> {
+export async function openSwarm(
+  startup: Startup,
+  host: Host,
+  engine: Engine,
+  formatLimit: FormatLimit | undefined,
+): Promise<Cluster> {
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
   const { membership, kernel, keeper, deadlines, addressWatch } = host
@@ -54,6 +60,7 @@ export async function openSwarm(startup: Startup, host: Host, engine: Engine): P
     {
       ...base,
       tpm,
+      formatLimit,
       describe: (stored?: NodeDescription) => {
         const identityProblem = getIdentityProblem?.()
         return identityProblem ? { ...describe(stored), identityProblem } : describe(stored)

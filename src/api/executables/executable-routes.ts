@@ -1,0 +1,51 @@
+/** `/skein/executables`, a Skein extension: uploads an executable of a signed release. */
+import { SwarmError } from '../../base/errors.ts'
+import { isDigest } from '../../image/oci/digest.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
+import { requireManager } from '../access/manager.ts'
+import { empty, json } from '../http/reply.ts'
+import { parameter, readBody } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { ExecutableUploads, UploadJson } from './ports.ts'
+
+export function executableRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('POST', '/skein/executables/{digest}/index', 'change', async (request) => {
+      const { digest, uploads } = await admit(components, request)
+      const held = await uploads.begin(digest, await readBody(request.body))
+      const Held = held === undefined ? null : Buffer.from(held).toString('base64')
+      return json({ Held } satisfies UploadJson)
+    }),
+    route('POST', '/skein/executables/{digest}/chunks', 'change', async (request) => {
+      const { digest, uploads } = await admit(components, request)
+      await uploads.finish(digest, request.body)
+      return empty(204)
+    }),
+  ]
+}
+
+/** Nothing is stored unless it is signed. */
+async function admit(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<{ readonly digest: Digest; readonly uploads: ExecutableUploads }> {
+  const { store } = requireManager(components)
+  const digest = parameter(request, 'digest')
+  const [version, architecture] = [request.query.get('version'), request.query.get('architecture')]
+  if (!isDigest(digest) || version === null || architecture === null) {
+    const message = 'executable: a SHA-256 digest, a version and an architecture are required'
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  assertReleaseAccepted(
+    store,
+    { version, digests: { [architecture]: digest } },
+    { nowMs: components.clock.wallMs(), runningVersion: components.describe().engineVersion },
+  )
+  const uploads = await components.executableUploads?.()
+  if (uploads !== undefined) return { digest, uploads }
+  throw new SwarmError('UNIMPLEMENTED', 'executable: this node does not store releases')
+}

@@ -1,0 +1,14 @@
+import type { Digest } from '../../image/oci/digest.ts'
+
+/** Receives the executables of a release. Implemented by `release/uploads.ts`. */
+export interface ExecutableUploads {
+  /** Returns the bitmap of the chunks that this node has, or undefined if it has the executable. */
+  begin(digest: Digest, encodedIndex: Uint8Array): Promise<Uint8Array | undefined>
+  finish(digest: Digest, frames: AsyncIterable<Uint8Array>): Promise<void>
+}
+
+/** The response to an executable's index. */
+export interface UploadJson {
+  /** A bitmap of the chunks that need not be sent, in base64. Null if nothing has to be sent. */
+  readonly Held: string | null
+}

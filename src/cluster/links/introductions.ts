@@ -1,0 +1,85 @@
+/**
+ * Lets a manager reach a node that missed the manager's join. Such a node refuses its links, and so
+ * cannot learn of it from the log. The manager sends its address and certificate in an inquiry. The
+ * node accepts a certificate that is newer than its replica, until the replica has caught up.
+ */
+import { SwarmError, errorText } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { isRecord } from '../../identity/fields.ts'
+import { nodeIdOf, publicKeyOf } from '../../identity/peer-id.ts'
+import type { MeshHost } from '../../mesh/mesh.ts'
+import type { Member } from '../../mesh/ports.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { ManagerProofs } from '../roles/manager-proofs.ts'
+
+/** A swarm has only a few managers. Further introductions are refused. */
+const INTRODUCED_MAX = 16
+const ADDRESSES_MAX = 16
+
+interface Components {
+  readonly store: StoreView
+  readonly mesh: Pick<MeshHost, 'inquire'>
+  readonly proofs: Pick<ManagerProofs, 'ownProof' | 'isProvenBy' | 'isManager'>
+  readonly log: Logger
+}
+
+export class Introductions {
+  readonly #components: Components
+  readonly #nodeId: string
+  readonly #introduced = new Map<string, Member>()
+  #onChange: (() => void) | undefined
+
+  constructor(components: Components, nodeId: string) {
+    this.#components = components
+    this.#nodeId = nodeId
+  }
+
+  /** Sets the single listener that is called after an introduction. */
+  onChange(listener: () => void): void {
+    this.#onChange = listener
+  }
+
+  /** Returns the managers that have introduced themselves, unless the replica knows better. */
+  members(): readonly Member[] {
+    const { store, proofs } = this.#components
+    for (const nodeId of this.#introduced.keys()) {
+      const isKnown = store.get('nodes', nodeId) !== undefined
+      if (isKnown || !proofs.isManager(nodeId)) this.#introduced.delete(nodeId)
+    }
+    return [...this.#introduced.values()]
+  }
+
+  /** Never rejects, because the node is usually just offline. */
+  async introduceTo(nodeId: string, signal: AbortSignal): Promise<void> {
+    const { store, mesh, proofs, log } = this.#components
+    const [self, node] = [store.get('nodes', this.#nodeId), store.get('nodes', nodeId)]
+    if (self === undefined || node === undefined) return
+    const introduction = {
+      peerId: self.peerId,
+      addresses: self.addresses,
+      proof: proofs.ownProof(),
+    }
+    try {
+      const member = { nodeId, peerId: node.peerId, addresses: node.addresses }
+      await mesh.inquire(member, { body: { introduction }, signal })
+    } catch (error) {
+      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not accept an introduction')
+    }
+  }
+
+  /** @throws PERMISSION_DENIED, RESOURCE_EXHAUSTED */
+  accept(introduction: unknown, nodeId: string): void {
+    const { peerId, addresses, proof } = isRecord(introduction) ? introduction : {}
+    const isOwnKey = typeof peerId === 'string' && nodeIdOf(publicKeyOf(peerId)) === nodeId
+    if (!isOwnKey || !this.#components.proofs.isProvenBy(nodeId, proof)) {
+      throw new SwarmError('PERMISSION_DENIED', `node ${nodeId} is not a manager`)
+    }
+    if (!this.#introduced.has(nodeId) && this.members().length >= INTRODUCED_MAX) {
+      throw new SwarmError('RESOURCE_EXHAUSTED', 'introduction: too many unknown managers')
+    }
+    const given = Array.isArray(addresses) ? addresses.slice(0, ADDRESSES_MAX) : []
+    const valid = given.filter((address): address is string => typeof address === 'string')
+    this.#introduced.set(nodeId, { nodeId, peerId, addresses: valid, role: 'manager' })
+    this.#onChange?.()
+  }
+}

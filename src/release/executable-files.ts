@@ -1,0 +1,118 @@
+/**
+ * The executables on this node, by digest: the running one, and those in a directory. Indexes are
+ * kept only in memory, because building them again also verifies the files.
+ */
+import { mkdir, open, readdir, rename, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { syncPath } from '../base/durable-file.ts'
+import { SwarmError } from '../base/errors.ts'
+import { SerialQueue } from '../base/serial-queue.ts'
+import { asStorageError } from '../base/storage-error.ts'
+import { PlainFile } from '../image/chunks/plain-file.ts'
+import type { LayerTarget } from '../image/chunks/transfer/layer-exchange.ts'
+import { digestHex, isDigest } from '../image/oci/digest.ts'
+import type { Digest } from '../image/oci/digest.ts'
+import { DiskReserve } from '../image/storage/disk-reserve.ts'
+import type { LayerSource } from '../image/unpack/layer-unpacker.ts'
+
+export class ExecutableFiles implements LayerTarget {
+  readonly reserve: DiskReserve
+  /** The digest of the running executable. Undefined in a checkout or an npm install. */
+  readonly running: Digest | undefined
+  readonly #runningFile: PlainFile | undefined
+  readonly #directory: string
+  readonly #stored = new Map<Digest, PlainFile>()
+  readonly #writes = new SerialQueue()
+
+  private constructor(directory: string, running: PlainFile | undefined) {
+    this.#directory = directory
+    this.#runningFile = running
+    this.running = running?.digest
+    this.reserve = new DiskReserve(directory)
+  }
+
+  /** Indexes every file, and deletes those that are damaged or unfinished. */
+  static async open(directory: string, runningPath: string | undefined): Promise<ExecutableFiles> {
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    const running = runningPath === undefined ? undefined : await PlainFile.open(runningPath)
+    const files = new ExecutableFiles(directory, running)
+    for (const name of await readdir(directory)) {
+      const path = join(directory, name)
+      const file = isDigest(`sha256:${name}`) ? await PlainFile.open(path) : undefined
+      if (file?.digest === `sha256:${name}`) files.#stored.set(file.digest, file)
+      else await rm(path, { recursive: true, force: true })
+    }
+    return files
+  }
+
+  /** The digests of the files in the directory. */
+  stored(): readonly Digest[] {
+    return [...this.#stored.keys()]
+  }
+
+  indexedLayers(): readonly Digest[] {
+    return [...new Set([...(this.running === undefined ? [] : [this.running]), ...this.stored()])]
+  }
+
+  has(digest: Digest): boolean {
+    return digest === this.running || this.#stored.has(digest)
+  }
+
+  pathOf(digest: Digest): string {
+    return join(this.#directory, digestHex(digest))
+  }
+
+  open(digest: Digest): Promise<PlainFile> {
+    const file = digest === this.running ? this.#runningFile : this.#stored.get(digest)
+    if (file !== undefined) return Promise.resolve(file)
+    return Promise.reject(new SwarmError('NOT_FOUND', `executable ${digest} is not on this node`))
+  }
+
+  /** @throws INVALID_ARGUMENT if the content does not match its digest; STORAGE_FULL */
+  ensure(source: LayerSource, signal?: AbortSignal): Promise<void> {
+    return this.#writes.run(async () => {
+      if (this.has(source.diffId)) return
+      const path = this.pathOf(source.diffId)
+      const temporary = `${path}.new`
+      try {
+        const content = writeThrough(temporary, this.reserve.meter(source.read()), signal)
+        const file = await PlainFile.fromContent(path, content)
+        if (file.digest !== source.diffId) {
+          const message = `executable ${source.diffId}: the content does not match the digest`
+          throw new SwarmError('INVALID_ARGUMENT', message)
+        }
+        await rename(temporary, path)
+        await syncPath(this.#directory)
+        this.#stored.set(file.digest, file)
+      } catch (error) {
+        await rm(temporary, { force: true })
+        throw asStorageError('release', error)
+      }
+    })
+  }
+
+  remove(digest: Digest): Promise<void> {
+    return this.#writes.run(async () => {
+      this.#stored.delete(digest)
+      await rm(this.pathOf(digest), { force: true })
+    })
+  }
+}
+
+/**
+ * Writes `content` to a new executable file, and syncs it at the end.
+ * @yields each piece once it is written
+ */
+async function* writeThrough(
+  path: string,
+  content: AsyncIterable<Uint8Array>,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<Uint8Array, void> {
+  await using file = await open(path, 'w', 0o755)
+  for await (const bytes of content) {
+    signal?.throwIfAborted()
+    await file.writeFile(bytes)
+    yield bytes
+  }
+  await file.sync()
+}
