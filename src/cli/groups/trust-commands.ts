@@ -1,7 +1,7 @@
 import type { Group } from '../parser/entry.ts'
 
 export const trust: Group = {
-  short: 'Sign and verify images',
+  short: 'Sign and verify images and releases',
   entries: {
     export: {
       short: 'Write the repository to a directory',
@@ -41,11 +41,11 @@ export const trust: Group = {
       load: async () => (await import('../commands/trust/transfer.ts')).reset,
     },
     revoke: {
-      short: 'Permanently refuse one or more images',
+      short: 'Permanently refuse images, releases or bundles',
       load: async () => (await import('../commands/trust/sign.ts')).revoke,
     },
     rm: {
-      short: 'Remove the signatures of one or more tags',
+      short: 'Remove the signatures of tags, releases or bundles',
       aliases: ['remove'],
       load: async () => (await import('../commands/trust/sign.ts')).remove,
     },
@@ -54,11 +54,11 @@ export const trust: Group = {
       load: async () => (await import('../commands/trust/rotate.ts')).rotate,
     },
     sign: {
-      short: 'Sign one or more images',
+      short: 'Sign images or a release of Skein',
       load: async () => (await import('../commands/trust/sign.ts')).sign,
     },
     verify: {
-      short: 'Check the signatures of one or more images',
+      short: 'Check the signatures of images or a release',
       load: async () => (await import('../commands/trust/show.ts')).verify,
     },
   },
