@@ -3,7 +3,9 @@ import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
 import { expel } from '../../../cluster/roles/revocation.ts'
 import type { ImageStore } from '../../../image/image-store.ts'
+import { parsePlatform } from '../../../image/oci/platform.ts'
 import { load, rejectionOf } from '../../../image/testing/store-helpers.ts'
+import { archiveOf } from '../../../image/testing/wasm-images.ts'
 import { IMAGE_NAMES_MAX, imageNameId } from '../../../store/tables/image-names.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { ImageTestCluster, buildImageArchive } from '../../testing/image-test-cluster.ts'
@@ -249,4 +251,19 @@ test('names beyond the limit are rejected before anything is loaded', async (t) 
   ])
   await m1.remove('image:7')
   t.deepEqual(await load(m1, buildImageArchive('more', 'more:1')), ['Loaded image: more:1'])
+})
+
+test('a name lists the platforms that a later load adds to its index', async (t) => {
+  await using cluster = await ImageTestCluster.create(2)
+  const m1 = await cluster.node('m1')
+  for (const count of [1, 2]) {
+    const archive = archiveOf('web:1', (layout) => {
+      const platforms = ['linux/amd64', 'linux/arm64'].map(parsePlatform)
+      const images = platforms.map((platform) => ({ ...layout.image([], { platform }), platform }))
+      for (const { digest } of images.slice(count)) layout.drop(digest)
+      return layout.index(images)
+    })
+    await load(m1, archive)
+    t.is((await m1.resolve('web:1'))?.platforms.length, count)
+  }
 })

@@ -210,9 +210,11 @@ export class SwarmImageNames implements SwarmNames {
     for (const [name, { digest, generation }] of images.assignedTags()) {
       const existing = published.get(name)
       published.delete(name)
-      if (existing?.digest === digest && existing.generation === generation) continue
       if (existing === undefined && capacity-- <= 0) continue
       const platforms = await images.platformsOf(digest)
+      const isSame = existing?.digest === digest && existing.generation === generation
+      // A later load or bundle may add platforms to the same index.
+      if (isSame && platforms.length <= existing.platforms.length) continue
       const id = imageNameId(nodeId, name)
       const object = { id, name, nodeId, digest, platforms, generation }
       const table = 'imageNames'
