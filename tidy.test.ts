@@ -40,6 +40,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'image/ports.ts',
     'image/endpoint/ports.ts',
     'image/oci/digest.ts',
+    'image/packs/ports.ts',
     'image/oci/reference.ts',
     'trust',
     'policy',
@@ -84,6 +85,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   compose: ['base', 'formats', 'store/specs'],
   client: ['base', 'store/specs', 'api'],
   stack: ['base', 'formats', 'store/specs', 'api', 'compose', 'client'],
+  bundle: ['base', 'formats', 'image', 'client'],
   builder: [
     'base',
     'formats/wasm-platform.ts',

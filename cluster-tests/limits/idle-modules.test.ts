@@ -61,6 +61,7 @@ const LOADED_ON_DEMAND = [
   'src/daemon/adapters/admission/task-checks.ts',
   'src/daemon/doctor/',
   'src/image/oci/cosign-signature.ts',
+  'src/image/packs/',
   'src/image/registry/transport/http-transport.ts',
   'src/image/signatures/',
   'src/monitoring/alerts/',

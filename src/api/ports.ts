@@ -13,6 +13,7 @@ import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
 import type { EventLog } from '../base/event-log.ts'
+import type { ImagePacks } from '../image/packs/ports.ts'
 import type { ImageCommands, Images, RegistryImages, ImagePullPolicy } from '../image/ports.ts'
 import type { Refusals } from '../policy/refusals.ts'
 import type { Requester } from '../identity/requester.ts'
@@ -284,6 +285,8 @@ export interface ApiComponents {
   readonly volumeFiles?: VolumeFiles
   /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
+  /** If omitted, images cannot be put into bundles or taken from them. */
+  readonly imagePacks?: () => Promise<ImagePacks>
   /** If omitted, `build` returns 501 and the build cache is empty. */
   readonly builder?: Builder
   /** If omitted, posting a stack file returns 501. */

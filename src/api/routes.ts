@@ -117,6 +117,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./images/prefetch.ts')).prefetchRoutes,
   },
   {
+    areas: ['skein/packs'],
+    load: async () => (await import('./images/pack-routes.ts')).packRoutes,
+  },
+  {
     areas: ['auth', 'images'],
     load: async () => (await import('./images/pull-push-routes.ts')).registryRoutes,
   },

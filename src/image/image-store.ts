@@ -36,6 +36,8 @@ import { LayerStore } from './storage/layer-store.ts'
 import { LocalImages } from './storage/local-images.ts'
 import type { ImageStorage } from './storage/local-images.ts'
 import { NameLookup } from './name-lookup.ts'
+import type { PackComponents } from './packs/image-packs.ts'
+import type { ImagePacks } from './packs/ports.ts'
 import { PeerTransfer } from './peers/peer-transfer.ts'
 import { availablePlatforms } from './peers/peer-server.ts'
 import { hostPlatform, parsePlatform } from './oci/platform.ts'
@@ -107,6 +109,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly commands: LocalImageCommands
   /** Serves this node's images as a registry. */
   readonly endpoint: ImageEndpoint
+  /** Exports and imports the images of bundles. */
+  readonly packs: Lazy<ImagePacks>
   readonly pullPolicy: PullPolicy
   readonly fetches: PeerTransfer['fetches'] | undefined
   readonly #log: Logger
@@ -151,13 +155,14 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const base = { clock, log, events: this.#events, local, peers, random: components.random }
     this.#retention = new Retention({ ...base, tags: parts.tags, wanted, directory })
     const common = { ...base, parts, lock: this.#lock, retention: this.#retention }
-    this.#collector = new ImageCollector({
+    const collector = new ImageCollector({
       ...common,
       access,
       partialLayers: transfer?.exchange,
       unfinished: opened.unfinished,
       onCollection: () => this.#preparer.clearCache(),
     })
+    this.#collector = collector
     this.pullPolicy = new PullPolicy({ tags: parts.tags, rules }, { registries, isOffline })
     this.fetches = transfer?.fetches
     const sources = {
@@ -168,10 +173,11 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       registries: this.#registries,
       policy: this.pullPolicy,
     }
-    this.#preparer = new ImagePreparer({ ...sources, collector: this.#collector })
+    this.#preparer = new ImagePreparer({ ...sources, collector })
     this.#signatures = lazySignatureFinder(sources)
     const shared = this.#commandComponents(common, transfer)
     this.commands = new LocalImageCommands(shared)
+    this.packs = lazyPacks({ ...shared, images: this, collector, transfer, directory })
     this.endpoint = new ImageEndpoint({
       ...shared,
       ...opened,
@@ -445,6 +451,13 @@ function lazySignatureFinder(components: FinderComponents): Lazy<SignatureFinder
   return new Lazy(async () => {
     const loaded = await import('./signatures/signature-finder.ts')
     return new loaded.SignatureFinder(components)
+  })
+}
+
+function lazyPacks(components: PackComponents): Lazy<ImagePacks> {
+  return new Lazy(async () => {
+    const loaded = await import('./packs/image-packs.ts')
+    return new loaded.LocalImagePacks(components)
   })
 }
 

@@ -110,6 +110,7 @@ function buildApiComponents({ options, base }: Startup, node: NodeComponents): A
     volumes,
     registries: images,
     imageCommands: images.commands,
+    imagePacks: () => images.packs.get(),
     dataDirectory: options.dataDirectory,
     describe: nodeDescriber(options, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },

@@ -15,6 +15,7 @@ import { deadline } from '../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import type { Digest } from '../oci/digest.ts'
 import type { ImagePeers } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import { bodyDecoder } from './peer-body.ts'
@@ -115,6 +116,36 @@ export async function locateHolders(
     nodeIds: [...new Set([...linkedPeers(components, options.excluded), ...located])],
     failures,
   }
+}
+
+/**
+ * Whether a responding node has the whole document, blob or layer.
+ * @throws ABORTED
+ */
+export async function isOnPeer(
+  components: SearchComponents,
+  digest: Digest,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { clock, log, peers } = components
+  const ask = async (nodeId: string): Promise<boolean> => {
+    using limit = deadline(clock, LOCATE_TIMEOUT_MS, `node ${nodeId}`, signal)
+    try {
+      const options = { signal: limit.signal }
+      const body = await peers.request(nodeId, SEARCH_METHODS.has, { digest }, options)
+      return decodeSearchBody('hasResponse', body)
+    } catch (error) {
+      if (signal.aborted) throw abortError('image', signal)
+      log.debug({ peer: nodeId, err: errorText(error) }, 'image search failed')
+      return false
+    }
+  }
+  const askAll = async (nodeIds: readonly string[]): Promise<boolean> =>
+    (await Promise.all(nodeIds.map(ask))).includes(true)
+  const linked = linkedPeers(components)
+  if (await askAll(linked)) return true
+  const options = { excluded: new Set(linked), signal }
+  return await askAll((await locateHolders(components, { digest }, options)).nodeIds)
 }
 
 async function askHub(

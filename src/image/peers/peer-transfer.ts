@@ -6,6 +6,7 @@ import { DiskReserve } from '../storage/disk-reserve.ts'
 import { ActiveFetches } from './active-fetches.ts'
 import { FetchGuard } from './fetch-guard.ts'
 import type { GuardComponents } from './fetch-guard.ts'
+import { isOnPeer } from './holder-search.ts'
 import { serveSearches } from './holder-search-server.ts'
 import { estimateTransferCosts } from './image-costs.ts'
 import { serveProximityQueries } from './links.ts'
@@ -42,6 +43,10 @@ export class PeerTransfer {
   ): ReturnType<typeof estimateTransferCosts> {
     const { clock, peers } = this.#components
     return estimateTransferCosts({ clock, peers, exchange: this.exchange }, layers, options)
+  }
+
+  isOnPeer(digest: Digest, signal: AbortSignal): Promise<boolean> {
+    return isOnPeer(this.#components, digest, signal)
   }
 
   /** Starts serving peer requests. */

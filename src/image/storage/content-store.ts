@@ -88,7 +88,7 @@ export class ContentStore {
     for (const name of await readdir(store.#blobsDirectory)) {
       const digest = digestFromHex(name)
       if (!isDigest(digest)) continue
-      store.#sizes.set(digest, (await stat(store.#path(digest))).size)
+      store.#sizes.set(digest, (await stat(store.pathOf(digest))).size)
     }
     return store
   }
@@ -118,7 +118,7 @@ export class ContentStore {
       yield* this.#layers.tar(digest, offset)
       return
     }
-    const stream = createReadStream(this.#path(digest), {
+    const stream = createReadStream(this.pathOf(digest), {
       start: offset,
       highWaterMark: READ_BYTES,
     })
@@ -141,7 +141,7 @@ export class ContentStore {
     }
     let bytes: Uint8Array
     try {
-      bytes = await readFile(this.#path(digest))
+      bytes = await readFile(this.pathOf(digest))
     } catch (error) {
       throw this.#readError(digest, error)
     }
@@ -240,7 +240,7 @@ export class ContentStore {
     const { digest, sizeBytes } = blob
     try {
       await blob.sync()
-      await rename(blob.path, this.#path(digest))
+      await rename(blob.path, this.pathOf(digest))
       await syncPath(this.#blobsDirectory)
     } catch (error) {
       await blob.discard()
@@ -253,10 +253,10 @@ export class ContentStore {
   /** Deletes a blob. Idempotent. */
   async delete(digest: Digest): Promise<void> {
     this.#sizes.delete(digest)
-    await rm(this.#path(digest), { force: true })
+    await rm(this.pathOf(digest), { force: true })
   }
 
-  #path(digest: Digest): string {
+  pathOf(digest: Digest): string {
     return `${this.#blobsDirectory}/${digestHex(digest)}`
   }
 

@@ -117,7 +117,8 @@ export class LayerExchange {
   /** Deletes the partial layers that are no longer needed. */
   async collect(isNeeded: (diffId: Digest) => boolean): Promise<void> {
     for (const name of await listDirectory(this.#directory)) {
-      const diffId = digestFromHex(name)
+      // An import keeps its partial layers here too, with an extension.
+      const diffId = digestFromHex(name.replace(/\..*/, ''))
       if (this.#partialLayers.has(diffId) || isNeeded(diffId)) continue
       await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
     }
