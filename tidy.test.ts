@@ -29,7 +29,6 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   policy: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'image/oci', 'trust'],
   network: ['base', 'host', 'store', 'policy'],
   runtime: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'network/local/local-network.ts'],
-  volumes: ['base', 'formats', 'host', 'identity', 'store', 'runtime'],
   agent: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'runtime'],
   control: ['base', 'formats', 'store', 'policy/network', 'policy/workload.ts'],
   api: [
@@ -48,6 +47,17 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'runtime/standalone-container.ts',
     'runtime/operations/process-session.ts',
     'control',
+  ],
+  volumes: [
+    'base',
+    'formats',
+    'host',
+    'identity',
+    'store',
+    'mesh/ports.ts',
+    'image',
+    'runtime',
+    'api/volumes/copy-ports.ts',
   ],
   cluster: [
     'raft',

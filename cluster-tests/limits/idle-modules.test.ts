@@ -46,6 +46,7 @@ const LOADED_ON_DEMAND = [
   'src/release/release-store.ts',
   'src/release/trial-monitor.ts',
   'src/api/volumes/',
+  'src/volumes/copies/',
   'src/builder/node-builder.ts',
   // The CLI's entry point, which also starts the daemon, always loads `client/connection.ts`.
   'src/client/node-changes.ts',

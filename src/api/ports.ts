@@ -35,6 +35,7 @@ import type { LogOptions, LogRecord } from './services/log-ports.ts'
 import type { Tracer } from './services/trace-ports.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
 import type { ContainerInspector } from './containers/inspector-ports.ts'
+import type { VolumeCopier } from './volumes/copy-ports.ts'
 import type { SwarmStatus } from './swarm-status.ts'
 
 export type { SwarmStatus, TpmStatus } from './swarm-status.ts'
@@ -283,6 +284,7 @@ export interface ApiComponents {
   readonly volumes: NodeVolumes
   /** If omitted, volumes cannot be backed up. */
   readonly volumeFiles?: VolumeFiles
+  readonly volumeCopier?: VolumeCopier
   /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
   /** If omitted, images cannot be put into bundles or taken from them. */

@@ -154,6 +154,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     areas: ['skein/volumes'],
     load: async () => (await import('./volumes/archive-routes.ts')).volumeFileRoutes,
   },
+  {
+    areas: ['skein/volumes'],
+    load: async () => (await import('./volumes/copy-routes.ts')).volumeCopyRoutes,
+  },
   ...CONTAINER_ROUTES,
   {
     areas: ['containers'],

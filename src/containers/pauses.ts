@@ -1,6 +1,6 @@
 /**
  * Tracks why a container is paused: because a user paused it, because backups are reading its
- * volumes, or both. It resumes only when no reason is left. A commit counts as a backup.
+ * volumes, or both. It resumes only when no reason is left. Commits and copies count as backups.
  *
  * While backups are the only reason, the container's directory holds a marker file, which is
  * written before the container is frozen and removed after it is thawed. When the daemon starts, it
@@ -149,6 +149,6 @@ function markerPath(directory: string): string {
 
 function pausedForBackupError(directory: string): SwarmError {
   const reason =
-    'a commit or a volume backup has paused it; it resumes when that is done or cancelled'
+    'a commit or a volume backup or copy has paused it; it resumes when that is done or cancelled'
   return new SwarmError('FAILED_PRECONDITION', `container ${basename(directory)}: ${reason}`)
 }

@@ -5,14 +5,12 @@
  * a slow link cannot hold up a service. The copy is an unlinked file, so it does not outlive this
  * process.
  */
-import { open, rm, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { join } from 'node:path'
 import { mountedStorageError } from '../volumes/volume-store.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
-import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
-import { isUp } from '../api/containers/container-filters.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
+import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
 import { isExternalVolume } from '../store/specs/local-volume.ts'
@@ -21,10 +19,11 @@ import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { packPath } from './tar-out.ts'
+import { VolumePauses } from './volume-pauses.ts'
+import type { VolumePauseComponents } from './volume-pauses.ts'
 
-interface VolumeFilesComponents {
-  readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'spaceUsedBy' | 'replace'>
-  readonly containers: Pick<NodeContainers, 'list'>
+interface VolumeFilesComponents extends VolumePauseComponents {
+  readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'spaceUsedBy' | 'replace' | 'copies'>
   readonly operations: Pick<
     NodeContainerOperations,
     'pauseTemporarily' | 'isFrozen' | 'isPausedByUser'
@@ -35,20 +34,23 @@ interface VolumeFilesComponents {
 export class NodeVolumeFiles implements VolumeFiles {
   readonly #components: VolumeFilesComponents
   readonly #dataDirectory: string
+  readonly #pauses: VolumePauses
 
   constructor(components: VolumeFilesComponents, dataDirectory: string) {
     this.#components = components
     this.#dataDirectory = dataDirectory
+    this.#pauses = new VolumePauses(components, 'backup')
   }
 
   async read(
     name: string,
     { pause, signal }: Parameters<VolumeFiles['read']>[1],
   ): Promise<AsyncIterable<Uint8Array>> {
+    await this.#components.volumes.copies.beforeRead(name)
     const volume = await this.#components.volumes.find(name)
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
     if (isExternalVolume(volume.options)) throw mountedStorageError(name)
-    const users = pause ? await this.#runningContainersUsing(name) : []
+    const users = pause ? await this.#pauses.runningUsers([name]) : []
     const files = packVolume(volume)
     const { operations } = this.#components
     const paused = await Promise.all(users.map((container) => operations.isPausedByUser(container)))
@@ -63,19 +65,6 @@ export class NodeVolumeFiles implements VolumeFiles {
     )
   }
 
-  async #runningContainersUsing(name: string): Promise<readonly NodeContainer[]> {
-    const { volumes, containers } = this.#components
-    const users = (await volumes.users())(name)
-    return containers
-      .list()
-      .filter(
-        (container) =>
-          isUp(container) &&
-          container.local?.status !== 'restarting' &&
-          users.includes(container.task.id),
-      )
-  }
-
   async #copyWhilePaused(
     volume: Volume,
     { files, signal }: { readonly files: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
@@ -88,38 +77,16 @@ export class NodeVolumeFiles implements VolumeFiles {
     }
     const copy = await openUnlinkedFile(this.#dataDirectory)
     try {
-      await using pauses = new AsyncDisposableStack()
-      const users = await this.#runningContainersUsing(volume.name)
-      for (const container of users)
-        pauses.use(await this.#components.operations.pauseTemporarily(container))
-      for await (const chunk of files) {
-        signal.throwIfAborted()
-        await copy.writeFile(chunk)
-      }
-      await this.#assertStillPaused(volume.name, users)
+      await this.#pauses.whilePaused([volume.name], async () => {
+        for await (const chunk of files) {
+          signal.throwIfAborted()
+          await copy.writeFile(chunk)
+        }
+      })
       return readBack(copy)
     } catch (error) {
       await copy.close()
       throw error
-    }
-  }
-
-  /**
-   * Checks that every container using the volume stayed paused during the copy. That can fail
-   * because `stop` and `kill` resume a paused container, and a new container starts unpaused.
-   * @throws ABORTED
-   */
-  async #assertStillPaused(name: string, paused: readonly NodeContainer[]): Promise<void> {
-    const pausedPids = new Set(paused.map(pidOf))
-    for (const container of [...paused, ...(await this.#runningContainersUsing(name))]) {
-      if (
-        pausedPids.has(pidOf(container)) &&
-        (await this.#components.operations.isFrozen(container))
-      )
-        continue
-      const problem = `container ${container.name} started or stopped during the backup`
-      const message = `volume ${name}: ${problem}, so the copy may be inconsistent; try again`
-      throw new SwarmError('ABORTED', message)
     }
   }
 }
@@ -151,17 +118,6 @@ async function inodeOf(directory: string): Promise<number | undefined> {
     if (hasErrno(error, 'ENOENT')) return undefined
     throw error
   }
-}
-
-function pidOf({ task }: NodeContainer): number | undefined {
-  return task.status.container?.pid
-}
-
-async function openUnlinkedFile(directory: string): Promise<FileHandle> {
-  const path = join(directory, `.volume-${process.pid}-${Math.trunc(performance.now() * 1e3)}`)
-  const file = await open(path, 'wx+', 0o600)
-  await rm(path)
-  return file
 }
 
 async function* readBack(file: FileHandle): AsyncGenerator<Uint8Array> {

@@ -9,6 +9,10 @@ import koffi from 'koffi'
 const S_IFCHR = 0o020000
 const S_IFBLK = 0o060000
 const S_IFIFO = 0o010000
+const SEEK_DATA = 3
+const AT_FDCWD = -100
+const AT_SYMLINK_NOFOLLOW = 0x100
+const NANOSECONDS = 1_000_000_000n
 
 const libc = koffi.load(null)
 const chrootCall = libc.func('int chroot(const void *path)')
@@ -20,6 +24,10 @@ const getXattrCall = libc.func(
   'intptr_t lgetxattr(const void *path, const void *name, void *value, size_t size)',
 )
 const listXattrCall = libc.func('intptr_t llistxattr(const void *path, void *names, size_t size)')
+const seekCall = libc.func('int64_t lseek(int descriptor, int64_t offset, int whence)')
+const setTimesCall = libc.func(
+  'int utimensat(int directory, const void *path, const void *times, int flags)',
+)
 const syncCall = libc.func('int syncfs(int descriptor)')
 
 /** An operating system error with the same shape as Node's. */
@@ -102,6 +110,22 @@ function callWithBuffer(
   if (length < 0) check(-1, name)
   // The first size is only an upper bound: overlayfs counts the attributes that it then hides.
   return buffer.subarray(0, length)
+}
+
+/** Sets a file's access and modification times to the nanosecond. Does not follow links. */
+export function setModifiedTime(path: Uint8Array, timeNs: bigint): void {
+  const fraction = ((timeNs % NANOSECONDS) + NANOSECONDS) % NANOSECONDS
+  const time = [(timeNs - fraction) / NANOSECONDS, fraction]
+  const times = BigInt64Array.from([...time, ...time])
+  check(setTimesCall(AT_FDCWD, cString(path), times, AT_SYMLINK_NOFOLLOW), 'utimensat')
+}
+
+/** Skips a hole in a sparse file. Returns undefined if there is no data from `offset` on. */
+export function nextDataOffset(descriptor: number, offset: number): number | undefined {
+  const result = Number(seekCall(descriptor, offset, SEEK_DATA))
+  if (result >= 0) return result
+  if (koffi.errno() !== constants.errno.ENXIO) check(-1, 'lseek')
+  return undefined
 }
 
 /** Flushes the whole file system that holds `descriptor`. */

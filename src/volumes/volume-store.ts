@@ -7,6 +7,7 @@
  *   volumes/.users/TASK      the volumes that a task uses
  *   volumes/.removed/…       files that are being deleted
  *   volumes/.restored/…      files that are being restored
+ *   volumes/.copies/…        see `copy-state.ts`
  * ```
  *
  * A restore moves the old files to `.removed` and then moves the new ones into place. If it is
@@ -48,6 +49,7 @@ import type { MountSpec } from '../store/specs/spec.ts'
 import { hasErrno, readJsonFile } from '../base/json-file.ts'
 import type { EventSink } from '../base/event-log.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
+import { CopyState } from './copy-state.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
 
@@ -84,6 +86,7 @@ interface Components {
 }
 
 export class VolumeStore implements NodeVolumes {
+  readonly copies: CopyState
   readonly #clock: Clock
   readonly #log: Logger
   readonly #mounter: VolumeMounter
@@ -104,6 +107,7 @@ export class VolumeStore implements NodeVolumes {
     this.#mounter = mounter
     this.#root = root
     this.#users = new VolumeUsers(join(root, '.users'), dataDirectory)
+    this.copies = new CopyState(root, (name, labels) => this.#createVolume(name, { labels }))
   }
 
   /**
@@ -118,6 +122,7 @@ export class VolumeStore implements NodeVolumes {
     for (const name of ['.removed', '.restored']) {
       await rm(join(root, name), { recursive: true, force: true })
     }
+    await store.copies.recover(components.log)
     await store.unmountUnused()
     return store
   }
@@ -157,7 +162,9 @@ export class VolumeStore implements NodeVolumes {
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       if (isExternalVolume(volume.options)) await this.#mounter.unmount(volume)
+      await this.copies.beforeWrite(name)
       await this.#delete(volume)
+      await this.copies.forget(name)
     })
     this.#emit('destroy', name)
   }
@@ -170,8 +177,9 @@ export class VolumeStore implements NodeVolumes {
   async replace(name: string, fill: (directory: string) => Promise<void>): Promise<void> {
     assertName(name)
     await this.#queues.run(name, async () => {
+      await this.copies.beforeRead(name)
       const existing = await this.find(name)
-      if (existing !== undefined) await this.#assertReplaceable(existing)
+      if (existing !== undefined) await this.assertReplaceable(existing)
       // Files left by an earlier removal must not be mistaken for this volume's old files.
       await removeDurably(this.#removedPath(name))
       const staging = join(this.#root, '.restored', name)
@@ -180,6 +188,7 @@ export class VolumeStore implements NodeVolumes {
         await mkdir(staging, { mode: 0o755 })
         await fill(staging)
         await syncFileSystems([this.#root])
+        await this.copies.beforeWrite(name)
         if (existing === undefined) await this.#createVolume(name, {}, staging)
         else await this.#swap(existing, staging)
       } finally {
@@ -191,7 +200,7 @@ export class VolumeStore implements NodeVolumes {
 
   async #swap(volume: Volume, staging: string): Promise<void> {
     // A container may have started while the archive was unpacked.
-    await this.#assertReplaceable(volume)
+    await this.assertReplaceable(volume)
     await this.#discardFiles(volume, () => renameDurably(staging, volume.mountpoint))
   }
 
@@ -204,7 +213,8 @@ export class VolumeStore implements NodeVolumes {
     this.#log.warn({ volume: name }, 'a restore was interrupted; the volume keeps its old files')
   }
 
-  async #assertReplaceable({ name, options }: Volume): Promise<void> {
+  /** @throws FAILED_PRECONDITION if a container needs the volume, or it mounts other storage */
+  async assertReplaceable({ name, options }: Volume): Promise<void> {
     if (isExternalVolume(options)) throw mountedStorageError(name)
     if (!(await this.#users.activeVolumes()).has(name)) return
     const users = (await this.#users.buildLookup())(name).join(', ')
@@ -212,6 +222,19 @@ export class VolumeStore implements NodeVolumes {
       `volume ${name} is in use - [${users}]; ` +
       'stop its containers or scale its service to 0 first'
     throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+
+  /** Runs `work` while no container can prepare the volumes, and nothing else can change them. */
+  exclusively<T>(names: readonly string[], work: () => Promise<T>): Promise<T> {
+    const [first, ...rest] = names.toSorted()
+    return first === undefined
+      ? work()
+      : this.#queues.run(first, () => this.exclusively(rest, work))
+  }
+
+  /** Returns the names of the volumes that containers currently need. */
+  activeVolumes(): Promise<ReadonlySet<string>> {
+    return this.#users.activeVolumes()
   }
 
   users(): Promise<(name: string) => readonly string[]> {
@@ -244,6 +267,7 @@ export class VolumeStore implements NodeVolumes {
     for (const { Source: name = '', VolumeOptions: volumeOptions = {} } of mounts) {
       await this.#queues.run(name, async () => {
         const volume = await this.#findOrCreateForTask(name, volumeOptions)
+        await this.copies.beforeWrite(name)
         if (!isExternalVolume(volume.options)) return
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
       })
@@ -376,16 +400,18 @@ export class VolumeStore implements NodeVolumes {
   /** Returns undefined if the volume no longer exists. */
   async #read(name: string): Promise<Volume | undefined> {
     const mountpoint = this.#path(name)
+    const marker = await this.copies.marker(name)
+    const copy = marker && { copy: { nodeId: marker.nodeId, copiedAt: marker.copiedAt } }
     // The cast is safe because only this module writes the file.
     const record = (await readJsonFile(this.#recordPath(name))) as VolumeRecord | undefined
     if (record !== undefined) {
       const { sealedOptions: sealed, ...fields } = record
       const options = sealed === undefined ? {} : { options: await this.#decryptOptions(sealed) }
-      return { name, mountpoint, ...fields, ...options }
+      return { name, mountpoint, ...fields, ...options, ...copy }
     }
     try {
       const { birthtimeMs } = await stat(mountpoint)
-      return { name, mountpoint, createdAt: wallTimeText(birthtimeMs) }
+      return { name, mountpoint, createdAt: wallTimeText(birthtimeMs), ...copy }
     } catch (error) {
       if (hasErrno(error, 'ENOENT')) return undefined
       throw error

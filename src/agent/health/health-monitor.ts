@@ -145,6 +145,8 @@ async function runHealthChecks(
     const run = await runNextCheck(components, { task, check, last }, signal)
     if (signal.aborted || run === undefined) return undefined
     last = run.result
+    // The container was paused while the check was running, so the failure says nothing about it.
+    if (last.exitCode !== 0 && (await components.runtimes.isFrozen(task.directory))) continue
     const status = state.onResult(last.exitCode === 0, run.begunMs)
     await recorder.add(toLogEntry(clock, run), state.failures)
     if (status === before) continue

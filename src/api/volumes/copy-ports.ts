@@ -22,6 +22,7 @@ export interface CopyRequest {
 export interface CopyProgress {
   readonly phase: 'snapshot' | 'transfer' | 'install'
   readonly doneBytes: number
+  /** 0 if it is not known. */
   readonly totalBytes: number
 }
 
@@ -31,13 +32,15 @@ export interface CopyResult {
   readonly sizeBytes: number
   readonly sentBytes: number
   readonly pausedMs: number
+  /** Number of device files, which are not copied. */
+  readonly skippedFiles: number
   /** The new names of the volumes that were kept at the destination. */
   readonly keptAs: readonly string[]
 }
 
 export interface VolumeCopier {
   /**
-   * Repeating a request that failed or was aborted resumes its transfer.
+   * Makes one attempt. Repeating a request that failed or was aborted resumes its transfer.
    * @throws NOT_FOUND, ALREADY_EXISTS, FAILED_PRECONDITION, UNAVAILABLE, STORAGE_FULL, ABORTED
    */
   copy(

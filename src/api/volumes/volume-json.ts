@@ -2,7 +2,8 @@
 import { LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 
-export function volumeJson({ name, createdAt, mountpoint, labels, options }: Volume): object {
+export function volumeJson(volume: Volume): object {
+  const { name, createdAt, mountpoint, labels, options, copy } = volume
   return {
     CreatedAt: createdAt.replace(/\.\d+/, ''),
     Driver: LOCAL_DRIVER,
@@ -11,6 +12,7 @@ export function volumeJson({ name, createdAt, mountpoint, labels, options }: Vol
     Name: name,
     Options: options ?? null,
     Scope: 'local',
+    ...(copy && { Status: { CopyOfNode: copy.nodeId, CopiedAt: copy.copiedAt } }),
   }
 }
 

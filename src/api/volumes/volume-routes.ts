@@ -99,6 +99,8 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   const needed = neededByUpdates(components)
   const selected = (await volumes.list()).filter((volume) => {
     const { name, labels = {}, createdAt } = volume
+    // A copy is unused by design, and may be all that is left of a lost node's data.
+    if (volume.copy !== undefined) return false
     const isCandidate = includesNamed || labels[ANONYMOUS_LABEL] !== undefined
     const isFree = isStoredLocally(volume) && users(name).length === 0 && !needed.has(name)
     return isCandidate && isFree && isSelected({ labels, createdAt })

@@ -2,7 +2,7 @@
 import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
-import { byName, labelsText, sizeText } from '../output/human.ts'
+import { agoText, byName, labelsText, sizeText } from '../output/human.ts'
 import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
@@ -59,23 +59,26 @@ export const list: Command = {
     const volumes = await new SwarmApi(context.client).volumes(filterQuery(parseFilters(args)))
     const rows = volumes
       .toSorted((a, b) => byName(a.Name, b.Name))
-      .map(({ Name, Driver, Scope, Mountpoint, Labels }) => {
-        return { Name, Driver, Scope, Mountpoint, Labels: labelsText(Labels) }
+      .map(({ Name, Driver, Scope, Mountpoint, Labels, Status }) => {
+        const time = Status?.CopiedAt
+        const copy = time !== undefined && { Status: `copy, made ${agoText(time, context.now())}` }
+        return { Name, Driver, Scope, Mountpoint, Labels: labelsText(Labels), ...copy }
       })
+    const hasCopies = rows.some((row) => 'Status' in row)
     const unavailableFields = {
       Links: 'N/A',
       Size: 'N/A',
-      Status: 'N/A',
       Availability: 'N/A',
       Group: 'N/A',
     }
     await printRows(context, rows, {
       args,
-      extraFields: rows.map(() => unavailableFields),
+      extraFields: rows.map(({ Status = 'N/A' }) => ({ ...unavailableFields, Status })),
       identifier: 'Name',
       columns: [
         ['DRIVER', 'Driver'],
         ['VOLUME NAME', 'Name'],
+        ...(hasCopies ? [['STATUS', 'Status'] as const] : []),
       ],
     })
     return 0

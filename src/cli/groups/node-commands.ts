@@ -110,6 +110,11 @@ export const volume: Group = {
       short: 'Back up a volume to a tar archive',
       load: async () => (await import('../commands/volume-files.ts')).backup,
     },
+    copy: {
+      short: 'Copy a volume to another node',
+      aliases: ['cp'],
+      load: async () => (await import('../commands/volume-copy.ts')).copy,
+    },
     create: {
       short: 'Create a volume on this node',
       load: async () => (await import('../commands/volume.ts')).create,

@@ -29,6 +29,9 @@ export function isDestructive(path: string, args: Arguments): boolean {
     case 'skein stack deploy':
     case 'skein stack up':
       return args.flag('prune')
+    case 'skein volume copy':
+    case 'skein volume cp':
+      return args.flag('overwrite')
     default:
       return isDestructiveVerb(path.split(' ').at(-1) ?? '')
   }

@@ -29,13 +29,20 @@ import { openSurvey } from './survey.ts'
 import { nodeDescriber } from './swarm.ts'
 import type { Cluster } from './swarm.ts'
 import { openUsage } from './usage.ts'
+import { openVolumeCopies } from './volume-copies.ts'
+
+interface LocalOperations {
+  readonly operations: NodeContainerOperations
+}
 
 /** Starts serving registry clients, requests relayed by managers, and the API socket. */
 export async function openApi(startup: Startup, node: NodeComponents): Promise<void> {
   const { options, base, started, refs } = startup
   const { host, engine, relayListener } = node
   const callers = createCallerIdentifier(host.native, options.socketPath)
-  const shared = { ...buildApiComponents(startup, node), callers, keeper: host.keeperStatus }
+  const api = buildApiComponents(startup, node)
+  const volumeCopier = await openVolumeCopies(startup, node, api)
+  const shared = { ...api, volumeCopier, callers, keeper: host.keeperStatus }
 
   const registryEndpoint = await openRegistry(shared, options, node)
   if (registryEndpoint !== undefined) started.use(registryEndpoint)
@@ -92,7 +99,10 @@ async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Pro
   else log.warn({ path, reason }, 'could not link the Docker socket to this node')
 }
 
-function buildApiComponents({ options, base }: Startup, node: NodeComponents): ApiComponents {
+function buildApiComponents(
+  { options, base }: Startup,
+  node: NodeComponents,
+): ApiComponents & LocalOperations {
   const { host, engine, swarm } = node
   const { images, volumes, localNetworks } = engine
   const networkProblems = (): readonly string[] => [
@@ -145,7 +155,8 @@ function buildContainerComponents(
 ): Pick<
   ApiComponents,
   'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'inspector' | 'volumeFiles'
-> {
+> &
+  LocalOperations {
   const { runtimes, images, volumes, pauses, standaloneContainers } = engine
   const containers = new AllContainers([
     taskContainers(() => swarm.attachment?.agent.tasks() ?? []),

@@ -25,6 +25,14 @@ export interface VolumeRequest {
   readonly options?: StringMap | undefined
 }
 
+/** Describes a volume that is a copy, and that no container has used since it was copied. */
+export interface VolumeCopy {
+  /** The node that the data came from, or that it was moved to. */
+  readonly nodeId: string
+  /** An RFC 3339 timestamp. */
+  readonly copiedAt: string
+}
+
 export interface Volume {
   readonly name: string
   /** An RFC 3339 timestamp. */
@@ -37,6 +45,7 @@ export interface Volume {
   readonly options?: StringMap | undefined
   /** The path of the volume's files on this node. */
   readonly mountpoint: string
+  readonly copy?: VolumeCopy
 }
 
 /** This node's volumes, whether or not it is in a swarm. Implemented by `volumes/`. */

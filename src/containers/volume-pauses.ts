@@ -1,0 +1,85 @@
+/** Pauses the containers that use some volumes, so that a backup or a copy sees one moment. */
+import { stateOf } from '../api/containers/container-filters.ts'
+import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
+import type { NodeVolumes } from '../store/specs/local-volume.ts'
+import type { NodeContainerOperations } from './container-operations.ts'
+
+export interface VolumePauseComponents {
+  readonly volumes: Pick<NodeVolumes, 'users'>
+  readonly containers: Pick<NodeContainers, 'list'>
+  readonly operations: Pick<NodeContainerOperations, 'pauseTemporarily' | 'isFrozen'>
+}
+
+export class VolumePauses {
+  readonly #components: VolumePauseComponents
+  readonly #purpose: 'backup' | 'copy'
+
+  constructor(components: VolumePauseComponents, purpose: 'backup' | 'copy') {
+    this.#components = components
+    this.#purpose = purpose
+  }
+
+  async runningUsers(names: readonly string[]): Promise<readonly NodeContainer[]> {
+    return (await this.#users(names)).filter(mayBeRunning)
+  }
+
+  /**
+   * Runs `work` while the containers are paused, and returns how many there are. `stop` and `kill`
+   * resume a paused container, and a new container starts unpaused, so this is checked at the end.
+   * @throws ABORTED if a container started or stopped
+   */
+  async whilePaused(names: readonly string[], work: () => Promise<void>): Promise<number> {
+    const { operations } = this.#components
+    await using pauses = new AsyncDisposableStack()
+    const users = await this.#users(names)
+    const paused = users.filter(mayBeRunning)
+    const pausedPids = new Set(paused.map(pidOf))
+    const waitingIds = new Set(users.filter(isWaiting).map(({ task }) => task.id))
+    for (const container of paused) {
+      try {
+        pauses.use(await operations.pauseTemporarily(container))
+      } catch (error) {
+        throw isSwarmError(error, 'FAILED_PRECONDITION') ? this.#changed(names, container) : error
+      }
+    }
+    await work()
+    const started = (await this.#users(names)).filter(
+      (user) => mayBeRunning(user) || (waitingIds.has(user.task.id) && !isWaiting(user)),
+    )
+    for (const container of [...paused, ...started]) {
+      if (pausedPids.has(pidOf(container)) && (await operations.isFrozen(container))) continue
+      throw this.#changed(names, container)
+    }
+    return paused.length
+  }
+
+  async #users(names: readonly string[]): Promise<readonly NodeContainer[]> {
+    const { volumes, containers } = this.#components
+    const usersOf = await volumes.users()
+    const ids = new Set(names.flatMap((name) => usersOf(name)))
+    return containers.list().filter(({ task }) => ids.has(task.id))
+  }
+
+  #changed(names: readonly string[], { name }: NodeContainer): SwarmError {
+    const problem = `container ${name} started or stopped during the ${this.#purpose}`
+    const result = 'so the copy may be inconsistent; try again'
+    return new SwarmError('ABORTED', `volume ${names.join(', ')}: ${problem}, ${result}`)
+  }
+}
+
+/** A task that is starting may already have a process that has not been reported yet. */
+function mayBeRunning(container: NodeContainer): boolean {
+  const { local, task } = container
+  return (
+    stateOf(container) === 'running' || (local === undefined && task.status.state === 'starting')
+  )
+}
+
+function isWaiting(container: NodeContainer): boolean {
+  return stateOf(container) === 'created' && !mayBeRunning(container)
+}
+
+function pidOf({ task }: NodeContainer): number | undefined {
+  return task.status.container?.pid
+}

@@ -1,0 +1,80 @@
+/** Lets managers copy volumes between nodes. The code is loaded by the first copy. */
+import type { ApiComponents } from '../../api/ports.ts'
+import type { VolumeCopier } from '../../api/volumes/copy-ports.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { Lazy } from '../../base/lazy.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
+import type { NodeContainerOperations } from '../../containers/container-operations.ts'
+import { VolumePauses } from '../../containers/volume-pauses.ts'
+import { lazyChannel } from '../../image/peers/channel.ts'
+import type { NodeCopies } from '../../volumes/copies/node-copies.ts'
+import { COPY_METHODS } from '../../volumes/copy-methods.ts'
+import type { NodeComponents } from './node.ts'
+import type { Startup } from './startup.ts'
+
+type ContainerComponents = Pick<ApiComponents, 'containers'> & {
+  readonly operations: NodeContainerOperations
+}
+
+export async function openVolumeCopies(
+  { base, started }: Startup,
+  { engine, swarm, hooks }: NodeComponents,
+  containers: ContainerComponents,
+): Promise<VolumeCopier> {
+  const { volumes, imagePeers } = engine
+  const member = (): SwarmMember => {
+    if (swarm.member !== undefined) return swarm.member
+    throw new SwarmError('NOT_SWARM_MEMBER', 'copy: this node is not part of a swarm')
+  }
+  const copies = lazyChannel(imagePeers, 'volume', async (peers) => {
+    const module = await import('../../volumes/copies/node-copies.ts')
+    return await module.NodeCopies.open({
+      ...base,
+      peers,
+      volumes,
+      access: { index: 0 },
+      pauses: new VolumePauses({ ...containers, volumes }, 'copy'),
+      mesh: { request: (...request) => member().mesh.request(...request) },
+      waitForIndex: (...request) => member().store.waitForIndex(...request),
+      isManager: (nodeId) => member().store.get('nodes', nodeId)?.spec.Role === 'manager',
+    })
+  })
+  started.defer(async () => await (await copies.peek())?.[Symbol.asyncDispose]())
+  hooks.add((current) => serve(current, copies))
+  // The data of an interrupted copy must expire even if no other copy follows.
+  if ((await volumes.copies.incomingVolumes()).length > 0) await copies.get()
+
+  const copier = new Lazy(async () => {
+    const module = await import('../../volumes/copies/mesh-copier.ts')
+    return new module.MeshCopier({
+      ...base,
+      logIndex: () => member().store.index,
+      hostnameOf: (nodeId) => member().store.get('nodes', nodeId)?.description.hostname ?? nodeId,
+      send: async (nodeId, body, options) =>
+        nodeId === member().nodeId
+          ? await (await copies.get()).onRequest(body, nodeId)
+          : await member().mesh.request(nodeId, COPY_METHODS.session, body, options),
+    })
+  })
+  return {
+    copy: async (...request) => await (await copier.get()).copy(...request),
+    inspect: async (...request) => await (await copier.get()).inspect(...request),
+  }
+}
+
+function serve({ mesh }: SwarmMember, copies: Lazy<NodeCopies>): AsyncDisposable {
+  mesh.handle(COPY_METHODS.session, async (...request) =>
+    (await copies.get()).onRequest(...request),
+  )
+  mesh.handle(COPY_METHODS.pack, async (...request) =>
+    (await copies.get()).onPackRequest(...request),
+  )
+  const membership = new AsyncDisposableStack()
+  membership.defer(async () => await (await copies.peek())?.closeSessions())
+  membership.defer(
+    mesh.onPeer(({ nodeId, reachable }) => {
+      if (!reachable) void copies.peek().then((loaded) => loaded?.onNodeLost(nodeId))
+    }),
+  )
+  return membership
+}

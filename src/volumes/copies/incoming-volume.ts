@@ -1,0 +1,265 @@
+/** One volume on the destination of a copy: its existing files, and the data that has arrived. */
+import { existsSync } from 'node:fs'
+import { lstat, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { assert } from '../../base/assert.ts'
+import { wallTimeText } from '../../base/clock.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { sizeText } from '../../formats/size-text.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
+import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
+import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
+import { mountsIn } from '../volume-mount.ts'
+import type { VolumeStore } from '../volume-store.ts'
+import { ChunkPlan } from './chunk-plan.ts'
+import type { PlannedPack } from './chunk-plan.ts'
+import type { FilePatch } from './file-patches.ts'
+import { stagingPaths } from './install-journal.ts'
+import type { Installation } from './install-journal.ts'
+import { decodeManifest, encodeManifest, totalBytes } from './manifest.ts'
+import type { Entry, Manifest } from './manifest.ts'
+import { layerOfBytes } from './memory-layer.ts'
+import type { ReceiveStep, StepContext } from './messages.ts'
+import { ReceivedChunks } from './received-chunks.ts'
+import { SourceLink } from './source-link.ts'
+import { buildTree } from './tree-builder.ts'
+import { treeFingerprint } from './tree-listing.ts'
+import { VolumeScanner } from './volume-scanner.ts'
+
+/** Leaves room for the suffix of a kept volume's name. */
+const KEPT_PREFIX_LENGTH_MAX = 200
+
+export interface IncomingComponents extends ExchangeComponents {
+  readonly volumes: VolumeStore
+}
+
+interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing'> {
+  readonly onBytes: (bytes: number) => void
+}
+
+/** The volume as it was when the copy began. */
+interface ExistingVolume {
+  readonly volume: Volume
+  readonly fingerprint: string
+  readonly isCopy: boolean
+}
+
+export class IncomingVolume implements AsyncDisposable {
+  readonly name: string
+  readonly #components: IncomingComponents
+  readonly #options: IncomingOptions
+  readonly #paths: ReturnType<typeof stagingPaths>
+  readonly #reserve: DiskReserve
+  readonly #link: SourceLink
+  #wasUsed = (): boolean => false
+  #existing: ExistingVolume | undefined
+  #old: { readonly entries: readonly Entry[]; readonly layer: ChunkSource } | undefined
+  #new: { readonly manifest: Manifest; readonly layer: ChunkSource } | undefined
+  #received: ReceivedChunks | undefined
+  #plan: ChunkPlan | undefined
+  #patches: readonly FilePatch[] = []
+
+  constructor(components: IncomingComponents, name: string, options: IncomingOptions) {
+    const { copies } = components.volumes
+    this.name = name
+    this.#components = components
+    this.#options = options
+    this.#paths = stagingPaths(copies, name)
+    this.#reserve = new DiskReserve(copies.root)
+    this.#link = new SourceLink(components, {
+      nodeId: options.fromNodeId,
+      directory: copies.path(name, 'incoming'),
+      reserve: this.#reserve,
+      onBytes: options.onBytes,
+    })
+  }
+
+  /** Whether the existing volume already equals the snapshot. */
+  get isUpToDate(): boolean {
+    return this.#old !== undefined && this.#old.layer.indexDigest === this.#new?.layer.indexDigest
+  }
+
+  get sizeBytes(): number {
+    return totalBytes(this.#new?.manifest.entries ?? [])
+  }
+
+  /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
+  async open(): Promise<void> {
+    const { name } = this
+    const { volumes } = this.#components
+    await volumes.copies.beforeRead(name)
+    this.#wasUsed = volumes.copies.watch(name)
+    await this.#removeStaged()
+    const volume = await volumes.find(name)
+    if (volume === undefined) return
+    await this.#assertReplaceable(volume)
+    const fingerprint = await treeFingerprint(volume.mountpoint)
+    const isCopy = (await volumes.copies.marker(name))?.fingerprint === fingerprint
+    this.#existing = { volume, fingerprint, isCopy }
+    if (isCopy || this.#options.existing !== 'refuse') return
+    throw new SwarmError('ALREADY_EXISTS', `volume ${name} exists, and is not an unchanged copy`)
+  }
+
+  /** Finds the chunks that this node already has. */
+  async index({ signal }: StepContext): Promise<void> {
+    const directory = join(this.#components.volumes.copies.path(this.name, 'incoming'), 'received')
+    this.#received = await ReceivedChunks.open(directory, this.#reserve)
+    await this.#link.salvage(this.#received)
+    if (this.#existing === undefined) return
+    const scanner = await this.#openScanner()
+    const { entries } = await scanner.scan({ signal })
+    await scanner.save()
+    const { labels } = this.#existing.volume
+    this.#old = { entries, layer: await layerOfBytes(await encodeManifest({ labels, entries })) }
+  }
+
+  async fetchManifest(digest: Digest, signal: AbortSignal): Promise<void> {
+    if (digest === this.#new?.layer.indexDigest) return
+    const similar = [this.#new?.layer, this.#old?.layer].filter((layer) => layer !== undefined)
+    const bytes = await this.#link.manifest(digest, similar, signal)
+    this.#new = { manifest: await decodeManifest(bytes), layer: await layerOfBytes(bytes) }
+  }
+
+  /** Returns the chunks that the last manifest needs and this node lacks. */
+  async missingPacks(): Promise<readonly PlannedPack[]> {
+    const { entries } = required(this.#new).manifest
+    const received = required(this.#received)
+    this.#plan = await ChunkPlan.create({ entries, oldEntries: this.#old?.entries ?? [] }, received)
+    return this.#plan.packs
+  }
+
+  /** Deletes what earlier attempts received and the last manifest does not need. */
+  dropUnneeded(): Promise<void> {
+    return required(this.#received).dropUnneeded()
+  }
+
+  fetchPack(digest: Digest, signal: AbortSignal): Promise<void> {
+    return this.#link.pack(digest, required(this.#received), signal)
+  }
+
+  async build(context: StepContext): Promise<void> {
+    if (this.isUpToDate) return
+    const plan = required(this.#plan)
+    const claimSpace = (bytes: number): Promise<void> => this.#claimSpace(bytes)
+    const options = { ...context, plan, paths: this.#paths, reusesFiles: !this.#keeps, claimSpace }
+    try {
+      this.#patches = await buildTree(required(this.#new).manifest.entries, options)
+    } catch (error) {
+      // The next attempt must read the existing files again.
+      if (isSwarmError(error, 'STORAGE_CORRUPT')) await rm(this.#scanFile, { force: true })
+      throw error
+    }
+    // The patches may make files longer.
+    const patchBytes = this.#patches.reduce((sum, patch) => sum + patch.patchBytes, 0)
+    if (patchBytes > (await bytesAboveReserve(this.#paths.tree))) await this.dropUnneeded()
+    await assertSpace(this.#paths.tree, patchBytes)
+  }
+
+  /** Call while holding the volume exclusively. @throws ABORTED, FAILED_PRECONDITION */
+  async assertUntouched(): Promise<void> {
+    const volume = await this.#components.volumes.find(this.name)
+    if (volume !== undefined) await this.#assertReplaceable(volume)
+    const fingerprint = volume && (await treeFingerprint(volume.mountpoint))
+    if (!this.#wasUsed() && fingerprint === this.#existing?.fingerprint) return
+    const message = `volume ${this.name} was used or changed during the copy, so it was kept`
+    throw new SwarmError('ABORTED', message)
+  }
+
+  installation(copy: VolumeCopy): Installation {
+    const { labels } = required(this.#new).manifest
+    const old = this.#existing?.volume
+    const isRecorded = old !== undefined && isDeepStrictEqual(old.labels, labels)
+    return {
+      name: this.name,
+      copy,
+      patches: this.#patches,
+      record: isRecorded ? undefined : { labels },
+      kept: this.#keeps ? { name: this.#keptName(), labels: old?.labels } : undefined,
+    }
+  }
+
+  /** Call while still holding the volume, after it was installed or found to be up to date. */
+  async finish(copy: VolumeCopy): Promise<void> {
+    const { copies } = this.#components.volumes
+    if (this.isUpToDate) {
+      await copies.mark(this.name, { ...copy, fingerprint: required(this.#existing).fingerprint })
+      await rm(copies.path(this.name, 'incoming'), { recursive: true, force: true })
+      return
+    }
+    const scanner = await this.#openScanner()
+    await scanner.assume(required(this.#new).manifest.entries)
+    await scanner.save()
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#received?.[Symbol.asyncDispose]()
+    // An installation that has been committed still needs the staged files.
+    await this.#components.volumes.copies.beforeRead(this.name)
+    await this.#removeStaged()
+  }
+
+  get #keeps(): boolean {
+    return this.#existing?.isCopy === false && this.#options.existing === 'keep'
+  }
+
+  get #scanFile(): string {
+    return this.#components.volumes.copies.path(this.name, 'scan')
+  }
+
+  #openScanner(): Promise<VolumeScanner> {
+    const paths = { root: this.#paths.volume, scanFile: this.#scanFile }
+    return VolumeScanner.open(this.#components.clock, paths)
+  }
+
+  #keptName(): string {
+    const { clock, volumes } = this.#components
+    const time = wallTimeText(clock.wallMs()).slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')
+    const base = `${this.name.slice(0, KEPT_PREFIX_LENGTH_MAX)}-kept-${time}`
+    let name = base
+    for (let number = 2; existsSync(join(volumes.copies.root, name)); number++)
+      name = `${base}-${number}`
+    return name
+  }
+
+  /** On a small disk, the received chunks make way for the files that are built from them. */
+  async #claimSpace(bytes: number): Promise<void> {
+    try {
+      await this.#reserve.consume(bytes)
+    } catch (error) {
+      if (!isSwarmError(error, 'STORAGE_FULL')) throw error
+      await this.dropUnneeded()
+      await this.#reserve.consume(bytes)
+    }
+  }
+
+  async #assertReplaceable(volume: Volume): Promise<void> {
+    const { name, mountpoint } = volume
+    await this.#components.volumes.assertReplaceable(volume)
+    const isLink = (await lstat(mountpoint)).isSymbolicLink()
+    if (!isLink && (await mountsIn(mountpoint)).length === 0) return
+    const message = `volume ${name}: ${mountpoint} is a symbolic link or contains a mount point`
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+
+  async #removeStaged(): Promise<void> {
+    const { tree, patches, discarded } = this.#paths
+    for (const path of [tree, patches, discarded]) await rm(path, { recursive: true, force: true })
+  }
+}
+
+/** @throws STORAGE_FULL */
+export async function assertSpace(directory: string, bytes: number): Promise<void> {
+  const free = Math.max(0, await bytesAboveReserve(directory))
+  if (bytes <= free) return
+  const detail = `the copy needs ${sizeText(bytes)}, and ${sizeText(free)} is free`
+  throw new SwarmError('STORAGE_FULL', `not enough disk space: ${detail}`)
+}
+
+function required<T>(value: T | undefined): T {
+  assert(value !== undefined, 'the receiver runs the steps of a copy in order')
+  return value
+}

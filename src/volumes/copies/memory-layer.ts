@@ -1,0 +1,48 @@
+/** Presents manifests and packs of chunks to the chunk exchange, as layers that are in memory. */
+import { at } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { CHUNK_DIGEST_BYTES, encodeIndex } from '../../image/chunks/layer-index.ts'
+import type { LayerIndex } from '../../image/chunks/layer-index.ts'
+import type { ChunkSource, LocalLayers } from '../../image/chunks/local-chunks.ts'
+import { prefixSums } from '../../image/chunks/offsets.ts'
+import { sha256 } from '../../image/oci/digest.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import { chunksOf, splitIntoChunks } from './segments.ts'
+
+/** Builds a layer from the concatenated keys of chunks and their concatenated content. */
+export function memoryLayer(keys: string, bytes: Uint8Array): ChunkSource {
+  const chunks = chunksOf({ keys })
+  const index: LayerIndex = {
+    sizes: Uint32Array.from(chunks, ({ sizeBytes }) => sizeBytes),
+    digests: Buffer.concat(
+      chunks.map(({ key }) => Buffer.from(key, 'base64').subarray(0, CHUNK_DIGEST_BYTES)),
+    ),
+    metadataCount: 0,
+    runs: [0, bytes.length],
+  }
+  const encoded = encodeIndex(index)
+  const starts = [...prefixSums(index.sizes)]
+  return {
+    index,
+    indexDigest: sha256(encoded),
+    read: (first, count) =>
+      Promise.resolve(bytes.subarray(at(starts, first), at(starts, first + count))),
+    encodedIndex: () => Promise.resolve(encoded),
+  }
+}
+
+export async function layerOfBytes(bytes: Uint8Array): Promise<ChunkSource> {
+  return memoryLayer(await splitIntoChunks(bytes), bytes)
+}
+
+/** Offers the layers that `current` returns, each under the digest of its index. */
+export function localLayers(current: () => readonly ChunkSource[]): LocalLayers {
+  return {
+    indexedLayers: () => current().map(({ indexDigest }) => indexDigest),
+    open(digest: Digest) {
+      const layer = current().find(({ indexDigest }) => indexDigest === digest)
+      if (layer !== undefined) return Promise.resolve(layer)
+      return Promise.reject(new SwarmError('NOT_FOUND', `layer ${digest}: it is no longer offered`))
+    },
+  }
+}

@@ -1,0 +1,93 @@
+/**
+ * The messages of a copy. A manager opens a session on each of the two nodes, and starts its steps
+ * one at a time. The destination asks the source for packs of chunks, and downloads them through
+ * the chunk exchange.
+ */
+import * as z from 'zod'
+import { isDigest } from '../../image/oci/digest.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import { bodyDecoder } from '../../image/peers/peer-body.ts'
+import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
+
+export const VOLUMES_MAX = 64
+/** The source holds one pack in memory. These limits also bound the time to assemble it. */
+export const PACK_BYTES_MAX = 16 << 20
+export const PACK_CHUNKS_MAX = 2_048
+
+const id = z.string().max(64)
+const count = z.int().min(0)
+const volume = z.string().regex(VOLUME_NAME)
+const volumes = z.array(volume).max(VOLUMES_MAX)
+const digest = z.custom<Digest>(isDigest)
+const manifests = z.array(digest).max(VOLUMES_MAX)
+
+const sendStep = z.object({
+  type: z.literal('send'),
+  volumes,
+  toNodeId: id,
+  containers: z.enum(['pause', 'stopped']),
+  /** The manager's position in the log. A source waits for it, to know its stopped tasks. */
+  index: count,
+})
+
+const receiveStep = z.object({
+  type: z.literal('receive'),
+  volumes,
+  fromNodeId: id,
+  existing: z.enum(['refuse', 'keep', 'replace']),
+})
+
+const step = z.discriminatedUnion('type', [
+  sendStep,
+  z.object({ type: z.literal('scan'), isFinal: z.boolean() }),
+  /** Checks that stopped volumes are still unused, and optionally marks them as copies. */
+  z.object({ type: z.literal('confirm'), marks: z.boolean() }),
+  receiveStep,
+  z.object({ type: z.literal('index') }),
+  z.object({ type: z.literal('fetch'), manifests, isFinal: z.boolean() }),
+  z.object({ type: z.literal('build') }),
+  z.object({ type: z.literal('install') }),
+])
+
+const progress = z.object({ doneBytes: count, totalBytes: count })
+
+const schemas = {
+  request: z.discriminatedUnion('type', [
+    z.object({ type: z.literal('start'), id, step }),
+    /** Waits briefly for the current step, and keeps the session alive. */
+    z.object({ type: z.literal('poll'), id }),
+    z.object({ type: z.literal('close'), id }),
+    z.object({ type: z.literal('inspect'), volumes }),
+  ]),
+  status: z.object({ isDone: z.boolean(), progress, result: z.unknown() }),
+  scanResult: z.object({ manifests, sizeBytes: count, pausedMs: count, skippedFiles: count }),
+  fetchResult: z.object({ chunkBytes: count, sentBytes: count }),
+  installResult: z.object({ keptAs: volumes }),
+  inspectResult: z.array(z.enum(['copy', 'other', 'missing'])).max(VOLUMES_MAX),
+  /** Chunks are named by their place in the manifest, so nothing else can be requested. */
+  packRequest: z.object({
+    id,
+    volume,
+    parts: z
+      .array(z.object({ entry: count, segment: count, chunks: z.array(count) }))
+      .max(PACK_CHUNKS_MAX),
+  }),
+  /** Null if all of the chunks have changed since the scan. */
+  packResponse: digest.nullable(),
+}
+
+export type Message<Name extends keyof typeof schemas> = z.infer<(typeof schemas)[Name]>
+export type Step = z.infer<typeof step>
+export type SendStep = z.infer<typeof sendStep>
+export type ReceiveStep = z.infer<typeof receiveStep>
+export type PackPart = Message<'packRequest'>['parts'][number]
+
+/** Passed to a step while it runs. */
+export interface StepContext {
+  readonly signal: AbortSignal
+  /** The step updates this. A total of 0 means that it is not known. */
+  readonly progress: z.infer<typeof progress>
+}
+
+/** @throws INVALID_ARGUMENT */
+export const decodeMessage = bodyDecoder(schemas)

@@ -1,0 +1,162 @@
+/**
+ * This node's part in copies, as a source or a destination. Only a manager can open a session, and
+ * only the destination that it named can fetch from a source's session. A session ends when the
+ * manager closes it, becomes unreachable or stops polling, so an abandoned copy installs nothing.
+ */
+import type { Timer } from '../../base/clock.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import { LayerExchange } from '../../image/chunks/transfer/layer-exchange.ts'
+import { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import { CopyReceiver } from './copy-receiver.ts'
+import type { ReceiverComponents } from './copy-receiver.ts'
+import { CopySender } from './copy-sender.ts'
+import type { SenderComponents } from './copy-sender.ts'
+import { CopySession, interruptedError } from './copy-session.ts'
+import { IncomingLocks } from './incoming-locks.ts'
+import { localLayers } from './memory-layer.ts'
+import { decodeMessage } from './messages.ts'
+import type { Message, Step } from './messages.ts'
+import { treeFingerprint } from './tree-listing.ts'
+
+/** A session ends if its manager has not polled for this long. */
+const LEASE_MS = 30_000
+/** Each session needs memory for a manifest and a pack. More are refused. */
+const SESSIONS_MAX = 16
+
+export interface NodeCopyComponents extends SenderComponents, Omit<ReceiverComponents, 'locks'> {
+  readonly isManager: (nodeId: string) => boolean
+}
+
+interface OpenSession {
+  readonly managerId: string
+  readonly session: CopySession
+  lease?: Timer
+}
+
+export class NodeCopies implements AsyncDisposable {
+  readonly #components: NodeCopyComponents
+  readonly #locks: IncomingLocks
+  readonly #sessions = new Map<string, OpenSession>()
+  readonly #closing = new Set<Promise<void>>()
+
+  private constructor(components: NodeCopyComponents) {
+    this.#components = components
+    this.#locks = new IncomingLocks({ ...components, copies: components.volumes.copies })
+  }
+
+  static async open(components: NodeCopyComponents): Promise<NodeCopies> {
+    const copies = new NodeCopies(components)
+    copies.#serveChunks()
+    for (const name of await components.volumes.copies.incomingVolumes())
+      copies.#locks.expireLater(name)
+    return copies
+  }
+
+  /** Answers a manager. @throws PERMISSION_DENIED, INVALID_ARGUMENT, or the error of a step */
+  async onRequest(body: unknown, from: string): Promise<unknown> {
+    if (!this.#components.isManager(from))
+      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
+    const request = decodeMessage('request', body)
+    if (request.type === 'inspect') return await this.#inspect(request.volumes)
+    const { id } = request
+    if (request.type === 'start' && !this.#sessions.has(id)) this.#open(id, request.step, from)
+    const open = this.#sessions.get(id)
+    if (open?.managerId !== from) throw interruptedError()
+    if (request.type === 'close') return await this.#close(id).then(() => null)
+    open.lease?.cancel()
+    open.lease = this.#components.clock.after(LEASE_MS, () => void this.#close(id))
+    if (request.type === 'start') open.session.start(request.step)
+    return await open.session.poll()
+  }
+
+  /** Answers a destination. @throws UNAVAILABLE unless a manager named it, INVALID_ARGUMENT */
+  async onPackRequest(body: unknown, from: string): Promise<unknown> {
+    const request = decodeMessage('packRequest', body)
+    const side = this.#sessions.get(request.id)?.session.side
+    if (!(side instanceof CopySender) || side.toNodeId !== from) throw interruptedError()
+    return await side.pack(request)
+  }
+
+  /** Ends the sessions of a manager that has become unreachable. */
+  onNodeLost(nodeId: string): void {
+    for (const [id, { managerId }] of this.#sessions) if (managerId === nodeId) void this.#close(id)
+  }
+
+  /** Ends all sessions. Paused containers resume. */
+  async closeSessions(): Promise<void> {
+    for (const id of this.#sessions.keys()) void this.#close(id)
+    await Promise.all(this.#closing)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.closeSessions()
+    this.#locks[Symbol.dispose]()
+  }
+
+  #open(id: string, step: Step, managerId: string): void {
+    if (step.type !== 'send' && step.type !== 'receive') return
+    if (new Set(step.volumes).size < step.volumes.length)
+      throw new SwarmError('INVALID_ARGUMENT', 'copy: a volume is listed twice')
+    if (this.#sessions.size >= SESSIONS_MAX)
+      throw new SwarmError('UNAVAILABLE', `it is already taking part in ${SESSIONS_MAX} copies`)
+    const components = { ...this.#components, locks: this.#locks }
+    const side =
+      step.type === 'send'
+        ? new CopySender(components, step)
+        : new CopyReceiver(components, id, step)
+    this.#sessions.set(id, { managerId, session: new CopySession(components.clock, side) })
+  }
+
+  /** Never rejects. */
+  async #close(id: string): Promise<void> {
+    const open = this.#sessions.get(id)
+    if (open === undefined) return
+    this.#sessions.delete(id)
+    open.lease?.cancel()
+    const closed = open.session[Symbol.asyncDispose]().catch((error: unknown) => {
+      this.#components.log.warn({ err: errorText(error) }, 'could not clean up after a copy')
+    })
+    this.#closing.add(closed)
+    await closed
+    this.#closing.delete(closed)
+  }
+
+  #senders(): CopySender[] {
+    const sides = [...this.#sessions.values()].map(({ session }) => session.side)
+    return sides.filter((side) => side instanceof CopySender)
+  }
+
+  #serveChunks(): void {
+    const { root } = this.#components.volumes.copies
+    const layers = {
+      ...localLayers(() => this.#senders().flatMap((sender) => sender.layers)),
+      has: () => false,
+      ensure: () => Promise.reject(new SwarmError('UNIMPLEMENTED', 'copy: a source only sends')),
+    }
+    const storage = { layers, reserve: new DiskReserve(root), directory: root }
+    new LayerExchange(this.#components, storage).serve((nodeId, { diffId }) => {
+      const isOffered = this.#senders()
+        .filter(({ toNodeId }) => toNodeId === nodeId)
+        .some((sender) => sender.layers.some(({ indexDigest }) => indexDigest === diffId))
+      if (isOffered) return Promise.resolve()
+      const message = `node ${nodeId} is not the destination of this copy`
+      return Promise.reject(new SwarmError('PERMISSION_DENIED', message))
+    })
+  }
+
+  async #inspect(names: readonly string[]): Promise<Message<'inspectResult'>> {
+    const { volumes } = this.#components
+    const states: Message<'inspectResult'> = []
+    for (const name of names) {
+      await volumes.copies.beforeRead(name)
+      const [volume, marker] = [await volumes.find(name), await volumes.copies.marker(name)]
+      if (volume === undefined) states.push('missing')
+      else if (marker === undefined) states.push('other')
+      else
+        states.push(
+          marker.fingerprint === (await treeFingerprint(volume.mountpoint)) ? 'copy' : 'other',
+        )
+    }
+    return states
+  }
+}

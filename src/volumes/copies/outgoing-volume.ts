@@ -1,0 +1,133 @@
+/**
+ * One volume on the source of a copy. Chunks are read from the volume itself, and are left out of a
+ * pack if they have changed since the scan. Only the chunks that are new in the final pass are set
+ * aside, in an unlinked file, so the space needed depends on the rate of change and not the size.
+ */
+import type { FileHandle } from 'node:fs/promises'
+import { setImmediate } from 'node:timers/promises'
+import { SwarmError } from '../../base/errors.ts'
+import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
+import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
+import { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import { writeAt } from '../../image/storage/write-at.ts'
+import type { Volume } from '../../store/specs/local-volume.ts'
+import { MANIFEST_BYTES_MAX, encodeManifest } from './manifest.ts'
+import { layerOfBytes, memoryLayer } from './memory-layer.ts'
+import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './messages.ts'
+import type { PackPart } from './messages.ts'
+import { SEGMENT_BYTES, chunksOf, keyOf, readAt } from './segments.ts'
+import type { Chunk, Segment } from './segments.ts'
+import type { Listing } from './tree-listing.ts'
+import { VolumeReader } from './volume-reader.ts'
+import type { ScanOptions, VolumeScanner } from './volume-scanner.ts'
+
+export class OutgoingVolume implements AsyncDisposable {
+  readonly volume: Volume
+  listing: Listing = { entries: [], skippedFiles: 0 }
+  readonly #scanner: VolumeScanner
+  readonly #spoolDirectory: string
+  readonly #reserve: DiskReserve
+  /** The keys of the chunks that the destination asked for and did not get. */
+  readonly #omitted = new Set<string>()
+  readonly #spoolOffsets = new Map<string, number>()
+  #spool: FileHandle | undefined
+  #spoolBytes = 0
+
+  constructor(volume: Volume, scanner: VolumeScanner, spoolDirectory: string) {
+    this.volume = volume
+    this.#scanner = scanner
+    this.#spoolDirectory = spoolDirectory
+    this.#reserve = new DiskReserve(spoolDirectory)
+  }
+
+  /** With `setsAside`, keeps the chunks that the destination cannot have from an earlier scan. */
+  async scan(options: ScanOptions, { setsAside = false } = {}): Promise<void> {
+    this.#scanner.invalidate(this.#omitted)
+    this.#omitted.clear()
+    const onChange = this.#setAside.bind(this)
+    this.listing = await this.#scanner.scan(setsAside ? { ...options, onChange } : options)
+  }
+
+  /** Saves the last scan, and returns its manifest. @throws RESOURCE_EXHAUSTED */
+  async publish(): Promise<ChunkSource> {
+    const { name, labels } = this.volume
+    const bytes = await encodeManifest({ labels, entries: this.listing.entries })
+    if (bytes.length > MANIFEST_BYTES_MAX)
+      throw new SwarmError('RESOURCE_EXHAUSTED', `volume ${name} is too large to be copied`)
+    await this.#scanner.save()
+    return await layerOfBytes(bytes)
+  }
+
+  /** Returns undefined if none of the chunks is available. @throws INVALID_ARGUMENT */
+  async pack(parts: readonly PackPart[]): Promise<ChunkSource | undefined> {
+    const wanted = this.#resolve(parts)
+    const sizeBytes = wanted.reduce((sum, chunk) => sum + chunk.sizeBytes, 0)
+    if (sizeBytes > PACK_BYTES_MAX) throw invalidPack()
+    await using reader = new VolumeReader(this.volume.mountpoint)
+    const bytes = Buffer.allocUnsafeSlow(sizeBytes)
+    const keys: string[] = []
+    let end = 0
+    for (const { path, key, offset, sizeBytes: length } of wanted) {
+      const chunk = bytes.subarray(end, end + length)
+      const spoolOffset = this.#spoolOffsets.get(key)
+      if (this.#spool === undefined || spoolOffset === undefined)
+        await reader.read(path, chunk, offset)
+      else await readAt(this.#spool, chunk, spoolOffset)
+      if (keyOf(chunk) === key) {
+        keys.push(key)
+        end += length
+      } else {
+        this.#omitted.add(key)
+        await setImmediate()
+      }
+    }
+    return end === 0 ? undefined : memoryLayer(keys.join(''), bytes.subarray(0, end))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#spool?.close()
+    if (this.#omitted.size === 0) return
+    // If the disk has damaged a file, its stamp is unchanged, and every later copy would fail too.
+    this.#scanner.invalidate(this.#omitted)
+    await this.#scanner.save()
+  }
+
+  /** Looks up the requested chunks. Their offsets are relative to their files. */
+  #resolve(parts: readonly PackPart[]): (Chunk & { readonly path: string })[] {
+    if (parts.reduce((sum, { chunks }) => sum + chunks.length, 0) > PACK_CHUNKS_MAX)
+      throw invalidPack()
+    return parts.flatMap((part) => {
+      const entry = this.listing.entries[part.entry]
+      const segment = entry?.segments[part.segment]
+      if (entry === undefined || segment === undefined) throw invalidPack()
+      const chunks = chunksOf(segment)
+      return part.chunks.map((number) => {
+        const chunk = chunks[number]
+        if (chunk === undefined) throw invalidPack()
+        return { ...chunk, path: entry.path, offset: segment.index * SEGMENT_BYTES + chunk.offset }
+      })
+    })
+  }
+
+  async #setAside(bytes: Buffer, segment: Segment, before?: Segment): Promise<void> {
+    const known = new Set(chunksOf(before ?? { keys: '' }).map(({ key }) => key))
+    const position = this.#spoolBytes
+    const offsets = new Map<string, number>()
+    const pieces: Buffer[] = []
+    for (const { key, offset, sizeBytes } of chunksOf(segment)) {
+      if (known.has(key) || offsets.has(key) || this.#spoolOffsets.has(key)) continue
+      offsets.set(key, this.#spoolBytes)
+      this.#spoolBytes += sizeBytes
+      pieces.push(bytes.subarray(offset, offset + sizeBytes))
+    }
+    if (pieces.length === 0) return
+    await this.#reserve.consume(this.#spoolBytes - position)
+    this.#spool ??= await openUnlinkedFile(this.#spoolDirectory)
+    await writeAt(this.#spool, Buffer.concat(pieces), position)
+    for (const [key, offset] of offsets) this.#spoolOffsets.set(key, offset)
+  }
+}
+
+function invalidPack(): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', 'pack: too many chunks, or chunks of another snapshot')
+}

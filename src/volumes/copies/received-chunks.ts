@@ -1,0 +1,135 @@
+/**
+ * Stores the chunks that have arrived for a volume until the copy is installed, so that a later
+ * attempt does not need them again, even if it takes a new snapshot. Each file holds one pack: a
+ * sequence of keys, each followed by its chunk. The files are verified instead of synced.
+ */
+import { mkdir, open, readFile, readdir, rm, writeFile } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import { join } from 'node:path'
+import { StepSlices } from '../../base/time-slices.ts'
+import { CHUNK_DIGEST_BYTES } from '../../image/chunks/layer-index.ts'
+import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
+import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import { KEY_BYTES, keyOf, readAt, sizeOfKey } from './segments.ts'
+
+const CHUNKS_PER_TURN = 32
+
+interface Pack {
+  readonly path: string
+  /** Number of reads that the new volume still needs from this pack. */
+  pendingReads: number
+}
+
+export class ReceivedChunks implements AsyncDisposable {
+  readonly #directory: string
+  readonly #reserve: DiskReserve
+  readonly #packs = new Set<Pack>()
+  readonly #chunks = new Map<string, { readonly pack: Pack; readonly offset: number }>()
+  #open: { readonly pack: Pack; readonly file: FileHandle } | undefined
+  #nextNumber = 0
+
+  private constructor(directory: string, reserve: DiskReserve) {
+    this.#directory = directory
+    this.#reserve = reserve
+  }
+
+  static async open(directory: string, reserve: DiskReserve): Promise<ReceivedChunks> {
+    const chunks = new ReceivedChunks(directory, reserve)
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    for (const name of await readdir(directory)) await chunks.#load(name)
+    return chunks
+  }
+
+  has(key: string): boolean {
+    return this.#chunks.has(key)
+  }
+
+  /** Stores the chunks that a verified layer has. @throws STORAGE_FULL */
+  async add(layer: ChunkSource): Promise<void> {
+    const { sizes, digests } = layer.index
+    const slices = new StepSlices(CHUNKS_PER_TURN)
+    const pieces: Uint8Array[] = []
+    const offsets = new Map<string, number>()
+    let end = 0
+    for (const [number, size] of sizes.entries()) {
+      if (layer.held?.has(number) === false) continue
+      const key = Buffer.alloc(KEY_BYTES)
+      digests.copy(key, 0, number * CHUNK_DIGEST_BYTES, (number + 1) * CHUNK_DIGEST_BYTES)
+      key.writeUInt16BE(size - 1, CHUNK_DIGEST_BYTES)
+      pieces.push(key, await layer.read(number, 1))
+      offsets.set(key.toString('base64'), end + KEY_BYTES)
+      end += KEY_BYTES + size
+      await slices.maybeYield()
+    }
+    await this.#reserve.consume(end)
+    const pack = this.#addPack(this.#nextNumber)
+    await writeFile(pack.path, Buffer.concat(pieces), { mode: 0o600 })
+    for (const [key, offset] of offsets) this.#chunks.set(key, { pack, offset })
+  }
+
+  /** Forgets which reads are expected. */
+  resetReads(): void {
+    for (const pack of this.#packs) pack.pendingReads = 0
+  }
+
+  /** Announces one read of a chunk, and returns false if the chunk has not arrived. */
+  expectRead(key: string): boolean {
+    const found = this.#chunks.get(key)
+    if (found !== undefined) found.pack.pendingReads += 1
+    return found !== undefined
+  }
+
+  /** Fills `buffer`, and returns false if the chunk has not arrived. */
+  async read(key: string, buffer: Buffer): Promise<boolean> {
+    const found = this.#chunks.get(key)
+    if (found === undefined) return false
+    const { pack, offset } = found
+    if (this.#open?.pack !== pack) {
+      await this[Symbol.asyncDispose]()
+      this.#open = { pack, file: await open(pack.path) }
+    }
+    await readAt(this.#open.file, buffer, offset)
+    pack.pendingReads -= 1
+    return true
+  }
+
+  /** Deletes the packs from which no more reads are expected. */
+  async dropUnneeded(): Promise<void> {
+    await this[Symbol.asyncDispose]()
+    const unneeded = new Set([...this.#packs].filter(({ pendingReads }) => pendingReads === 0))
+    if (unneeded.size === 0) return
+    for (const [key, { pack }] of this.#chunks) if (unneeded.has(pack)) this.#chunks.delete(key)
+    for (const pack of unneeded) {
+      this.#packs.delete(pack)
+      await rm(pack.path, { force: true })
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const file = this.#open?.file
+    this.#open = undefined
+    await file?.close()
+  }
+
+  #addPack(number: number): Pack {
+    const pack = { path: join(this.#directory, String(number)), pendingReads: 0 }
+    this.#packs.add(pack)
+    this.#nextNumber = Math.max(this.#nextNumber, number + 1)
+    return pack
+  }
+
+  /** Reads a pack up to the first chunk that a crash has damaged. */
+  async #load(name: string): Promise<void> {
+    const pack = this.#addPack(Number(name))
+    const bytes = await readFile(pack.path)
+    const slices = new StepSlices(CHUNKS_PER_TURN)
+    for (let offset = KEY_BYTES; offset < bytes.length;) {
+      const key = bytes.toString('base64', offset - KEY_BYTES, offset)
+      const chunk = bytes.subarray(offset, offset + sizeOfKey(key))
+      if (keyOf(chunk) !== key) return
+      this.#chunks.set(key, { pack, offset })
+      offset += chunk.length + KEY_BYTES
+      await slices.maybeYield()
+    }
+  }
+}

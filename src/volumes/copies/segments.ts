@@ -1,0 +1,86 @@
+/**
+ * Describes the content of a file. It is cut into segments at fixed offsets, and each segment into
+ * the content-defined chunks that images use. Segments are independent, so a change to a large file
+ * requires hashing only the segments that it touched. Segments of zeros are left out.
+ */
+import { createHash } from 'node:crypto'
+import type { FileHandle } from 'node:fs/promises'
+import { setImmediate } from 'node:timers/promises'
+import { Chunker } from '../../image/chunks/chunker.ts'
+import { CHUNK_DIGEST_BYTES } from '../../image/chunks/layer-index.ts'
+
+/** Part of the protocol. Content that shifts costs about two chunks for each segment. */
+export const SEGMENT_BYTES = 4 << 20
+
+/** A chunk's key is its digest followed by its size minus one, in base64. */
+export const KEY_BYTES = CHUNK_DIGEST_BYTES + 2
+export const KEY_LENGTH = (KEY_BYTES / 3) * 4
+
+/** Number of chunks that are hashed before the event loop gets a turn. */
+const CHUNKS_PER_TURN = 32
+
+export interface Segment {
+  /** The offset in the file, divided by {@link SEGMENT_BYTES}. */
+  readonly index: number
+  /** The concatenated keys of its chunks. */
+  readonly keys: string
+}
+
+export interface Chunk {
+  readonly key: string
+  /** Relative to the start of the segment. */
+  readonly offset: number
+  readonly sizeBytes: number
+}
+
+export function keyOf(chunk: Uint8Array): string {
+  const key = createHash('sha256').update(chunk).digest()
+  key.writeUInt16BE(chunk.length - 1, CHUNK_DIGEST_BYTES)
+  return key.toString('base64', 0, KEY_BYTES)
+}
+
+export function sizeOfKey(key: string): number {
+  return Buffer.from(key, 'base64').readUInt16BE(CHUNK_DIGEST_BYTES) + 1
+}
+
+export function chunksOf({ keys }: Pick<Segment, 'keys'>): Chunk[] {
+  const chunks: Chunk[] = []
+  for (let start = 0, offset = 0; start < keys.length; start += KEY_LENGTH) {
+    const key = keys.slice(start, start + KEY_LENGTH)
+    const sizeBytes = sizeOfKey(key)
+    chunks.push({ key, offset, sizeBytes })
+    offset += sizeBytes
+  }
+  return chunks
+}
+
+/** Splits bytes into chunks, and returns their concatenated keys. */
+export async function splitIntoChunks(bytes: Uint8Array): Promise<string> {
+  const chunker = new Chunker()
+  const keys: string[] = []
+  for (let start = 0; start < bytes.length;) {
+    const end = chunker.next(bytes, start) || bytes.length
+    if (keys.push(keyOf(bytes.subarray(start, end))) % CHUNKS_PER_TURN === 0) await setImmediate()
+    start = end
+  }
+  return keys.join('')
+}
+
+/** Returns the length of a segment in a file of `fileBytes`. Only the last one is short. */
+export function segmentLength(index: number, fileBytes: number): number {
+  return Math.min(SEGMENT_BYTES, fileBytes - index * SEGMENT_BYTES)
+}
+
+export function byIndex<T extends Segment>(segments: readonly T[] = []): Map<number, T> {
+  return new Map(segments.map((segment) => [segment.index, segment]))
+}
+
+/** Fills `buffer` from a file. Anything beyond the end of the file reads as zeros. */
+export async function readAt(file: FileHandle, buffer: Buffer, position: number): Promise<Buffer> {
+  for (let done = 0; done < buffer.length;) {
+    const { bytesRead } = await file.read(buffer, done, buffer.length - done, position + done)
+    if (bytesRead === 0) return buffer.fill(0, done)
+    done += bytesRead
+  }
+  return buffer
+}

@@ -1,0 +1,204 @@
+/**
+ * Builds a new copy next to the existing volume, without changing the existing one. If that volume
+ * is going to be discarded, files that changed little or not at all are hard links to its files,
+ * and their changes are stored as patches for the installation.
+ */
+import { link, mkdir, open } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import { hasErrno } from '../../base/json-file.ts'
+import { Directory, fromByteString } from '../../host/files/rooted-files.ts'
+import type { FileLocation } from '../../host/files/rooted-files.ts'
+import { TreeWriter } from '../../host/files/tree-writer.ts'
+import type { TreeEntry } from '../../host/files/tree-writer.ts'
+import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
+import type { ChunkPlan } from './chunk-plan.ts'
+import { encodeDifferences } from './file-patches.ts'
+import type { FilePatch } from './file-patches.ts'
+import type { Entry } from './manifest.ts'
+import type { StepContext } from './messages.ts'
+import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from './segments.ts'
+import { VolumeReader } from './volume-reader.ts'
+
+/** The space that is assumed for a file's inode and name. */
+const ENTRY_BYTES = 4_096
+const SET_ID_BITS = 0o6000
+const OWNER_WRITE = 0o200
+
+interface BuildOptions extends StepContext {
+  readonly plan: ChunkPlan
+  readonly paths: Readonly<Record<'volume' | 'tree' | 'patches', string>>
+  /** Whether the new copy may take over files of the existing volume. */
+  readonly reusesFiles: boolean
+  /** Called before bytes are written. @throws STORAGE_FULL */
+  readonly claimSpace: (bytes: number) => Promise<void>
+}
+
+/** Returns the patches that complete the tree. The caller must sync the result. */
+export async function buildTree(
+  entries: readonly Entry[],
+  options: BuildOptions,
+): Promise<readonly FilePatch[]> {
+  const { paths } = options
+  await mkdir(paths.tree, { mode: 0o700 })
+  await using root = await Directory.openRoot(paths.tree)
+  await using writer = new TreeWriter(root, {
+    setsOwners: true,
+    isSparse: true,
+    makeNode,
+    setXattr,
+  })
+  await using reader = new VolumeReader(paths.volume)
+  await using patchFile = await open(paths.patches, 'w', 0o600)
+  const builder = new TreeBuilder({ writer, reader, patchFile }, options)
+  for (const entry of entries) await explainingFailure(entry, builder.add(entry))
+  // Attributes of directories come last, because new files would inherit a default ACL.
+  const directories = entries.filter(({ type }) => type === 'directory')
+  for (const entry of directories) await explainingFailure(entry, builder.setXattrs(entry))
+  await writer.finish()
+  for (const entry of directories) setTime(await writer.locate(entry.path), entry)
+  return builder.patches
+}
+
+interface OpenFiles {
+  readonly writer: TreeWriter
+  readonly reader: VolumeReader
+  readonly patchFile: FileHandle
+}
+
+class TreeBuilder {
+  readonly patches: FilePatch[] = []
+  readonly #files: OpenFiles
+  readonly #options: BuildOptions
+  readonly #buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
+  readonly #oldBuffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
+
+  constructor(files: OpenFiles, options: BuildOptions) {
+    this.#files = files
+    this.#options = options
+  }
+
+  async add(entry: Entry): Promise<void> {
+    const { plan, signal, progress, reusesFiles, claimSpace } = this.#options
+    const { writer } = this.#files
+    signal.throwIfAborted()
+    await claimSpace(ENTRY_BYTES)
+    const doneBytes = progress.doneBytes + entry.sizeBytes
+    const location = await writer.locate(entry.path)
+    const old = reusesFiles && entry.type === 'file' ? plan.oldFiles.get(entry.path) : undefined
+    if (old !== undefined && this.#canReuse(entry, old)) await this.#reuse(entry, old, location)
+    else {
+      await writer.create(toTreeEntry(entry), location)
+      await this.#writeContent(entry)
+      await writer.end()
+      if (entry.type !== 'directory' && entry.type !== 'hardlink') setTime(location, entry)
+    }
+    progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
+  }
+
+  async setXattrs(entry: Entry): Promise<void> {
+    for (const [key, value] of xattrsOf(entry)) {
+      const { directory, name } = await this.#files.writer.locate(entry.path)
+      setXattr(directory.at(name), key, value)
+    }
+  }
+
+  /** A patch is written twice, so it pays off only if less than half of the file changed. */
+  #canReuse(entry: Entry, old: Entry): boolean {
+    const { mode, uid, gid, xattrs } = entry
+    if (!isDeepStrictEqual([mode, uid, gid, xattrs], [old.mode, old.uid, old.gid, old.xattrs]))
+      return false
+    const before = byIndex(old.segments)
+    let [dataBytes, changedBytes] = [0, 0]
+    for (const segment of entry.segments) {
+      dataBytes += segmentLength(segment.index, entry.sizeBytes)
+      if (!this.#options.plan.isChanged(segment)) continue
+      const oldChunks = chunksOf(before.get(segment.index) ?? { keys: '' })
+      const oldKeys = new Map(oldChunks.map(({ offset, key }) => [offset, key]))
+      for (const { key, offset, sizeBytes } of chunksOf(segment))
+        if (oldKeys.get(offset) !== key) changedBytes += sizeBytes
+    }
+    // A patch cannot make holes.
+    const after = byIndex(entry.segments)
+    if (
+      old.segments.some(({ index }) => !after.has(index) && index * SEGMENT_BYTES < entry.sizeBytes)
+    )
+      return false
+    if (changedBytes === 0 && hasSameStamp(entry, old)) return true
+    // Writing to a file would clear its privileges.
+    const isPlain =
+      (mode & (SET_ID_BITS | OWNER_WRITE)) === OWNER_WRITE &&
+      xattrs.every(([key]) => key !== 'security.capability')
+    return isPlain && changedBytes < dataBytes / 2
+  }
+
+  async #reuse(entry: Entry, old: Entry, location: FileLocation): Promise<void> {
+    const { plan, paths, signal, claimSpace } = this.#options
+    const { reader, patchFile } = this.#files
+    const { path, sizeBytes, modifiedNs } = entry
+    await using root = await Directory.openRoot(paths.volume)
+    await using source = await root.find(path, { followsLast: false })
+    await link(source.directory.at(source.name), location.directory.at(location.name))
+    let patchBytes = 0
+    for (const segment of entry.segments.filter((candidate) => plan.isChanged(candidate))) {
+      signal.throwIfAborted()
+      const position = segment.index * SEGMENT_BYTES
+      const bytes = await plan.read(entry, segment, { reader, buffer: this.#buffer })
+      const before = await reader.read(path, this.#oldBuffer.subarray(0, bytes.length), position)
+      const differences = encodeDifferences(bytes, before, position)
+      await claimSpace(differences.length)
+      await patchFile.appendFile(differences)
+      patchBytes += differences.length
+    }
+    if (patchBytes > 0 || !hasSameStamp(entry, old))
+      this.patches.push({ path, sizeBytes, modifiedNs, patchBytes })
+  }
+
+  async #writeContent(entry: Entry): Promise<void> {
+    const { plan, signal, progress, claimSpace } = this.#options
+    const { writer, reader } = this.#files
+    let position = 0
+    for (const segment of entry.segments) {
+      signal.throwIfAborted()
+      const bytes = await plan.read(entry, segment, { reader, buffer: this.#buffer })
+      await claimSpace(bytes.length)
+      writer.skip(segment.index * SEGMENT_BYTES - position)
+      await writer.write(bytes)
+      position = segment.index * SEGMENT_BYTES + bytes.length
+      progress.doneBytes = Math.min(progress.doneBytes + bytes.length, progress.totalBytes)
+    }
+    writer.skip(entry.sizeBytes - position)
+  }
+}
+
+function hasSameStamp(entry: Entry, old: Entry): boolean {
+  return entry.sizeBytes === old.sizeBytes && entry.modifiedNs === old.modifiedNs
+}
+
+function xattrsOf({ xattrs }: Entry): Map<string, Uint8Array> {
+  return new Map(xattrs.map(([key, value]) => [key, Buffer.from(value, 'base64')]))
+}
+
+/** Times are set separately, because Node's calls lose the nanoseconds. */
+function toTreeEntry(entry: Entry): TreeEntry {
+  const type = entry.type === 'whiteout' ? 'characterDevice' : entry.type
+  const xattrs = type === 'directory' ? new Map<string, Uint8Array>() : xattrsOf(entry)
+  return { ...entry, type, xattrs, modifiedSeconds: 0, major: 0, minor: 0 }
+}
+
+function setTime({ directory, name }: FileLocation, { modifiedNs }: Entry): void {
+  setModifiedTime(directory.at(name), BigInt(modifiedNs))
+}
+
+/** Names the file in a system error, whose own message has only a path in /proc. */
+async function explainingFailure({ path }: Entry, work: Promise<void>): Promise<void> {
+  try {
+    await work
+  } catch (error) {
+    if (!hasErrno(error, 'EPERM', 'EACCES', 'ENOTSUP', 'EOPNOTSUPP', 'E2BIG', 'EFBIG', 'EINVAL'))
+      throw error
+    const message = `cannot reproduce ${fromByteString(path)} on this node: ${errorText(error)}`
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+}

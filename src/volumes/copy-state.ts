@@ -1,0 +1,123 @@
+/**
+ * What a node remembers about copies of volumes (docs/internals/volume-copies.md):
+ *
+ * ```
+ *   volumes/.copies/NAME/marker      the volume is an unchanged copy
+ *   volumes/.copies/NAME/scan        the chunks of its files, so that they need not be read again
+ *   volumes/.copies/NAME/incoming/   a copy that is being received
+ *   volumes/.copies/.journals/NAME   a copy that is being installed
+ * ```
+ *
+ * Invariant: before anything writes to a volume, its installation is finished and its marker is
+ * durably removed.
+ */
+import { existsSync } from 'node:fs'
+import { readdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { writeFileDurably } from '../base/durable-file.ts'
+import { errorText } from '../base/errors.ts'
+import { readJsonFile } from '../base/json-file.ts'
+import { Lazy } from '../base/lazy.ts'
+import type { Logger } from '../base/log.ts'
+import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
+import type { Volume, VolumeCopy } from '../store/specs/local-volume.ts'
+
+export interface CopyMarker extends VolumeCopy {
+  /** A digest of the files' metadata. It reveals changes that were made directly on the host. */
+  readonly fingerprint: string
+}
+
+/** Creates or replaces the record of a volume whose directory exists. */
+type SaveRecord = (name: string, labels: Volume['labels']) => Promise<unknown>
+
+export class CopyState {
+  /** The volumes directory. */
+  readonly root: string
+  readonly saveRecord: SaveRecord
+  /** Installations that have been committed and not finished, by volume. */
+  readonly #installations = new Map<string, Lazy<void>>()
+  /** Counts the possible changes to each volume that {@link watch} was called for. */
+  readonly #changeCounts = new Map<string, number>()
+
+  constructor(root: string, saveRecord: SaveRecord) {
+    this.root = root
+    this.saveRecord = saveRecord
+  }
+
+  get journals(): string {
+    return join(this.root, '.copies', '.journals')
+  }
+
+  path(name: string, file: 'marker' | 'scan' | 'incoming'): string {
+    return join(this.root, '.copies', name, file)
+  }
+
+  /** Finishes the installations that a crash interrupted. */
+  async recover(log: Logger): Promise<void> {
+    for (const file of existsSync(this.journals) ? await readdir(this.journals) : []) {
+      const { replayJournal } = await import('./copies/install-journal.ts')
+      await replayJournal(this, join(this.journals, file)).catch((error: unknown) => {
+        log.error({ volume: file, err: errorText(error) }, 'could not finish installing a copy')
+      })
+    }
+  }
+
+  /** Lists the volumes for which data has been received and not installed. */
+  async incomingVolumes(): Promise<readonly string[]> {
+    const directory = join(this.root, '.copies')
+    const names = existsSync(directory) ? await readdir(directory) : []
+    return names.filter((name) => existsSync(this.path(name, 'incoming')))
+  }
+
+  /** Runs `finish`. If it fails, it runs again before each use of the volumes until it succeeds. */
+  install(names: readonly string[], finish: () => Promise<void>): Promise<void> {
+    const installation = new Lazy(async () => {
+      await finish()
+      for (const name of names) this.#installations.delete(name)
+    })
+    for (const name of names) {
+      this.#installations.set(name, installation)
+      this.#countChange(name)
+    }
+    return installation.get()
+  }
+
+  /** Call before reading a volume's files. */
+  async beforeRead(name: string): Promise<void> {
+    await this.#installations.get(name)?.get()
+  }
+
+  /** Call in the volume's queue, before anything can change its files. */
+  async beforeWrite(name: string): Promise<void> {
+    await this.beforeRead(name)
+    this.#countChange(name)
+    if (existsSync(this.path(name, 'marker'))) await removeDurably(this.path(name, 'marker'))
+  }
+
+  /** Returns a function that tells whether the volume has been used or replaced since this call. */
+  watch(name: string): () => boolean {
+    const count = this.#changeCounts.get(name) ?? 0
+    this.#changeCounts.set(name, count)
+    return () => this.#changeCounts.get(name) !== count
+  }
+
+  async marker(name: string): Promise<CopyMarker | undefined> {
+    // The cast is safe because only this module writes the file.
+    return (await readJsonFile(this.path(name, 'marker'))) as CopyMarker | undefined
+  }
+
+  async mark(name: string, marker: CopyMarker): Promise<void> {
+    await makeDirectoryDurably(join(this.root, '.copies', name), 0o700)
+    await writeFileDurably(this.path(name, 'marker'), Buffer.from(JSON.stringify(marker)))
+  }
+
+  /** Deletes everything that is stored about a volume. */
+  forget(name: string): Promise<void> {
+    return rm(join(this.root, '.copies', name), { recursive: true, force: true })
+  }
+
+  #countChange(name: string): void {
+    const count = this.#changeCounts.get(name)
+    if (count !== undefined) this.#changeCounts.set(name, count + 1)
+  }
+}
