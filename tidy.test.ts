@@ -178,6 +178,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'compose',
     'client',
     'stack',
+    'release/installation/launcher.ts',
     'dashboard',
     'daemon',
   ],

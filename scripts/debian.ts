@@ -3,48 +3,38 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
+import { OPTION_FLAGS } from '../src/cli/daemon.ts'
 import { completionScript } from '../src/cli/parser/completion.ts'
-import { allPages, manPage, settingsFile } from './manual.ts'
+import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from '../src/daemon/install/paths.ts'
+import { settingsTemplate } from '../src/daemon/install/settings-file.ts'
+import { GROUPS, UNIT_MARKER, systemdUnit } from '../src/daemon/install/unit.ts'
+import { LAUNCHER } from '../src/release/installation/launcher.ts'
+import { trialFiles } from '../src/release/installation/trial-files.ts'
+import { allPages, manPage } from './manual.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/**
- * Tasks run in their own units, and `KillMode=process` lets the daemon's other child processes
- * outlive it. The unit does not wait for the network to be online, because a disconnected machine
- * must still run its tasks. `After=` has no effect if containerd is not being started.
- */
-const UNIT = `[Unit]
-Description=Skein container orchestrator
-Documentation=man:skein(1)
-After=network.target containerd.service
-RequiresMountsFor=/var/lib/skein
-
-[Service]
-Type=notify
-NotifyAccess=all
-Environment=SKEIN_DOCKER_SOCKET=on
-EnvironmentFile=-/etc/default/skein
-ExecStart=/usr/bin/skein daemon
-KillMode=process
-Restart=always
-RestartSec=2
-TimeoutStartSec=5min
-LimitNOFILE=1048576
-OOMScoreAdjust=-500
-
-[Install]
-WantedBy=multi-user.target
-`
+/** What an upgrade over the mesh leaves next to the executable. */
+const TRIAL_DIRECTORY = trialFiles(PACKAGE_PATHS.executable).directory
 
 /** The postinst script. An upgrade does not re-enable a daemon that the administrator disabled. */
 const POSTINST = `#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
   rm -rf /var/lib/skein/for-purge
-  # These groups control access to the API. See docs/reference/access.md.
-  for group in skein skein-readers; do
+  for group in ${GROUPS.join(' ')}; do
     getent group $group >/dev/null || groupadd --system $group
   done
+  # The unit of "skein daemon --install" would hide the package's unit.
+  if grep -qs '^${UNIT_MARKER}' ${LOCAL_PATHS.unit}; then
+    was=$(systemctl is-enabled skein.service) || true
+    systemctl --quiet disable skein.service
+    rm -f ${LOCAL_PATHS.unit} ${LOCAL_PATHS.launcher}
+    if [ "$was" = enabled ]; then systemctl --quiet enable skein.service; fi
+  fi
+  if [ -e ${LOCAL_PATHS.executable} ]; then
+    echo 'skein: ${LOCAL_PATHS.executable} hides the command of this package; remove it' >&2
+  fi
   if deb-systemd-helper --quiet was-enabled skein.service; then
     deb-systemd-helper enable skein.service >/dev/null
   fi
@@ -60,6 +50,7 @@ const PRERM = `#!/bin/sh
 set -e
 if [ "$1" = remove ]; then
   if [ -d /run/systemd/system ]; then deb-systemd-invoke stop skein.service; fi
+  rm -rf ${TRIAL_DIRECTORY}
   kept=/var/lib/skein/for-purge
   mkdir -p $kept
   cp --link --force /usr/bin/skein $kept/skein 2>/dev/null || cp /usr/bin/skein $kept/skein
@@ -87,7 +78,7 @@ if [ "$1" = purge ]; then
     end_tasks
   fi
   mountpoint -q /var/lib/skein || rm -rf /var/lib/skein
-  for group in skein skein-readers; do
+  for group in ${GROUPS.join(' ')}; do
     ! getent group $group >/dev/null || groupdel $group || true
   done
   deb-systemd-helper purge skein.service >/dev/null
@@ -117,8 +108,9 @@ export async function makeDebianPackage(
     write('usr/share/bash-completion/completions/skein', completionScript('bash'))
     write('usr/share/zsh/vendor-completions/_skein', completionScript('zsh'))
     write('usr/share/fish/vendor_completions.d/skein.fish', completionScript('fish'))
-    write('etc/default/skein', settingsFile())
-    write('usr/lib/systemd/system/skein.service', UNIT)
+    write(SETTINGS_PATH, settingsTemplate(OPTION_FLAGS))
+    write(PACKAGE_PATHS.unit, systemdUnit(PACKAGE_PATHS))
+    write(PACKAGE_PATHS.launcher, LAUNCHER, 0o755)
     write(
       'usr/share/doc/skein/copyright',
       'Apache-2.0, see /usr/share/common-licenses/Apache-2.0\n' +

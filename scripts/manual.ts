@@ -1,7 +1,6 @@
-/** Generates the manual page and `/etc/default/skein` from the CLI's command definitions. */
+/** Generates the manual page from the CLI's command definitions. */
 import type { Command } from '../src/cli/parser/command.ts'
 import { COMMANDS, GROUPS, groupNamed } from '../src/cli/commands.ts'
-import { daemon } from '../src/cli/daemon.ts'
 import { commandHelp } from '../src/cli/parser/help.ts'
 
 interface Page {
@@ -41,13 +40,4 @@ export function manPage(pages: readonly Page[], overview: string, version: strin
     `.SH DESCRIPTION\n${verbatim(overview)}.SH COMMANDS\n${commands.join('')}`,
     '.SH FILES\n/etc/default/skein: daemon options\n.br\n/var/lib/skein: daemon data directory\n',
   ].join('')
-}
-
-/** Renders the daemon's options as a file of commented-out environment variables. */
-export function settingsFile(): string {
-  const options = daemon.flags.filter(({ name }) => name !== 'purge')
-  const variables = options.map(
-    ({ name, help }) => `# ${help}\n#SKEIN_${name.toUpperCase().replaceAll('-', '_')}=\n`,
-  )
-  return `# Skein daemon options. To apply changes, run: systemctl restart skein\n\n${variables.join('\n')}`
 }

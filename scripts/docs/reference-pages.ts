@@ -1,5 +1,6 @@
 /** Builds the reference pages that are generated from `--help`. */
 import { resolve } from 'node:path'
+import { ACTION_FLAGS } from '../../src/cli/flags/daemon-actions.ts'
 import { CliSession } from './cli-session.ts'
 
 export const ROOT = resolve(import.meta.dirname, '../..')
@@ -7,9 +8,6 @@ export const ROOT = resolve(import.meta.dirname, '../..')
 const NOTICE = '<!-- Generated from `--help` by `npm run docs`. Do not edit. -->'
 
 const DAEMON = 'skein daemon'
-
-/** Daemon flags that are actions, not settings, and so have no environment variable. */
-const ACTION_FLAGS = new Set(['--purge'])
 
 /** The text of each page, keyed by its path in the repository. */
 export async function buildReferencePages(): Promise<Map<string, string>> {
@@ -45,7 +43,7 @@ function buildCliPage(help: ReadonlyMap<string, string>): string {
 function buildDaemonPage(page: string): string {
   const flags = page.match(/(?<=^(?: {2}-\w, | {6}))--[\w-]+/gm) ?? []
   const rows = flags
-    .filter((flag) => !ACTION_FLAGS.has(flag))
+    .filter((flag) => !ACTION_FLAGS.some(({ name }) => flag === `--${name}`))
     .map(
       (flag) => `| \`${flag}\` | \`SKEIN_${flag.slice(2).toUpperCase().replaceAll('-', '_')}\` |`,
     )

@@ -6,15 +6,13 @@
 import { flushCompileCache } from 'node:module'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
-import { systemClock } from '../base/clock.ts'
 import { parseRate, parseUint } from '../formats/quantity.ts'
-import { systemRandom } from '../base/random.ts'
 import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
 import { invalidFlag } from './parser/command.ts'
-import type { Command } from './parser/command.ts'
+import type { Command, CommandContext, Flag } from './parser/command.ts'
 import {
   BALANCERS,
   DATA_DIRECTORY_DEFAULT,
@@ -28,9 +26,10 @@ import {
   SOCKET_PATH_DEFAULT,
 } from '../daemon/options.ts'
 import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
-import { assertPurgeTarget } from './client/hosts.ts'
+import { noteFailedStart } from '../daemon/system/failed-trial.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
+import { ACTION_FLAGS } from './flags/daemon-actions.ts'
 import { PORT_MAX, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
@@ -40,6 +39,155 @@ import { UNLOCK_FLAGS, parseUnlockTpm } from './flags/unlock-flags.ts'
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253
 
+/** The flags that are options of the daemon. Each also has an environment variable. */
+export const OPTION_FLAGS: readonly Flag[] = [
+  {
+    name: 'data-dir',
+    kind: 'string',
+    help:
+      `Root directory of persistent state (default ${DATA_DIRECTORY_DEFAULT}, or ` +
+      '~/.local/share/skein for users who cannot write there)',
+  },
+  {
+    name: 'listen-addr',
+    kind: 'string',
+    value: 'node-addr',
+    help: `Address to listen on for other nodes (default ${LISTEN_ADDRESS_DEFAULT})`,
+  },
+  {
+    name: 'advertise-addr',
+    kind: 'string',
+    help: 'Address advertised to other nodes (default: derived from --listen-addr)',
+  },
+  {
+    name: 'discovery',
+    kind: 'string',
+    help:
+      'Discover other nodes on the local network over UDP port 2377 ("on", "off") ' +
+      '(default "on")',
+  },
+  {
+    name: 'seed',
+    kind: 'list',
+    value: 'host[:port]',
+    help:
+      'Address or host name of a swarm node to try while nodes are unreachable; ' +
+      'host names are resolved on every attempt',
+  },
+  {
+    name: 'hostname',
+    kind: 'string',
+    help: "Name of the node in the swarm (default: the machine's host name)",
+  },
+  {
+    name: 'socket',
+    kind: 'string',
+    help:
+      `Unix socket to serve the API on (default ${SOCKET_PATH_DEFAULT} for root with the default data ` +
+      'directory, otherwise <data-dir>/skein.sock)',
+  },
+  {
+    name: 'docker-socket',
+    kind: 'string',
+    help:
+      'Also serve the API at /var/run/docker.sock unless Docker is installed ("on", "off") ' +
+      '(default "off"; "on" in the systemd service)',
+  },
+  {
+    name: 'log-level',
+    kind: 'string',
+    help: `Logging level: ${LOG_LEVELS.join(', ')} (default info)`,
+  },
+  {
+    name: 'log-format',
+    kind: 'string',
+    help: 'Logging format: text or json (default text on a terminal, otherwise json)',
+  },
+  {
+    name: 'balancer',
+    kind: 'string',
+    help:
+      'Load balancer: auto, ipvs, nftables or userspace. Falls back to the next one if unavailable ' +
+      '(default auto, which picks the first available)',
+  },
+  {
+    name: 'default-address-pool',
+    kind: 'list',
+    value: 'pool',
+    help:
+      'Address pool for the subnets of node-local networks, such as base=10.10.0.0/16,size=24 ' +
+      'or base=fd00:10::/48,size=64',
+  },
+  {
+    name: 'isolation',
+    kind: 'string',
+    help:
+      'Minimum isolation level for tasks: container, chroot (separate filesystem, shared ' +
+      'processes and network) or copy (like chroot, but copies the image, for hosts that ' +
+      'cannot mount filesystems, such as inside a container) (default container)',
+  },
+  ...RUNTIME_FLAGS,
+  {
+    name: 'no-new-privileges',
+    kind: 'boolean',
+    help:
+      'Prevent container processes from gaining new privileges, for example through setuid, unless ' +
+      'their service allows it',
+  },
+  {
+    name: 'node-generic-resource',
+    kind: 'list',
+    value: 'kind=value',
+    help:
+      'Advertise a user-defined resource that services can reserve, either as a count (radio=2) ' +
+      'or by name, repeating the flag for each unit (gpu=UUID1)',
+  },
+  ...UNLOCK_FLAGS,
+  {
+    name: 'insecure-registry',
+    kind: 'list',
+    value: 'host',
+    help: 'Allow plain HTTP and unverified certificates for a registry (host, host:port or CIDR)',
+  },
+  {
+    name: 'registry-mirror',
+    kind: 'list',
+    value: 'url',
+    help: 'Registry mirror to try before Docker Hub, including for service images',
+  },
+  {
+    name: 'offline',
+    kind: 'boolean',
+    help: 'Never contact a registry or mirror except for an explicit pull, push or login',
+  },
+  {
+    name: 'registry-listen',
+    kind: 'string',
+    value: 'address',
+    help:
+      'Loopback address and port of the built-in registry, which docker, skopeo and other tools can ' +
+      `push to and pull from, or "off" (default ${REGISTRY_LISTEN_DEFAULT})`,
+  },
+  {
+    name: 'image-rate',
+    kind: 'list',
+    value: '[network=]rate',
+    help:
+      'Bandwidth limit for image transfers on each link, in bytes (500k, 1.5MB/s) or bits (800kbit) per ' +
+      'second, or "unlimited". Use 10.0.0.0/8=500k to limit links to one network, or registry=2M to ' +
+      'limit registries; the most specific rule applies',
+  },
+  ...METRICS_FLAGS,
+  ...UI_FLAGS,
+  {
+    name: 'stats-history',
+    kind: 'string',
+    help:
+      'Keep 24 hours of resource usage in memory for "skein stats" ("on", "off") ' +
+      '(default "on")',
+  },
+]
+
 export const daemon: Command = {
   usage: '[OPTIONS]',
   short:
@@ -48,188 +196,32 @@ export const daemon: Command = {
   needsNoDaemon: true,
   minimum: 0,
   maximum: 0,
-  flags: [
-    {
-      name: 'data-dir',
-      kind: 'string',
-      help:
-        `Root directory of persistent state (default ${DATA_DIRECTORY_DEFAULT}, or ` +
-        '~/.local/share/skein for users who cannot write there)',
-    },
-    {
-      name: 'listen-addr',
-      kind: 'string',
-      value: 'node-addr',
-      help: `Address to listen on for other nodes (default ${LISTEN_ADDRESS_DEFAULT})`,
-    },
-    {
-      name: 'advertise-addr',
-      kind: 'string',
-      help: 'Address advertised to other nodes (default: derived from --listen-addr)',
-    },
-    {
-      name: 'discovery',
-      kind: 'string',
-      help:
-        'Discover other nodes on the local network over UDP port 2377 ("on", "off") ' +
-        '(default "on")',
-    },
-    {
-      name: 'seed',
-      kind: 'list',
-      value: 'host[:port]',
-      help:
-        'Address or host name of a swarm node to try while nodes are unreachable; ' +
-        'host names are resolved on every attempt',
-    },
-    {
-      name: 'hostname',
-      kind: 'string',
-      help: "Name of the node in the swarm (default: the machine's host name)",
-    },
-    {
-      name: 'socket',
-      kind: 'string',
-      help:
-        `Unix socket to serve the API on (default ${SOCKET_PATH_DEFAULT} for root with the default data ` +
-        'directory, otherwise <data-dir>/skein.sock)',
-    },
-    {
-      name: 'docker-socket',
-      kind: 'string',
-      help:
-        'Also serve the API at /var/run/docker.sock unless Docker is installed ("on", "off") ' +
-        '(default "off"; "on" in the Debian package)',
-    },
-    {
-      name: 'log-level',
-      kind: 'string',
-      help: `Logging level: ${LOG_LEVELS.join(', ')} (default info)`,
-    },
-    {
-      name: 'log-format',
-      kind: 'string',
-      help: 'Logging format: text or json (default text on a terminal, otherwise json)',
-    },
-    {
-      name: 'balancer',
-      kind: 'string',
-      help:
-        'Load balancer: auto, ipvs, nftables or userspace. Falls back to the next one if unavailable ' +
-        '(default auto, which picks the first available)',
-    },
-    {
-      name: 'default-address-pool',
-      kind: 'list',
-      value: 'pool',
-      help:
-        'Address pool for the subnets of node-local networks, such as base=10.10.0.0/16,size=24 ' +
-        'or base=fd00:10::/48,size=64',
-    },
-    {
-      name: 'isolation',
-      kind: 'string',
-      help:
-        'Minimum isolation level for tasks: container, chroot (separate filesystem, shared ' +
-        'processes and network) or copy (like chroot, but copies the image, for hosts that ' +
-        'cannot mount filesystems, such as inside a container) (default container)',
-    },
-    ...RUNTIME_FLAGS,
-    {
-      name: 'no-new-privileges',
-      kind: 'boolean',
-      help:
-        'Prevent container processes from gaining new privileges, for example through setuid, unless ' +
-        'their service allows it',
-    },
-    {
-      name: 'node-generic-resource',
-      kind: 'list',
-      value: 'kind=value',
-      help:
-        'Advertise a user-defined resource that services can reserve, either as a count (radio=2) ' +
-        'or by name, repeating the flag for each unit (gpu=UUID1)',
-    },
-    ...UNLOCK_FLAGS,
-    {
-      name: 'insecure-registry',
-      kind: 'list',
-      value: 'host',
-      help: 'Allow plain HTTP and unverified certificates for a registry (host, host:port or CIDR)',
-    },
-    {
-      name: 'registry-mirror',
-      kind: 'list',
-      value: 'url',
-      help: 'Registry mirror to try before Docker Hub, including for service images',
-    },
-    {
-      name: 'offline',
-      kind: 'boolean',
-      help: 'Never contact a registry or mirror except for an explicit pull, push or login',
-    },
-    {
-      name: 'registry-listen',
-      kind: 'string',
-      value: 'address',
-      help:
-        'Loopback address and port of the built-in registry, which docker, skopeo and other tools can ' +
-        `push to and pull from, or "off" (default ${REGISTRY_LISTEN_DEFAULT})`,
-    },
-    {
-      name: 'image-rate',
-      kind: 'list',
-      value: '[network=]rate',
-      help:
-        'Bandwidth limit for image transfers on each link, in bytes (500k, 1.5MB/s) or bits (800kbit) per ' +
-        'second, or "unlimited". Use 10.0.0.0/8=500k to limit links to one network, or registry=2M to ' +
-        'limit registries; the most specific rule applies',
-    },
-    ...METRICS_FLAGS,
-    ...UI_FLAGS,
-    {
-      name: 'stats-history',
-      kind: 'string',
-      help:
-        'Keep 24 hours of resource usage in memory for "skein stats" ("on", "off") ' +
-        '(default "on")',
-    },
-    {
-      name: 'purge',
-      kind: 'boolean',
-      help: 'Stop the daemon for --data-dir, remove its tasks, interfaces and data, then exit',
-    },
-  ],
-  async run({ environment, hostChoice = {} }, args) {
-    const options = daemonOptions(args, environment, {
-      isRoot: process.getuid?.() === 0,
-      dataDirectory: defaultDataDirectory(environment),
-      isTerminal: process.stderr.isTTY,
-    })
-    if (args.flag('purge')) {
-      assertPurgeTarget(hostChoice, environment, options)
-      await purge(options)
-      return 0
+  flags: [...OPTION_FLAGS, ...ACTION_FLAGS],
+  async run(context, args) {
+    const parse = (flags: Arguments, variables: CommandContext['environment']): DaemonOptions =>
+      daemonOptions(flags, variables, {
+        isRoot: process.getuid?.() === 0,
+        dataDirectory: defaultDataDirectory(context.environment),
+        isTerminal: process.stderr.isTTY,
+      })
+    if (ACTION_FLAGS.some(({ name }) => args.flag(name))) {
+      const { runAction } = await import('./daemon-actions.ts')
+      await runAction({ context, args, flags: OPTION_FLAGS, parse })
+    } else {
+      await runNode(() => parse(args, context.environment)).catch(noteFailedStart)
     }
-    await checkRuntimeOptions(options.runtimes)
-    const node = await import('../daemon/daemon.ts')
-    // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
-    // next start should still be fast.
-    flushCompileCache()
-    await node.runDaemon(options)
     return 0
   },
 }
 
-/**
- * Runs `--purge`. It imports only the modules that purging needs (about a third of the daemon's
- * code), because the machine may be busy or slow.
- */
-async function purge(options: DaemonOptions): Promise<void> {
-  const { openLog } = await import('../daemon/system/open-log.ts')
-  const { purgeNode } = await import('../daemon/purge.ts')
-  const log = openLog(options)
-  await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
+async function runNode(readOptions: () => DaemonOptions): Promise<void> {
+  const options = readOptions()
+  await checkRuntimeOptions(options.runtimes)
+  const node = await import('../daemon/daemon.ts')
+  // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
+  // next start should still be fast.
+  flushCompileCache()
+  await node.runDaemon(options)
 }
 
 /** Facts about the host that determine the defaults. */

@@ -55,7 +55,8 @@ export function programBytes(path: string): Uint8Array {
   return readFileSync(packagePath(path))
 }
 
-function packagePath(path: string): string {
+/** Returns the path of a file in the checkout or the npm package. */
+export function packagePath(path: string): string {
   return join(import.meta.dirname, '../..', path)
 }
 

@@ -11,6 +11,7 @@ import type { CommandResult } from './run-command.ts'
  * and the result of the start-up probe holds for as long as the daemon runs.
  */
 const NFT_TIMEOUT_MS = 120_000
+export const NFT_PROGRAM = 'nft'
 /** The exit code of `nsenter` when the program to run does not exist. */
 const NOT_FOUND = 127
 
@@ -29,7 +30,7 @@ export function readNft(args: readonly string[], netns?: string): Promise<string
 
 async function run(args: readonly string[], input: string, netns?: string): Promise<string> {
   const enter = netns === undefined ? [] : ['nsenter', `--net=${netns}`]
-  const result = await start([...enter, 'nft', ...args], input)
+  const result = await start([...enter, NFT_PROGRAM, ...args], input)
   const { code, stdout, stderr } = result
   if (code === 0) return stdout
   if (code === NOT_FOUND) throw notInstalledError()

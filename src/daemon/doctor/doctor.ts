@@ -17,6 +17,7 @@ import { storageChecks } from './storage-checks.ts'
 import { tpmCheck } from './tpm-check.ts'
 import type { TpmCheckOptions } from './tpm-check.ts'
 import { traceCheck } from './trace-check.ts'
+import { upgradeCheck } from './upgrade-check.ts'
 
 interface DoctorOptions extends NetworkOptions, TpmCheckOptions {
   readonly dataDirectory: string
@@ -35,6 +36,7 @@ export async function runDoctorChecks(
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
     keeperCheck(options.dataDirectory),
+    upgradeCheck(options.dataDirectory),
     buildCheck,
     traceCheck(clock),
     tpmCheck(clock, options),

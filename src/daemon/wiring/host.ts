@@ -3,12 +3,13 @@ import { loadNative } from '../../host/addon.ts'
 import type { NativeLoad } from '../../host/addon.ts'
 import { bootClock } from '../../host/boot-clock.ts'
 import { Keeper, connectToKeeper, describeKeeper } from '../../host/keeper/keeper.ts'
+import { wasStartedOnTrial } from '../../host/launch-variables.ts'
 import { AddressWatch } from '../../network/address-watch.ts'
 import { TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import { LatestMembership } from '../adapters/latest-membership.ts'
 import { HostKernel } from '../adapters/network/host-kernel.ts'
 import { lockDataDirectory } from '../data-directory/data-lock.ts'
-import { assertReadable } from '../data-directory/data-version.ts'
+import { adoptDataDirectory } from '../data-directory/data-version.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
 import { hostAddresses } from '../system/describe.ts'
 import type { Startup } from './startup.ts'
@@ -32,7 +33,7 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   started.defer(() => link?.destroy())
   const lock = await lockDataDirectory(dataDirectory)
   started.defer(() => lock.release())
-  await assertReadable(dataDirectory)
+  await adoptDataDirectory(dataDirectory, { isOnTrial: wasStartedOnTrial() })
   await assertFreeSpace(dataDirectory)
 
   const membership = new LatestMembership()

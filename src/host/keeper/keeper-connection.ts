@@ -38,7 +38,7 @@ const GREETING = 'version\nlisten nothing\n'
 
 /** A connection that the keeper has accepted. */
 export class KeeperConnection {
-  /** Whether the keeper is older than the one that this daemon would start. */
+  /** Whether the keeper is from an older release, or from a newer one that was rolled back. */
   readonly isOutdated: boolean
   readonly hasLocalNames: boolean
   readonly hasDeadlines: boolean
@@ -51,7 +51,7 @@ export class KeeperConnection {
   private constructor(path: string, socket: Socket, version: number) {
     this.#path = path
     this.#socket = socket
-    this.isOutdated = version < VERSION
+    this.isOutdated = version !== VERSION
     this.hasLocalNames = version >= LOCAL_NAMES_VERSION
     this.hasDeadlines = version >= DEADLINES_VERSION
   }

@@ -9,7 +9,7 @@
  * An older keeper is replaced once the daemon has borrowed the API socket and sent all names. Until
  * then the old keeper may be the only process that knows the names, as on a locked manager. The new
  * keeper inherits the sockets and receives the names again. The old one is then killed, because a
- * clean exit would remove the socket file.
+ * clean exit would remove the socket file. After a rollback, a newer keeper is replaced likewise.
  *
  * The keeper also kills tasks at their deadlines. A new keeper receives them all before the old one
  * is killed. If the keeper dies, another is started as soon as there is a deadline to enforce.

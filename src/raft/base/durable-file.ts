@@ -15,16 +15,20 @@ export async function syncPath(path: string): Promise<void> {
 }
 
 /**
- * Atomically replaces the file at `path` with `content`. Only the owner can read the file.
+ * Atomically replaces the file at `path` with `content`. By default, only its owner can read it.
  * @throws STORAGE_FULL, INTERNAL
  */
-export async function writeFileDurably(path: string, content: Uint8Array): Promise<void> {
+export async function writeFileDurably(
+  path: string,
+  content: Uint8Array,
+  mode = PRIVATE_MODE,
+): Promise<void> {
   const directory = dirname(path)
   const temporary = join(directory, `.${basename(path)}.new`)
   try {
     {
       await using file = await open(temporary, 'w', PRIVATE_MODE)
-      await file.chmod(PRIVATE_MODE)
+      await file.chmod(mode)
       await file.writeFile(content)
       await file.sync()
     }

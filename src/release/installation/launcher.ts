@@ -43,6 +43,7 @@ record() { printf '%s\\n' "$2" >"$state/$1" && flush "$state/$1" "$state"; }
 # just confirmed the release. The first reason is kept if a rollback has to be repeated.
 roll_back() {
   [ -s "$state/reason" ] || record reason "$1"
+  [ ! -e "$executable" ] || on_trial || return
   mv -f "$state/previous" "$executable" || return
   flush "\${executable%/*}/" "$state"
   echo "skein-launcher: restored the previous executable: $1" >&2

@@ -1,0 +1,144 @@
+/** Runs the actions of `skein daemon`: `--install`, `--uninstall`, `--purge` and the like. */
+import { resolve } from 'node:path'
+import { systemClock } from '../base/clock.ts'
+import { readTextFile } from '../base/json-file.ts'
+import { systemRandom } from '../base/random.ts'
+import { SETTINGS_PATH } from '../daemon/install/paths.ts'
+import { assertRootWithSystemd } from '../daemon/install/prerequisites.ts'
+import { parseSettings, settingsTemplate } from '../daemon/install/settings-file.ts'
+import { variableName, withSettings } from '../daemon/install/settings-file.ts'
+import type { Settings } from '../daemon/install/settings-file.ts'
+import type { DaemonOptions } from '../daemon/options.ts'
+import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
+import { assertPurgeTarget, hostFlag } from './client/hosts.ts'
+import { ACTION_FLAGS } from './flags/daemon-actions.ts'
+import { Arguments } from './parser/arguments.ts'
+import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from './parser/command.ts'
+import type { CommandContext, Flag } from './parser/command.ts'
+
+interface Invocation {
+  readonly context: CommandContext
+  readonly args: Arguments
+  /** The flags that are options of the daemon. */
+  readonly flags: readonly Flag[]
+  readonly parse: (args: Arguments, variables: CommandContext['environment']) => DaemonOptions
+}
+
+/** The valid combinations of action flags, in the order of `ACTION_FLAGS`. */
+const ACTIONS: Readonly<Record<string, (invocation: Invocation) => Promise<void>>> = {
+  install: runInstall,
+  'install force': runInstall,
+  uninstall: runUninstall,
+  'uninstall purge': runUninstall,
+  purge: runPurge,
+  'print-launcher': printLauncher,
+}
+
+export async function runAction(invocation: Invocation): Promise<void> {
+  const names = ACTION_FLAGS.map(({ name }) => name).filter((name) => invocation.args.flag(name))
+  const action = ACTIONS[names.join(' ')]
+  if (action !== undefined) return await action(invocation)
+  if (names.includes('force') && !names.includes('install')) {
+    throw usageError('--force requires --install')
+  }
+  throw usageError(`${names.map((name) => `--${name}`).join(' and ')} cannot be combined`)
+}
+
+async function runInstall(invocation: Invocation): Promise<void> {
+  const { context, args, flags } = invocation
+  const changes = flagsAsSettings(flags, args)
+  assertLocal(invocation, '--install')
+  const existing = (await readTextFile(SETTINGS_PATH)) ?? settingsTemplate(flags)
+  const settingsText = withSettings(existing, changes)
+  const options = serviceOptions(invocation, parseSettings(settingsText))
+  assertRootWithSystemd('--install')
+  await checkRuntimeOptions(options.runtimes)
+  const { install } = await import('../daemon/install/install.ts')
+  await install({ settingsText, options, isForced: args.flag('force') }, (line) =>
+    context.console.write(`${line}\n`),
+  )
+}
+
+async function runUninstall(invocation: Invocation): Promise<void> {
+  const { context, args } = invocation
+  assertNoOptions(invocation, '--uninstall')
+  assertLocal(invocation, '--uninstall')
+  assertRootWithSystemd('--uninstall')
+  // A mistake in any other setting must not prevent the removal.
+  const { SKEIN_DATA_DIR, SKEIN_SOCKET, SKEIN_LISTEN_ADDR } = parseSettings(
+    (await readTextFile(SETTINGS_PATH)) ?? '',
+  )
+  const options = serviceOptions(invocation, { SKEIN_DATA_DIR, SKEIN_SOCKET, SKEIN_LISTEN_ADDR })
+  const { uninstall } = await import('../daemon/install/uninstall.ts')
+  await uninstall(
+    { ...options, purge: args.flag('purge') ? () => purge(options) : undefined },
+    (line) => context.console.write(`${line}\n`),
+  )
+}
+
+/** Returns the options of the service, which has no flags and runs in the root directory. */
+function serviceOptions({ parse }: Invocation, settings: Partial<Settings>): DaemonOptions {
+  const options = parse(new Arguments(new Map(), []), settings)
+  return { ...options, dataDirectory: resolve('/', options.dataDirectory) }
+}
+
+async function runPurge({ context, args, parse }: Invocation): Promise<void> {
+  const { environment, hostChoice = {} } = context
+  const options = parse(args, environment)
+  assertPurgeTarget(hostChoice, environment, options)
+  await purge(options)
+}
+
+/**
+ * Imports only the modules that purging needs (about a third of the daemon's code), because the
+ * machine may be busy or slow.
+ */
+async function purge(options: DaemonOptions): Promise<void> {
+  const { openLog } = await import('../daemon/system/open-log.ts')
+  const { purgeNode } = await import('../daemon/purge.ts')
+  const log = openLog(options)
+  await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
+}
+
+async function printLauncher(invocation: Invocation): Promise<void> {
+  assertNoOptions(invocation, '--print-launcher')
+  const { LAUNCHER } = await import('../release/installation/launcher.ts')
+  invocation.context.console.write(LAUNCHER, 'verbatim')
+}
+
+/** Converts the given flags to variables. Paths become absolute. @throws CommandError */
+export function flagsAsSettings(flags: readonly Flag[], args: Arguments): Settings {
+  const given = flags.filter(({ name }) => args.has(name))
+  return Object.fromEntries(given.map((flag) => [variableName(flag.name), savedValue(flag, args)]))
+}
+
+function savedValue({ name, kind, value }: Flag, args: Arguments): string {
+  const text = kind === 'list' ? args.list(name).join(',') : (args.text(name) ?? '')
+  if (/\p{Cc}/u.test(text)) throw invalidFlag(name, text, 'must not contain control characters')
+  const isPath = value === 'path' || name === 'data-dir' || name === 'socket'
+  return isPath && text !== '' ? resolve(text.replace(/^unix:\/\//, '')) : text
+}
+
+/** The service takes nothing from the caller's environment, and is always on this machine. */
+function assertLocal({ context, flags, args }: Invocation, action: string): void {
+  const selector = hostFlag(context.hostChoice ?? {})
+  if (selector !== undefined) {
+    throw usageError(`${action} cannot be used with ${selector}; use "skein machine" instead`)
+  }
+  for (const { name } of flags) {
+    const variable = variableName(name)
+    if (args.has(name) || (context.environment[variable] ?? '') === '') continue
+    context.console.writeError(
+      `WARNING: ${action} ignores ${variable}; the service reads ${SETTINGS_PATH}\n`,
+    )
+  }
+}
+
+function assertNoOptions({ flags, args }: Invocation, action: string): void {
+  const option = flags.find(({ name }) => args.has(name))
+  if (option !== undefined) throw usageError(`${action} cannot be used with --${option.name}`)
+}
+
+function usageError(message: string): CommandError {
+  return new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+}

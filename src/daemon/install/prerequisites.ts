@@ -1,0 +1,69 @@
+/** The checks that `--install` and `--uninstall` make before they change anything. */
+import { existsSync } from 'node:fs'
+import { SwarmError } from '../../base/errors.ts'
+import { readTextFile } from '../../base/json-file.ts'
+import { findTool } from '../../host/find-tool.ts'
+import { runCommand } from '../../host/run-command.ts'
+import { NFT_PROGRAM } from '../../host/run-nft.ts'
+import { lockHolder } from '../data-directory/data-lock.ts'
+import type { DaemonOptions } from '../options.ts'
+import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
+import { UNIT_NAME, findOptionsLine } from './unit.ts'
+
+/** Debian's packages, each with the programs of which one must be installed. */
+const CONTAINER_PACKAGES = { crun: 'crun runc', conmon: 'conmon' }
+const HOST_PACKAGES = { iproute2: 'ip', nftables: NFT_PROGRAM, mount: 'mount', passwd: 'groupadd' }
+
+export function refusal(message: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', message)
+}
+
+export function assertRootWithSystemd(flag: string): void {
+  if (process.getuid?.() !== 0) throw refusal(`${flag} requires root; run it again with sudo`)
+  // See sd_booted(3).
+  if (existsSync('/run/systemd/system')) return
+  throw refusal(
+    `${flag} requires systemd, which is not running on this machine; to use another supervisor, ` +
+      'see "skein daemon --print-launcher"',
+  )
+}
+
+export function assertPackages({ isolation = 'container' }: DaemonOptions): void {
+  const packages = { ...(isolation === 'container' && CONTAINER_PACKAGES), ...HOST_PACKAGES }
+  const missing = Object.entries(packages)
+    .filter(([, programs]) => programs.split(' ').every((name) => findTool(name) === undefined))
+    .map(([name]) => name)
+  if (missing.length === 0) return
+  throw refusal(
+    `required packages are missing: ${missing.join(', ')}; on Debian or Ubuntu, run: ` +
+      `apt install ${missing.join(' ')}`,
+  )
+}
+
+export async function isDebianPackageInstalled(): Promise<boolean> {
+  if (findTool('dpkg-query') === undefined) return false
+  const query = ['dpkg-query', '--show', '--showformat=${db:Status-Status}', 'skein']
+  const { code, stdout } = await runCommand(query)
+  return code === 0 && !['not-installed', 'config-files'].includes(stdout)
+}
+
+export async function assertNoDaemonByHand(dataDirectory: string): Promise<void> {
+  const holder = await lockHolder(dataDirectory)
+  if (holder === undefined) return
+  const cgroups = await readTextFile(`/proc/${holder.pid}/cgroup`)
+  if (cgroups === undefined || cgroups.includes(`/${UNIT_NAME}\n`)) return
+  throw refusal(
+    `a daemon that ${UNIT_NAME} did not start is using ${dataDirectory}; stop it with ` +
+      `"kill ${holder.pid}", which leaves its containers running, and try again`,
+  )
+}
+
+/** Without its options, the daemon could start as an empty node in another data directory. */
+export function assertNoOptionsInUnit(unit: string): void {
+  const line = findOptionsLine(unit)
+  if (line === undefined) return
+  throw refusal(
+    `${LOCAL_PATHS.unit} has settings of its own (${line}); move them to ${SETTINGS_PATH} as ` +
+      'variables, such as SKEIN_DATA_DIR for --data-dir, and try again',
+  )
+}
