@@ -124,8 +124,8 @@ serial('a second run restarts the daemon after a change, and keeps the container
   await machine.run('skein daemon --install --log-level debug')
   t.not(await daemonPid(), pid)
   await machine.run('install /srv/relabelled /usr/local/bin/skein')
-  // The old daemon unpacks layers and reads stacks in copies of its own, deleted executable.
-  await machine.run('tar -C /etc -c default | skein import - files && skein create files /none')
+  // The old daemon unpacks layers in a copy of its own, deleted executable.
+  await machine.run('tar -C /etc -c default | skein import - files')
   await machine.run('skein daemon --install')
   t.is(await daemonVersion(), (await testBuild('relabelled')).version)
   await machine.run('/srv/current daemon --install --log-level info')
@@ -134,9 +134,9 @@ serial('a second run restarts the daemon after a change, and keeps the container
 })
 
 serial('a daemon that does not start is reported with its log', async (t) => {
-  const broken = 'skein daemon --install --metrics-addr 127.0.0.1:9323 --metrics-token-file /none'
-  await assertRefused(t, broken, /did not start[^]*\/none/)
-  await machine.run('skein daemon --install --metrics-addr off')
+  const broken = 'skein daemon --install --socket /etc/passwd/api'
+  await assertRefused(t, broken, /did not start[^]*\/etc\/passwd/)
+  await machine.run("skein daemon --install --socket ''")
 })
 
 /** Puts a build on trial as the daemon would. */

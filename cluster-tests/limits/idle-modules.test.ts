@@ -61,6 +61,8 @@ const LOADED_ON_DEMAND = [
   'src/control/schedules/',
   'src/daemon/adapters/admission/task-checks.ts',
   'src/daemon/doctor/',
+  'src/daemon/install/',
+  'src/release/installation/',
   'src/image/oci/cosign-signature.ts',
   'src/image/packs/',
   'src/image/registry/transport/http-transport.ts',

@@ -1,6 +1,6 @@
 /**
- * Implements `skein daemon --install`. Every step can be repeated, and the daemon is restarted if it
- * differs from what is installed, so a second run finishes an interrupted one.
+ * Implements `skein daemon --install`. Every step can be repeated, and the daemon is restarted if
+ * it differs from what is installed, so a second run finishes an interrupted one.
  */
 import { realpath, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -19,7 +19,7 @@ import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT } from '../options.ts'
 import type { DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
 import { assertNoDaemonByHand, assertNoOptionsInUnit, assertPackages } from './prerequisites.ts'
-import { isDebianPackageInstalled, refusal } from './prerequisites.ts'
+import { isDebianPackageInstalled, preconditionError } from './prerequisites.ts'
 import { chooseProgram, copyThisExecutable, holdsThisExecutable } from './program.ts'
 import type { UnitProgram } from './program.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
@@ -31,7 +31,7 @@ import { GROUPS, UNIT_MARKER, UNIT_NAME, systemdUnit } from './unit.ts'
 export type Report = (line: string) => void
 
 interface InstallRequest {
-  /** The content that the settings file is to have. */
+  /** The content that the settings file should have. */
   readonly settingsText: string
   /** The options that result from those settings. */
   readonly options: DaemonOptions
@@ -73,7 +73,7 @@ export async function install(request: InstallRequest, report: Report): Promise<
 function packagedProgram({ isForced }: InstallRequest): UnitProgram {
   if (isForced && isSea()) return { executable: PACKAGE_PATHS.executable }
   const force = isSea() ? `, or add --force to replace ${PACKAGE_PATHS.executable}` : ''
-  throw refusal(
+  throw preconditionError(
     'the Debian package of Skein is installed and has its own service; set options in ' +
       `${SETTINGS_PATH} and upgrade with apt${force}`,
   )
@@ -82,7 +82,7 @@ function packagedProgram({ isForced }: InstallRequest): UnitProgram {
 async function assertInstallable(options: DaemonOptions): Promise<void> {
   assertPackages(options)
   if ((await unitProperty('LoadState')) === 'masked') {
-    throw refusal(`${UNIT_NAME} is masked; run "systemctl unmask skein" and try again`)
+    throw preconditionError(`${UNIT_NAME} is masked; run "systemctl unmask skein" and try again`)
   }
   assertNoOptionsInUnit((await readTextFile(LOCAL_PATHS.unit)) ?? '')
   await assertNoDaemonByHand(options.dataDirectory)
@@ -90,7 +90,7 @@ async function assertInstallable(options: DaemonOptions): Promise<void> {
   const inUse = saved['SKEIN_DATA_DIR'] || DATA_DIRECTORY_DEFAULT
   if ((await lockHolder(inUse)) === undefined) return
   if (await isSameFile(inUse, options.dataDirectory)) return
-  throw refusal(
+  throw preconditionError(
     `a daemon is using ${inUse}, and a new data directory would abandon its containers; ` +
       'stop the daemon and move or purge its data first',
   )
@@ -99,7 +99,7 @@ async function assertInstallable(options: DaemonOptions): Promise<void> {
 /** A release on trial must not replace the launcher that may have to roll it back. */
 async function assertNotOnTrial(executable: string): Promise<void> {
   if (!(await isTrialRunning(trialFiles(executable)))) return
-  throw refusal(
+  throw preconditionError(
     `${executable} is a new release that is still on trial; wait until the upgrade has finished, ` +
       'or roll it back with "systemctl restart skein"',
   )
@@ -156,8 +156,8 @@ async function maybeWrite(
 }
 
 /**
- * Whether the unit's daemon runs this file with these settings. It is never true for an npm package,
- * because nothing shows which code its daemon has loaded.
+ * Whether the unit's daemon runs this file with these settings. It is never true for an npm
+ * package, because nothing shows which code its daemon has loaded.
  */
 async function isRunning(executable: string, settings: Settings): Promise<boolean> {
   try {

@@ -14,15 +14,16 @@ import { UNIT_NAME, findOptionsLine } from './unit.ts'
 const CONTAINER_PACKAGES = { crun: 'crun runc', conmon: 'conmon' }
 const HOST_PACKAGES = { iproute2: 'ip', nftables: NFT_PROGRAM, mount: 'mount', passwd: 'groupadd' }
 
-export function refusal(message: string): SwarmError {
+export function preconditionError(message: string): SwarmError {
   return new SwarmError('FAILED_PRECONDITION', message)
 }
 
 export function assertRootWithSystemd(flag: string): void {
-  if (process.getuid?.() !== 0) throw refusal(`${flag} requires root; run it again with sudo`)
+  if (process.getuid?.() !== 0)
+    throw preconditionError(`${flag} requires root; run it again with sudo`)
   // See sd_booted(3).
   if (existsSync('/run/systemd/system')) return
-  throw refusal(
+  throw preconditionError(
     `${flag} requires systemd, which is not running on this machine; to use another supervisor, ` +
       'see "skein daemon --print-launcher"',
   )
@@ -34,7 +35,7 @@ export function assertPackages({ isolation = 'container' }: DaemonOptions): void
     .filter(([, programs]) => programs.split(' ').every((name) => findTool(name) === undefined))
     .map(([name]) => name)
   if (missing.length === 0) return
-  throw refusal(
+  throw preconditionError(
     `required packages are missing: ${missing.join(', ')}; on Debian or Ubuntu, run: ` +
       `apt install ${missing.join(' ')}`,
   )
@@ -52,7 +53,7 @@ export async function assertNoDaemonByHand(dataDirectory: string): Promise<void>
   if (holder === undefined) return
   const cgroups = await readTextFile(`/proc/${holder.pid}/cgroup`)
   if (cgroups === undefined || cgroups.includes(`/${UNIT_NAME}\n`)) return
-  throw refusal(
+  throw preconditionError(
     `a daemon that ${UNIT_NAME} did not start is using ${dataDirectory}; stop it with ` +
       `"kill ${holder.pid}", which leaves its containers running, and try again`,
   )
@@ -62,7 +63,7 @@ export async function assertNoDaemonByHand(dataDirectory: string): Promise<void>
 export function assertNoOptionsInUnit(unit: string): void {
   const line = findOptionsLine(unit)
   if (line === undefined) return
-  throw refusal(
+  throw preconditionError(
     `${LOCAL_PATHS.unit} has settings of its own (${line}); move them to ${SETTINGS_PATH} as ` +
       'variables, such as SKEIN_DATA_DIR for --data-dir, and try again',
   )

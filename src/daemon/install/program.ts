@@ -1,4 +1,4 @@
-/** Decides which program the unit runs, and puts a single executable in its place. */
+/** Decides which program the unit runs, and installs the single executable. */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { chmod, chown, copyFile, lstat, realpath, rm } from 'node:fs/promises'

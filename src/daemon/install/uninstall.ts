@@ -10,7 +10,11 @@ import { exists, trialFiles } from '../../release/installation/trial-files.ts'
 import { backUpHandWrittenUnit } from './install.ts'
 import type { Report } from './install.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
-import { assertNoOptionsInUnit, isDebianPackageInstalled, refusal } from './prerequisites.ts'
+import {
+  assertNoOptionsInUnit,
+  isDebianPackageInstalled,
+  preconditionError,
+} from './prerequisites.ts'
 import { chooseProgram } from './program.ts'
 import { systemctl } from './service.ts'
 import { GROUPS, UNIT_NAME, executableOf } from './unit.ts'
@@ -26,7 +30,7 @@ export async function uninstall(request: UninstallRequest, report: Report): Prom
   const { dataDirectory, purge } = request
   if (await isDebianPackageInstalled()) {
     const command = `apt ${purge === undefined ? 'remove' : 'purge'} skein`
-    throw refusal(`Skein was installed as a Debian package; run "${command}" instead`)
+    throw preconditionError(`Skein was installed as a Debian package; run "${command}" instead`)
   }
   const unit = await readTextFile(LOCAL_PATHS.unit)
   assertNoOptionsInUnit(unit ?? '')

@@ -4,10 +4,10 @@ import { SETTINGS_PATH } from './paths.ts'
 
 export const UNIT_NAME = 'skein.service'
 
-/** These groups control access to the API. See docs/reference/access.md. */
+/** The groups that control access to the API. See docs/reference/access.md. */
 export const GROUPS = ['skein', 'skein-readers'] as const
 
-/** Starts the first line of the unit, and tells it from one that was written by hand. */
+/** Starts the first line of the unit, and distinguishes it from one that was written by hand. */
 export const UNIT_MARKER = '# Written by Skein.'
 
 const DOCKER_SOCKET_LINE = 'Environment=SKEIN_DOCKER_SOCKET=on'
@@ -62,7 +62,7 @@ function quote(word: string): string {
   return /^[\w/.:=@+-]+$/.test(word) ? word : JSON.stringify(word).replaceAll('%', '%%')
 }
 
-/** Returns a line of an existing unit that gives the daemon options, which a new unit would lose. */
+/** Returns a line of an existing unit that gives the daemon options, which would be lost. */
 export function findOptionsLine(unit: string): string | undefined {
   return unitLines(unit).find((line) => {
     if (line.startsWith('ExecStart=')) return !line.endsWith(' daemon')

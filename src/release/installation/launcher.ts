@@ -51,7 +51,7 @@ roll_back() {
   [ -s "$state/reason" ] || record reason "$1" || true
 }
 
-# Sets $started_at to the daemon's start time, which tells it from a later process with its PID.
+# Sets $started_at to the daemon's start time, because a later process may reuse its PID.
 find_daemon() {
   read_line /proc/$$/stat
   set -- \${line##*) }

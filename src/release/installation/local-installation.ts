@@ -23,7 +23,7 @@ const PROBLEM_CHARACTERS_MAX = 500
 
 type Attempt = Pick<Trial, 'attemptId' | 'version' | 'previousVersion'>
 
-/** Returns the installation that this process runs from. Keep one for each process. */
+/** Returns the installation that this process runs from. Keep one per process. */
 export async function openInstallation(): Promise<Installation> {
   return new LocalInstallation(await readLaunch('self'), packageVersion())
 }
@@ -104,7 +104,7 @@ export class LocalInstallation implements Installation {
     const { size } = await stat(path)
     if (size > (await bytesAboveReserve(files.directory))) {
       const needed = `${Math.ceil(size / 1024 ** 2)} MiB`
-      throw new SwarmError('STORAGE_FULL', `its disk has no room for another ${needed}`)
+      throw new SwarmError('STORAGE_FULL', `its disk lacks the space for another ${needed}`)
     }
     await copyFile(path, files.candidate)
     await chmod(files.candidate, (await stat(this.executable)).mode & 0o777)

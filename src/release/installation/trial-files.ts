@@ -25,11 +25,11 @@ const NAMES = [
   // Hard links to the new executable.
   'candidate',
   'next',
-  // Takes the place of `retired`, so that the old executable can be deleted.
+  // Replaces `retired`, so that the old executable can be deleted.
   'confirmed',
   // The seconds that the new daemon has to confirm the release.
   'timeout',
-  // Why the new daemon is not healthy, in its own words.
+  // The latest problem that the new daemon reported.
   'problem',
   // Why the launcher ended the trial. It also keeps `started` and `exit` for itself.
   'reason',
