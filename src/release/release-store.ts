@@ -30,6 +30,8 @@ interface Download {
   readonly controller: AbortController
   /** Why the last attempt failed. */
   error?: unknown
+  /** Ends the wait before the next attempt. */
+  retryNow?: () => void
 }
 
 export class ReleaseStore {
@@ -50,7 +52,14 @@ export class ReleaseStore {
   private constructor(components: SearchComponents, files: ExecutableFiles, directory: string) {
     this.#components = components
     this.files = files
-    this.uploads = new Uploads(files, join(directory, 'uploads'), (digest) => this.#touch(digest))
+    this.uploads = new Uploads(
+      {
+        files,
+        onUse: (digest) => this.#touch(digest),
+        tryFetch: (digest, signal) => this.#tryFetch(digest, signal),
+      },
+      join(directory, 'uploads'),
+    )
     this.#exchange = new LayerExchange(
       { ...components, access: { index: 0 } },
       { layers: files, reserve: files.reserve, directory: join(directory, 'partial') },
@@ -71,14 +80,12 @@ export class ReleaseStore {
     return new ReleaseStore(components, files, directory)
   }
 
-  /** Fetches an executable in the background. If an earlier attempt failed, it retries at once. */
+  /** Fetches an executable in the background. After a failure, it skips the backoff. */
   fetch(digest: Digest): void {
     this.#touch(digest)
     if (this.#isClosed || this.progress(digest)?.state === 'ready') return
     const earlier = this.#downloads.get(digest)
-    const isActive = earlier?.error === undefined || this.#exchange.transferOf(digest) !== undefined
-    if (earlier !== undefined && isActive) return
-    earlier?.controller.abort()
+    if (earlier?.controller.signal.aborted === false) return earlier.retryNow?.()
     const download = { controller: new AbortController() }
     this.#downloads.set(digest, download)
     const done = this.#download(digest, download).finally(() => this.#running.delete(done))
@@ -144,19 +151,27 @@ export class ReleaseStore {
   async #download(digest: Digest, download: Download): Promise<void> {
     const { clock, log } = this.#components
     const { signal } = download.controller
-    for (let failures = 0; !signal.aborted && !this.files.has(digest); failures++) {
+    for (let failures = 0; !signal.aborted; failures++) {
       try {
-        if (failures > 0) await delay(clock, backoffMs(Math.min(failures, 16), BACKOFF), signal)
-        if (this.files.has(digest) || (await this.#exchange.fetch(digest, signal))) break
+        if (await this.#tryFetch(digest, signal)) break
         throw new SwarmError('NOT_FOUND', 'no reachable node has the executable')
       } catch (error) {
         download.error = error
         log.debug({ digest, err: errorText(error) }, 'could not fetch a release')
       }
+      const wait = new AbortController()
+      download.retryNow = () => wait.abort()
+      const delayMs = backoffMs(Math.min(failures, 16), BACKOFF)
+      await Promise.allSettled([delay(clock, delayMs, AbortSignal.any([signal, wait.signal]))])
     }
     if (this.#downloads.get(digest) === download) this.#downloads.delete(digest)
     // A download that was abandoned leaves its chunks for the next collection.
     this.#scheduleCollection()
+  }
+
+  /** Returns false if no reachable node has the executable. @throws UNAVAILABLE, STORAGE_FULL */
+  async #tryFetch(digest: Digest, signal: AbortSignal): Promise<boolean> {
+    return this.files.has(digest) || (await this.#exchange.fetch(digest, signal))
   }
 
   #touch(digest: Digest): void {

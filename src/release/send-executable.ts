@@ -13,18 +13,18 @@ import type { Executable } from '../trust/tuf/releases.ts'
 /** A frame has at most 2 MiB, and usually a quarter of that. An interruption loses one frame. */
 const CHUNKS_PER_FRAME = 32
 
+type Query = Readonly<Record<string, string | readonly string[]>>
+
 /** The part of `ApiClient` that an upload uses. */
 export interface UploadClient {
-  upload(
-    path: string,
-    source: Readable,
-    options: { readonly query: Readonly<Record<string, string>> },
-  ): AsyncIterable<unknown>
+  upload(path: string, source: Readable, options: { readonly query: Query }): AsyncIterable<unknown>
 }
 
 export interface ExecutableSource extends Executable {
   /** It needs to hold only the chunks that the manager lacks. */
   readonly source: ChunkSource
+  /** The executables that have the other chunks. The manager looks for them on other nodes. */
+  readonly bases?: readonly string[] | undefined
 }
 
 /** Sizes before compression. */
@@ -53,8 +53,8 @@ export async function sendExecutable(
   const { source } = executable
   const missing = await offerIndex(client, executable)
   if (missing === undefined) return { sentBytes: 0, missingBytes: 0 }
-  if (missing.some((chunk) => source.held?.has(chunk) === false)) {
-    const problem = 'the manager lacks the earlier release that this update builds on'
+  if (!holdsAll(source, missing)) {
+    const problem = 'no reachable node has the earlier release that this update builds on'
     throw new SwarmError('FAILED_PRECONDITION', `${executableName(executable)}: ${problem}`)
   }
   const missingBytes = missing.reduce((sum, chunk) => sum + (source.index.sizes[chunk] ?? 0), 0)
@@ -75,7 +75,7 @@ export async function sendExecutable(
     }
   }
   const body = Readable.from(frames(runsOf(missing)), { objectMode: false })
-  await post(client, executable, 'chunks', body).catch((error: unknown) => {
+  await post(client, executable, { part: 'chunks', body, base: [] }).catch((error: unknown) => {
     throw failure ?? error
   })
   return { sentBytes, missingBytes }
@@ -86,21 +86,29 @@ async function offerIndex(
   client: UploadClient,
   executable: ExecutableSource,
 ): Promise<number[] | undefined> {
-  const { source } = executable
-  const body = Readable.from([await source.encodedIndex()])
-  const { Held } = (await post(client, executable, 'index', body)) as UploadJson
-  if (Held === null) return undefined
-  const held = new ChunkSet(source.index.sizes.length, Buffer.from(Held, 'base64'))
-  return [...source.index.sizes.keys()].filter((chunk) => !held.has(chunk))
+  const { source, bases = [] } = executable
+  const offer = async (base: readonly string[]): Promise<number[] | undefined> => {
+    const body = Readable.from([await source.encodedIndex()])
+    const { Held } = (await post(client, executable, { part: 'index', body, base })) as UploadJson
+    if (Held === null) return undefined
+    const held = new ChunkSet(source.index.sizes.length, Buffer.from(Held, 'base64'))
+    return [...source.index.sizes.keys()].filter((chunk) => !held.has(chunk))
+  }
+  const missing = await offer([])
+  const needsBase = bases.length > 0 && missing !== undefined && !holdsAll(source, missing)
+  return needsBase ? await offer(bases) : missing
+}
+
+function holdsAll({ held }: ChunkSource, chunks: readonly number[]): boolean {
+  return held === undefined || chunks.every((chunk) => held.has(chunk))
 }
 
 async function post(
   client: UploadClient,
   { digest, version, architecture }: Executable,
-  part: 'index' | 'chunks',
-  body: Readable,
+  { part, body, base }: { part: 'index' | 'chunks'; body: Readable; base: readonly string[] },
 ): Promise<unknown> {
-  const query = { version, architecture }
+  const query = { version, architecture, base }
   const lines = client.upload(`/skein/executables/${digest}/${part}`, body, { query })
   let response: unknown
   for await (const line of lines) response = line

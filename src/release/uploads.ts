@@ -18,16 +18,35 @@ import { digestFromHex, digestHex } from '../image/oci/digest.ts'
 import type { Digest } from '../image/oci/digest.ts'
 import type { ExecutableFiles } from './executable-files.ts'
 
+interface Components {
+  readonly files: ExecutableFiles
+  readonly onUse: (digest: Digest) => void
+  /** Fetches an executable from another node. Returns false if none has it. */
+  readonly tryFetch: (digest: Digest, signal: AbortSignal) => Promise<boolean>
+}
+
 export class Uploads {
   readonly #files: ExecutableFiles
   readonly #directory: string
   readonly #onUse: (digest: Digest) => void
+  readonly #tryFetch: Components['tryFetch']
   readonly #queues = new SerialQueues()
 
-  constructor(files: ExecutableFiles, directory: string, onUse: (digest: Digest) => void) {
+  constructor({ files, onUse, tryFetch }: Components, directory: string) {
     this.#files = files
     this.#directory = directory
     this.#onUse = onUse
+    this.#tryFetch = tryFetch
+  }
+
+  /**
+   * Fetches an earlier executable that an upload builds on, if a node has it. A manager has none
+   * for other architectures, but the nodes that run them do.
+   * @throws UNAVAILABLE, STORAGE_FULL
+   */
+  async fetchBase(digest: Digest, signal: AbortSignal): Promise<void> {
+    this.#onUse(digest)
+    await this.#tryFetch(digest, signal)
   }
 
   /**

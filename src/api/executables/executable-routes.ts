@@ -12,11 +12,15 @@ import type { Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { ExecutableUploads, UploadJson } from './ports.ts'
 
+const BASES_MAX = 8
+
 export function executableRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('POST', '/skein/executables/{digest}/index', 'change', async (request) => {
       const { digest, uploads } = await admit(components, request)
-      const held = await uploads.begin(digest, await readBody(request.body))
+      const index = await readBody(request.body)
+      for (const base of basesOf(request)) await uploads.fetchBase(base, request.signal)
+      const held = await uploads.begin(digest, index)
       const Held = held === undefined ? null : Buffer.from(held).toString('base64')
       return json({ Held } satisfies UploadJson)
     }),
@@ -26,6 +30,13 @@ export function executableRoutes(components: ApiComponents): readonly Route[] {
       return empty(204)
     }),
   ]
+}
+
+function basesOf({ query }: ApiRequest): readonly Digest[] {
+  const bases = query.getAll('base')
+  if (bases.length <= BASES_MAX && bases.every(isDigest)) return bases
+  const message = `executable: base must be a SHA-256 digest, at most ${BASES_MAX} times`
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /** Nothing is stored unless it is signed. */

@@ -21,7 +21,7 @@ interface RunningTrial {
   readonly limit: FormatLimit | undefined
 }
 
-/** Its three steps run before the swarm is opened, after that, and once the API is listening. */
+/** Has three steps: before the swarm is opened, after that, and once the API is listening. */
 export class ReleaseWiring {
   readonly #startup: Startup
   readonly #directory: string

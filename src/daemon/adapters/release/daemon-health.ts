@@ -14,20 +14,20 @@ import type { RunningNode } from '../../wiring/node.ts'
 const CHECK_TIMEOUT_MS = 5_000
 
 /**
- * Returns the problems that may be the machine's fault, by a name that later releases must keep.
+ * Returns the problems that the machine may cause, by a name that later releases must keep.
  * They count against a new release only if the old one did not have them.
  */
 export function hostProblems({ host, engine, swarm }: RunningNode): ReadonlyMap<string, string> {
   const { isolation, needs, reason } = engine.runtimes.builtin
   const { choice } = host.kernel
-  const fault = swarm.attachment?.networkProblems().find((problem) => !isSlowPathNote(problem))
+  const network = swarm.attachment?.networkProblems().find((problem) => !isSlowPathNote(problem))
   const problems = new Map<string, string>()
   if (needs !== undefined) problems.set('tasks', `it cannot run tasks: ${reason}`)
   if (isolation !== 'container') problems.set('containers', `containers do not work: ${reason}`)
   if (choice.driver === 'userspace') {
     problems.set('balancer', `the kernel's load balancer does not work: ${choice.reason}`)
   }
-  if (fault !== undefined) problems.set('network', `its network has a fault: ${fault}`)
+  if (network !== undefined) problems.set('network', `its network has a problem: ${network}`)
   return problems
 }
 
@@ -78,7 +78,7 @@ async function logProblem(
   const peers = member.mesh.peers()
   const isAlone = peers.length > 0 && !peers.some(({ reachable }) => reachable)
   if (isAlone && member.raft.leader !== member.nodeId) return 'it could not reach any other node'
-  // The rest of the log has to wait until there is no way back.
+  // The rest of the log has to wait until the release is confirmed.
   if (limit?.hasWithheld === true && hasLeader()) return undefined
   try {
     await member.raft.read(() => undefined, { timeoutMs: CHECK_TIMEOUT_MS, signal })
