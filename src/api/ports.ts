@@ -24,6 +24,7 @@ import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import type { ExecutableUploads } from './executables/ports.ts'
 import type { Alerts } from './alerts/ports.ts'
+import type { Rollouts } from './rollout/ports.ts'
 import type { Dashboard } from './dashboard/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
 import type { NodeRevocation } from './nodes/node-revocation.ts'
@@ -309,6 +310,8 @@ export interface ApiComponents {
   readonly dashboard?: Dashboard
   /** If omitted, alerts cannot be tested. */
   readonly alerts?: Alerts
+  /** If omitted, releases cannot be rolled out. */
+  readonly rollouts?: () => Promise<Rollouts>
   /** Records policy violations in the audit log. A dry run has none. */
   readonly refusals?: Refusals | undefined
   /** If omitted, the log endpoints return 501. */

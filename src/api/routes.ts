@@ -207,6 +207,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./executables/executable-routes.ts')).executableRoutes,
   },
   {
+    areas: ['skein/rollout'],
+    load: async () => (await import('./rollout/rollout-routes.ts')).rolloutRoutes,
+  },
+  {
     areas: ['skein/identity'],
     load: async () => (await import('./identity/identity-routes.ts')).identityRoutes,
   },

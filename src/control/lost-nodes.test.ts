@@ -1,7 +1,9 @@
 /* Tests the cleanup after a node has died or been removed. */
 import test from 'ava'
+import { LATEST_FORMAT } from '../store/format.ts'
 import type { Service } from '../store/tables/services.ts'
-import { serviceSpec } from '../store/testing/fixtures.ts'
+import { turnLimitMs } from '../store/tables/release-rollout.ts'
+import { rolloutDraft, serviceSpec } from '../store/testing/fixtures.ts'
 import { removeNetwork } from './commands/network-commands.ts'
 import { NODE_DOWN_GRACE_MS, NODE_RESTART_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
@@ -10,8 +12,10 @@ import { withImage, perNode, withTemplate } from './testing/specs.ts'
 /**
  * Creates three nodes and a service with one task on each, attached to a network, then kills `n2`.
  */
-async function swarmWithDeadNode(graceMs: number): Promise<{ swarm: FakeSwarm; id: string }> {
-  const swarm = new FakeSwarm()
+async function swarmWithDeadNode(
+  graceMs: number,
+  swarm = new FakeSwarm(),
+): Promise<{ swarm: FakeSwarm; id: string }> {
   await swarm.start(3)
   const spec = { Name: 'back' }
   swarm.write([{ type: 'create', table: 'networks', object: { id: 'back', spec } }])
@@ -168,4 +172,15 @@ test('a new leader waits for the remaining nodes while others keep connecting', 
   t.deepEqual(down(), ['n6'], 'a node that was reached and then lost gets no extra time')
   await swarm.settle(NODE_DOWN_GRACE_MS / 2 + 2_000)
   t.deepEqual(down(), ['n5', 'n6'])
+})
+
+test('a node keeps its tasks during its turn in a rollout, but not for longer', async (t) => {
+  const { swarm, id } = await swarmWithDeadNode(100, new FakeSwarm(1, 24, LATEST_FORMAT))
+  const object = rolloutDraft({ turn: { nodeId: 'n2', attemptId: 'a' } })
+  swarm.write([{ type: 'create', table: 'releaseRollouts', object }])
+  await swarm.settle(turnLimitMs(object) - 2_000)
+  t.is(swarm.store.get('nodes', 'n2')?.status.state, 'ready')
+  t.is(swarm.tasks(id).length, 3)
+  await swarm.settle(4_000)
+  t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
 })

@@ -6,6 +6,7 @@
 import { formatCidr } from '../base/ipv4.ts'
 import { LEFT_MESSAGE } from '../store/tables/nodes.ts'
 import type { Node } from '../store/tables/nodes.ts'
+import { ROLLOUT_ID, turnLimitMs } from '../store/tables/release-rollout.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
@@ -197,6 +198,8 @@ export class NodePlanner {
 
   #graceMs(plan: Plan, nodeId: string): number {
     const graceMs = downGraceMs(plan)
+    const rollout = plan.store.get('releaseRollouts', ROLLOUT_ID)
+    if (rollout?.turn?.nodeId === nodeId) return Math.max(turnLimitMs(rollout), graceMs)
     const isRestarting = this.#reachability.isRestarting?.(nodeId) === true
     return isRestarting ? Math.max(NODE_RESTART_GRACE_MS, graceMs) : graceMs
   }

@@ -98,6 +98,8 @@ const FIRST_FORMATS = {
   portAddresses: 3,
   /** Leaders move replicas to even out a service. Older leaders would ignore the request. */
   rebalancing: 3,
+  /** The store has the rollout of a release of Skein. */
+  releaseRollouts: 3,
   /** A restored service can wait for its volumes. Older leaders would start it immediately. */
   restoreHold: 3,
   /** Secrets and configs can have versions. Older managers would refuse to roll back. */

@@ -41,6 +41,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'policy',
     'portAddresses',
     'rebalancing',
+    'releaseRollouts',
     'restoreHold',
     'rotation',
     'runOptions',

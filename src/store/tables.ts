@@ -25,6 +25,7 @@ import { managerKeys } from './tables/manager-keys.ts'
 import { networks } from './tables/networks.ts'
 import { nodes } from './tables/nodes.ts'
 import { policies } from './tables/policy.ts'
+import { releaseRollouts } from './tables/release-rollout.ts'
 import { secrets } from './tables/secrets.ts'
 import { services } from './tables/services.ts'
 import { slotVolumes } from './tables/slot-volumes.ts'
@@ -52,6 +53,7 @@ export const TABLES = {
   policies,
   trust,
   identityAuthority,
+  releaseRollouts,
 }
 
 export type TableName = keyof typeof TABLES

@@ -9,6 +9,7 @@ import type { StatusReport, SwarmFacts } from './status-report.ts'
 import { localFacts, nodeFacts } from './store-facts.ts'
 import type { ProblemSources } from './store-facts.ts'
 import { trustProblems } from './trust-problems.ts'
+import { upgradeProblems } from './upgrade-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -53,7 +54,11 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
   return {
     nodes,
     services,
-    imageProblems: [...images, ...trustProblems(store, clock.wallMs())],
+    imageProblems: [
+      ...images,
+      ...trustProblems(store, clock.wallMs()),
+      ...upgradeProblems(store, clock.wallMs()),
+    ],
     policyProblems: policyProblems(store, services),
   }
 }

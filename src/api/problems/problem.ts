@@ -14,6 +14,7 @@ export const PROBLEM_KINDS = [
   'identity-invalid',
   'last-image-copy',
   'trust-expiry',
+  'upgrade-stopped',
   'volume-moved',
   'service-held',
   'rollout-failed',

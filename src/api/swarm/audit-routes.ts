@@ -26,6 +26,7 @@ const VIOLATION_TYPES = { refused: 'refusal', warned: 'warning' } as const
 const DISPLAY_NAMES: Readonly<Record<string, string>> = {
   cluster: 'swarm',
   identityAuthority: 'identity',
+  releaseRollouts: 'upgrade',
   trustDomain: 'TrustDomain',
   lifetimeMs: 'Lifetime',
   roots: 'Roots',

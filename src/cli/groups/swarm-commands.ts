@@ -45,8 +45,8 @@ export const swarm: Group = {
       load: async () => (await import('../commands/swarm/swarm-lock.ts')).update,
     },
     upgrade: {
-      short: 'Enable the features of the new release on all nodes',
-      load: async () => (await import('../commands/swarm/swarm.ts')).upgrade,
+      short: 'Upgrade the nodes to a release, or enable its features',
+      load: async () => (await import('../commands/swarm/upgrade.ts')).upgrade,
     },
   },
 }

@@ -15,7 +15,8 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
-import { clearTextStep } from '../upgrade/seal-clear-text.ts'
+import { migrationStep } from '../upgrade/migrations.ts'
+import { mayEndSuspension } from '../upgrade/suspension.ts'
 import type { ResealingStep } from './resealing-step.ts'
 import { features } from '../../store/features.ts'
 import { readAuthority, retireRoots } from '../../store/spiffe-authority.ts'
@@ -132,7 +133,9 @@ function mayNeedResealing({ store, keys }: Components, commit: Commit): boolean 
     // Another manager may have sealed the key just before the data key changed.
     return keys.dataKey(store) !== undefined && !keys.isCurrent(store, after)
   }
-  return commit.changes.some((change) => affectsDataKey(change) || isOutdatedKey(change))
+  return commit.changes.some(
+    (change) => affectsDataKey(change) || isOutdatedKey(change) || mayEndSuspension(change),
+  )
 }
 
 /** Whether a change concerns the data key, or the set of nodes that may hold it. */
@@ -181,8 +184,7 @@ export function nextStep(
     ]
     return { name: 'data key', actions }
   }
-  if (cluster.clearUntil !== undefined) return keyStep(components)
-  return clearTextStep(components, cluster, oversizedServices) ?? keyStep(components)
+  return migrationStep(components, oversizedServices) ?? keyStep(components)
 }
 
 function keyStep({ store, keys, sealedSpecs }: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>) {

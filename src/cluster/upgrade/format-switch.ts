@@ -3,7 +3,8 @@
  * to the newest one that every node is known to read. While some nodes are offline or run an older
  * release, an operator can force a newer format, and those nodes then cannot participate until they
  * are upgraded. A majority of voters must be up and able to read the new format, or nothing could
- * be committed afterwards. The switch also waits for any change of voters to finish.
+ * be committed afterwards. The switch also waits for any change of voters to finish, and for the
+ * rollout of a release (`suspension.ts`).
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -14,9 +15,10 @@ import type { Mesh } from '../../mesh/ports.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { Proposer, RaiseFormatAction } from '../../store/transactions/transaction.ts'
-import type { StoreView } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
 import { FORMAT_RETRY_MAX_MS, FORMAT_RETRY_MIN_MS } from '../limits.ts'
 import type { MemberFormats } from './member-formats.ts'
+import { assertMayRaiseFormat, mayEndSuspension, suspendingRollout } from './suspension.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
 const BACKOFF = { backoffMinMs: FORMAT_RETRY_MIN_MS, backoffMaxMs: FORMAT_RETRY_MAX_MS }
@@ -60,9 +62,7 @@ export class FormatSwitch {
     this.#unsubscribers = [
       mesh.onPeer(check),
       store.onCommit((commit) => {
-        if (commit.type === 'restored' || commit.changes.some(({ table }) => table === 'nodes')) {
-          check()
-        }
+        if (commit.type === 'restored' || commit.changes.some(isRelevant)) check()
       }),
     ]
     check()
@@ -78,13 +78,14 @@ export class FormatSwitch {
   /**
    * Raises the format to `format`, even if some nodes cannot read it. Does nothing if the swarm
    * already uses that format or a newer one.
-   * @throws FAILED_PRECONDITION if too few managers are up and can read it
+   * @throws FAILED_PRECONDITION if too few managers are up and can read it, or during a rollout
    */
   async raise(format: number, origin?: Origin): Promise<void> {
     const { store, proposer, log, exclusive } = this.#components
     await exclusive(async () => {
       const cluster = store.cluster()
       if (cluster === undefined || formatOf(store) >= format) return
+      assertMayRaiseFormat(store, { force: true })
       this.#assertMajority(format)
       await proposer.propose([raiseFormat(cluster.id, format)], {
         signal: this.#stop.signal,
@@ -98,6 +99,7 @@ export class FormatSwitch {
   #targetFormat(): number | undefined {
     const { store, formats } = this.#components
     for (let format = LATEST_FORMAT; format > formatOf(store); format -= 1) {
+      if (suspendingRollout(store) !== undefined) return undefined
       if (formats.lacking(format).length === 0) return format
     }
     return undefined
@@ -135,4 +137,8 @@ export class FormatSwitch {
         `is required; upgrade or start more of them: ${names.toSorted().join(', ')}`,
     )
   }
+}
+
+function isRelevant(change: Change): boolean {
+  return change.table === 'nodes' || mayEndSuspension(change)
 }

@@ -12,6 +12,7 @@ import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
+import { assertMayRaiseFormat } from './suspension.ts'
 
 /** The mesh method that asks the leader to raise the format. It returns the resulting index. */
 const RAISE_METHOD = 'cluster.raiseFormat'
@@ -68,6 +69,7 @@ export async function upgradeSwarm(
   const release = releaseOf(LATEST_FORMAT)
   const without = member.formats.lacking(LATEST_FORMAT)
   if (formatOf(member.store) >= LATEST_FORMAT) return { release, without: [] }
+  assertMayRaiseFormat(member.store, { force })
   if (without.length > 0 && !force) {
     const message = `swarm: not every node runs Skein ${release} or later: ${without.join(', ')}`
     const advice = 'upgrade them first, or continue without them: --force'

@@ -24,6 +24,7 @@ import { openAutoscaling } from './autoscaling.ts'
 import { NodeDashboard } from './dashboard.ts'
 import { openMetrics } from './metrics.ts'
 import type { NodeComponents } from './node.ts'
+import { openRollouts } from './rollout.ts'
 import type { Startup } from './startup.ts'
 import { openSurvey } from './survey.ts'
 import { nodeDescriber } from './swarm.ts'
@@ -121,6 +122,7 @@ function buildApiComponents(
     registries: images,
     imageCommands: images.commands,
     imagePacks: () => images.packs.get(),
+    rollouts: openRollouts(base, node),
     dataDirectory: options.dataDirectory,
     describe: nodeDescriber(options, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },

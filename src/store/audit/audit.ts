@@ -149,6 +149,7 @@ function deduplicateImages(changes: readonly AuditedChange[]): readonly AuditedC
 
 function describeAnyChange(change: Change): AuditedChange | undefined {
   if (change.table === 'policies') return describePolicyChange(change)
+  if (change.table === 'releaseRollouts') return describeRolloutChange(change)
   return change.table === 'trust' ? describeTrustChange(change) : describeChange(change)
 }
 
@@ -174,6 +175,22 @@ function describeTrustChange({
 }: Change & { table: 'trust' }): AuditedChange {
   const action = after === undefined ? 'remove' : before === undefined ? 'create' : 'update'
   return { table, id, name: 'repository', action, members: after?.changes ?? [] }
+}
+
+function describeRolloutChange({
+  table,
+  id,
+  before,
+  after,
+}: Change & { table: 'releaseRollouts' }): AuditedChange | undefined {
+  if (after === undefined) return undefined
+  const { version: name, state, failure, skipped } = after
+  const isNew = before?.version !== name || (before.state === 'cancelled' && state === 'running')
+  const members = [
+    failure === undefined ? state : `${state}: ${failure.reason}`,
+    ...(skipped.length === 0 ? [] : [`nodes skipped: ${skipped.length}`]),
+  ]
+  return { table, id, name, action: isNew ? 'create' : 'update', members }
 }
 
 function describeChange({ table, id, before, after }: Change): AuditedChange | undefined {

@@ -5,6 +5,8 @@
  */
 import type { Cluster } from '../tables/cluster.ts'
 import type { Node } from '../tables/nodes.ts'
+import { ROLLOUT_ID } from '../tables/release-rollout.ts'
+import type { ReleaseRollout } from '../tables/release-rollout.ts'
 import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
 import type { ServiceSpec, TaskSpec } from '../specs/spec.ts'
@@ -38,6 +40,21 @@ export function nodeDraft(id: string, fields: Partial<Draft<Node>> = {}): Draft<
       balancer: { name: 'nftables', reason: 'fixture' },
     },
     status: { state: 'ready', message: '' },
+    ...fields,
+  }
+}
+
+/** A running rollout of release 0.4.0. */
+export function rolloutDraft(fields: Partial<Draft<ReleaseRollout>> = {}): Draft<ReleaseRollout> {
+  return {
+    id: ROLLOUT_ID,
+    version: '0.4.0',
+    digests: { x64: `sha256:${'a'.repeat(64)}` },
+    state: 'running',
+    trialTimeoutMs: 60_000,
+    monitorMs: 1_000,
+    skipped: [],
+    handovers: 0,
     ...fields,
   }
 }

@@ -1,4 +1,4 @@
-/** `skein swarm init`, `join`, `leave`, `join-token`, `upgrade` and `ca` */
+/** `skein swarm init`, `join`, `leave`, `join-token` and `ca` */
 import { setInterval as every } from 'node:timers/promises'
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -206,38 +206,6 @@ export const joinToken: Command = {
       joinInstructions(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr),
     )
     if (args.flag('once')) context.console.write('This token can be used by only one node.\n\n')
-    return 0
-  },
-}
-
-export const upgrade: Command = {
-  usage: '[OPTIONS]',
-  short: 'Enable the features of the new release on all nodes',
-  minimum: 0,
-  maximum: 0,
-  flags: [
-    {
-      name: 'force',
-      short: 'f',
-      kind: 'boolean',
-      help:
-        'Upgrade even if some nodes are down or on an older release; ' +
-        'those nodes are excluded until they are upgraded',
-    },
-  ],
-  async run({ client, console }, args) {
-    const query = args.flag('force') ? { force: '1' } : {}
-    const response = await client.call('POST', '/skein/swarm/upgrade', { query })
-    const { Release: release, Without: excluded } = response as {
-      readonly Release: string
-      readonly Without: readonly string[]
-    }
-    console.write(`The swarm now uses the features of Skein ${release}.\n`)
-    if (excluded.length > 0) {
-      console.write(
-        `These nodes are excluded until they are upgraded: ${printableLine(excluded.join(', '))}\n`,
-      )
-    }
     return 0
   },
 }

@@ -19,6 +19,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'last-image-copy': (image, state) => `Image ${image} is ${state}`,
   'trust-expiry': (_subject, state) =>
     `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
+  'upgrade-stopped': (upgrade) => `The ${upgrade} has stopped`,
   'volume-moved': (service) => `Service ${service} has moved without its data`,
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,
