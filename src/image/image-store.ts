@@ -177,13 +177,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#signatures = lazySignatureFinder(sources)
     const shared = this.#commandComponents(common, transfer)
     this.commands = new LocalImageCommands(shared)
-    this.packs = lazyPacks({ ...shared, images: this, collector, transfer, directory })
+    const withImages = { ...shared, images: this, signatures: this.#signatures }
+    this.packs = lazyPacks({ ...withImages, collector, transfer, directory })
     this.endpoint = new ImageEndpoint({
-      ...shared,
+      ...withImages,
       ...opened,
       random: components.random,
-      images: this,
-      signatures: this.#signatures,
       closing: this.#closing.signal,
       retryIfDiskFull: (work) => this.#retryIfDiskFull(work),
     })

@@ -131,7 +131,7 @@ export class BundleWriter implements AsyncDisposable {
     const isSplit = this.#parts.length > 1
     const paths = this.#parts.map((_, index) => (isSplit ? partPath(base, index + 1) : base))
     for (const [index, part] of this.#parts.entries()) await rename(part.path, at(paths, index))
-    // What is left of an earlier bundle could be opened instead of this one.
+    // The remains of an earlier bundle could be opened instead of this one.
     const numbers = [...(await findParts(base)).keys()]
     const others = [base, ...numbers.map((part) => partPath(base, part))]
     for (const path of others) {

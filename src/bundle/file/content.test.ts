@@ -1,4 +1,5 @@
 /** Moves images between real image stores through bundle files and the API. */
+import { execFileSync } from 'node:child_process'
 import { randomBytes, randomUUID } from 'node:crypto'
 import { readdir, writeFile } from 'node:fs/promises'
 import { Readable } from 'node:stream'
@@ -8,6 +9,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { startFixture } from '../../api/testing/fixture.ts'
 import { assert, at } from '../../base/assert.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
 import { ApiClient } from '../../client/connection.ts'
 import { ImageStore } from '../../image/image-store.ts'
 import { digestHex, sha256 } from '../../image/oci/digest.ts'
@@ -43,11 +45,15 @@ const WEB = [{ reference: 'web:1', platforms: [] }]
 
 async function startNode(
   t: ExecutionContext,
-  { network = new PeerNetwork(), platform = hostPlatform() } = {},
+  { network = new PeerNetwork(), platform = hostPlatform(), diskSize = '' } = {},
 ): Promise<TestNode> {
   const stack = new AsyncDisposableStack()
   t.teardown(() => stack.disposeAsync())
   const { path: directory } = stack.use(await temporaryDirectory())
+  if (diskSize !== '') {
+    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${diskSize}`, 'skein-bundle-test', directory])
+    stack.defer(() => void execFileSync('umount', ['-l', directory]))
+  }
   const fixture = await startFixture({ imagePacks: () => images.packs.get() })
   const components = { ...fixture.components, peers: network.node(directory) }
   const { clock, log, random, peers } = components
@@ -129,9 +135,11 @@ test('a delta builds on a delta, even where the old images are gone', async (t) 
   }
 })
 
-test('other platforms, signatures and blobs reach the peers of the importing node', async (t) => {
+test('other platforms, signatures and blobs travel between the peers at both ends', async (t) => {
   const network = new PeerNetwork()
-  const [laptop, site] = [await startNode(t), await startNode(t, { network })]
+  const office = { network: new PeerNetwork() }
+  const [laptop, exporter] = [await startNode(t, office), await startNode(t, office)]
+  const site = await startNode(t, { network })
   const worker = await startNode(t, { network, platform: parsePlatform('linux/riscv64') })
   const overwriting = buildTar(['old', 'new'].map((content) => ({ path: 'file', content })))
   const archive = archiveOf('web:1', (layout) => {
@@ -151,10 +159,11 @@ test('other platforms, signatures and blobs reach the peers of the importing nod
   await laptop.images.commands.components.parts.signatures.add(digest, [signature], 'direct')
   const forPlatform = (platform: string): Promise<Bundle> => {
     const images = ['web:1', 'wasm:1'].map((reference) => ({ reference, platforms: [platform] }))
-    return create(laptop, { images })
+    return create(exporter, { images })
   }
   await t.throwsAsync(forPlatform('linux/ppc64le'), { message: /web:1.*linux\/ppc64le/ })
   await importImages({ ...site, ...(await forPlatform('linux/riscv64')) })
+  await site.images.commands.components.collect()
   t.deepEqual(await site.images.platformsOf(digest), [{ os: 'linux', architecture: 'riscv64' }])
   t.is((await worker.images.ensure(`web@${digest}`)).layerDirectories.length, 1)
   const found = await worker.images.signatures('web:1', { digest, isTrusted: () => true })
@@ -194,6 +203,14 @@ test('an interrupted import resumes, and damaged local chunks are replaced', asy
   await t.throwsAsync(importImages(target), { message: /damaged; apply the bundle again/ })
   await importImages(target)
   t.is((await site.images.find('web:1'))?.digest, digestOf(target))
+})
+
+const diskTest = testRequiring('root', 'mounts')
+diskTest('a bundle that does not fit on the disk is refused by the check', async (t) => {
+  const [laptop, site] = [await startNode(t), await startNode(t, { diskSize: '1m' })]
+  await load(laptop.images, dockerArchive(['web:1'], [layerOf(randomBytes(600_000))]))
+  const target = { ...site, ...(await create(laptop)) }
+  await t.throwsAsync(checkImages(target), { message: /the disk is full: 2 MiB more are needed/ })
 })
 
 test('a catalogue that is malformed or inflates too far is refused', async (t) => {

@@ -76,23 +76,23 @@ function chunkSource(
   frames: readonly StoredFrame[],
 ): ChunkSource {
   const starts = prefixSums(index.sizes)
-  const places = new Map<string, { readonly frame: StoredFrame; readonly start: number }>()
+  const locations = new Map<string, { readonly frame: StoredFrame; readonly start: number }>()
   for (const frame of frames) {
     const { first, count } = frame.header
     for (let chunk = first; chunk < first + count; chunk++) {
-      places.set(chunkKey(index, chunk), {
+      locations.set(chunkKey(index, chunk), {
         frame,
         start: (starts[chunk] ?? 0) - (starts[first] ?? 0),
       })
     }
   }
   const held = new ChunkSet(index.sizes.length)
-  for (const chunk of index.sizes.keys()) if (places.has(chunkKey(index, chunk))) held.add(chunk)
+  for (const chunk of index.sizes.keys()) if (locations.has(chunkKey(index, chunk))) held.add(chunk)
   const cache = new BoundedMap<StoredFrame, Uint8Array>(CACHED_FRAMES_MAX)
   const readChunk = async (chunk: number): Promise<Uint8Array> => {
-    const place = places.get(chunkKey(index, chunk))
-    if (place === undefined) throw new RangeError(`chunk ${chunk} is not in the bundle`)
-    const { frame, start } = place
+    const location = locations.get(chunkKey(index, chunk))
+    if (location === undefined) throw new RangeError(`chunk ${chunk} is not in the bundle`)
+    const { frame, start } = location
     const bytes =
       cache.get(frame) ??
       (await verifyRun(index, { ...frame, packed: await buffer(file.read(frame.data)) })).bytes

@@ -40,13 +40,13 @@ export const sectionSchema = z.object({
 export type Section = z.infer<typeof sectionSchema>
 
 export const labelSchema = z.object({
-  /** The same in all parts of one bundle; see {@link bundleId}. */
+  /** The ID that all parts of one bundle share; see {@link bundleId}. */
   id: digestSchema,
   part: z.int().min(1).max(PARTS_MAX),
   parts: z.int().min(1).max(PARTS_MAX),
   /** The size of this part's file. */
   sizeBytes: z.int().nonnegative(),
-  /** The digest of the content in this part, which tells which part is damaged. */
+  /** The digest of the content in this part, for naming a damaged part. */
   checksum: digestSchema,
 })
 export type Label = z.infer<typeof labelSchema>

@@ -67,7 +67,7 @@ export const catalogueSchema = z.object({
   /** The cosign signatures of indexes and manifests. */
   signatures: z.array(z.object({ digest, values: z.array(z.unknown()) })).max(ENTRIES_MAX),
   unchanged: z.array(summarySchema).max(ENTRIES_MAX),
-  /** In the order of their frames. */
+  /** The entries, in the order of their frames. */
   entries: z.array(packedSchema).max(ENTRIES_MAX),
 })
 

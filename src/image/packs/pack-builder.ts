@@ -142,7 +142,7 @@ function streamPrefix({ metadataCount }: Pick<Summary, 'metadataCount'>, chunk: 
   return chunk < metadataCount ? 'm' : 'c'
 }
 
-/** @yields the entry's carried chunks, in runs that fit into a frame and lie in one stream */
+/** @yields the entry's carried chunks, in runs that fit into a frame and stay in one stream */
 function* runsOf({ sizes, metadataCount }: LayerIndex, entry: Entry): Generator<ChunkRun, void> {
   const carried = new ChunkSet(sizes.length, fromBase64(entry.carried))
   for (let first = 0; first < sizes.length;) {

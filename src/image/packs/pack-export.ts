@@ -1,5 +1,6 @@
 /** Exports the chosen platforms of images as a pack. */
 import { SwarmError } from '../../base/errors.ts'
+import type { Lazy } from '../../base/lazy.ts'
 import { layerSource } from '../archives/image-loader.ts'
 import type { ImageLayer } from '../archives/image-conversion.ts'
 import { PlainFile } from '../chunks/plain-file.ts'
@@ -10,17 +11,19 @@ import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { choosePlatform, formatPlatform, parsePlatform, targetPlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { canonicalTag, tryParseReference } from '../oci/reference.ts'
-import type { Images, LookupOptions } from '../ports.ts'
+import type { LookupOptions } from '../ports.ts'
+import type { SignatureFinder } from '../signatures/signature-finder.ts'
 import type { ImageStorage } from '../storage/local-images.ts'
 import { decodeMessage, encodeMessage, exportRequestSchema } from './catalogue.ts'
 import { splitMessage, toBase64 } from './catalogue.ts'
 import type { Catalogue } from './catalogue.ts'
 import { buildPack } from './pack-builder.ts'
 import type { PackItem } from './pack-builder.ts'
-import type { ImagePacks, PreparedImage } from './ports.ts'
+import type { PrepareOptions, PreparedImage } from './ports.ts'
 
 export interface ExportComponents extends CommandComponents {
-  readonly images: Pick<Images, 'signatures'> & {
+  readonly signatures: Lazy<SignatureFinder>
+  readonly images: {
     obtain(reference: string, options: LookupOptions & { platform: string }): Promise<Digest>
   }
 }
@@ -28,9 +31,10 @@ export interface ExportComponents extends CommandComponents {
 export async function prepareImage(
   components: ExportComponents,
   reference: string,
-  { platforms, ...options }: Parameters<ImagePacks['prepare']>[1],
+  options: PrepareOptions,
 ): Promise<PreparedImage> {
   const { parts, local, images } = components
+  const { platforms } = options
   const hosts = platforms.length === 0 ? [parts.host] : platforms.map(parsePlatform)
   const chosen = new Map<Digest, PlatformImage>()
   const roots = new Set<Digest>()
@@ -53,11 +57,7 @@ export async function prepareImage(
   const parsed = tryParseReference(reference)
   const found = await local.lookup(reference)
   const isName = parsed?.digest === undefined && (found === undefined || found.name !== undefined)
-  // A load or a pull stores an image's signatures, but a fetch may have left them behind.
-  const search = parts.tags.isLoadedLocally(digest)
-    ? undefined
-    : await images.signatures(reference, { ...options, digest, isTrusted: () => false })
-  const problems = search?.signatures.length === 0 ? search.problems : []
+  const problems = await collectSignatures(components, reference, { ...options, digest })
   return {
     reference,
     digest,
@@ -66,6 +66,22 @@ export async function prepareImage(
     platforms: [...chosen.values()].map(({ platform }) => formatPlatform(platform)),
     warnings: problems.map((text) => `image ${reference} may lack its cosign signatures: ${text}`),
   }
+}
+
+/** Brings the signatures that exist elsewhere to this node, and returns what prevented that. */
+async function collectSignatures(
+  { parts, signatures }: ExportComponents,
+  reference: string,
+  options: PrepareOptions & { readonly digest: Digest },
+): Promise<readonly string[]> {
+  const finder = await signatures.get()
+  // A pull has already asked the registry, which may be out of reach by now.
+  if (parts.tags.isLoadedLocally(options.digest)) {
+    await finder.gather(options.digest, options.signal)
+    return []
+  }
+  const found = await finder.find(reference, { ...options, isTrusted: () => false })
+  return found.signatures.length === 0 ? found.problems : []
 }
 
 /** A node accepts an image without an index on any platform, but it could not run it. */

@@ -18,7 +18,7 @@ export interface PreparedImage {
   readonly warnings: readonly string[]
 }
 
-/** What importing a pack would do. */
+/** The result of checking a pack. */
 export interface PackPlan {
   readonly images: readonly {
     readonly reference: string
@@ -28,8 +28,13 @@ export interface PackPlan {
   }[]
   /** An estimate of the disk space that the import needs. */
   readonly sizeBytes: number
-  /** For each entry of the catalogue, a base64 bitmap of the chunks that the node needs. */
+  /** The chunks that the node needs, as a base64 bitmap for each entry of the catalogue. */
   readonly wanted: readonly string[]
+}
+
+export interface PrepareOptions extends LookupOptions {
+  readonly platforms: readonly string[]
+  readonly signal: AbortSignal
 }
 
 export interface ImportOptions {
@@ -47,10 +52,7 @@ export interface ImagePacks {
    * Fetches the given platforms of an image, or this node's platform if there are none.
    * @throws NOT_FOUND, UNAVAILABLE, STORAGE_FULL
    */
-  prepare(
-    reference: string,
-    options: LookupOptions & { readonly platforms: readonly string[] },
-  ): Promise<PreparedImage>
+  prepare(reference: string, options: PrepareOptions): Promise<PreparedImage>
   /** Reads an export request, and returns the pack. @throws NOT_FOUND, INVALID_ARGUMENT */
   export(request: Bytes): Promise<Bytes>
   /**
