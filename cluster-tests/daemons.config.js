@@ -2,6 +2,7 @@
 // another extended test.
 import all from './ava.config.js'
 import emulated from './emulated.config.js'
+import fleet from './fleet.config.js'
 import guests from './guests.config.js'
 import { LONG_TAG } from './on-demand.config.js'
 import short from './short.config.js'
@@ -9,6 +10,7 @@ import short from './short.config.js'
 const others = [
   ...guests.files,
   ...emulated.files,
+  ...fleet.files,
   ...short.files,
   'cluster-tests/software/software.test.ts',
 ]

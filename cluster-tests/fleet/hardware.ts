@@ -67,6 +67,9 @@ const DISK_ROOT = {
   ],
 }
 
+/** With fixed addresses, QEMU can reuse the code that it translated for an earlier process. */
+const PARAMETERS = 'norandmaps init_on_alloc=0'
+
 /** Has its own kernel, with IPVS and cgroup v2. A power cut loses what it has not synced. */
 export async function guest({ name, address, namespace, directory }: Place): Promise<Hardware> {
   const disk = join(directory, 'disk')
@@ -86,7 +89,7 @@ export async function guest({ name, address, namespace, directory }: Place): Pro
   const hostNumber = Number(address.split('.').at(-1)).toString(16).padStart(2, '0')
   return {
     command: [
-      ...(await qemuCommand(DISK_ROOT, `name=${name} address=${address}`)),
+      ...(await qemuCommand(DISK_ROOT, `${PARAMETERS} name=${name} address=${address}`)),
       ...['-m', '1536', '-serial', 'stdio'],
       ...['-drive', `file=${disk},format=raw,if=virtio,cache=unsafe`],
       ...['-netdev', 'tap,id=net,ifname=tap0,script=no,downscript=no'],

@@ -40,7 +40,9 @@ export class Laptop {
     const settings = [
       ...places.map(({ name, address }) => `Host ${name}\n  HostName ${address}`),
       `Host *\n  IdentityFile ${SYSTEM}/key\n  UserKnownHostsFile ${home}/known_hosts`,
-      '  StrictHostKeyChecking accept-new\n  LogLevel ERROR\n',
+      '  StrictHostKeyChecking accept-new\n  LogLevel ERROR',
+      // The default key exchange is slow on an emulated processor.
+      '  KexAlgorithms curve25519-sha256\n',
     ]
     writeFileSync(join(home, 'ssh_config'), settings.join('\n'))
     // ssh ignores HOME when it looks for its configuration.

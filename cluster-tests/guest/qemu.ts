@@ -158,7 +158,7 @@ function programArguments(processor: Processor): string[] {
   const firmware = ['-L', `${ROOT}/usr/share/qemu`, '-L', `${ROOT}/usr/share/seabios`]
   return [
     ...[`${ROOT}/usr/bin/qemu-system-x86_64`, ...firmware],
-    ...['-accel', processor.accelerator, '-cpu', processor.model, '-smp', '2'],
+    ...['-accel', processor.accelerator, '-cpu', processor.model],
     ...['-nodefaults', '-display', 'none', '-no-reboot', '-monitor', 'none'],
   ]
 }
@@ -168,7 +168,7 @@ function machineArguments(run: GuestRun, control: ControlFolder): string[] {
     shareArguments(`writable${index}`, path),
   )
   return [
-    ...['-m', `${run.memoryMib ?? MEMORY_MIB}`],
+    ...['-smp', '2', '-m', `${run.memoryMib ?? MEMORY_MIB}`],
     ...['-serial', `file:${control.file('console')}`, '-device', 'virtio-serial-pci'],
     ...outputPortArguments('stdout', control),
     ...outputPortArguments('stderr', control),

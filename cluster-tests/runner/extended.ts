@@ -104,6 +104,21 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'cluster-tests/install/run.sh systemd',
   },
   {
+    name: 'fleet',
+    minutes: 10,
+    summary:
+      'machines are installed over SSH, upgraded over the mesh and rolled back under systemd',
+    command: `${USE_EXECUTABLE} && ava --config cluster-tests/fleet.config.js`,
+  },
+  {
+    name: 'fleet-guests',
+    minutes: 35,
+    summary: 'the same in QEMU guests with disks, which lose power during an upgrade (amd64 only)',
+    command:
+      `${USE_EXECUTABLE} && SKEIN_FLEET=guest ` +
+      'ava --config cluster-tests/fleet.config.js cluster-tests/fleet/lifecycle.test.ts',
+  },
+  {
     name: 'emulated',
     minutes: 25,
     summary: 'complete daemons run under load on a kernel with IPVS and nftables, in QEMU',
