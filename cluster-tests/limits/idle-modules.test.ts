@@ -61,6 +61,7 @@ const LOADED_ON_DEMAND = [
   'src/control/explain/',
   'src/control/prediction/',
   'src/control/schedules/',
+  'src/control/volumes/transfers/',
   'src/daemon/adapters/admission/task-checks.ts',
   'src/daemon/doctor/',
   'src/daemon/install/',

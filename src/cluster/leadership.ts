@@ -12,9 +12,11 @@ import { ControlPlane } from '../control/control-plane.ts'
 import { CopyLoop } from '../control/image-copies/copy-loop.ts'
 import { LazyAutoscaler } from '../control/lazy-autoscaler.ts'
 import { LazySchedules } from '../control/lazy-schedules.ts'
+import { LazyVolumeLoop } from '../control/lazy-volume-loop.ts'
 import type { LeaseGranter } from '../control/leases/lease-granter.ts'
 import type { Reachability } from '../control/node-planner.ts'
 import type { FailureCounts } from '../control/observations.ts'
+import type { TransferComponents } from '../control/volumes/transfers/ports.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import type { Origin } from '../store/audit/audit-event.ts'
 import { formatOf } from '../store/format.ts'
@@ -35,6 +37,7 @@ interface Components {
   /** The store with its specs decrypted. */
   readonly decrypted: StoreView
   readonly usage: TaskUsage
+  readonly transfers: TransferComponents['transfers']
   readonly proposer: Proposer
   readonly keys: ClusterKeys
   readonly sealedSpecs: SealedSpecs
@@ -55,6 +58,7 @@ interface LeaderLoops {
   readonly copies: CopyLoop
   readonly autoscaler: LazyAutoscaler
   readonly schedules: LazySchedules
+  readonly volumes: LazyVolumeLoop
 }
 
 /** Watches this node's Raft role and runs the leader loops while it is the leader. */
@@ -143,7 +147,19 @@ export class Leadership {
     const copies = new CopyLoop(this.#components)
     const autoscaler = new LazyAutoscaler({ ...this.#components, store: decrypted }, this.#nodeId)
     const schedules = new LazySchedules(this.#components)
-    this.#loops = { term, control, roles, format, resealing, copies, autoscaler, schedules }
+    const emptyPlan = () => control.planner?.emptyPlan()
+    const volumes = new LazyVolumeLoop({ ...this.#components, emptyPlan })
+    this.#loops = {
+      term,
+      volumes,
+      control,
+      roles,
+      format,
+      resealing,
+      copies,
+      autoscaler,
+      schedules,
+    }
     control.start()
     roles.start()
     format.start()
@@ -151,6 +167,7 @@ export class Leadership {
     copies.start()
     autoscaler.start()
     schedules.start()
+    volumes.start()
     log.info({ term }, 'this node is the leader')
   }
 

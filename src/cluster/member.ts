@@ -15,6 +15,7 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { TaskUsage } from '../control/autoscaling/ports.ts'
+import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
 import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
@@ -141,6 +142,7 @@ export class SwarmMember {
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
   #usage: TaskUsage | undefined
+  #transfers: VolumeTransfers | undefined
   #failure: SwarmError | undefined
   /** Resolves when a failed member has disconnected. */
   #disconnected: Promise<void> | undefined
@@ -185,7 +187,8 @@ export class SwarmMember {
     this.stepDowns = new StepDownNotices(shared, nodeId)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     const usage: TaskUsage = { read: (...request) => this.#taskUsage().read(...request) }
-    this.#leadership = new Leadership({ ...shared, reachability, decrypted, usage }, nodeId)
+    const sources = { reachability, decrypted, usage, transfers: () => this.#transfers }
+    this.#leadership = new Leadership({ ...shared, ...sources }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.#leadership }, nodeId)
     const queries = leaderQueries({ ...shared, leadership: this.#leadership }, nodeId)
     this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...queries }
@@ -309,6 +312,11 @@ export class SwarmMember {
   /** Sets the autoscaler's source of measurements, which the daemon may build after the member. */
   measureTasksWith(usage: TaskUsage): void {
     this.#usage = usage
+  }
+
+  /** Gives the leader its means of copying volumes between nodes. */
+  copyVolumesWith(transfers: VolumeTransfers): void {
+    this.#transfers = transfers
   }
 
   #taskUsage(): TaskUsage {

@@ -1,8 +1,8 @@
 /**
  * The planner follows a store, tracks what each commit affects, and plans one pass at a time. A
- * pass handles, in order: nodes, networks, constraints, the changed slots of each service, and
- * pending tasks. It does a bounded amount of work, so that it never blocks the event loop for long,
- * and leaves the rest to the next pass.
+ * pass handles, in order: nodes, networks, constraints, volume moves, the changed slots of each
+ * service, and pending tasks. It does a bounded amount of work, so that it never blocks the event
+ * loop for long, and leaves the rest to the next pass.
  *
  * The planner is synchronous and starts no timers, so it can run against the real store
  * (`control-loop.ts`) or against a copy with a virtual clock.
@@ -10,6 +10,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import type { Random } from '../base/random.ts'
+import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
@@ -25,6 +26,7 @@ import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
 import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
 import { isPlaced, isReleased } from './task-state.ts'
+import { MovePlanner } from './volumes/move-planner.ts'
 import { Worklist } from './worklist.ts'
 
 /** The most actions that one pass writes, and the most changed objects that it handles. */
@@ -86,6 +88,7 @@ export class Planner {
   readonly #components: PlannerComponents
   readonly #limits: PassLimits
   readonly #nodes: NodePlanner
+  readonly #moves: MovePlanner
   readonly #scheduler: Scheduler
   readonly #unsubscribe: () => void
   readonly #worklist = new Worklist()
@@ -105,6 +108,7 @@ export class Planner {
     this.#limits = options.limits ?? PASS_LIMITS
     this.observations = new Observations(components.clock.monotonicMs())
     this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
+    this.#moves = new MovePlanner(components.store)
     this.#scheduler = new Scheduler(this.observations, this.#limits)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#indexes = new Indexes(components.store)
@@ -115,10 +119,16 @@ export class Planner {
     return this.#indexes
   }
 
+  /** The nodes that have slots whose volumes may be moving. */
+  get movingNodeIds(): ReadonlySet<string> {
+    return this.#moves.activeNodeIds
+  }
+
   /** Whether another pass is needed right away. */
   get hasWork(): boolean {
     const { queue } = this.#scheduler
-    return this.#isDirty || this.#worklist.hasWork || queue.hasWork || this.#nodes.hasWork
+    const parts = [this.#worklist, queue, this.#nodes, this.#moves]
+    return this.#isDirty || parts.some((part) => part.hasWork)
   }
 
   /** The monotonic time at which a pass is needed even if nothing changes, or infinity. */
@@ -131,18 +141,24 @@ export class Planner {
     return this.#nodes.checkIntervalMs
   }
 
-  plan(): Pass {
+  /** Returns a plan without changes. It is valid until the next commit. */
+  emptyPlan(): Plan {
     const { store, clock, random, sealedSpecs, leases } = this.#components
     const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random, leases }
-    const plan = new Plan(
+    return new Plan(
       store,
       { ...context, actionsMax: this.#limits.actions },
       sealedSpecs,
       this.#indexes,
     )
+  }
+
+  plan(): Pass {
+    const plan = this.emptyPlan()
     const worklist = this.#worklist
-    worklist.markExpiredTimers(context.nowMs)
+    worklist.markExpiredTimers(plan.context.nowMs)
     const taken = { nodeIds: this.#planNodes(plan), slots: new Map() }
+    const sourceIds = this.#moves.plan(plan)
     const blocked = this.#planServices(plan, taken)
     const isBetweenRounds = this.#scheduler.round.size === 0
     const scheduledIds = this.#scheduler.plan(plan, {
@@ -160,6 +176,7 @@ export class Planner {
     this.#isDirty = plan.truncated
     const reject = (): void => {
       this.#restore(plan, taken)
+      this.#moves.mark(sourceIds)
       this.#scheduler.onRejected(scheduledIds)
     }
     return { actions: plan.actions(), unstorable: plan.unstorable, reject }
@@ -236,6 +253,7 @@ export class Planner {
       return
     }
     this.#indexes.apply(commit.changes)
+    this.#moves.onChanges(commit.changes)
     const nowMs = this.#components.clock.monotonicMs()
     for (const change of commit.changes) this.#onChange(change, nowMs)
   }
@@ -265,6 +283,9 @@ export class Planner {
         this.#markUnallocated()
         this.#scheduler.onSwarmChange()
         return
+      case 'slotVolumes':
+        this.#onVolumes(before, after)
+        return
       case 'attachments':
         for (const attachment of [before, after]) {
           if (attachment !== undefined) this.#scheduler.onAttachment(attachment.nodeId)
@@ -286,6 +307,17 @@ export class Planner {
     // The task may still be running, unless its node has been removed too.
     const hasNode = this.#components.store.get('nodes', before.nodeId) !== undefined
     if (hasNode) this.observations.delayAddressReuse(before)
+  }
+
+  /** The slot's tasks may be waiting for a move or a copy. */
+  #onVolumes(before: SlotVolumes | undefined, after: SlotVolumes | undefined): void {
+    if (before === undefined) return
+    const { serviceId, slot, current, move, copies } = before
+    if (serviceId === '' || (move ?? copies ?? after?.move ?? after?.copies) === undefined) return
+    this.#worklist.markSlot(serviceId, slot)
+    this.#scheduler.queue.wake(serviceId)
+    // The node's constraints were not enforced during the first copy.
+    if (move?.phase === 'first-copy') this.#worklist.nodes.add(current.nodeId)
   }
 
   #forgetNode(nodeId: string): void {
@@ -335,8 +367,9 @@ export class Planner {
     this.#summaries.clear()
     this.#markAllServices()
     for (const serviceId of this.#indexes.slots.serviceIds()) this.#markService(serviceId)
-    for (const { serviceId } of store.list('slotVolumes'))
-      if (serviceId !== '') this.#worklist.mark(serviceId)
+    const records = store.list('slotVolumes')
+    for (const { serviceId } of records) if (serviceId !== '') this.#worklist.mark(serviceId)
+    this.#moves.mark(new Set(records.map(({ current }) => current.nodeId)))
     for (const { id } of store.list('nodes')) this.#worklist.nodes.add(id)
     this.#nodes.requestSweep()
     this.#scheduler.onSwarmChange()

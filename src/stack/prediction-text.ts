@@ -111,7 +111,9 @@ function groupsOf(tasks: readonly TaskChangeJson[]): readonly (readonly TaskChan
 function groupText(service: string, tasks: readonly TaskChangeJson[]): string {
   const subject = taskNames(service, tasks)
   const [from, to] = [listText(tasks.map(({ From }) => From)), listText(tasks.map(({ To }) => To))]
-  if (tasks[0]?.Action === 'move') return `${subject} from ${from} to ${to}`
+  const volumes = tasks.flatMap(({ TakenAlong = [] }) => TakenAlong)
+  const along = volumes.length === 0 ? '' : `, with ${volumesText(volumes)}`
+  if (tasks[0]?.Action === 'move') return `${subject} from ${from} to ${to}${along}`
   const nodes = to || from
   const [reason, ...others] = new Set(tasks.flatMap(({ Reason }) => Reason ?? []))
   const more = others.length > 0 ? `, and ${others.length} other reasons` : ''
@@ -124,11 +126,18 @@ function taskNames(service: string, tasks: readonly TaskChangeJson[]): string {
 }
 
 function volumeWarning(service: string, tasks: readonly TaskChangeJson[]): string {
-  const volumes = new Set(tasks.flatMap(({ LeftBehind }) => LeftBehind?.Volumes ?? []))
+  const data = volumesText(tasks.flatMap(({ LeftBehind }) => LeftBehind?.Volumes ?? []))
   const nodes = listText(tasks.map(({ LeftBehind }) => LeftBehind?.Node))
-  const noun = volumes.size === 1 ? 'volume' : 'volumes'
-  const data = `${noun} ${listText([...volumes])}`
-  return `${taskNames(service, tasks)} would leave ${data} behind on ${nodes}`
+  const copied = tasks.filter(({ CopyTakenAt }) => CopyTakenAt !== undefined)
+  const [oldest] = copied.map(({ CopyTakenAt = '' }) => CopyTakenAt.slice(0, 19)).toSorted(byName)
+  const who = copied.length === tasks.length ? '' : `${taskNames(service, copied)} would `
+  const copy =
+    oldest === undefined ? '' : `, and ${who}start on a copy from ${oldest.replace('T', ' ')} UTC`
+  return `${taskNames(service, tasks)} would leave ${data} behind on ${nodes}${copy}`
+}
+
+function volumesText(names: readonly string[]): string {
+  return `${new Set(names).size === 1 ? 'volume' : 'volumes'} ${listText(names)}`
 }
 
 /** Lists the distinct names: `a, b, c and 7 more`. */

@@ -1,4 +1,5 @@
 /** The result of a dry run, as the API returns it and `--format json` prints it. */
+import { wallTimeText } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Outcome } from '../../control/prediction/prediction.ts'
 import type { TaskChange } from '../../control/prediction/task-changes.ts'
@@ -47,6 +48,10 @@ export interface TaskChangeJson {
   readonly To?: string
   readonly Reason?: string
   readonly LeftBehind?: { readonly Node: string; readonly Volumes: readonly string[] }
+  /** When the copy was taken that the task starts on instead (RFC 3339). */
+  readonly CopyTakenAt?: string
+  /** The volumes that move along with the task. */
+  readonly TakenAlong?: readonly string[]
 }
 
 export function predictionJson(
@@ -106,7 +111,7 @@ function objectChange(
 }
 
 function taskChangeJson(store: StoreView, change: TaskChange): TaskChangeJson {
-  const { action, slot, from, to, reason, leftBehind } = change
+  const { action, slot, from, to, reason, leftBehind, copyTakenMs, takenAlong } = change
   const hostname = (id: string | undefined): string | undefined =>
     id && (store.get('nodes', id)?.description.hostname ?? id)
   return {
@@ -117,6 +122,8 @@ function taskChangeJson(store: StoreView, change: TaskChange): TaskChangeJson {
       To: hostname(to),
       Reason: reason,
       LeftBehind: leftBehind && { Node: leftBehind.hostname, Volumes: leftBehind.volumes },
+      CopyTakenAt: copyTakenMs === undefined ? undefined : wallTimeText(copyTakenMs),
+      TakenAlong: takenAlong,
     }),
   }
 }

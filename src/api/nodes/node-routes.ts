@@ -6,6 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { removeNode, updateNode } from '../../control/commands/commands.ts'
+import { drainJson } from './drain-json.ts'
 import { nodeJson } from './node-json.ts'
 import { Filters } from '../http/filters.ts'
 import { findNode } from '../lookup.ts'
@@ -35,7 +36,8 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
     }),
     route('GET', '/nodes/{id}', 'read', (request) => {
       const context = requireManager(components)
-      return json(toJson(findNode(context.store, parameter(request, 'id')), context))
+      const node = findNode(context.store, parameter(request, 'id'))
+      return json({ ...toJson(node, context), SkeinDrain: drainJson(context.store, node) })
     }),
     route('POST', '/nodes/{id}/update', 'change', (request) => update(components, request)),
     route('POST', '/skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),

@@ -36,6 +36,8 @@ export interface NodeFacts {
   readonly isLowOnDisk?: boolean
   /** Daemon only. */
   readonly unlockProblem?: string | undefined
+  /** Daemon only: whether the node is drained, but still has volumes that are to move. */
+  readonly isMovingVolumes?: boolean
   /** Daemon only. */
   readonly identityProblem?: string | undefined
 }

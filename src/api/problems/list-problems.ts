@@ -10,6 +10,7 @@ import { localFacts, nodeFacts } from './store-facts.ts'
 import type { ProblemSources } from './store-facts.ts'
 import { trustProblems } from './trust-problems.ts'
 import { upgradeProblems } from './upgrade-problems.ts'
+import { isMovingVolumes } from './volume-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -44,7 +45,7 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
   const services = cache.services()
   const { nodeId } = swarm.status()
   const nodes = store.list('nodes').map((node) => {
-    const facts = nodeFacts(node, swarm)
+    const facts = { ...nodeFacts(node, swarm), isMovingVolumes: isMovingVolumes(store, node) }
     // Without a leader, this node cannot update its record.
     return node.id === nodeId
       ? { ...facts, identityProblem: components.identityDefects?.() }

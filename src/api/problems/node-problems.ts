@@ -154,7 +154,7 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
 }
 
 function stateProblem(
-  { Description: { Hostname: name }, Status, Spec }: NodeFacts,
+  { Description: { Hostname: name }, Status, Spec, isMovingVolumes }: NodeFacts,
   { hasQuorum }: NodeContext,
 ): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
   const { State, Message = '', Refuses } = Status
@@ -172,10 +172,11 @@ function stateProblem(
   }
   if (Spec.Availability === 'active') return undefined
   const Advice = `skein node update --availability active ${name}`
+  const drained = isMovingVolumes
+    ? 'the node is being drained; keep it up until its volumes have moved'
+    : 'the node is drained, so it runs no tasks'
   const Reason =
-    Spec.Availability === 'drain'
-      ? 'the node is drained, so it runs no tasks'
-      : 'the node is paused, so it accepts no new tasks'
+    Spec.Availability === 'drain' ? drained : 'the node is paused, so it accepts no new tasks'
   return { Kind: 'node-unavailable', State: Spec.Availability, Reason, Advice, Intended: true }
 }
 

@@ -16,6 +16,8 @@ export const PROBLEM_KINDS = [
   'trust-expiry',
   'upgrade-stopped',
   'volume-moved',
+  'volume-move-stuck',
+  'volume-copy-failing',
   'service-held',
   'rollout-failed',
   'job-failed',

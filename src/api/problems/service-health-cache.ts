@@ -12,6 +12,7 @@ import type { ImageUse } from './image-problems.ts'
 import { serviceHealth } from './service-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
 import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
+import { volumeProblems } from './volume-problems.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes'])
@@ -59,7 +60,8 @@ export class ServiceHealthCache {
       if (status === 'present') holders.add(task.nodeId)
       else if (status === 'former' && task.status.container) formerHolders.add(task.nodeId)
     }
-    return { ...health, service, holders, formerHolders }
+    const problems = [...health.problems, ...volumeProblems(store, service)]
+    return { ...health, problems, service, holders, formerHolders }
   }
 
   /** Relies on the clock of the task's node only if the task started before the cache existed. */

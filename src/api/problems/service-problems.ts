@@ -204,14 +204,14 @@ function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | 
   const move = tasks.find((task) => task.SkeinVolumeMove !== undefined)?.SkeinVolumeMove
   if (move === undefined) return undefined
   const { Name: name, Mode: mode, Labels: labels } = Spec
-  // Moving back also requires unpinning the service, because a pinned task would keep waiting for
-  // the node that it moved to.
-  const unpin = labels?.['skein.volumes'] === 'pin' ? ' --label-rm skein.volumes' : ''
+  // Moving back also requires removing the label, because a task would otherwise wait for the node
+  // that it moved to, or bring its new data along.
+  const unpin = labels?.['skein.volumes'] !== undefined ? ' --label-rm skein.volumes' : ''
   const moveBackFlags = `--constraint-add node.id==${move.NodeID}${unpin}`
   // Suggest moving back only if there is one replica, because the constraint would apply to every
   // replica.
   const alternative =
-    (mode?.Replicated?.Replicas ?? 1) === 1
+    (mode?.Replicated?.Replicas ?? 1) === 1 && move.NodeID !== ''
       ? `to move back: skein service update ${moveBackFlags} ${name}`
       : `to see all tasks: skein service ps ${name}`
   const Advice = `to accept: skein service accept-volumes ${name}; ${alternative}`

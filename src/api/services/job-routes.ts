@@ -2,8 +2,8 @@
 import { SwarmError } from '../../base/errors.ts'
 import { runJob } from '../../control/commands/job-commands.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
-import { SCHEDULE_LABEL, SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
-import { invalidLabels } from '../../store/specs/service-labels.ts'
+import { SCHEDULE_LABEL, SCHEDULE_OFF, cronExpression } from '../../store/specs/job-schedule.ts'
+import { VOLUME_COPY_LABEL, invalidLabels } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
@@ -36,13 +36,14 @@ export function runRoute(components: ApiComponents): Route {
  * @throws INVALID_ARGUMENT
  */
 export async function assertValidCron(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
-  const schedule = jobSchedule(spec.Labels)
-  const { expression } = schedule
-  if (expression === SCHEDULE_OFF || expression === jobSchedule(current?.Labels).expression) return
-  if (!isJob(spec) || invalidLabels(spec.Labels).has(SCHEDULE_LABEL)) return
-  const { parseCron } = await import('../../control/schedules/cron.ts')
-  const parsed = parseCron({ expression, timezone: 'UTC' })
-  if (typeof parsed !== 'string') return
-  const problem = `label ${SCHEDULE_LABEL} "${expression}" is invalid: ${parsed}`
-  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+  for (const label of [...(isJob(spec) ? [SCHEDULE_LABEL] : []), VOLUME_COPY_LABEL]) {
+    const expression = cronExpression(spec.Labels?.[label])
+    const isNew = expression !== cronExpression(current?.Labels?.[label])
+    if (expression === SCHEDULE_OFF || !isNew || invalidLabels(spec.Labels).has(label)) continue
+    const { parseCron } = await import('../../control/schedules/cron.ts')
+    const parsed = parseCron({ expression, timezone: 'UTC' })
+    if (typeof parsed !== 'string') continue
+    const problem = `label ${label} "${expression}" is invalid: ${parsed}`
+    throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+  }
 }

@@ -10,7 +10,8 @@ import { wallTimeText } from '../../base/clock.ts'
 import { assertCountApplies, autoscaleWarnings } from '../../control/commands/autoscale-rules.ts'
 import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
-import { acceptMoves, pinAdvice } from '../../control/volumes/volume-notices.ts'
+import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-labels.ts'
+import { acceptMoves } from '../../control/volumes/volume-notices.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
@@ -98,6 +99,7 @@ function specWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   return [
     ...credentialWarnings(store, spec),
     ...taskWarnings(spec, features(store)),
+    ...volumeLabelWarnings(store, spec),
     ...sctpWarnings(store, spec),
     ...networkWarnings(store, spec),
   ]

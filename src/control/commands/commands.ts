@@ -31,6 +31,7 @@ import { assertSwapSupported } from './swap.ts'
 import { withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
+import { volumeLabelProblem } from '../volumes/volume-labels.ts'
 import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { rollbackSpec, withAutoscaledCount } from '../orchestrator/autoscaled-count.ts'
 import { isEligible } from '../orchestrator/global.ts'
@@ -337,6 +338,7 @@ function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: Servic
     (spec.Labels?.[IDENTITY_LABEL] === 'on' ? identityPathProblem(spec) : undefined) ??
     socketMountProblem(spec) ??
     scheduleProblem(spec, current) ??
+    volumeLabelProblem(spec) ??
     portAddressProblem(store, spec) ??
     (isParsed ? autoscaleProblem(spec) : undefined)
   if (problem === undefined) return

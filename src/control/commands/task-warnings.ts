@@ -7,7 +7,6 @@ import { labelWarnings } from '../../store/specs/service-labels.ts'
 import { DISABLED_MODES } from '../../store/specs/security-modes.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { rebalanceWarnings } from '../rebalancing/eligibility.ts'
-import { pinWarnings } from '../volumes/volume-notices.ts'
 
 /** Docker's log drivers that `service logs` can read, plus `none`. */
 const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', 'none'])
@@ -31,7 +30,6 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
   const isAttachment = task.NetworkAttachmentSpec !== undefined
   return [
     ...labelWarnings(spec),
-    ...pinWarnings(spec),
     ...rebalanceWarnings(spec),
     ...logWarnings(task.LogDriver),
     ...warnIf(

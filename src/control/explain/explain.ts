@@ -20,7 +20,7 @@ import {
 import { finishedTask, hasStopped, isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
-import { findHome, waitingReason } from '../volumes/volume-placement.ts'
+import { findHome, runsDuringMove, waitingReason } from '../volumes/volume-placement.ts'
 import { advise, type Advice } from './advice.ts'
 import { countAddresses, groupTasks, nextTask } from './demands.ts'
 import type { TaskGroup } from './demands.ts'
@@ -28,6 +28,7 @@ import { readLoads, withoutTasks, type NodeLoad } from './node-load.ts'
 import { suggest } from './suggestions.ts'
 import { countPlaced, type Situation } from './trial.ts'
 import { judgeNodes, type Verdict } from './verdicts.ts'
+import { volumeNotes } from './volume-notes.ts'
 import { addressWait, allocationWait, serviceWaits, taskWait, type Wait } from './waits.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 
@@ -91,25 +92,29 @@ export async function explain(
   const waits = mergeWaits([
     ...[blocker ?? shortage ?? []].flat().map((wait) => ({ ...wait, tasks: blocked })),
     ...serviceWaits(plan, service, current).map((wait) => ({ ...wait, tasks: [] })),
+    ...volumeNotes(plan, service, tasks),
     ...(blocked.length < pending.length ? pendingWaits(situation, demands) : []),
     ...tasks.flatMap((task) => {
       const wait = isUnassigned(task) ? undefined : taskWait(plan, service, task)
       return wait === undefined ? [] : { ...wait, tasks: [task] }
     }),
   ])
-  const running = tasks.filter((task) => isServing(plan, task))
-  const summary = subject.task
-    ? taskSummary(plan, subject.task)
-    : serviceSummary(plan, service, current)
+  const running = tasks.filter((task) => isRunning(plan, service, task))
+  const summary = summarise(plan, { ...subject, service }, current)
   const [first] = demands
   if (first === undefined) return { summary, running, waits }
   const verdicts = judgeNodes(situation, first, observations)
-  const canHelp = blocker === undefined && wantsAdvice(service, kind, current)
+  const canHelp = !blocker && wantsAdvice(service, kind, current) && !isOnItsWay(situation, first)
   const placesMax =
     kind === 'pending' ? addresses.count : countAddresses(plan, service, placing).count
   const advice = canHelp ? await findAdvice(situation, placesMax) : []
   const placement = { kind, task: first.task, verdicts, waiting: placing.length, advice }
   return { summary, running, waits, placement }
+}
+
+function isRunning(plan: Plan, service: Service, task: Task): boolean {
+  if (task.status.state !== 'running') return false
+  return isServing(plan, task) || runsDuringMove(plan, service, task)
 }
 
 /** Returns the tasks that occupy the service's slots, in the order of the slots. */
@@ -138,6 +143,11 @@ function wantsAdvice(service: Service, kind: Placement['kind'], current: readonl
   if (kind === 'pending') return true
   if (isBetweenRuns(service)) return false
   return isGlobal(service.spec) ? current.length === 0 : !isJob(service.spec)
+}
+
+/** A task whose volumes are on their way to another node needs no other place. */
+function isOnItsWay({ plan, service }: Situation, { task }: TaskGroup): boolean {
+  return isPending(task) && findHome(plan, service, task)?.nextNodeId !== undefined
 }
 
 async function findAdvice(situation: Situation, placesMax: number): Promise<Advice[]> {
@@ -183,9 +193,13 @@ function mergeWaits(waits: readonly TaskWait[]): TaskWait[] {
   })
 }
 
+function summarise(plan: Plan, { service, task }: Subject, current: readonly Task[]): string {
+  return task ? taskSummary(plan, task) : serviceSummary(plan, service, current)
+}
+
 function serviceSummary(plan: Plan, service: Service, tasks: readonly Task[]): string {
   const { spec } = service
-  const serving = tasks.filter((task) => isServing(plan, task))
+  const serving = tasks.filter((task) => isRunning(plan, service, task))
   const running = new Set(serving.map(({ slot, nodeId }) => slot || nodeId)).size
   const completed = completedCount(service, tasks)
   if (isBetweenRuns(service)) return 'scheduled job, not running'

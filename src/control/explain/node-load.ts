@@ -9,7 +9,7 @@ import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned } from '../task-state.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
-import { findHome, needsReservation } from '../volumes/volume-placement.ts'
+import { findHome, reservedNodeId } from '../volumes/volume-placement.ts'
 
 export interface NodeLoad {
   readonly node: Node
@@ -36,10 +36,10 @@ function homeReservations(plan: Plan): Task[] {
   return plan.tasksOfNode('').flatMap((task) => {
     const service = plan.get('services', task.serviceId)
     const home = service && isPending(task) ? findHome(plan, service, task) : undefined
-    if (service === undefined || home === undefined || !needsReservation(plan, task, home))
-      return []
+    const nodeId = home && reservedNodeId(plan, task, home)
+    if (service === undefined || nodeId === undefined) return []
     const genericResources = buildRequirements(task, service, plan.store).resources
-    return { ...task, nodeId: home.nodeId, ports: service.endpoint?.ports ?? [], genericResources }
+    return { ...task, nodeId, ports: service.endpoint?.ports ?? [], genericResources }
   })
 }
 

@@ -3,7 +3,7 @@
  * each obstacle on one node. It becomes a suggestion only if a trial with the scheduler's filters
  * (`trial.ts`) places at least one more task than the swarm as it is.
  */
-import { isPinned } from '../../store/specs/service-labels.ts'
+import { isPinned, movesVolumes } from '../../store/specs/service-labels.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
@@ -132,7 +132,9 @@ function newNodes(situation: Situation): Candidate[] {
 
 /** Returns the option of leaving the data behind, if pinned tasks are waiting for their node. */
 function escapes({ service, demands }: Situation): Candidate[] {
-  const isWaiting = isPinned(service.spec.Labels) && demands.some(({ isHome }) => isHome)
+  const { Labels: labels } = service.spec
+  const isWaiting =
+    (isPinned(labels) || movesVolumes(labels)) && demands.some(({ isHome }) => isHome)
   return isWaiting ? [[{ change: { type: 'unpin' }, effort: EFFORT.dataLoss }]] : []
 }
 

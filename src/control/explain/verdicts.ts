@@ -7,7 +7,7 @@ import { rankNodes, type RankedNode } from '../scheduler/ranking.ts'
 import { shouldRun } from '../task-state.ts'
 import { formatVolumes } from '../volumes/task-volumes.ts'
 import { findHome } from '../volumes/volume-placement.ts'
-import { findSlotData } from '../volumes/volume-records.ts'
+import { findSlotData, hasCopyOfOtherSlot } from '../volumes/volume-records.ts'
 import { asSeenBy, type Demand } from './demands.ts'
 import { EFFORT, findObstacles, type Obstacle } from './obstacles.ts'
 import type { Situation } from './trial.ts'
@@ -16,7 +16,7 @@ const HOSTNAME_ORDER = new Intl.Collator('en', { numeric: true })
 
 interface Rank extends Omit<RankedNode, 'usage'> {
   readonly rank: number
-  /** Whether the slot abandoned data on the node, which makes the node a last resort. */
+  /** Whether the node has abandoned data or another slot's copy, which makes it a last resort. */
   readonly hasOldData: boolean
 }
 
@@ -67,7 +67,10 @@ export function judgeNodes(
     usable.map((load) => asSeenBy(demand, load).usage),
     (nodeId) => observations.recentFailures(nodeId, task, plan.context.nowMs),
   )
-    .map((entry) => ({ ...entry, hasOldData: abandoned.has(entry.usage.node.id) }))
+    .map((entry) => {
+      const { id } = entry.usage.node
+      return { ...entry, hasOldData: abandoned.has(id) || hasCopyOfOtherSlot(plan, task, id) }
+    })
     .toSorted((a, b) => Number(a.hasOldData) - Number(b.hasOldData))
     .map(({ usage: { node }, ...score }, index) => {
       return { node, obstacles: [], ranking: { ...score, rank: index + 1 } }

@@ -50,6 +50,42 @@ test('a slot moves away from its data only when it must, and the move is reporte
   t.pass()
 })
 
+test('no task starts on stale data after a drain, and no copy destroys a write', async (t) => {
+  const anyDrain = fc.record({
+    type: fc.constant('node' as const),
+    target: fc.nat(2),
+    do: fc.constantFrom('drain' as const, 'drain' as const, 'active' as const),
+  })
+  const pause = fc.record({
+    type: fc.constant('wait' as const),
+    durationMs: fc.constantFrom(10, 40, 70, 200),
+  })
+  const anyData = fc.constantFrom(
+    'moved' as const,
+    'moved' as const,
+    'copied' as const,
+    'moved and copied' as const,
+  )
+  const anyService = fc.tuple(anyCreation, anyData).map(([creation, data]) => {
+    return { ...creation, replicas: 1 + (creation.replicas % 3), isGlobal: false, data }
+  })
+  await fc.assert(
+    fc.asyncProperty(
+      fc.array(anyService, { minLength: 1, maxLength: 2 }),
+      fc.array(fc.oneof(anyEvent, anyEvent, anyDrain, pause), {
+        minLength: 8,
+        maxLength: 24,
+        size: 'max',
+      }),
+      fc.tuple(fc.integer({ min: 1, max: 1_000_000 }), fc.constantFrom(0, 7, 35)),
+      (services, events, [seed, latencyMs]) =>
+        converge([...services, ...events], seed, latencyMs, LATEST_FORMAT),
+    ),
+    { numRuns: 6 },
+  )
+  t.pass()
+})
+
 test('a single slot never runs twice, and ends up running', async (t) => {
   await fc.assert(
     fc.asyncProperty(

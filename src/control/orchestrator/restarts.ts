@@ -8,7 +8,7 @@
  *
  * This module also starts a replacement once its predecessor has stopped. A task on a down node
  * keeps its desired state until its successor runs or its lease runs out, because the node may
- * return first.
+ * return first. A task on a drained node keeps it while its volumes are first copied.
  */
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -21,6 +21,7 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import { hasLeaseExpired } from '../leases/handover.ts'
+import { runsDuringMove } from '../volumes/volume-placement.ts'
 import { shouldFollowDevice } from './device-waits.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
@@ -47,7 +48,12 @@ export function restartInSlot(context: ServiceContext, slot: Slot): void {
 }
 
 function onLost(context: ServiceContext, slot: Slot, task: Task): void {
-  const { plan } = context
+  const { plan, service } = context
+  if (runsDuringMove(plan, service, task)) {
+    const hasSuccessor = slot.live.some(({ nodeId }) => nodeId !== task.nodeId)
+    if (!hasSuccessor && isNewestLive(slot, task)) createSuccessor(context, slot, task)
+    return
+  }
   if (maySurviveOutage(plan, task)) {
     const later = slot.live.slice(slot.live.indexOf(task) + 1)
     if (later.length === 0) createSuccessor(context, slot, task)

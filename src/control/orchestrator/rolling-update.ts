@@ -20,7 +20,6 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { UpdateConfig } from '../../store/specs/spec.ts'
 import { rollbackSpec } from './autoscaled-count.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
 import { isDormant } from './device-waits.ts'
@@ -29,28 +28,14 @@ import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { changedSlots, type ServiceContext, type ServiceWork } from './service-work.ts'
 import { UpdateProgress, type SlotProgress } from './update-progress.ts'
+import { updateSettings, type UpdateSettings } from './update-settings.ts'
 import { FitCheck } from '../scheduler/fit-check.ts'
 import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
 import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { newTaskContract } from './task-contract.ts'
 import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
 import { persistentMounts } from '../volumes/task-volumes.ts'
-import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
-
-/** Default time for which a new task is monitored: 5 s. */
-const UPDATE_MONITOR_DEFAULT_MS = 5_000
-
-const NANOSECONDS_PER_MS = 1_000_000
-
-/** An update configuration with Docker's defaults filled in. */
-export interface UpdateSettings {
-  readonly parallelism: number
-  readonly delayMs: number
-  readonly monitorMs: number
-  readonly maxFailureRatio: number
-  readonly failureAction: 'pause' | 'continue' | 'rollback'
-  readonly order: 'stop-first' | 'start-first'
-}
+import { awaitsVolumeOf, runsDuringMove } from '../volumes/volume-placement.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -142,26 +127,6 @@ function recordSlots(
 function isSkipped(plan: Plan, slot: Slot): boolean {
   const node = slot.nodeId === '' ? undefined : plan.get('nodes', slot.nodeId)
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'
-}
-
-function updateSettings(service: Service): UpdateSettings {
-  const { UpdateConfig: update, RollbackConfig: rollback } = service.spec
-  const rollingBack = service.updateStatus?.state.startsWith('rollback') === true
-  return settingsOf(rollingBack ? rollback : update)
-}
-
-/** Fills in the defaults of an update or rollback configuration. */
-export function settingsOf(specified: UpdateConfig | undefined): UpdateSettings {
-  const config = specified ?? { Parallelism: 1 }
-  const monitorNs = config.Monitor ?? 0
-  return {
-    parallelism: config.Parallelism ?? 0,
-    delayMs: (config.Delay ?? 0) / NANOSECONDS_PER_MS,
-    monitorMs: monitorNs > 0 ? monitorNs / NANOSECONDS_PER_MS : UPDATE_MONITOR_DEFAULT_MS,
-    maxFailureRatio: config.MaxFailureRatio ?? 0,
-    failureAction: config.FailureAction ?? 'pause',
-    order: config.Order ?? 'stop-first',
-  }
 }
 
 function isInProgress(state: string | undefined): boolean {
@@ -318,15 +283,19 @@ function replaceSlot(context: UpdateContext, progress: SlotProgress): void {
     return
   }
   const running = outdated.some((task) => !isUnassigned(task) && !isLost(plan, task))
-  const startFirst = settings.order === 'start-first' && running
+  // The move stops the old task, once most of its data is on the new node.
+  const isMoving = outdated.some((task) => runsDuringMove(plan, service, task))
+  const startFirst = isMoving || (settings.order === 'start-first' && running)
   const seed = {
     number: slot.number,
     nodeId: slot.nodeId,
     desiredState: startFirst || !running ? 'running' : 'ready',
     predecessor: outdated.at(-1),
   } as const
-  if (!maybeCreateTask(plan, service, seed, outdated.length) || startFirst) return
-  for (const task of outdated) plan.setDesiredState(task, 'shutdown')
+  if (!maybeCreateTask(plan, service, seed, outdated.length)) return
+  for (const task of outdated) {
+    if (!startFirst || (isMoving && isUnassigned(task))) plan.setDesiredState(task, 'shutdown')
+  }
 }
 
 /** Pauses or rolls back the update if too many new tasks have failed. Returns whether it did. */

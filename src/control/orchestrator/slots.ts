@@ -125,7 +125,8 @@ export function createReplicas(plan: Plan, service: Service, numbers: readonly n
   plan.createReplicas(first, others)
 }
 
-function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {
+/** Builds a pending task from the service's current spec, without adding it to the plan. */
+export function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {
   const id = seed.id ?? plan.newId()
   const task: Writable<Task> = {
     id,

@@ -1,6 +1,7 @@
 /**
  * Runs the real planner on a copy of the store, with a virtual clock and ideal nodes: a node that
- * is ready starts and stops its tasks without any delay, and any other node stays silent.
+ * is ready starts and stops its tasks without any delay, and any other node stays silent. Every
+ * copy of a volume succeeds, and every recorded copy is intact.
  * Time passes only when nothing else can happen, so delays and monitoring periods cost nothing.
  */
 import type { Clock } from '../../base/clock.ts'
@@ -15,6 +16,8 @@ import { isReloading } from '../orchestrator/config-reload.ts'
 import { isJob, iterationOf } from '../orchestrator/service-mode.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { Planner } from '../planner.ts'
+import { writeRecords } from '../volumes/copy-records.ts'
+import { readySteps, recordsAfterStep } from '../volumes/move-steps.ts'
 import type { ForkedStore } from './forked-store.ts'
 
 interface Components {
@@ -35,11 +38,13 @@ export class Simulation {
    * because nothing says when a task that is already running will end.
    */
   readonly #startedJobs = new Set<string>()
+  readonly #wallMs: number
   #nowMs: number
 
   constructor({ store, clock, random }: Components, failures: FailureCounts) {
     this.store = store
     this.#nowMs = clock.monotonicMs()
+    this.#wallMs = clock.wallMs()
     const virtualClock = { monotonicMs: () => this.#nowMs, wallMs: () => clock.wallMs() }
     const reachability = {
       lastReachableMs: (nodeId: string) => (this.#isReady(nodeId) ? this.#nowMs : undefined),
@@ -62,7 +67,7 @@ export class Simulation {
 
   /** Takes one step of the leader, the nodes or the clock. Returns false once all are at rest. */
   maybeAdvance(): boolean {
-    if (this.maybePlan() || this.#maybeReport()) return true
+    if (this.maybePlan() || this.#maybeReport() || this.#maybeCopyVolumes()) return true
     const { nextWakeMs } = this.#planner
     if (nextWakeMs === Infinity) return false
     this.#nowMs = Math.max(this.#nowMs, nextWakeMs)
@@ -86,6 +91,15 @@ export class Simulation {
     }
     if (actions.length > 0) this.store.write(actions)
     return actions.length > 0
+  }
+
+  #maybeCopyVolumes(): boolean {
+    const { store } = this
+    const [step] = this.#planner.movingNodeIds.values().flatMap((id) => readySteps(store, id))
+    if (step === undefined) return false
+    const records = recordsAfterStep(store, step, { takenMs: this.#wallMs, keptAs: [] })
+    store.write(writeRecords(store, records))
+    return true
   }
 
   /** Returns the status that the task's node reports next, if any. */

@@ -3,6 +3,7 @@
  * *baseline*) and the future with it. The request causes a change where the two futures differ, and
  * the change is described relative to the present.
  */
+import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -35,6 +36,10 @@ export interface TaskChange {
   readonly reason?: string
   /** The slot's data, if the new task starts on another node. */
   readonly leftBehind?: VolumeLocation
+  /** When the copy was taken that the new task starts on instead. */
+  readonly copyTakenMs?: number
+  /** The volumes that move along with the task. */
+  readonly takenAlong?: readonly string[]
 }
 
 export interface ServiceChanges {
@@ -67,7 +72,7 @@ export function compareService(timelines: Timelines, serviceId: string): Service
   for (const key of new Set([...now.keys(), ...after.keys()])) {
     const { placed, waiting } = after.get(key) ?? {}
     const anyway = without.get(key) ?? {}
-    const change = describeChange(present, now.get(key)?.placed, placed)
+    const change = describeChange(timelines, now.get(key)?.placed, placed)
     if (change !== undefined) {
       if (isSameOutcome(timelines, anyway.placed, placed)) unrelated += 1
       else changes.push(change)
@@ -111,7 +116,7 @@ function slotStates(
 }
 
 function describeChange(
-  present: StoreView,
+  timelines: Timelines,
   before: Task | undefined,
   after: Task | undefined,
 ): TaskChange | undefined {
@@ -119,13 +124,26 @@ function describeChange(
     return before && { action: 'stop', slot: before.slot, from: before.nodeId }
   }
   const { slot, nodeId: to } = after
-  const data = findSlotData(volumeView(present), after)?.current
-  const volumes = data !== undefined && data.nodeId !== to ? { leftBehind: data } : {}
+  const volumes = describeVolumes(timelines, after)
   if (before === undefined) return { action: 'start', slot, to, ...volumes }
   const { nodeId: from } = before
   if (from !== to) return { action: 'move', slot, from, to, ...volumes }
   if (before.id !== after.id) return { action: 'replace', slot, from, to }
   return before.specVersion === after.specVersion ? undefined : { action: 'reload', slot, from, to }
+}
+
+function describeVolumes(
+  { present, predicted }: Timelines,
+  task: Task,
+): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
+  const before = findSlotData(volumeView(present), task)?.current
+  if (before === undefined || before.nodeId === task.nodeId) return {}
+  const { current, abandoned = [], usedCopy } = findSlotData(volumeView(predicted), task) ?? {}
+  const isLeft =
+    current?.nodeId !== task.nodeId || abandoned.some(({ nodeId }) => nodeId === before.nodeId)
+  if (!isLeft && movesVolumes(predicted.get('services', task.serviceId)?.spec.Labels))
+    return { takenAlong: before.volumes }
+  return { leftBehind: before, ...(usedCopy && { copyTakenMs: usedCopy.takenMs }) }
 }
 
 function describePending({ slot, nodeId, status }: Task): TaskChange {

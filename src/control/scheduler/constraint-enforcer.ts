@@ -7,6 +7,7 @@
  * `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
+import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -14,6 +15,7 @@ import { isSingle } from '../leases/lease-granter.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { findSlotData } from '../volumes/volume-records.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
@@ -58,11 +60,15 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
 /**
  * Marks the task as rejected and shuts it down. A task that has already ended and is waiting to
  * restart keeps its status, but gets no successor on this node. A `single` task keeps its status
- * too, because a terminal state would release its lease while it is still running.
+ * too, because a terminal state would release its lease while it is still running. So does a
+ * task that takes its volumes along, because their final copy must wait for its real end. If that
+ * move has already begun, it is left to stop the task.
  */
 function reject(plan: Plan, task: Task, reason: string): void {
+  const isMovable = movesVolumes(plan.get('services', task.serviceId)?.spec.Labels)
+  if (isMovable && findSlotData(plan, task)?.move?.phase === 'first-copy') return
   const status =
-    isTerminal(task.status.state) || isSingle(task)
+    isTerminal(task.status.state) || isSingle(task) || isMovable
       ? task.status
       : plan.finalStatus(task, 'rejected', reason)
   plan.maybePut('tasks', { ...task, status, desiredState: 'shutdown' })

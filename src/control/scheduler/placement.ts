@@ -8,10 +8,10 @@ import type { Plan, Writable } from '../plan.ts'
 import {
   findHome,
   isHomeReady,
-  needsReservation,
+  reservedNodeId,
   waitingReason,
 } from '../volumes/volume-placement.ts'
-import { findSlotData, hasLocalData } from '../volumes/volume-records.ts'
+import { findSlotData, hasCopyOfOtherSlot, hasLocalData } from '../volumes/volume-records.ts'
 import {
   LOAD_FILTERS,
   buildRequirements,
@@ -66,16 +66,24 @@ export class Placement {
         if (!this.#assign({ service, requirements, wait }, task, usage)) break
         continue
       }
-      if (needsReservation(plan, task, home)) {
-        const genericResources = usage?.free.grant(requirements.resources) ?? []
-        const ports = service.endpoint?.ports ?? []
-        this.#awaitingHome.push({ ...task, nodeId: home.nodeId, ports, genericResources })
-      }
+      this.#reserve({ service, requirements }, task, reservedNodeId(plan, task, home))
       wait.release = true
-      wait.handover ||= home.obstacle === undefined
+      wait.handover ||= home.obstacle === undefined || home.nextNodeId !== undefined
       if (!this.#markPending(task, waitingReason(home))) break
     }
     return others
+  }
+
+  #reserve(
+    { service, requirements }: Omit<Group, 'tasks' | 'wait'>,
+    task: Task,
+    nodeId?: string,
+  ): void {
+    if (nodeId === undefined) return
+    const free = this.plan.allocations.usageOf(nodeId)?.free
+    const genericResources = free?.grant(requirements.resources) ?? []
+    const ports = service.endpoint?.ports ?? []
+    this.#awaitingHome.push({ ...task, nodeId, ports, genericResources })
   }
 
   /** Reserves capacity, for the rest of this pass, for the tasks that wait for their home. */
@@ -121,12 +129,16 @@ export class Placement {
     for (const task of tasks) if (!this.#markPending(task, reason)) return
   }
 
-  /** Avoids the nodes on which the slot has abandoned data, unless no other node has capacity. */
+  /** Avoids the nodes on which the task would find the wrong data, unless no other has capacity. */
   #choose(task: Task, ranking: Ranking): NodeUsage | undefined {
-    const abandoned = findSlotData(this.plan, task)?.abandoned
-    return (
-      (abandoned && ranking.bestExcept(abandoned.map(({ nodeId }) => nodeId))) ?? ranking.best()
-    )
+    if (!hasLocalData(this.plan, task)) return ranking.best()
+    const avoided = findSlotData(this.plan, task)?.abandoned.map(({ nodeId }) => nodeId) ?? []
+    for (;;) {
+      const best = ranking.bestExcept(avoided)
+      if (best === undefined) return ranking.best()
+      if (!hasCopyOfOtherSlot(this.plan, task, best.node.id)) return best
+      avoided.push(best.node.id)
+    }
   }
 
   /** Records the reason if it has changed. Returns false if the plan is full. */

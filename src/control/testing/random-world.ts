@@ -4,12 +4,13 @@ import { FIRST_FORMAT } from '../../store/format.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import { FakeDisks } from './fake-disks.ts'
 import { FakeSwarm } from './fake-swarm.ts'
 import { watchPlanner } from './planner-oracle.ts'
 import { RebalanceOracle } from './rebalance-oracle.ts'
 import { withImage } from './specs.ts'
 import { VolumeOracle } from './volume-oracle.ts'
-import { applyEvent, reservesProcessors, type Event } from './world-events.ts'
+import { applyEvent, copiesVolumes, reservesProcessors, type Event } from './world-events.ts'
 
 /**
  * Applies `events` and updates all services. Then makes every node healthy and eligible again, and
@@ -22,7 +23,9 @@ export async function converge(
   format = FIRST_FORMAT,
 ): Promise<void> {
   const swarm = new FakeSwarm(seed, 27, format)
-  const oracle = new VolumeOracle(swarm, maxPerNode)
+  const disks = new FakeDisks(swarm)
+  if (events.some(copiesVolumes)) disks.start()
+  const oracle = new VolumeOracle(swarm, disks, maxPerNode)
   watchPlanner(swarm)
   const rebalancing = new RebalanceOracle(swarm)
   swarm.latencyMs = latencyMs
@@ -47,6 +50,7 @@ export async function converge(
   await rebalancing.assertEndsBalanced()
   oracle.assertNoViolations()
   await swarm.depose()
+  await disks.stop()
   assert(swarm.clock.pending === 0, 'no timer is left')
 }
 

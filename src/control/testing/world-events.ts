@@ -11,6 +11,17 @@ import { applyPartitionEvent, type PartitionEvent } from './partition-events.ts'
 import { applyRebalanceEvent, type RebalanceEvent } from './rebalance-events.ts'
 import { withImage, withMounts, volume } from './specs.ts'
 
+const EVERY_TEN_SECONDS = { 'skein.volumes.copy': '*/10 * * * * *' }
+
+/** The labels for each way of treating a service's volume. */
+const DATA_LABELS = {
+  movable: {},
+  pinned: { 'skein.volumes': 'pin' },
+  moved: { 'skein.volumes': 'move' },
+  copied: EVERY_TEN_SECONDS,
+  'moved and copied': { 'skein.volumes': 'move', ...EVERY_TEN_SECONDS },
+}
+
 /** A user action, node event or failure. */
 export type Event =
   | {
@@ -25,7 +36,7 @@ export type Event =
        */
       readonly reserves?: 'processors' | 'host port'
       readonly isGlobal?: boolean
-      readonly data?: 'movable' | 'pinned'
+      readonly data?: keyof typeof DATA_LABELS
     }
   | { readonly type: 'scale'; readonly target: number; readonly replicas: number }
   | { readonly type: 'image'; readonly target: number; readonly version: number }
@@ -89,6 +100,11 @@ export const anyEvent: fc.Arbitrary<Event> = fc.oneof(
     durationMs: fc.constantFrom(1, 20, 300, 3_000, 12_000),
   }),
 )
+
+export function copiesVolumes(event: Event): boolean {
+  const data = event.type === 'create' ? event.data : undefined
+  return data !== undefined && data !== 'movable' && data !== 'pinned'
+}
 
 function pick<T>(list: readonly T[], index: number): T | undefined {
   return list.length === 0 ? undefined : list[index % list.length]
@@ -194,7 +210,7 @@ function createUnchecked(
     event.reserves === 'processors' && !swarm.store.list('services').some(reservesProcessors)
   const spec = serviceSpec(`s${swarm.store.index}`, event.replicas, {
     ...(event.isGlobal === true ? { Mode: { Global: {} } } : {}),
-    ...(event.data === 'pinned' ? { Labels: { 'skein.volumes': 'pin' } } : {}),
+    ...(event.data === undefined ? {} : { Labels: DATA_LABELS[event.data] }),
     EndpointSpec: { Ports },
     UpdateConfig: {
       Parallelism: 1,

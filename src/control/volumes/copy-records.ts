@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
-import type { StoreView } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
 
 /** Maximum number of nodes with copies that a slot remembers. The oldest is forgotten first. */
 const COPY_NODES_MAX = 4
@@ -66,6 +66,12 @@ export function writeRecords(store: StoreView, records: readonly SlotVolumes[]):
     .map(({ meta, ...object }) => {
       return { type: 'update', table: 'slotVolumes', object, version: meta.version }
     })
+}
+
+/** Returns the record that has changed, or the records of the service that has. */
+export function changedRecords(store: StoreView, { table, id, after }: Change): SlotVolumes[] {
+  if (table === 'services') return store.find('slotVolumes', 'serviceId', id)
+  return table === 'slotVolumes' && after !== undefined ? [after] : []
 }
 
 export function withoutCopies(

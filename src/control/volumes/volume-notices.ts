@@ -1,22 +1,21 @@
 /**
- * Notices and warnings about services with node-local data. When a slot moves to another node and
+ * Notices about services with node-local data. When a slot moves to another node and
  * leaves its data behind, a notice is shown until the user accepts the move.
  */
-import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
-import type { ServiceSpec } from '../../store/specs/spec.ts'
-import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
+import type { AbandonedLocation } from '../../store/tables/slot-volumes.ts'
 import { compareTaskStates } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { hasStarted, localMounts, formatVolumes } from './task-volumes.ts'
+import { withFields } from './copy-records.ts'
+import { ageText, timeText } from './move-text.ts'
+import { hasStarted, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 
 /** Tells the user that a task started without its slot's previous data. */
 interface MoveNotice {
   readonly message: string
-  /** The first node on which the slot left data. */
+  /** The first node on which the slot left data, or empty if it cannot return to any. */
   readonly nodeId: string
 }
 
@@ -29,16 +28,27 @@ export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined
   // itself still has its data.
   const isOnAbandonedNode = data.abandoned.some(({ nodeId }) => nodeId === task.nodeId)
   const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== task.nodeId)
-  const [first] = others
-  if (first === undefined || isOnAbandonedNode) return undefined
-  const locations = others.map((location) => formatLocation(store, location)).join(' and ')
-  const message = `started on a different volume; the old data is on ${locations}`
-  return { message, nodeId: first.nodeId }
+  const { usedCopy, renamed = [] } = data
+  if (isOnAbandonedNode || (others.length + renamed.length === 0 && usedCopy === undefined))
+    return undefined
+  const where = (locations: readonly AbandonedLocation[]): string =>
+    locations.map((location) => formatLocation(store, location)).join(' and ')
+  const start = usedCopy
+    ? `started on a copy from ${timeText(usedCopy.takenMs)}, ` +
+      `which was ${ageText(usedCopy.ageMs)} old`
+    : others.length > 0 && 'started on a different volume'
+  const parts = [
+    start,
+    others.length > 0 && `the ${usedCopy ? 'original' : 'old'} data is on ${where(others)}`,
+    renamed.length > 0 && `earlier data was set aside on ${where(renamed)}`,
+  ]
+  return { message: parts.filter(Boolean).join('; '), nodeId: others[0]?.nodeId ?? '' }
 }
 
-function formatLocation(store: StoreView, { nodeId, hostname, volumes }: VolumeLocation): string {
+function formatLocation(store: StoreView, location: AbandonedLocation): string {
+  const { nodeId, hostname, volumes, isCopy } = location
   const node = store.get('nodes', nodeId) === undefined ? 'removed node' : 'node'
-  return `${node} ${hostname} (${formatVolumes(volumes)})`
+  return `${node} ${hostname} (${isCopy ? 'a copy of ' : ''}${formatVolumes(volumes)})`
 }
 
 /**
@@ -48,29 +58,11 @@ function formatLocation(store: StoreView, { nodeId, hostname, volumes }: VolumeL
 export function acceptMoves(store: StoreView, serviceId: string): Action[] {
   return store
     .find('slotVolumes', 'serviceId', serviceId)
-    .filter(({ abandoned }) => abandoned.length > 0)
+    .filter(({ abandoned, renamed, usedCopy }) => abandoned.length > 0 || renamed || usedCopy)
     .slice(0, TRANSACTION_ACTIONS_MAX)
     .map(({ meta, ...record }) => {
-      const object = { ...record, abandoned: [] }
+      const cleared = { renamed: undefined, usedCopy: undefined }
+      const object = withFields({ ...record, abandoned: [] }, cleared)
       return { type: 'update', table: 'slotVolumes', object, version: meta.version }
     })
-}
-
-/** Suggests pinning a new single-replica service that has local data. */
-export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const names = localMounts(spec.TaskTemplate).map(({ Source: source = '' }) => source)
-  const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
-  if (names.length === 0 || !isSingle || isPinned(spec.Labels)) return []
-  if (store.list('nodes').length < 2) return []
-  return [
-    `service ${spec.Name} keeps ${formatVolumes([...new Set(names)])} on one node. If that node is ` +
-      'lost or drained, the service starts on another node without its data. To make it wait ' +
-      `instead, add the service label ${VOLUMES_LABEL}=${PIN} (in a stack file, under deploy.labels).`,
-  ]
-}
-
-/** Warns if a service is pinned but has no local volumes. */
-export function pinWarnings(spec: ServiceSpec): readonly string[] {
-  if (!isPinned(spec.Labels) || localMounts(spec.TaskTemplate).length > 0) return []
-  return [`label ${VOLUMES_LABEL} has no effect, because the service has no named local volume`]
 }

@@ -7,6 +7,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { features } from '../../store/features.ts'
+import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
@@ -17,6 +18,7 @@ import type { SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import { byAge, shouldRun } from '../task-state.ts'
+import { completeCopies, withFields } from './copy-records.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
 /**
@@ -31,8 +33,8 @@ const ABANDONED_MAX = 8
  */
 export const RELEASED_RECORDS_MAX = 1_000
 
-/** The current location of a slot's data, and the locations that it has abandoned. */
-type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
+/** The current location of a slot's data, its copies, and the locations that it has abandoned. */
+export type SlotData = Omit<SlotVolumes, 'id' | 'meta' | 'serviceId' | 'slot'>
 
 /**
  * Read access to tasks and their volume options. It is backed either by a plan or by the API's
@@ -113,11 +115,51 @@ export function locationOf(view: VolumeView, task: Task): VolumeLocation {
   return { nodeId, hostname, volumes }
 }
 
+/** Whether the task would mount a copy of another replica's volume if it ran on the node. */
+export function hasCopyOfOtherSlot(plan: Plan, task: Task, nodeId: string): boolean {
+  const copies = plan.store
+    .find('slotVolumes', 'copyNodeId', nodeId)
+    .filter(({ serviceId, slot }) => serviceId === task.serviceId && slot !== task.slot)
+    .flatMap((record) => record.copies?.filter((copy) => copy.nodeId === nodeId) ?? [])
+  if (copies.length === 0) return false
+  const { volumes } = locationOf(plan, { ...task, nodeId })
+  return copies.some(({ volume }) => volumes.includes(volume))
+}
+
 function withCurrentLocation(before: SlotData | undefined, current: VolumeLocation): SlotData {
   if (before === undefined) return { current, abandoned: [] }
   const others = before.abandoned.filter(({ nodeId }) => nodeId !== current.nodeId)
-  if (before.current.nodeId === current.nodeId) return { current, abandoned: others }
-  return { current, abandoned: [...others.slice(0, ABANDONED_MAX - 1), before.current] }
+  if (before.current.nodeId === current.nodeId) return { ...before, current, abandoned: others }
+  return { ...before, current, abandoned: [...others.slice(0, ABANDONED_MAX - 1), before.current] }
+}
+
+/**
+ * Returns the data of a slot whose task has started on `current`. After a change of nodes, the
+ * copies that are newer than the data there are abandoned too, so that no later copy replaces them.
+ */
+function afterStart(plan: Plan, before: SlotData | undefined, current: VolumeLocation): SlotData {
+  const data = withCurrentLocation(before, current)
+  if (before === undefined || before.current.nodeId === current.nodeId) return data
+  const copies = completeCopies(before)
+  const used = copies.find(({ nodeId }) => nodeId === current.nodeId)
+  const newer = copies
+    .filter(({ index }) => index > (used?.index ?? -1))
+    .flatMap(({ nodeId }) => {
+      const hostname = plan.get('nodes', nodeId)?.description.hostname
+      const { volumes } = before.current
+      return hostname === undefined ? [] : { nodeId, hostname, volumes, isCopy: true as const }
+    })
+  const older = copies.filter(({ index }) => index < (used?.index ?? -1))
+  const ageMs = Math.max(0, Date.parse(plan.context.at) - (used?.takenMs ?? 0))
+  return withFields(
+    { ...data, abandoned: [...data.abandoned, ...newer].slice(0, ABANDONED_MAX) },
+    {
+      usedCopy: used && { takenMs: used.takenMs, ageMs },
+      copies: before.copies?.filter((copy) => older.some(({ nodeId }) => nodeId === copy.nodeId)),
+      copyError: undefined,
+      move: undefined,
+    },
+  )
 }
 
 /** Updates the records of the given slots. Returns false if they did not all fit in the plan. */
@@ -132,23 +174,24 @@ export function recordVolumes(
     const tasks = plan.indexes.slots
       .get(service.id, key)
       ?.all.filter((task) => hasLocalData(plan, task))
-    return tasks === undefined || tasks.length === 0 || maybeRecord(plan, tasks)
+    return tasks === undefined || tasks.length === 0 || maybeRecord(plan, service, tasks)
   })
 }
 
-function maybeRecord(plan: Plan, tasks: readonly Task[]): boolean {
+function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): boolean {
   const active = activeTask(plan, tasks)
-  const task = active ?? tasks.findLast(hasStarted)
+  // A recreated service may have to move its inherited volumes before any of its tasks can start.
+  const heir = movesVolumes(service.spec.Labels) ? tasks.at(-1) : undefined
+  const task = active ?? tasks.findLast(hasStarted) ?? heir
   if (task === undefined) return true
   const existing = findSlotData(plan, task)
   const data =
-    active === undefined ? existing : withCurrentLocation(existing, locationOf(plan, active))
+    active === undefined ? existing : afterStart(plan, existing, locationOf(plan, active))
   if (data === undefined) return true
   const { serviceId, slot } = task
   const id = slotVolumesId(task.serviceName, slot)
   const stored = plan.get('slotVolumes', id)
-  const { current, abandoned } = data
-  const record = { id, serviceId, slot, current, abandoned, meta: stored?.meta ?? plan.newMeta() }
+  const record = { ...data, id, serviceId, slot, meta: stored?.meta ?? plan.newMeta() }
   return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
 }
 
@@ -162,7 +205,9 @@ export function releaseVolumes(plan: Plan, serviceId: string): void {
   for (const record of surplus) if (plan.hasCapacity()) plan.remove('slotVolumes', record.id)
   for (const record of records) {
     if (surplus.has(record)) continue
-    if (!plan.maybePut('slotVolumes', { ...record, serviceId: '', abandoned: [] })) return
+    const { id, slot, current, meta } = record
+    const kept = { id, serviceId: '', slot, current, abandoned: [], meta }
+    if (!plan.maybePut('slotVolumes', kept)) return
   }
 }
 

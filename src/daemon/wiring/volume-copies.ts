@@ -56,10 +56,15 @@ export async function openVolumeCopies(
           : await member().mesh.request(nodeId, COPY_METHODS.session, body, options),
     })
   })
-  return {
+  const lazy: VolumeCopier = {
     copy: async (...request) => await (await copier.get()).copy(...request),
     inspect: async (...request) => await (await copier.get()).inspect(...request),
   }
+  hooks.add((current) => {
+    current.copyVolumesWith(lazy)
+    return undefined
+  })
+  return lazy
 }
 
 function serve({ mesh }: SwarmMember, copies: Lazy<NodeCopies>): AsyncDisposable {

@@ -37,12 +37,24 @@ export interface JobSchedule {
 export function jobSchedule(labels: Labels = {}): JobSchedule {
   const valueOf = (label: string): string => unquoted(labels[label] ?? '').toLowerCase()
   return {
-    expression: valueOf(SCHEDULE_LABEL).replaceAll(/\s+/g, ' ') || SCHEDULE_OFF,
+    expression: cronExpression(labels[SCHEDULE_LABEL]),
     timezone: unquoted(labels[TIMEZONE_LABEL] ?? 'UTC'),
     timeoutMs: parseDuration(valueOf(TIMEOUT_LABEL)) / NANOSECONDS_PER_MS || Infinity,
     overlap: OVERLAP_POLICIES.find((policy) => policy === valueOf(OVERLAP_LABEL)) ?? 'skip',
     latenessMsMax: parseLateness(valueOf(MISSED_LABEL)) ?? Infinity,
   }
+}
+
+/** Normalises the value of a label that holds a cron expression. */
+export function cronExpression(value = ''): string {
+  return unquoted(value).toLowerCase().replaceAll(/\s+/g, ' ') || SCHEDULE_OFF
+}
+
+/** Describes a label that holds a cron expression. */
+export function cronLabel(label: string): ReturnType<typeof scheduleLabel> {
+  const expected =
+    'a cron expression such as "0 3 * * *" (minute, hour, day, month, weekday), "@daily" or "off"'
+  return scheduleLabel(label, isExpression, expected)
 }
 
 export function hasSchedule(labels: Labels | undefined): boolean {
@@ -51,11 +63,7 @@ export function hasSchedule(labels: Labels | undefined): boolean {
 
 /** Each label, a test of its value, and a description of the values that pass. */
 export const SCHEDULE_LABELS = [
-  scheduleLabel(
-    SCHEDULE_LABEL,
-    isExpression,
-    'a cron expression such as "0 3 * * *" (minute, hour, day, month, weekday), "@daily" or "off"',
-  ),
+  cronLabel(SCHEDULE_LABEL),
   scheduleLabel(TIMEZONE_LABEL, isTimezone, 'a time zone such as "Europe/Berlin" or "UTC"'),
   scheduleLabel(
     TIMEOUT_LABEL,

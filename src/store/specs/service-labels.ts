@@ -11,7 +11,7 @@ import {
   parseDevices,
   parsePrivileged,
 } from './device-options.ts'
-import { SCHEDULE_LABELS } from './job-schedule.ts'
+import { SCHEDULE_LABELS, SCHEDULE_OFF, cronExpression, cronLabel } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
 import { IDENTITY_LABEL, RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
@@ -41,9 +41,16 @@ export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 /** With the value `on`, replicas move to nodes that join or return. */
 export const REBALANCE_LABEL = 'skein.rebalance'
 
-/** With the value {@link PIN}, a task waits for the node that has its volumes and never moves. */
+/**
+ * With the value {@link PIN}, a task waits for the node that has its volumes and never moves. With
+ * {@link MOVE}, it takes its volumes along.
+ */
 export const VOLUMES_LABEL = 'skein.volumes'
 export const PIN = 'pin'
+export const MOVE = 'move'
+
+/** A cron expression, in UTC, for copying each slot's volumes to another node. */
+export const VOLUME_COPY_LABEL = 'skein.volumes.copy'
 
 /**
  * Backend selection algorithms, by their IPVS names. Load balancers other than IPVS treat all of
@@ -136,7 +143,10 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   }),
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
   [USERNS_LABEL, { ...oneOf(USERNS_MODES), since: requiredFormat('runOptions') }],
-  [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
+  [VOLUMES_LABEL, { ...oneOf([PIN, MOVE]), since: requiredFormat('slotVolumes') }],
+  ...[cronLabel(VOLUME_COPY_LABEL)].map(({ label, accepts, expected }): [string, LabelRule] => {
+    return [label, { ...accepting(accepts, expected), since: requiredFormat('volumeMoves') }]
+  }),
 ])
 
 /** Returns the problem with each invalid label, by the label's name. */
@@ -189,6 +199,18 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
 /** Whether a service's tasks wait for the node that has their volumes. */
 export function isPinned(labels: Labels | undefined): boolean {
   return labels?.[VOLUMES_LABEL] === PIN
+}
+
+/** Whether a service's tasks take their volumes along to another node. */
+export function movesVolumes(labels: Labels | undefined): boolean {
+  return labels?.[VOLUMES_LABEL] === MOVE
+}
+
+/** Returns the cron expression for copying a service's volumes, or undefined if it has none. */
+export function copySchedule(labels: Labels | undefined): string | undefined {
+  const value = labels?.[VOLUME_COPY_LABEL]
+  const expression = value === undefined ? undefined : cronExpression(value)
+  return expression === SCHEDULE_OFF ? undefined : expression
 }
 
 /** Whether a service's replicas move to nodes that join or return. */

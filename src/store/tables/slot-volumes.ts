@@ -78,7 +78,10 @@ export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId' | 
   indexes: {
     serviceId: (record) => record.serviceId,
     nodeId: (record) => record.current.nodeId,
-    copyNodeId: ({ copies = [] }) => [...new Set(copies.map(({ nodeId }) => nodeId))],
+    copyNodeId({ copies = [], abandoned }) {
+      const all = [...copies, ...abandoned.filter(({ isCopy }) => isCopy)]
+      return [...new Set(all.map(({ nodeId }) => nodeId))]
+    },
   },
   shape: fields({
     id: identifier,

@@ -20,7 +20,9 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'trust-expiry': (_subject, state) =>
     `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
   'upgrade-stopped': (upgrade) => `The ${upgrade} has stopped`,
-  'volume-moved': (service) => `Service ${service} has moved without its data`,
+  'volume-moved': (service) => `Service ${service} has moved without its latest data`,
+  'volume-move-stuck': (service) => `The volumes of ${service} cannot be moved`,
+  'volume-copy-failing': (service) => `The volumes of ${service} are not being copied`,
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,
   'job-failed': (job) => `Job ${job} has failed`,

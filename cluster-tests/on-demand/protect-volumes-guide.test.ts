@@ -1,0 +1,26 @@
+/** Follows the guide "Protect volumes" as typed. */
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
+import { TestHosts } from '../harness/hosts.ts'
+
+const GUIDE = 'protect-volumes.md'
+const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox').serial
+
+guideTest('the commands of the volume guide work as typed', async (t) => {
+  using hosts = new TestHosts('volumes', '198.51.100', MACHINES.length)
+  await using cluster = new GuideCluster(hosts)
+  await cluster.follow('first-swarm.md')
+
+  await cluster.follow(GUIDE, 'Keep a copy')
+  await cluster.follow(GUIDE, 'Drain a node')
+  t.regex(cluster.outputs('--dry-run')[0] ?? '', /journal\.1 from node\d to node\d, with volume/)
+  const [log = ''] = cluster.outputs('cat /data/log')
+  const [first, second = ''] = log.match(/node\d/g) ?? []
+  t.deepEqual(new Set([first, second]), new Set(['node2', 'node3']))
+
+  await cluster.cutPower(cluster.daemon(second))
+  await cluster.follow(GUIDE, 'Lose a node')
+  await cluster.daemon(second).start()
+  await cluster.follow(GUIDE, 'When the node returns')
+  t.regex(cluster.outputs('set aside')[0] ?? '', new RegExp(`${second} \\(volume journal-kept-`))
+})

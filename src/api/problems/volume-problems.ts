@@ -1,0 +1,31 @@
+/** Finds the copies and moves of a service's volumes that are not making progress. */
+import { isMovable } from '../../control/volumes/move-steps.ts'
+import { copyTrouble, moveTrouble } from '../../control/volumes/volume-status.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Problem } from './problem.ts'
+
+const CHECKS = [
+  { Kind: 'volume-move-stuck', State: 'moving', check: moveTrouble },
+  { Kind: 'volume-copy-failing', State: 'at risk', check: copyTrouble },
+] as const
+
+/** Reports the lowest affected slot for each kind of problem, and counts the others. */
+export function volumeProblems(store: StoreView, service: Service): Problem[] {
+  const records = store
+    .find('slotVolumes', 'serviceId', service.id)
+    .toSorted((a, b) => a.slot - b.slot)
+  return CHECKS.flatMap(({ Kind, State, check }) => {
+    const [first, ...others] = records.flatMap((record) => check(store, service, record) ?? [])
+    if (first === undefined) return []
+    const more = others.length === 0 ? '' : ` (and ${others.length} more)`
+    const subject = { SubjectID: service.id, Subject: service.spec.Name }
+    return { Kind, ...subject, State, Reason: `${first.reason}${more}`, Advice: first.advice }
+  })
+}
+
+export function isMovingVolumes(store: StoreView, { id, spec }: Node): boolean {
+  if (spec.Availability !== 'drain') return false
+  return store.find('slotVolumes', 'nodeId', id).some((record) => isMovable(store, record))
+}

@@ -1,0 +1,58 @@
+/** Loads and runs the volume loop (`volumes/transfers/`) on the leader once a slot needs it. */
+import { errorText } from '../base/errors.ts'
+import { LatestTask } from '../base/latest-task.ts'
+import { copySchedule } from '../store/specs/service-labels.ts'
+import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
+import { changedRecords } from './volumes/copy-records.ts'
+import type { TransferComponents } from './volumes/transfers/ports.ts'
+import type { VolumeLoop } from './volumes/transfers/volume-loop.ts'
+
+export class LazyVolumeLoop {
+  readonly #components: TransferComponents
+  readonly #loading: LatestTask<void>
+  #loop: VolumeLoop | undefined
+  #unsubscribe: (() => void) | undefined
+
+  constructor(components: TransferComponents) {
+    this.#components = components
+    this.#loading = new LatestTask(
+      () => this.#load(),
+      (error) => components.log.error({ err: errorText(error) }, 'could not load volume copies'),
+    )
+  }
+
+  start(): void {
+    const { store } = this.#components
+    const examine = (records: readonly SlotVolumes[]): void => {
+      if (records.some((record) => this.#needsLoop(record))) this.#loading.request()
+    }
+    this.#unsubscribe = store.onCommit((commit) => {
+      if (this.#loop !== undefined) return
+      if (commit.type === 'restored') examine(store.list('slotVolumes'))
+      else for (const change of commit.changes) examine(changedRecords(store, change))
+    })
+    examine(store.list('slotVolumes'))
+  }
+
+  /** Resolves once the loop is running, if it is needed. */
+  settled(): Promise<void> {
+    return this.#loading.settled()
+  }
+
+  async stop(): Promise<void> {
+    this.#unsubscribe?.()
+    await this.settled()
+    await this.#loop?.stop()
+  }
+
+  #needsLoop({ serviceId, move, copies = [] }: SlotVolumes): boolean {
+    if (move !== undefined || copies.some(({ isLeftover }) => !isLeftover)) return true
+    const service = this.#components.store.get('services', serviceId)
+    return copySchedule(service?.spec.Labels) !== undefined
+  }
+
+  async #load(): Promise<void> {
+    const { VolumeLoop } = await import('./volumes/transfers/volume-loop.ts')
+    this.#loop ??= new VolumeLoop(this.#components)
+  }
+}

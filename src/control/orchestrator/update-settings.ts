@@ -1,0 +1,38 @@
+/** The settings of a rolling update or a rollback. */
+import type { UpdateConfig } from '../../store/specs/spec.ts'
+import type { Service } from '../../store/tables/services.ts'
+
+/** Default time for which a new task is monitored: 5 s. */
+const UPDATE_MONITOR_DEFAULT_MS = 5_000
+
+const NANOSECONDS_PER_MS = 1_000_000
+
+/** An update configuration with Docker's defaults filled in. */
+export interface UpdateSettings {
+  readonly parallelism: number
+  readonly delayMs: number
+  readonly monitorMs: number
+  readonly maxFailureRatio: number
+  readonly failureAction: 'pause' | 'continue' | 'rollback'
+  readonly order: 'stop-first' | 'start-first'
+}
+
+export function updateSettings(service: Service): UpdateSettings {
+  const { UpdateConfig: update, RollbackConfig: rollback } = service.spec
+  const rollingBack = service.updateStatus?.state.startsWith('rollback') === true
+  return settingsOf(rollingBack ? rollback : update)
+}
+
+/** Fills in the defaults of an update or rollback configuration. */
+export function settingsOf(specified: UpdateConfig | undefined): UpdateSettings {
+  const config = specified ?? { Parallelism: 1 }
+  const monitorNs = config.Monitor ?? 0
+  return {
+    parallelism: config.Parallelism ?? 0,
+    delayMs: (config.Delay ?? 0) / NANOSECONDS_PER_MS,
+    monitorMs: monitorNs > 0 ? monitorNs / NANOSECONDS_PER_MS : UPDATE_MONITOR_DEFAULT_MS,
+    maxFailureRatio: config.MaxFailureRatio ?? 0,
+    failureAction: config.FailureAction ?? 'pause',
+    order: config.Order ?? 'stop-first',
+  }
+}

@@ -1,0 +1,227 @@
+/**
+ * Decides which slots change nodes together with their data, and to which node. The decision is the
+ * `move` field of the slot's record. The leader's volume loop (`transfers/`) carries out each phase
+ * and records its end, so a new leader continues by repeating the current phase.
+ *
+ *   The node is up (skein.volumes=move):
+ *     blocked ◄─► first-copy ─► final-copy ─► (the record names the new node)
+ *                 tasks run     tasks are stopped, and the copy waits until they have ended
+ *
+ *   The node is lost, and another one has a copy:
+ *     checking ─► checked ─► (a task starts there, and the record follows it)
+ *
+ * No write is lost because no task of the slot is assigned during the first three phases
+ * (`volume-placement.ts`), and because the new location is written only if the record has not
+ * changed since the final copy was found to be current. Cancelling a move changes the record.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { at } from '../../base/assert.ts'
+import { setMember } from '../../base/set-member.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import type { SlotVolumes, VolumeMove } from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Change, StoreView } from '../../store/view.ts'
+import type { Plan } from '../plan.ts'
+import type { NodeUsage } from '../scheduler/node-usage.ts'
+import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { changedRecords, withFields } from './copy-records.ts'
+import { Destinations } from './destinations.ts'
+import { isMovable } from './move-steps.ts'
+import { overlaps, sharingGroups, usersOf } from './shared-volumes.ts'
+import { formatVolumes } from './task-volumes.ts'
+import { findFailover, mustMove } from './volume-placement.ts'
+
+/** Examines only the nodes whose slots may have to move. */
+export class MovePlanner {
+  readonly #store: StoreView
+  readonly #marked = new Set<string>()
+  /** Nodes with slots that are moving or waiting. Any commit can change where those should go. */
+  readonly #active = new Set<string>()
+
+  constructor(store: StoreView) {
+    this.#store = store
+  }
+
+  get hasWork(): boolean {
+    return this.#marked.size > 0
+  }
+
+  get activeNodeIds(): ReadonlySet<string> {
+    return this.#active
+  }
+
+  mark(nodeIds: Iterable<string>): void {
+    for (const nodeId of nodeIds) {
+      const records = this.#store.find('slotVolumes', 'nodeId', nodeId)
+      if (records.some((record) => this.#isRelevant(record))) this.#marked.add(nodeId)
+    }
+  }
+
+  onChanges(changes: readonly Change[]): void {
+    for (const nodeId of this.#active) this.#marked.add(nodeId)
+    for (const change of changes) {
+      for (const record of this.#affectedRecords(change)) {
+        if (this.#isRelevant(record)) this.#marked.add(record.current.nodeId)
+      }
+    }
+  }
+
+  /** Returns the IDs of the nodes that it has examined. */
+  plan(plan: Plan): readonly string[] {
+    if (!this.hasWork) return []
+    const nodeIds = [...this.#marked.union(this.#active)].toSorted()
+    this.#marked.clear()
+    const pass = new MovePass(plan)
+    for (const nodeId of nodeIds) {
+      const records = this.#store
+        .find('slotVolumes', 'nodeId', nodeId)
+        .filter((record) => this.#isRelevant(record))
+      setMember(this.#active, nodeId, pass.addNode(records))
+    }
+    if (!plan.fitsAll(() => pass.planMoves())) this.mark(nodeIds)
+    return nodeIds
+  }
+
+  #isRelevant(record: SlotVolumes): boolean {
+    return (
+      record.move !== undefined || record.copies !== undefined || isMovable(this.#store, record)
+    )
+  }
+
+  #affectedRecords(change: Change): readonly SlotVolumes[] {
+    if (change.table === 'nodes') return this.#store.find('slotVolumes', 'nodeId', change.id)
+    return [...changedRecords(this.#store, change), ...this.#recordOfTask(change)]
+  }
+
+  #recordOfTask({ table, before, after }: Change): readonly SlotVolumes[] {
+    const task = table === 'tasks' ? (after ?? before) : undefined
+    if (task?.spec.ContainerSpec.Mounts === undefined) return []
+    return [this.#store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot)) ?? []].flat()
+  }
+}
+
+/** The moves of one pass. Earlier moves keep the capacity and the names that they have claimed. */
+class MovePass {
+  readonly #plan: Plan
+  readonly #leaving: (readonly SlotVolumes[])[] = []
+  readonly #others: SlotVolumes[] = []
+  readonly #claims = new Map<string, { usage: NodeUsage; volumes: readonly string[] }>()
+
+  constructor(plan: Plan) {
+    this.#plan = plan
+  }
+
+  /** Takes the records of one node, and returns whether any of them is moving or waiting. */
+  addNode(records: readonly SlotVolumes[]): boolean {
+    const movable = records.filter((record) => isMovable(this.#plan, record))
+    const leaving = sharingGroups(movable).filter((group) => this.#mustLeave(group))
+    const isLeaving = new Set(leaving.flat())
+    this.#leaving.push(...leaving)
+    this.#others.push(...records.filter((record) => !isLeaving.has(record)))
+    const isWaiting = (record: SlotVolumes): boolean =>
+      record.move !== undefined || this.#liveTasks(record).some(isPending)
+    return leaving.length > 0 || records.some(isWaiting)
+  }
+
+  planMoves(): void {
+    for (const record of this.#others) this.#write(record, this.#failover(record))
+    const inProgress = this.#leaving.filter((group) => group.some(isCopying))
+    for (const group of new Set([...inProgress, ...this.#leaving])) {
+      const move = this.#nextMove(group)
+      const isWritten = group.every((record) => this.#write(record, move))
+      if (isWritten && move.phase === 'final-copy') this.#stopTasks(group)
+    }
+  }
+
+  #mustLeave(group: readonly SlotVolumes[]): boolean {
+    const { nodeId } = at(group, 0).current
+    const node = this.#plan.get('nodes', nodeId)
+    if (node === undefined || node.status.state === 'down') return false
+    const tasks = group.flatMap((record) => this.#liveTasks(record))
+    // A task that failed over while the node was down may be writing newer data.
+    if (tasks.some((task) => !isUnassigned(task) && task.nodeId !== nodeId)) return false
+    if (node.spec.Availability === 'drain') return true
+    return tasks.some((task) => isPending(task) && mustMove(this.#plan, task))
+  }
+
+  #failover(record: SlotVolumes): VolumeMove | undefined {
+    const { move } = record
+    const task = this.#liveTasks(record).findLast((live) => {
+      return move?.phase === 'checked' || isPending(live)
+    })
+    const toNodeId = task && findFailover(this.#plan, task)?.nodeId
+    if (toNodeId === undefined) return undefined
+    const isSame = move?.toNodeId === toNodeId && !isCopying(record)
+    return isSame ? move : { phase: 'checking', toNodeId }
+  }
+
+  #nextMove(group: readonly SlotVolumes[]): VolumeMove {
+    const plan = this.#plan
+    const destinations = new Destinations(plan, group)
+    const { volumes } = destinations
+    const { nodeId } = at(group, 0).current
+    const isMember = (task: Task): boolean =>
+      group.some(({ serviceId, slot }) => serviceId === task.serviceId && slot === task.slot)
+    const users = usersOf(plan.store, nodeId, volumes).filter(shouldRun)
+    const outsider = users.find((task) => !isMember(task))
+    if (outsider !== undefined && plan.get('nodes', nodeId)?.spec.Availability !== 'drain') {
+      return blocked(`service ${outsider.serviceName} also uses ${formatVolumes(volumes)}`)
+    }
+    const earlier = group.filter(isCopying).flatMap(({ move }) => move ?? [])
+    const toNodeId = this.#claimNode(destinations, earlier[0]?.toNodeId)
+    if (toNodeId === undefined) return blocked(destinations.obstacle(plan.allocations.usages()))
+    const same = earlier.filter((move) => move.toNodeId === toNodeId)
+    const final = same.find(({ phase }) => phase === 'final-copy')
+    if (final !== undefined) return final
+    if (!users.some(isMember)) return { phase: 'final-copy', toNodeId }
+    return same[0] ?? { phase: 'first-copy', toNodeId }
+  }
+
+  /** Keeps the earlier destination unless it no longer qualifies, or has refused the volumes. */
+  #claimNode(destinations: Destinations, earlierId: string | undefined): string | undefined {
+    const { allocations } = this.#plan
+    const available = (usage: NodeUsage | undefined): NodeUsage | undefined => {
+      const claim = usage && this.#claims.get(usage.node.id)
+      if (claim === undefined) return usage
+      return overlaps(claim.volumes, destinations.volumes) ? undefined : claim.usage
+    }
+    const loadOf = (nodeId = ''): NodeUsage | undefined => {
+      const usage = available(allocations.usageOf(nodeId))
+      return usage && destinations.loadWithGroup(usage)
+    }
+    let usage = loadOf(earlierId)
+    if (usage === undefined || destinations.hasRefused(usage.node.id)) {
+      const bestId = destinations.forMove(allocations.usages().flatMap((u) => available(u) ?? []))
+      if (usage === undefined || !destinations.hasRefused(bestId ?? '')) usage = loadOf(bestId)
+    }
+    if (usage === undefined) return undefined
+    const { id } = usage.node
+    const volumes = [...(this.#claims.get(id)?.volumes ?? []), ...destinations.volumes]
+    this.#claims.set(id, { usage, volumes })
+    return id
+  }
+
+  #stopTasks(group: readonly SlotVolumes[]): void {
+    for (const task of group.flatMap((record) => this.#liveTasks(record))) {
+      if (!isUnassigned(task) && this.#plan.hasCapacity())
+        this.#plan.setDesiredState(task, 'shutdown')
+    }
+  }
+
+  #liveTasks({ serviceId, slot }: SlotVolumes): readonly Task[] {
+    return this.#plan.slots.get(serviceId, slot)?.live ?? []
+  }
+
+  #write(record: SlotVolumes, move: VolumeMove | undefined): boolean {
+    if (isDeepStrictEqual(record.move, move)) return true
+    return this.#plan.maybePut('slotVolumes', withFields(record, { move }))
+  }
+}
+
+function isCopying({ move }: SlotVolumes): boolean {
+  return move?.phase === 'first-copy' || move?.phase === 'final-copy'
+}
+
+function blocked(error: string): VolumeMove {
+  return { phase: 'blocked', toNodeId: '', error }
+}

@@ -1,0 +1,41 @@
+/** Describes copies and moves of volumes to users. */
+import { formatGoDuration } from '../../formats/quantity.ts'
+import type { StoreView } from '../../store/view.ts'
+import { completeCopies } from './copy-records.ts'
+import { formatVolumes } from './task-volumes.ts'
+import type { SlotData } from './volume-records.ts'
+
+type Nodes = Pick<StoreView, 'get'>
+
+export function hostnameOf(store: Nodes, nodeId: string): string {
+  return store.get('nodes', nodeId)?.description.hostname ?? nodeId
+}
+
+/** Formats a wall-clock time as `2026-01-31 14:00:05 UTC`. */
+export function timeText(wallMs: number): string {
+  return `${new Date(wallMs).toISOString().slice(0, 19).replace('T', ' ')} UTC`
+}
+
+/** Formats a duration as `42m10s`. */
+export function ageText(ageMs: number): string {
+  return formatGoDuration(Math.max(0, Math.round(ageMs / 1000)) * 1e9)
+}
+
+/** Names the copy on a node. The text has no age, because it may be stored in a task. */
+export function copyText(store: Nodes, data: SlotData, nodeId: string): string {
+  const { takenMs = 0 } = completeCopies(data).find((copy) => copy.nodeId === nodeId) ?? {}
+  const location = `on node ${hostnameOf(store, nodeId)}`
+  return `the copy of ${formatVolumes(data.current.volumes)} ${location} from ${timeText(takenMs)}`
+}
+
+/** Describes the progress of a move from a node that is up. */
+export function moveText(store: Nodes, { current, move }: SlotData): string {
+  const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
+  if (move?.phase === 'blocked') return `cannot move ${subject}: ${move.error}`
+  if (move?.phase !== 'first-copy' && move?.phase !== 'final-copy')
+    return `preparing to move ${subject}`
+  const route = `${subject} to ${hostnameOf(store, move.toNodeId)}`
+  const step = move.phase === 'first-copy' ? 'first copy' : 'final copy'
+  if (move.error === undefined) return `moving ${route} (${step})`
+  return `cannot move ${route}: the ${step} failed: ${move.error}`
+}

@@ -1,0 +1,208 @@
+/** Carries out one job of the volume loop, and records its result or the reason why it failed. */
+import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { truncate } from '../../../base/wording.ts'
+import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
+import { slotKey } from '../../../store/tables/tasks.ts'
+import { proposeContended } from '../../../store/transactions/contended-proposal.ts'
+import type { Proposer } from '../../../store/transactions/transaction.ts'
+import {
+  LOCATIONS_MAX,
+  recordsAfterCopy,
+  snapshotTimeMs,
+  withFields,
+  withoutCopies,
+  writeRecords,
+} from '../copy-records.ts'
+import type { FinishedCopy } from '../copy-records.ts'
+import { readySteps, recordsAfterStep, releasesSource, type MoveStep } from '../move-steps.ts'
+import { hostnameOf } from '../move-text.ts'
+import { overlaps, tasksMounting } from '../shared-volumes.ts'
+import { formatVolumes } from '../task-volumes.ts'
+import { stepKey, type Job } from './job-finder.ts'
+import type { TransferComponents, VolumeTransfers } from './ports.ts'
+
+/** A first copy that took longer is repeated, because it leaves many changes to the final one. */
+const QUICK_COPY_MS = 30_000
+const FIRST_COPIES_MAX = 3
+
+/** An error can come from a worker, and is stored in the log. */
+const ERROR_LENGTH_MAX = 300
+
+type Snapshot = Pick<FinishedCopy, 'takenMs' | 'keptAs'>
+
+export class JobRunner {
+  readonly #components: TransferComponents
+  readonly #job: Job
+  readonly #signal: AbortSignal
+
+  /** `signal` must abort as soon as the job is no longer needed. */
+  constructor(components: TransferComponents, job: Job, signal: AbortSignal) {
+    this.#components = components
+    this.#job = job
+    this.#signal = signal
+  }
+
+  /** @throws the reason why the job must be tried again */
+  async run(): Promise<void> {
+    const job = this.#job
+    switch (job.phase) {
+      case 'scheduled':
+        return await this.#recordCopy(await this.#copy(), { isLeftover: false })
+      case 'first-copy':
+        return await this.#finishStep(job, await this.#copyUntilQuick())
+      case 'final-copy':
+        return await this.#copyFinally(job)
+      case 'checking':
+        if (await this.#verify()) await this.#finishStep(job, { takenMs: 0, keptAs: [] })
+        return
+      case 'verifying':
+        await this.#verify()
+        return
+      default:
+        job satisfies never
+    }
+  }
+
+  /** Records why the job is not making progress. @throws the errors of a proposal */
+  async report(cause: unknown): Promise<void> {
+    const { phase, toNodeId, volumes } = this.#job
+    if (phase === 'verifying') return
+    const { store } = this.#components
+    if (phase !== 'scheduled' && isSwarmError(cause, 'NOT_FOUND') && (await this.#maybeForget()))
+      return
+    const isOccupied = isSwarmError(cause, 'ALREADY_EXISTS')
+    const error = isOccupied
+      ? `node ${hostnameOf(store, toNodeId)} has other data in ${formatVolumes(volumes)}`
+      : truncate(errorText(cause), ERROR_LENGTH_MAX)
+    await this.#changeRecords((record) => {
+      const { move, occupiedNodeIds: occupied = [] } = record
+      const isNew = isOccupied && !occupied.includes(toNodeId)
+      const isCurrent = move?.phase === phase && move.toNodeId === toNodeId
+      return withFields(record, {
+        ...(isNew && { occupiedNodeIds: [...occupied, toNodeId].slice(-LOCATIONS_MAX) }),
+        ...(isCurrent && { move: { ...move, error } }),
+        ...(phase === 'scheduled' && { copyError: error }),
+      })
+    })
+  }
+
+  async #copy({ markSource = false } = {}): Promise<Snapshot> {
+    const { clock, log } = this.#components
+    const { phase, volumes, fromNodeId, toNodeId } = this.#job
+    const route = { volumes, fromNodeId, toNodeId }
+    const existing = this.#hasOwnDataThere() ? 'keep' : 'refuse'
+    const containers = phase === 'final-copy' ? 'stopped' : 'pause'
+    const { ageMs, keptAs, sentBytes } = await this.#transfers().copy(
+      { ...route, existing, containers, markSource },
+      { signal: this.#signal },
+    )
+    log.info({ ...route, phase, sentBytes, keptAs }, 'copied volumes')
+    return { takenMs: snapshotTimeMs(clock, ageMs), keptAs }
+  }
+
+  /** Only data that the slots themselves have left on the destination may be set aside. */
+  #hasOwnDataThere(): boolean {
+    const { store } = this.#components
+    const { records, toNodeId, volumes } = this.#job
+    return records.some((record) => {
+      const left = record.abandoned.filter((location) => overlaps(location.volumes, volumes))
+      const tasks = store.find('tasks', 'slot', slotKey(record))
+      return [...left, ...tasks].some(({ nodeId }) => nodeId === toNodeId)
+    })
+  }
+
+  async #copyUntilQuick(): Promise<Snapshot> {
+    const { clock } = this.#components
+    for (let count = 1; ; count += 1) {
+      const startMs = clock.monotonicMs()
+      const snapshot = await this.#copy()
+      if (clock.monotonicMs() - startMs <= QUICK_COPY_MS || count === FIRST_COPIES_MAX)
+        return snapshot
+      await this.#recordCopy(snapshot, { isLeftover: true })
+    }
+  }
+
+  async #copyFinally(step: MoveStep): Promise<void> {
+    const { store } = this.#components
+    const startIndex = store.index
+    const snapshot = await this.#copy({ markSource: releasesSource(store, step) })
+    await this.#finishStep(step, snapshot, () => {
+      const tasks = tasksMounting(store, step.fromNodeId, step.volumes)
+      return tasks.every(({ meta }) => meta.createdVersion <= startIndex)
+    })
+  }
+
+  #recordCopy(snapshot: Snapshot, kind: Pick<FinishedCopy, 'isLeftover'>): Promise<void> {
+    const copy = { ...this.#job, ...snapshot, ...kind }
+    return this.#write(() => recordsAfterCopy(this.#components.store, copy))
+  }
+
+  /** The write is conditional on the records from which the step was derived once more. */
+  #finishStep(step: MoveStep, snapshot: Snapshot, isCurrent = () => true): Promise<void> {
+    const { store } = this.#components
+    return this.#write(() => {
+      const same = readySteps(store, step.fromNodeId).find(
+        (other) => stepKey(other) === stepKey(step),
+      )
+      if (same !== undefined && isCurrent()) return recordsAfterStep(store, same, snapshot)
+      throw new SwarmError('ABORTED', 'a task has used the volumes during the copy')
+    })
+  }
+
+  /** Forgets the copies that their node has lost or changed. Returns whether all are intact. */
+  async #verify(): Promise<boolean> {
+    const { store, log } = this.#components
+    const { toNodeId: nodeId, volumes } = this.#job
+    const exists = store.get('nodes', nodeId) !== undefined
+    const options = { signal: this.#signal }
+    const states = exists ? await this.#transfers().inspect(nodeId, volumes, options) : []
+    const lost = volumes.filter((_, position) => states[position] !== 'copy')
+    if (lost.length === 0) return true
+    log.warn({ nodeId, volumes: lost }, 'copies of volumes have been removed or used')
+    await this.#changeRecords((record) => withoutCopies(record, nodeId, lost))
+    return false
+  }
+
+  /** Removes the records of slots that were scaled away, if their volumes have been deleted too. */
+  async #maybeForget(): Promise<boolean> {
+    const { store, proposer } = this.#components
+    const { records, fromNodeId, volumes } = this.#job
+    const options = { signal: this.#signal }
+    const states = await this.#transfers().inspect(fromNodeId, volumes, options)
+    const isUnused = (record: SlotVolumes): boolean =>
+      store.find('tasks', 'slot', slotKey(record)).length === 0
+    if (states.some((state) => state !== 'missing') || !records.every(isUnused)) return false
+    const actions = records.map(({ id }) => ({ type: 'remove', table: 'slotVolumes', id }) as const)
+    await proposer.propose(actions, options)
+    return true
+  }
+
+  #changeRecords(change: (record: SlotVolumes) => SlotVolumes): Promise<void> {
+    const { store } = this.#components
+    const { records, fromNodeId } = this.#job
+    return this.#write(() => {
+      return records
+        .flatMap(({ id }) => store.get('slotVolumes', id) ?? [])
+        .filter(({ current, serviceId }) => current.nodeId === fromNodeId && serviceId !== '')
+        .map(change)
+    })
+  }
+
+  async #write(derive: () => readonly SlotVolumes[]): Promise<void> {
+    const { store, proposer } = this.#components
+    const signal = this.#signal
+    const unlessEmpty: Proposer = {
+      async propose(actions) {
+        signal.throwIfAborted()
+        return actions.length === 0 ? store : await proposer.propose(actions, { signal })
+      },
+    }
+    await proposeContended(unlessEmpty, () => writeRecords(store, derive()))
+  }
+
+  #transfers(): VolumeTransfers {
+    const transfers = this.#components.transfers()
+    if (transfers !== undefined) return transfers
+    throw new SwarmError('UNAVAILABLE', 'the leader is still starting')
+  }
+}

@@ -1,0 +1,39 @@
+/** The volume loop's dependencies. `api/volumes/copy-ports.ts` documents the copies. */
+import type { Clock } from '../../../base/clock.ts'
+import type { Logger } from '../../../base/log.ts'
+import type { Proposer } from '../../../store/transactions/transaction.ts'
+import type { StoreView } from '../../../store/view.ts'
+import type { Plan } from '../../plan.ts'
+import type { Route } from '../copy-records.ts'
+
+export interface TransferRequest extends Route {
+  readonly existing: 'refuse' | 'keep'
+  readonly containers: 'pause' | 'stopped'
+  readonly markSource: boolean
+}
+
+export interface TransferResult {
+  readonly ageMs: number
+  readonly sentBytes: number
+  readonly keptAs: readonly string[]
+}
+
+export interface VolumeTransfers {
+  copy(request: TransferRequest, options: { readonly signal: AbortSignal }): Promise<TransferResult>
+  inspect(
+    nodeId: string,
+    volumes: readonly string[],
+    options: { readonly signal: AbortSignal },
+  ): Promise<readonly ('copy' | 'other' | 'missing')[]>
+}
+
+export interface TransferComponents {
+  readonly store: StoreView
+  readonly proposer: Proposer
+  readonly clock: Clock
+  readonly log: Logger
+  /** Returns undefined while the daemon is still starting. */
+  readonly transfers: () => VolumeTransfers | undefined
+  /** Returns a plan on the leader's indexes, or undefined once its term has ended. */
+  readonly emptyPlan: () => Plan | undefined
+}

@@ -1,0 +1,99 @@
+/** Checks a service's `skein.volumes` labels against the rest of its spec and against the swarm. */
+import {
+  MOVE,
+  PIN,
+  VOLUMES_LABEL,
+  VOLUME_COPY_LABEL,
+  copySchedule,
+  isPinned,
+  movesVolumes,
+} from '../../store/specs/service-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
+
+/** Matches a template that gives a volume a different name on each node. */
+const PER_NODE = /\{\{[^}]*\.Node\b/
+
+/** Returns the labels that make the swarm copy the service's volumes. */
+function copyingLabels({ Labels: labels }: ServiceSpec): string[] {
+  return [
+    ...(movesVolumes(labels) ? [`${VOLUMES_LABEL}=${MOVE}`] : []),
+    ...(copySchedule(labels) === undefined ? [] : [VOLUME_COPY_LABEL]),
+  ]
+}
+
+function activeLabels(spec: ServiceSpec): string[] {
+  return [...(isPinned(spec.Labels) ? [VOLUMES_LABEL] : []), ...copyingLabels(spec)]
+}
+
+function localNames({ TaskTemplate }: ServiceSpec): string[] {
+  return [...new Set(localMounts(TaskTemplate).map(({ Source: source = '' }) => source))]
+}
+
+/** Returns why the service's volumes cannot be copied, if its labels ask for that. */
+export function volumeLabelProblem(spec: ServiceSpec): string | undefined {
+  const [label] = copyingLabels(spec)
+  if (label === undefined) return undefined
+  if (isGlobal(spec)) {
+    return `label ${label} needs a replicated service, because a global one never changes nodes`
+  }
+  for (const mount of localMounts(spec.TaskTemplate)) {
+    const subject = `label ${label} cannot be used with volume ${mount.Source}`
+    if (PER_NODE.test(mount.Source ?? ''))
+      return `${subject}, because its name is different on each node`
+    if (Object.keys(driverOptions(mount)).length > 0)
+      return `${subject}, because its options tie it to a disk or directory of one node`
+  }
+  return undefined
+}
+
+/** Warns about labels that have no effect, or not the one that the user may expect. */
+export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
+  const names = localNames(spec)
+  if (names.length === 0) {
+    return activeLabels(spec).map((label) => {
+      return `label ${label} has no effect, because the service has no named local volume`
+    })
+  }
+  const isAlone = copyingLabels(spec).length > 0 && store.list('nodes').length < 2
+  return [
+    ...(isAlone ? copyingLabels(spec) : []).map((label) => {
+      return `label ${label} has no effect until the swarm has a second node`
+    }),
+    ...sharingWarnings(
+      store,
+      spec,
+      names.filter((name) => !name.includes('{{')),
+    ),
+  ]
+}
+
+/** A service without the label does not follow a volume that another service takes along. */
+function sharingWarnings(store: StoreView, spec: ServiceSpec, names: readonly string[]): string[] {
+  const isMoving = movesVolumes(spec.Labels)
+  return store.list('services').flatMap(({ spec: other }) => {
+    if (other.Name === spec.Name || movesVolumes(other.Labels) === isMoving) return []
+    const shared = localNames(other).filter((name) => names.includes(name))
+    if (shared.length === 0) return []
+    const [moving, staying] = isMoving ? [spec.Name, other.Name] : [other.Name, spec.Name]
+    return (
+      `service ${staying} would not follow ${formatVolumes(shared)} when service ${moving} moves; ` +
+      `give both the label ${VOLUMES_LABEL}=${MOVE}`
+    )
+  })
+}
+
+/** Suggests pinning a new single-replica service that has local data. */
+export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
+  const names = localNames(spec)
+  const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
+  if (names.length === 0 || !isSingle || activeLabels(spec).length > 0) return []
+  if (store.list('nodes').length < 2) return []
+  return [
+    `service ${spec.Name} keeps ${formatVolumes(names)} on one node. If that node is ` +
+      'lost or drained, the service starts on another node without its data. To make it wait ' +
+      `instead, add the service label ${VOLUMES_LABEL}=${PIN} (in a stack file, under deploy.labels).`,
+  ]
+}

@@ -1,0 +1,436 @@
+/* Tests that volumes are copied on schedule, follow a drain, and outlive their node. */
+import test from 'ava'
+import { defined } from '../../base/assert.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { removeService, updateNode } from '../commands/commands.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import { isPending } from '../task-state.ts'
+import { FakeDisks } from '../testing/fake-disks.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { predict } from '../testing/predict.ts'
+import { volume, withImage, withMounts, withTemplate } from '../testing/specs.ts'
+import { recordCopy } from './copy-records.ts'
+import { VERIFY_INTERVAL_MS } from './transfers/volume-loop.ts'
+import { volumeLabelProblem, volumeLabelWarnings } from './volume-labels.ts'
+import { acceptMoves, moveNotice } from './volume-notices.ts'
+import { copyTrouble, moveTrouble } from './volume-status.ts'
+
+const MOVE = { 'skein.volumes': 'move' }
+const HOURLY = { 'skein.volumes.copy': '0 * * * *' }
+const DOWN_MS = 11_000
+
+function database(Labels: Labels, { name = 'db', replicas = 1, source = 'db' } = {}): ServiceSpec {
+  return withMounts(serviceSpec(name, replicas, { Labels }), volume(source))
+}
+
+/** Services that start on `n1`. */
+class Fixture {
+  readonly swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  readonly disks = new FakeDisks(this.swarm)
+  ids: string[] = []
+  /** The first task of the first service. */
+  firstId = ''
+
+  static async start(specs: readonly ServiceSpec[], nodes = 3): Promise<Fixture> {
+    const fixture = new Fixture()
+    const { swarm } = fixture
+    fixture.disks.start()
+    await swarm.start(nodes)
+    const others = swarm.store.list('nodes').filter(({ id }) => id !== 'n1')
+    for (const { id } of others) swarm.setAvailability(id, 'pause')
+    fixture.ids = specs.map((spec) => swarm.createService(spec))
+    await swarm.settle(100)
+    for (const { id } of others) swarm.setAvailability(id, 'active')
+    fixture.firstId = fixture.task.id
+    return fixture
+  }
+
+  get id(): string {
+    return defined(this.ids[0], 'a service')
+  }
+
+  get task(): Task {
+    return defined(this.swarm.running(this.id)[0], 'a running task')
+  }
+
+  get nodes(): string[] {
+    return this.ids.flatMap((id) => this.swarm.running(id)).map(({ nodeId }) => nodeId)
+  }
+
+  get record(): SlotVolumes {
+    return defined(this.swarm.store.find('slotVolumes', 'serviceId', this.id)[0], 'a record')
+  }
+
+  get copies(): string[] {
+    return (this.record.copies ?? []).map(({ nodeId }) => nodeId)
+  }
+
+  get waiting(): string | undefined {
+    return this.swarm.tasks(this.id).find(isPending)?.status.err
+  }
+
+  get notice(): string | undefined {
+    return moveNotice(this.swarm.store, this.task)?.message
+  }
+
+  get trouble(): string | undefined {
+    const args = [this.swarm.store, this.swarm.service(this.id), this.record] as const
+    return (moveTrouble(...args) ?? copyTrouble(...args))?.reason
+  }
+
+  get hasEveryWrite(): boolean {
+    return this.disks.hasWritesOf(this.task, this.firstId)
+  }
+
+  /** Lets time pass in which no task changes its state, and then lets the tasks catch up. */
+  async wait(durationMs: number): Promise<void> {
+    await this.swarm.settle(10)
+    await this.swarm.clock.advance(durationMs)
+    await this.swarm.settle(300)
+  }
+
+  async drainUntil(phase: string): Promise<void> {
+    this.swarm.setAvailability('n1', 'drain')
+    const isReached = (): boolean =>
+      this.record.move?.phase === phase && this.disks.runningCopies > 0
+    for (let step = 0; step < 100 && !isReached(); step += 1) await this.swarm.settle(10)
+    if (!isReached()) throw new Error(`the move did not reach the phase ${phase}`)
+  }
+
+  async lose(...nodeIds: string[]): Promise<void> {
+    for (const nodeId of nodeIds) this.swarm.unreachable.add(nodeId)
+    await this.wait(DOWN_MS)
+  }
+
+  async reconnect(nodeId: string): Promise<void> {
+    this.swarm.unreachable.delete(nodeId)
+    await this.wait(1_000)
+  }
+
+  label(nodeId: string, Labels: Labels): void {
+    this.swarm.updateNode(nodeId, ({ spec }) => ({ spec: { ...spec, Labels } }))
+  }
+
+  scale(Replicas: number): void {
+    this.swarm.updateService(this.id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))
+  }
+
+  putOtherData(nodeId: string): void {
+    this.disks.volumes.set(`${nodeId}/db`, { writes: new Map([['other', 1]]), isCopy: false })
+  }
+}
+
+test('a drain copies while the task runs, and starts the next task on the final copy', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  await f.drainUntil('first-copy')
+  t.deepEqual(f.nodes, ['n1'])
+  t.is(f.waiting, 'moving volume db from host-n1 to host-n0 (first copy)')
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.notice], [['n0'], true, undefined])
+  t.deepEqual(
+    f.disks.requests.map(({ containers }) => containers),
+    ['pause', 'stopped'],
+  )
+
+  f.swarm.setAvailability('n1', 'active')
+  f.swarm.setAvailability('n0', 'drain')
+  await f.wait(0)
+  t.deepEqual(
+    [f.nodes, f.notice],
+    [['n1'], undefined],
+    'it returns to the node that needs only the changes',
+  )
+})
+
+test('the final copy waits until the task has really ended', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  f.swarm.behaviours.set(f.task.spec.ContainerSpec.Image, 'hang')
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(90_000)
+  t.is(f.disks.requests.length, 1)
+  f.swarm.behaviours.clear()
+  await f.wait(0)
+  t.true(f.hasEveryWrite)
+})
+
+const INTERRUPTIONS: Record<string, [(f: Fixture) => unknown, string]> = {
+  'a leader change': [(f) => f.swarm.depose().then(() => f.swarm.control.start()), 'n0'],
+  'an update': [(f) => f.swarm.updateService(f.id, (spec) => withImage(spec, 'db:2')), 'n0'],
+  'a cancelled drain': [(f) => f.swarm.setAvailability('n1', 'active'), 'n1'],
+  'a drain of the destination': [(f) => f.swarm.setAvailability('n0', 'drain'), 'n2'],
+  'an outage of the source': [(f) => f.lose('n1').then(() => f.reconnect('n1')), 'n0'],
+  'scaling to 0 and back': [
+    async (f) => {
+      f.scale(0)
+      await f.wait(0)
+      f.scale(1)
+    },
+    'n0',
+  ],
+  'recreating the service': [
+    async (f) => {
+      f.swarm.write(removeService(f.swarm.store, f.id))
+      await f.wait(0)
+      f.ids = [f.swarm.createService(database(MOVE))]
+    },
+    'n0',
+  ],
+}
+
+for (const [title, [interrupt, nodeId]] of Object.entries(INTERRUPTIONS)) {
+  for (const phase of ['first-copy', 'final-copy']) {
+    test(`no write is lost by ${title} in the phase ${phase}`, async (t) => {
+      const f = await Fixture.start([database(MOVE)])
+      await f.drainUntil(phase)
+      await interrupt(f)
+      await f.wait(0)
+      t.deepEqual([f.nodes, f.hasEveryWrite, f.record.move], [[nodeId], true, undefined])
+    })
+  }
+}
+
+test('the task keeps running while the first copy fails, also through a crash and an update', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  f.disks.failure = 'the disk is full'
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  f.swarm.crashTask(f.task)
+  await f.wait(0)
+  f.swarm.updateService(f.id, (spec) => withImage(spec, 'db:2'))
+  await f.wait(20_000)
+  t.deepEqual(f.nodes, ['n1'])
+  t.is(
+    f.trouble,
+    'cannot move volume db from host-n1 to host-n0: the first copy failed: the disk is full',
+  )
+  t.is(f.disks.requests.length, 5, 'the delay doubles')
+  f.disks.failure = undefined
+  await f.wait(20_000)
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.task.spec.ContainerSpec.Image], [['n0'], true, 'db:2'])
+})
+
+test('a move passes over nodes with other data, and waits if all have some', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  for (const nodeId of ['n0', 'n2']) f.putOtherData(nodeId)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  t.deepEqual(f.nodes, ['n1'])
+  t.regex(f.trouble ?? '', /node host-n2 has other data in volume db$/)
+  f.disks.volumes.delete('n2/db')
+  await f.wait(2_000)
+  t.deepEqual(f.nodes, ['n2'])
+  t.is(f.disks.volumes.get('n0/db')?.writes.get('other'), 1)
+})
+
+test('a replica does not move onto another replica with the same volume name', async (t) => {
+  const f = await Fixture.start([database(MOVE)], 2)
+  f.scale(2)
+  await f.wait(0)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  t.deepEqual(f.nodes.toSorted(), ['n0', 'n1'])
+  t.is(
+    f.waiting,
+    'cannot move volume db from host-n1: every suitable node already uses volume db for other data',
+  )
+})
+
+test('services that share a volume move together, and other slots on their own', async (t) => {
+  const slots = database(MOVE, { name: 'queue', replicas: 3, source: 'queue-{{.Task.Slot}}' })
+  const f = await Fixture.start([database(MOVE), database(MOVE, { name: 'backup' }), slots])
+  await f.drainUntil('first-copy')
+  t.is(f.disks.runningCopies, 2)
+  await f.wait(0)
+  const [db, backup, ...queue] = f.nodes
+  t.deepEqual([db, f.hasEveryWrite, f.disks.lostWriters()], [backup, true, []])
+  t.deepEqual(new Set(queue), new Set(['n0', 'n2']))
+  t.is(f.disks.requests.length, 8)
+})
+
+test('a new constraint moves the volume, unless a service without the label is using it', async (t) => {
+  const f = await Fixture.start([database(MOVE), database({}, { name: 'backup' })])
+  f.swarm.updateService(f.id, (spec) =>
+    withTemplate(spec, { Placement: { Constraints: ['node.id==n2'] } }),
+  )
+  await f.wait(0)
+  t.deepEqual(f.nodes, ['n1', 'n1'])
+  t.is(f.waiting, 'cannot move volume db from host-n1: service backup also uses volume db')
+  f.swarm.write(removeService(f.swarm.store, defined(f.ids.pop(), 'backup')))
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.hasEveryWrite], [['n2'], true])
+})
+
+test('a drain takes along the volume of a slot without tasks, and forgets a deleted one', async (t) => {
+  const f = await Fixture.start([database(MOVE, { replicas: 2, source: 'db-{{.Task.Slot}}' })])
+  f.scale(0)
+  await f.wait(0)
+  f.disks.volumes.delete('n1/db-2')
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  t.deepEqual(
+    f.swarm.store.list('slotVolumes').map(({ slot }) => slot),
+    [1],
+  )
+  t.not(f.record.current.nodeId, 'n1')
+})
+
+test('a dry run predicts that a drain takes the volume along', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  const node = defined(f.swarm.store.get('nodes', 'n1'), 'n1')
+  const spec = { ...node.spec, Availability: 'drain' } as const
+  const { services } = await predict(
+    f.swarm,
+    updateNode(f.swarm.store, { id: 'n1', version: versionOfSpec(node), spec }),
+  )
+  t.deepEqual(services[0]?.changes, [
+    { action: 'move', slot: 1, from: 'n1', to: 'n0', takenAlong: ['db'] },
+  ])
+})
+
+test('with move, a task waits for a lost node rather than use what a move has left behind', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  f.swarm.setAvailability('n0', 'pause')
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  f.swarm.setAvailability('n1', 'active')
+  await f.lose('n2')
+  t.is(
+    f.waiting,
+    'waiting for node host-n2, which has volume db (skein.volumes=move): the node is down',
+  )
+})
+
+test('a node that goes down during its drain is awaited, even if there is a copy', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, ...HOURLY })])
+  await f.wait(0)
+  await f.drainUntil('first-copy')
+  await f.lose('n1')
+  t.deepEqual(f.nodes, [])
+  f.swarm.setAvailability('n1', 'active')
+  await f.wait(0)
+  t.regex(f.notice ?? '', /^started on a copy/)
+})
+
+test('the first copy is made immediately at another site, and later ones go to the same node', async (t) => {
+  const f = await Fixture.start([database({})])
+  for (const id of ['n0', 'n1']) f.label(id, { 'skein.site': 'a' })
+  f.swarm.updateService(f.id, () => database({ 'skein.volumes.copy': '"* * * * *"' }))
+  await f.wait(0)
+  t.deepEqual(f.copies, ['n2'])
+  f.label('n0', { 'skein.site': 'b' })
+  await f.wait(60_000)
+  t.is(f.disks.requests.length, 2)
+  await f.swarm.depose()
+  await f.wait(600_000)
+  f.swarm.control.start()
+  await f.wait(0)
+  t.deepEqual(
+    f.disks.requests.map(({ toNodeId }) => toNodeId),
+    ['n2', 'n2', 'n2'],
+    'missed times count once',
+  )
+})
+
+test('a lost node is replaced by the one with the newest copy, and its volume is kept', async (t) => {
+  const f = await Fixture.start([database(HOURLY)], 2)
+  await f.wait(0)
+  await f.lose('n1')
+  t.deepEqual(f.nodes, ['n0'])
+  t.is(
+    f.notice,
+    'started on a copy from 2026-01-01 00:00:01 UTC, which was 11s old; ' +
+      'the original data is on node host-n1 (volume db)',
+  )
+  t.regex(
+    f.trouble ?? '',
+    /^cannot copy volume db from host-n0: no suitable node .*; there is no copy$/,
+  )
+  await f.reconnect('n1')
+  await f.wait(2_000)
+  t.regex(f.notice ?? '', /old; earlier data was set aside on node host-n1 \(volume db-kept-\d+\)$/)
+  t.deepEqual([f.copies, f.trouble, f.disks.lostWriters()], [['n1'], undefined, []])
+  f.swarm.write(acceptMoves(f.swarm.store, f.id))
+  t.is(f.notice, undefined)
+})
+
+test('a pinned task waits for its node although there is a copy', async (t) => {
+  const f = await Fixture.start([database({ ...HOURLY, 'skein.volumes': 'pin' })])
+  await f.wait(0)
+  await f.lose('n1')
+  t.deepEqual([f.nodes, f.copies], [[], ['n0']])
+})
+
+test('manual copies count, and a deleted one is passed over', async (t) => {
+  const f = await Fixture.start([database({})], 4)
+  for (const toNodeId of ['n2', 'n3', 'n0']) {
+    f.disks.volumes.set(`${toNodeId}/db`, { writes: new Map(), isCopy: true })
+    const { store, clock } = f.swarm
+    const route = { volumes: ['db'], fromNodeId: 'n1', toNodeId }
+    await recordCopy({ store, clock, proposer: f.swarm }, route, { ageMs: 0, keptAs: [] })
+  }
+  await f.wait(0)
+  f.disks.volumes.delete('n0/db')
+  await f.lose('n1')
+  t.deepEqual([f.nodes, f.copies], [['n3'], ['n2']])
+})
+
+test('a copy that was used on its node is kept there, and made again elsewhere', async (t) => {
+  const f = await Fixture.start([database(HOURLY)])
+  await f.wait(0)
+  f.putOtherData('n0')
+  await f.wait(VERIFY_INTERVAL_MS + 2_000)
+  t.deepEqual([f.copies, f.trouble], [['n2'], undefined])
+  t.is(f.disks.volumes.get('n0/db')?.writes.get('other'), 1)
+})
+
+test('a copy that was unreachable during the failover is not replaced by the empty volume', async (t) => {
+  const f = await Fixture.start([database({})])
+  f.swarm.setAvailability('n0', 'pause')
+  f.swarm.updateService(f.id, () => database(HOURLY))
+  await f.wait(0)
+  f.swarm.setAvailability('n0', 'active')
+  await f.lose('n1', 'n2')
+  await f.reconnect('n2')
+  t.regex(f.notice ?? '', /and node host-n2 \(a copy of volume db\)$/)
+  t.true(f.disks.volumes.get('n2/db')?.writes.has(f.firstId))
+})
+
+test('a slow copy is reported as overdue, and is aborted when its source is lost', async (t) => {
+  const f = await Fixture.start([database({ 'skein.volumes.copy': '* * * * *' })])
+  await f.wait(0)
+  f.disks.durationMs = 3_600_000
+  await f.wait(670_000)
+  t.regex(
+    f.trouble ?? '',
+    /overdue, because it is still running; the newest is the copy of volume db on node host-n0/,
+  )
+  f.disks.durationMs = 50
+  await f.lose('n1')
+  t.deepEqual([f.nodes, f.disks.runningCopies, f.copies], [['n0'], 0, ['n2']])
+})
+
+test('labels that cannot work are refused, and those without effect cause a warning', async (t) => {
+  const problem = (spec: ServiceSpec): string => volumeLabelProblem(spec) ?? ''
+  t.regex(problem({ ...database(HOURLY), Mode: { Global: {} } }), /needs a replicated service/)
+  t.regex(problem(database(MOVE, { source: 'db-{{.Node.Hostname}}' })), /different on each node/)
+  t.regex(
+    problem(withMounts(database(MOVE), volume('db', { type: 'ext4', device: '/dev/sdb' }))),
+    /its options/,
+  )
+  const { store } = (await Fixture.start([database({})], 2)).swarm
+  t.regex(volumeLabelWarnings(store, withMounts(database(HOURLY))).join(), /no named local volume/)
+  t.regex(
+    volumeLabelWarnings(store, database(MOVE, { name: 'app' })).join(),
+    /^service db would not follow/,
+  )
+  const alone = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await alone.start(1)
+  t.regex(
+    volumeLabelWarnings(alone.store, database(HOURLY)).join(),
+    /until the swarm has a second node/,
+  )
+})

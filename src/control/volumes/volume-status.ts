@@ -1,0 +1,66 @@
+/** Says what keeps a slot's volumes from being copied or moved, and what the user can do. */
+import {
+  MOVE,
+  VOLUMES_LABEL,
+  VOLUME_COPY_LABEL,
+  copySchedule,
+} from '../../store/specs/service-labels.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import { slotKey } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { completeCopies } from './copy-records.ts'
+import { copyText, hostnameOf, moveText } from './move-text.ts'
+import { formatVolumes } from './task-volumes.ts'
+
+export interface VolumeTrouble {
+  readonly reason: string
+  readonly advice: string
+}
+
+export function moveTrouble(
+  store: StoreView,
+  { spec: { Name: name } }: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const { move, current } = record
+  if (move?.error === undefined || move.phase === 'checking') return undefined
+  const isDrained = store.get('nodes', current.nodeId)?.spec.Availability === 'drain'
+  const cancel = isDrained
+    ? `skein node update --availability active ${current.hostname}`
+    : `skein service rollback ${name}`
+  const fix =
+    occupiedAdvice(store, record, move.toNodeId) ?? 'the move continues once the cause is fixed'
+  const advice =
+    `${fix}; to cancel it: ${cancel}; to give up ${VOLUMES_LABEL}=${MOVE} and the newest data: ` +
+    `skein service update --label-rm ${VOLUMES_LABEL} ${name}`
+  return { reason: moveText(store, record), advice }
+}
+
+export function copyTrouble(
+  store: StoreView,
+  { spec }: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const { copyError, current, occupiedNodeIds = [] } = record
+  if (copyError === undefined || copySchedule(spec.Labels) === undefined) return undefined
+  if (store.find('tasks', 'slot', slotKey(record)).length === 0) return undefined
+  const [newest] = completeCopies(record)
+  const fallback = newest
+    ? `the newest is ${copyText(store, record, newest.nodeId)}`
+    : 'there is no copy'
+  const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
+  const fix =
+    occupiedAdvice(store, record, occupiedNodeIds.at(-1)) ?? 'the copy is retried automatically'
+  const stop = `skein service update --label-rm ${VOLUME_COPY_LABEL} ${spec.Name}`
+  return {
+    reason: `cannot copy ${subject}: ${copyError}; ${fallback}`,
+    advice: `${fix}; to stop copying: ${stop}`,
+  }
+}
+
+function occupiedAdvice(store: StoreView, record: SlotVolumes, nodeId = ''): string | undefined {
+  if (record.occupiedNodeIds?.includes(nodeId) !== true) return undefined
+  const command = `skein volume rm ${record.current.volumes.join(' ')}`
+  return `if ${hostnameOf(store, nodeId)} does not need its data, run there: ${command}`
+}
