@@ -252,6 +252,16 @@ export class SwarmApi {
     return (response as { readonly Warnings?: readonly string[] } | undefined)?.Warnings ?? []
   }
 
+  /** Like an update, except that other content becomes a new version. No service is updated. */
+  deploySecretOrConfig(
+    table: 'secrets' | 'configs',
+    { ID: id, Version: version }: SecretOrConfigJson,
+    body: SecretOrConfigBody,
+  ): Promise<{ readonly ID: string; readonly Warnings?: readonly string[] }> {
+    const query = { version: String(version.Index), rotate: '1' }
+    return castResponse(this.client.call('POST', `/${table}/${id}/update`, { query, body }))
+  }
+
   rotateSecretOrConfig(
     table: 'secrets' | 'configs',
     name: string,

@@ -15,12 +15,16 @@ interface SubstitutionOptions {
   readonly variables: Variables
   /** Called for a variable that is unset and has no default. */
   readonly onMissing: (name: string) => void
+  /** If given, it is called for an unset `${NAME:?reason}`, which is otherwise an error. */
+  readonly onRequired?: (name: string, reason: string) => void
+  /** Called for each variable that is evaluated, with the text that replaces it if it is unset. */
+  readonly onUse?: (name: string, fallback: string | undefined) => void
   /** Called for a form such as `$NAME-x`, in which `docker stack` sees an operator. */
   readonly onAmbiguous?: (name: string, operator: string) => void
 }
 
 /** Options for interpolating a whole tree. */
-interface InterpolationOptions extends Omit<SubstitutionOptions, 'onAmbiguous'> {
+export interface InterpolationOptions extends Omit<SubstitutionOptions, 'onAmbiguous'> {
   readonly file: string
   readonly onNotice: (message: string) => void
 }
@@ -149,13 +153,19 @@ function applyOperator(
 ): string {
   const value = options.variables[name]
   const isSet = operator.startsWith(':') ? (value ?? '') !== '' : value !== undefined
-  switch (operator.replace(':', '')) {
+  const symbol = operator.replace(':', '')
+  if (symbol !== '') options.onUse?.(name, { '-': operand, '+': '' }[symbol])
+  switch (symbol) {
     case '-':
       return isSet ? (value ?? '') : substitute(operand, options)
     case '+':
       return isSet ? substitute(operand, options) : ''
     case '?': {
       if (isSet) return value ?? ''
+      if (options.onRequired !== undefined) {
+        options.onRequired(name, operand)
+        return ''
+      }
       const reason = operand === '' ? '' : `: ${substitute(operand, options)}`
       throw new VariableError(`required variable ${name} is missing a value${reason}`)
     }
@@ -164,7 +174,8 @@ function applyOperator(
   }
 }
 
-function lookUp(name: string, { variables, onMissing }: SubstitutionOptions): string {
+function lookUp(name: string, { variables, onMissing, onUse }: SubstitutionOptions): string {
+  onUse?.(name, undefined)
   const value = variables[name]
   if (value === undefined) onMissing(name)
   return value ?? ''

@@ -21,7 +21,7 @@ import { PathError } from './errors.ts'
 import type { Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
 import { errorAtPath, readStackSource } from './stack-source.ts'
-import type { StackSource } from './stack-source.ts'
+import type { Expansion, StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
 /** A stack after all of its files have been merged. */
@@ -33,6 +33,8 @@ export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {
 /** A stack, with notices for the user and helpers for reporting errors. */
 export interface LoadedStack {
   readonly stack: Stack
+  /** The files' top-level `name`, which `stack deploy` does not use. */
+  readonly projectName?: string | undefined
   /** The directory of the first file, against which build contexts are resolved. */
   readonly directory: string
   /** The CLI's environment, plus the variables from `.env`. */
@@ -55,6 +57,7 @@ interface LoadOptions {
   readonly environment: Variables
   /** Whether to leave variables unexpanded. */
   readonly skipInterpolation?: boolean
+  readonly expand?: Expansion
 }
 
 /** The version that Docker's tools print for files that do not specify one. */
@@ -70,10 +73,10 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
   const directory = first === '-' ? access.workingDirectory() : dirname(resolve(first))
   const loader = new Loader(options)
   const variables = loader.loadVariables(directory, options.environment)
-  const load = (): Stack => {
+  const load = (): Pick<LoadedStack, 'stack' | 'projectName'> => {
     const {
       include: _include,
-      name: _name,
+      name: projectName,
       ...merged
     } = loader.load(files, {
       directory,
@@ -81,11 +84,13 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
     })
     const stack = { ...EMPTY_STACK, ...merged, extensions: loader.extensions }
     const services = loader.enabledServices(stack.services, variables)
-    return { ...stack, services: loader.withEnvironments(services, { directory, variables }) }
+    const complete = loader.withEnvironments(services, { directory, variables })
+    return { stack: { ...stack, services: complete }, projectName }
   }
-  const stack = loader.withLocation(load)
+  const { stack, projectName } = loader.withLocation(load)
   return {
     stack,
+    projectName,
     directory,
     variables,
     access,
@@ -145,9 +150,9 @@ class Loader {
   }
 
   load(files: readonly string[], scope: FileScope): StackFile {
-    const { access, skipInterpolation = false, onSource } = this.#options
+    const { access, skipInterpolation = false, onSource, expand } = this.#options
     const variables = skipInterpolation ? undefined : scope.variables
-    const reading = { access, variables, onNotice: this.#notice }
+    const reading = { access, variables, onNotice: this.#notice, expand }
     let merged: StackFile = {}
     for (const path of files) {
       const source = readStackSource(path, reading)

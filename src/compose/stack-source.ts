@@ -6,7 +6,7 @@ import { describeIssue } from './fields.ts'
 import { withOctalModes } from './file-modes.ts'
 import { FORBIDDEN } from './ignored.ts'
 import { interpolate } from './interpolate.ts'
-import type { Variables } from './interpolate.ts'
+import type { InterpolationOptions, Variables } from './interpolate.ts'
 import { formatPath, sourceError } from './errors.ts'
 import type { Path } from './errors.ts'
 import { stackFile } from './schema.ts'
@@ -25,12 +25,16 @@ interface ReadOptions {
   /** If undefined, variables are left unexpanded. */
   readonly variables: Variables | undefined
   readonly onNotice: (message: string) => void
+  readonly expand: Expansion | undefined
 }
+
+/** Takes the place of interpolation, for a caller that does not have every variable. */
+export type Expansion = (tree: Tree, options: InterpolationOptions) => Tree
 
 /** @throws INVALID_ARGUMENT with file and line */
 export function readStackSource(
   path: string,
-  { access, variables, onNotice }: ReadOptions,
+  { access, variables, onNotice, expand = interpolate }: ReadOptions,
   /** If given, the rest of the file is left out. */
   onlyService?: string,
 ): StackSource {
@@ -47,9 +51,7 @@ export function readStackSource(
     onNotice(`The variable ${name} is not set. Defaulting to an empty string.`)
   const selected = onlyService === undefined ? parsed.tree : selectService(parsed.tree, onlyService)
   const expanded =
-    variables === undefined
-      ? selected
-      : interpolate(selected, { file, variables, onMissing, onNotice })
+    variables === undefined ? selected : expand(selected, { file, variables, onMissing, onNotice })
   const onMode = (line: number, message: string): void => onNotice(`${file}:${line}: ${message}`)
   const tree = withOctalModes(expanded, onMode) as Source['tree']
   const source = { ...parsed, tree, cleared: [...parsed.cleared, ...findNullCommands(tree)] }

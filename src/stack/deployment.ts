@@ -18,14 +18,11 @@ import type { ServiceJson } from '../client/swarm-json.ts'
 import type { DeployContext, ImageBuilds } from './deploy-context.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
 import { StackPlan } from './plan.ts'
-import type { ServiceStep, Step } from './plan.ts'
+import type { PlanOptions, ServiceStep, Step } from './plan.ts'
 import { conflictsWith, portName, portsOf, withoutPorts } from './port-moves.ts'
 import { rejectionError, validatePlan } from './validation.ts'
 
-export interface DeployOptions {
-  readonly name: string
-  /** Whether to remove services that are no longer in the files. */
-  readonly prune: boolean
+export interface DeployOptions extends PlanOptions {
   /**
    * When to resolve an image tag again. With `changed`, it is resolved only if the stack files name
    * a different image.
@@ -39,6 +36,8 @@ export interface DeployOptions {
   readonly isDryRun: boolean
   /** The images to build first. They are deployed whatever `resolveImage` says. */
   readonly builds?: ImageBuilds | undefined
+  /** Pins a service's image in place of the daemon, whatever `resolveImage` says. */
+  readonly pin?: (spec: ServiceSpec) => ServiceSpec
 }
 
 /** Maximum number of attempts at an update that conflicts with a concurrent change. */
@@ -101,7 +100,7 @@ export class Deployment {
     await validatePlan(this.#context.client, this.#loaded, plan, ({ spec, current }) => {
       const { Image: image } = spec.TaskTemplate.ContainerSpec
       return {
-        spec: current === undefined ? spec : this.#updatedSpec(spec, current.Spec),
+        spec: current === undefined ? this.#pinned(spec) : this.#updatedSpec(spec, current.Spec),
         Query: { ...this.#pinQuery(spec), skipUnchangedJob: '1' },
         RegistryAuth: this.#authHeader(spec)['X-Registry-Auth'],
         awaitsBuild: !isBuilt && this.#options.builds?.includes(image) === true,
@@ -148,6 +147,12 @@ export class Deployment {
       this.#context.print(`Creating ${kind.slice(0, -1)} ${spec.Name}`)
       return (await this.#api.createSecretOrConfig(kind, spec)).ID
     }
+    if (this.#options.rotatesFiles === true) {
+      const { ID: id, Warnings = [] } = await this.#api.deploySecretOrConfig(kind, current, spec)
+      if (id !== current.ID) this.#context.print(`Updating ${kind.slice(0, -1)} ${spec.Name}`)
+      for (const warning of Warnings) this.#warn(warning)
+      return id
+    }
     // A secret cannot be read back, so it is always sent and the daemon compares its content.
     const { Labels, Data } = current.Spec
     if (!isDeepStrictEqual(spec, { ...spec, Labels, Data })) {
@@ -191,7 +196,7 @@ export class Deployment {
     const [headers, query] = [this.#authHeader(spec), this.#pinQuery(spec)]
     if (current === undefined) {
       this.#context.print(`Creating service ${spec.Name}`)
-      const created = await this.#api.createService(spec, headers, query)
+      const created = await this.#api.createService(this.#pinned(spec), headers, query)
       for (const warning of created.Warnings ?? []) this.#warn(warning)
       return created.ID
     }
@@ -226,7 +231,11 @@ export class Deployment {
   }
 
   #updatedSpec(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
-    return withCurrentScale(this.#withPreservedFields(spec, current), current)
+    return this.#pinned(withCurrentScale(this.#withPreservedFields(spec, current), current))
+  }
+
+  #pinned(spec: ServiceSpec): ServiceSpec {
+    return this.#options.pin?.(spec) ?? spec
   }
 
   /**

@@ -51,6 +51,14 @@ export type Step = { readonly path: Path } & (
 
 export type ServiceStep = Extract<Step, { readonly type: 'service' }>
 
+export interface PlanOptions {
+  readonly name: string
+  /** Whether to remove services that are no longer in the files. */
+  readonly prune: boolean
+  /** See {@link StackPlan.rotatesFiles}. */
+  readonly rotatesFiles?: boolean
+}
+
 /** Networks that every node has. */
 const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none'])
 
@@ -67,24 +75,28 @@ export class StackPlan {
     secrets: new Set<string>(),
     configs: new Set<string>(),
   }
+  /** Whether a secret or config with other content gets a new version, instead of being refused. */
+  readonly rotatesFiles: boolean
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
   /** The stack's name. */
   readonly #name: string
 
-  private constructor(api: SwarmApi, loaded: LoadedStack, name: string) {
+  private constructor(api: SwarmApi, loaded: LoadedStack, options: PlanOptions) {
     this.#api = api
     this.#loaded = loaded
-    this.#name = name
+    this.#name = options.name
+    this.rotatesFiles = options.rotatesFiles ?? false
   }
 
   /** @throws ApiError */
   static async create(
     api: SwarmApi,
     loaded: LoadedStack,
-    { name, prune }: { readonly name: string; readonly prune: boolean },
+    options: PlanOptions,
   ): Promise<StackPlan> {
-    const plan = new StackPlan(api, loaded, name)
+    const { name, prune } = options
+    const plan = new StackPlan(api, loaded, options)
     const { services, networks } = await fetchStackObjects(api, name)
     if (prune) plan.#planRemovals(services)
     await plan.#planNetworks(networks)

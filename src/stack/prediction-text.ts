@@ -36,13 +36,17 @@ export interface ChangeSection {
 export type TaskLine = readonly [label: Action | 'warning', text: string]
 
 export function predictionText(prediction: PredictionJson): string {
-  const lines = changeSections(prediction).flatMap(({ action, kind, name, fields, tasks }) => [
+  const lines = changeLines(prediction)
+  if (lines.length > 0) lines.push('')
+  return [...lines, ...summaryLines(prediction)].map((text) => `${printableLine(text)}\n`).join('')
+}
+
+export function changeLines(prediction: PredictionJson): string[] {
+  return changeSections(prediction).flatMap(({ action, kind, name, fields, tasks }) => [
     action === undefined ? `Service ${name}` : `${HEADINGS[action]} ${kind} ${name}`,
     ...fields.map((field) => `  ${field}`),
     ...tasks.map(([label, text]) => `  ${label.padEnd(9)}${text}`),
   ])
-  if (lines.length > 0) lines.push('')
-  return [...lines, ...summaryLines(prediction)].map((text) => `${printableLine(text)}\n`).join('')
 }
 
 export function changeSections({

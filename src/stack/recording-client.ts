@@ -1,15 +1,12 @@
 /** A client that reads from the daemon, but records its writes instead of sending them. */
 import type { DryRunJson } from '../api/dry-run/dry-run.ts'
 import type { PredictionJson } from '../api/dry-run/prediction-json.ts'
-import type { Step } from '../api/dry-run/steps.ts'
+import type { DryRunProblem, Step } from '../api/dry-run/steps.ts'
 import { indentedMessage } from '../base/printable.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { ApiClient, ApiError } from '../client/connection.ts'
 import type { CallOptions } from '../client/connection.ts'
 import { CommandError } from '../base/command-error.ts'
-
-/** Routes that use POST but change nothing. */
-const DRY_RUN_PATHS: ReadonlySet<string> = new Set(['/skein/validate', '/skein/dry-run'])
 
 export class RecordingClient extends ApiClient {
   readonly steps: Step[] = []
@@ -21,7 +18,7 @@ export class RecordingClient extends ApiClient {
   /** A recorded request resolves to an empty ID, which the daemon replaces in later steps. */
   override async call(method: string, path: string, options: CallOptions = {}): Promise<unknown> {
     if (method === 'GET') return await super.call(method, path, options)
-    if (DRY_RUN_PATHS.has(path)) return await this.#ask(path, options)
+    if (path === '/skein/validate') return await this.#validate(options)
     const { query = {}, body: Body, headers = {} } = options
     const Query = Object.fromEntries(
       Object.entries(query).flatMap(([name, value]) =>
@@ -49,6 +46,16 @@ export class RecordingClient extends ApiClient {
     })) as DryRunJson
     if (!('Problem' in result)) return result
     throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
+  }
+
+  /** Validates the steps as if the recorded requests had been sent. `predict` checks those. */
+  async #validate({ body }: CallOptions): Promise<unknown> {
+    const Steps = [...this.steps, ...(body as { readonly Steps: readonly Step[] }).Steps]
+    const { Problems } = (await this.#ask('/skein/validate', { body: { Steps } })) as {
+      readonly Problems: readonly DryRunProblem[]
+    }
+    const shifted = Problems.map((item) => ({ ...item, Step: item.Step - this.steps.length }))
+    return { Problems: shifted.filter(({ Step: index }) => index >= 0) }
   }
 
   async #ask(path: string, options: CallOptions): Promise<unknown> {

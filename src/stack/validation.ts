@@ -12,6 +12,9 @@ const NO_VALIDATION =
   'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
   'changes before that one stay in place.'
 
+/** The last line of a validation error. */
+export const NOTHING_DEPLOYED = 'Nothing was deployed.'
+
 /** A step that the daemon rejects. */
 export interface Rejection {
   readonly step: Step
@@ -44,7 +47,7 @@ export async function validatePlan(
   const errors = [...plan.problems, ...rejections.map((item) => rejectionError(loaded, item))]
   if (errors.length === 0) return
   const lines = new Set(errors.map(({ message }) => message))
-  throw new SwarmError('INVALID_ARGUMENT', [...lines, 'Nothing was deployed.'].join('\n'))
+  throw new SwarmError('INVALID_ARGUMENT', [...lines, NOTHING_DEPLOYED].join('\n'))
 }
 
 /** Builds an error that names the step's file and line, with advice where the daemon has none. */
@@ -122,7 +125,7 @@ function stepJson(step: Step, plan: StackPlan, requestOf: ServiceRequest): ApiSt
   return {
     Method: 'POST',
     Path: `/${isService ? 'services' : step.type}/${action}`,
-    ...(isService ? {} : { Query: { keepRotated: '1' } }),
+    ...(isService ? {} : { Query: { [plan.rotatesFiles ? 'rotate' : 'keepRotated']: '1' } }),
     Body: isService ? withoutUnusable(step.spec, plan) : step.spec,
   }
 }

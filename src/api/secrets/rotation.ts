@@ -1,5 +1,7 @@
 /** Carries out the rotation of a secret or config for a request. */
+import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
+import { identifierFrom } from '../../base/identifiers.ts'
 import {
   currentVersion,
   earlierVersions,
@@ -10,7 +12,7 @@ import {
   versionOf,
 } from '../../control/commands/file-rotation.ts'
 import type { FileName, RotationTarget } from '../../control/commands/file-rotation.ts'
-import { hasContent, nounOf } from '../../control/commands/secret-commands.ts'
+import { hasContent, nounOf, updateFile } from '../../control/commands/secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from '../../control/commands/secret-commands.ts'
 import { requiredFormat } from '../../store/features.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -61,6 +63,35 @@ export async function rotate(
     Services: usersOf(store, file).map(({ id }) => ({ ID: id, Updated: updated.has(id) })),
     ...(Warnings.length > 0 && { Warnings }),
   }
+}
+
+/**
+ * Gives an object the content and labels from a bundle, and returns the ID of that version. No
+ * service is updated, because the deployment does that together with its other changes. A secret
+ * never returns to an earlier value this way, since the site may have replaced it after a leak.
+ */
+export async function deployContent(
+  components: ApiComponents,
+  request: ApiRequest,
+  next: { table: FileTable; file: StoredFile; spec: FileSpec; content: Uint8Array },
+): Promise<{ readonly ID: string; readonly Warnings: readonly string[] }> {
+  const { table, file, spec, content } = next
+  const minimumFormat = requiredFormat('rotation')
+  const { store, change } = requireWriter(components, request, { minimumFormat })
+  const name = { table, name: file.spec.Name }
+  const isSuperseded =
+    table === 'secrets' && isSupersededContent(store, next, { content, isWarned: false })
+  const target = { id: identifierFrom(nounOf(table), request.requestId), content }
+  if (!isSuperseded) await change(() => switchVersion(store, name, target))
+  await change(() => {
+    const { id, meta, spec: current } = currentVersion(store, name)
+    if (isDeepStrictEqual(current.Labels, spec.Labels)) return []
+    return updateFile(store, { table, id }, { version: meta.version, spec, content: undefined })
+  })
+  const warning =
+    `The secret ${name.name} has been rotated since it had the given value, so that value is not ` +
+    `used. To use it: skein secret rotate ${name.name} FILE`
+  return { ID: currentVersion(store, name).id, Warnings: isSuperseded ? [warning] : [] }
 }
 
 /**

@@ -19,7 +19,7 @@ import { flag, jsonBody, parameter, versionParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { isSupersededContent, rotate, takeRotateLabel } from './rotation.ts'
+import { deployContent, isSupersededContent, rotate, takeRotateLabel } from './rotation.ts'
 import { decodeRotation, decodeSecretOrConfig } from './secret-schema.ts'
 
 const FILTERS = ['id', 'name', 'names', 'label'] as const
@@ -108,6 +108,10 @@ class SecretOrConfigHandlers {
     const version = versionParameter(request, nounOf(table))
     const { spec: sent, content } = decodeSecretOrConfig(await jsonBody(request))
     const { spec } = takeRotateLabel(table, sent)
+    if (content !== undefined && flag(request, 'rotate')) {
+      const next = { spec, content }
+      return json(await deployContent(this.#components, request, { table, file, ...next }))
+    }
     // A Skein extension for `stack deploy`.
     const isWarned = flag(request, 'keepRotated')
     const isSuperseded =

@@ -1,19 +1,6 @@
 /** Adds `--dry-run` to a command. The code behind the flag is loaded only when it is given. */
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
-import type { Command, Flag } from '../parser/command.ts'
-
-const DRY_RUN_FLAGS: readonly Flag[] = [
-  {
-    name: 'dry-run',
-    kind: 'boolean',
-    help: 'Only show what the command would do; exit with 10 if anything would change',
-  },
-  {
-    name: 'format',
-    kind: 'string',
-    help: "Format the output of --dry-run: 'json' or a Go template such as '{{.Changed}}'",
-  },
-]
+import type { Command } from '../parser/command.ts'
+import { DRY_RUN_FLAGS, rejectFormat } from './flags.ts'
 
 const MISPLACED_FLAG =
   'This is not a dry run: --dry-run comes after the image, so it is passed to the container.\n'
@@ -31,10 +18,7 @@ export function withDryRun(command: Command): Command {
         const { dryRun } = await import('./dry-run.ts')
         return await dryRun(command, context, args)
       }
-      if (args.has('format')) {
-        const message = '--format and --json can only be used with --dry-run'
-        throw new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
-      }
+      rejectFormat(args)
       if (command.flagsFirst === true && args.positionals.includes('--dry-run')) {
         context.console.writeError(MISPLACED_FLAG)
       }

@@ -4,10 +4,8 @@ import { printObject } from '../commands/inspect.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import type { Command, CommandContext } from '../parser/command.ts'
 import { predictionText } from '../../stack/prediction-text.ts'
+import { EXIT_CHANGED } from './flags.ts'
 import { RecordingClient } from '../../stack/recording-client.ts'
-
-/** The exit code of a dry run that would change something. */
-const EXIT_CHANGED = 10
 
 /** Resolves to the exit code. @throws the error with which the real command would fail */
 export async function dryRun(
