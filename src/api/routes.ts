@@ -211,6 +211,10 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./rollout/rollout-routes.ts')).rolloutRoutes,
   },
   {
+    areas: ['skein/bundles'],
+    load: async () => (await import('./bundles/bundle-routes.ts')).bundleRoutes,
+  },
+  {
     areas: ['skein/identity'],
     load: async () => (await import('./identity/identity-routes.ts')).identityRoutes,
   },

@@ -49,6 +49,10 @@ export class Uploads {
     await this.#tryFetch(digest, signal)
   }
 
+  has(digest: Digest): boolean {
+    return this.#files.has(digest)
+  }
+
   /**
    * Starts or resumes an upload. Returns the bitmap of the chunks that this node has, or undefined
    * if it has the whole executable.

@@ -76,6 +76,8 @@ const FIRST_FORMATS = {
   auditLinks: 3,
   /** Leaders scale services by their load. Older leaders would ignore the label. */
   autoscaling: 3,
+  /** The store records which bundles have been applied. */
+  bundles: 3,
   /**
    * Tasks of 32-bit images are scheduled on 64-bit nodes. Older nodes cannot run 386 images, and an
    * older leader would stop such tasks of a global service.

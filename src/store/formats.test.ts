@@ -33,6 +33,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'alerts',
     'auditLinks',
     'autoscaling',
+    'bundles',
     'compatiblePlatforms',
     'hubNames',
     'identities',

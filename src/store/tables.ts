@@ -14,6 +14,7 @@
 import type { TableDefinition } from './table-definition.ts'
 import { alerts } from './tables/alerts.ts'
 import { attachments } from './tables/attachments.ts'
+import { bundles } from './tables/bundles.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
 import { identityAuthority } from './tables/identity-authority.ts'
@@ -54,6 +55,7 @@ export const TABLES = {
   trust,
   identityAuthority,
   releaseRollouts,
+  bundles,
 }
 
 export type TableName = keyof typeof TABLES

@@ -9,6 +9,7 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { TABLES, tableNames } from '../../store/tables.ts'
 import type { StoreView } from '../../store/view.ts'
+import { bundleRoutes } from '../bundles/bundle-routes.ts'
 import { parseJson } from '../http/go-json.ts'
 import { readBody } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
@@ -25,7 +26,7 @@ import type { ScratchSwarm } from './scratch-swarm.ts'
 const BODY_BYTES_MAX = 64 * 1024 * 1024
 const STEPS_MAX = 5000
 
-const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes]
+const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes, bundleRoutes]
 
 /** The routes that a step may use. Their handlers must have no effect outside a `ScratchSwarm`. */
 const SUPPORTED_ROUTES: ReadonlySet<string> = new Set([
@@ -40,6 +41,7 @@ const SUPPORTED_ROUTES: ReadonlySet<string> = new Set([
   'POST /secrets/{id}/update',
   'POST /configs/create',
   'POST /configs/{id}/update',
+  'POST /skein/bundles',
 ])
 
 const stepSchema = z.object({

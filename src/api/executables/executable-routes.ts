@@ -16,6 +16,13 @@ const BASES_MAX = 8
 
 export function executableRoutes(components: ApiComponents): readonly Route[] {
   return [
+    // It needs write access, because it makes the node index its executables.
+    route('GET', '/skein/executables/{digest}', 'change', async (request) => {
+      const digest = parameter(request, 'digest')
+      const uploads = await components.executableUploads?.()
+      if (isDigest(digest) && uploads?.has(digest) === true) return empty(204)
+      throw new SwarmError('NOT_FOUND', `executable ${digest} is not on this node`)
+    }),
     route('POST', '/skein/executables/{digest}/index', 'change', async (request) => {
       const { digest, uploads } = await admit(components, request)
       const index = await readBody(request.body)

@@ -2,6 +2,8 @@ import type { Digest } from '../../image/oci/digest.ts'
 
 /** Receives the executables of a release. Implemented by `release/uploads.ts`. */
 export interface ExecutableUploads {
+  /** Whether this node runs or stores the executable. */
+  has(digest: Digest): boolean
   /** Fetches an earlier executable from a node that has it, so that its chunks can be reused. */
   fetchBase(digest: Digest, signal: AbortSignal): Promise<void>
   /** Returns the bitmap of the chunks that this node has, or undefined if it has the executable. */

@@ -19,6 +19,8 @@ import { FIRST_FORMAT } from '../../store/format.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
 import { readAuthority, writeAuthority } from '../../store/spiffe-authority.ts'
 import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
+import { bundleId } from '../../store/tables/bundles.ts'
+import type { BundleRecord } from '../../store/tables/bundles.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
@@ -54,6 +56,7 @@ const PER_OBJECT_ERRORS: readonly ErrorCode[] = [
 /** The other parts of a restore are numbered from 0. */
 const TRUST_PART = -1
 const IDENTITY_PART = -3
+const BUNDLES_PART = -4
 
 type RestoreResult = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
 
@@ -98,7 +101,8 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const { objects, repositories, trust, webhooks, identity, policy } = parseDefinitions(content)
+  const { objects, repositories, trust, webhooks, identity, policy, bundles } =
+    parseDefinitions(content)
   // A policy that comes from the backup does not refuse the services that ran under it.
   const admission = await serviceAdmission(components, request)
   const records = restoreRepositories(store, repositories)
@@ -109,6 +113,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }
   if (policy !== undefined) result[await restorePolicy(components, request, policy)].push('policy')
   if (trust !== undefined) await restoreTrust(requireWriter(components, request), trust, result)
+  await restoreBundles(requireWriter(components, request), bundles, result)
   if (identity !== undefined) {
     const writer = requireWriter(components, request)
     await recordOutcome(result, 'identity settings', () =>
@@ -156,6 +161,24 @@ async function restoreTrust(
     result.Notes.push(
       'trust repository: to add later signatures and revocations, run: skein trust publish',
     )
+    return 'Restored'
+  })
+}
+
+/** Without these records, a restored site would accept bundles that are older than its stacks. */
+async function restoreBundles(
+  { store, propose }: Writer,
+  saved: readonly BundleRecord[],
+  result: RestoreResult,
+): Promise<void> {
+  if (saved.length === 0) return
+  await recordOutcome(result, 'applied bundles', async () => {
+    const actions = saved
+      .map((record) => ({ ...record, id: bundleId(record.name) }))
+      .filter(({ id }) => store.get('bundles', id) === undefined)
+      .map((object) => ({ type: 'create', table: 'bundles', object }) as const)
+    if (actions.length === 0) return 'Kept'
+    await propose(actions, BUNDLES_PART)
     return 'Restored'
   })
 }

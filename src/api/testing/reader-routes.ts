@@ -15,7 +15,7 @@ export const READER_ROUTES = `
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
   /skein/trust /skein/trust/resolve /skein/trust/verify
-  /skein/rollout
+  /skein/rollout /skein/bundles
   /plugins /plugins/{name*}/json
   /skein/alerts /skein/policy /skein/policy/check /skein/audit/stream /skein/ui/caller
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain

@@ -24,6 +24,7 @@ import { CONTENT } from '../../store/tables/secrets.ts'
 import type { FileRotation } from '../../store/tables/file-rotation.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
+import type { BundleRecord } from '../../store/tables/bundles.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -80,6 +81,7 @@ interface Definitions {
   /** The SPIFFE authority's keys are not saved, so a restore cannot revive revoked ones. */
   readonly identity: IdentitySettings | undefined
   readonly policy: PolicySpec | undefined
+  readonly bundles: readonly BundleRecord[]
 }
 
 /**
@@ -107,8 +109,11 @@ export function saveDefinitions(store: StoreView): Uint8Array {
   const trust = store.get('trust', TRUST_REPOSITORY_ID)?.files ?? null
   const identity = readAuthority(store)?.spec ?? null
   const policy = store.get('policies', POLICY_ID)?.spec ?? null
+  const bundles = store
+    .list('bundles')
+    .map(({ name, version, digest, images }) => ({ name, version, digest, images }))
   const version = policy === null ? VERSION : POLICY_VERSION
-  return pack({ version, objects, repositories, trust, webhooks, identity, policy })
+  return pack({ version, objects, repositories, trust, webhooks, identity, policy, bundles })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -143,6 +148,7 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
       webhooks,
       identity,
       policy: (value['policy'] ?? undefined) as PolicySpec | undefined,
+      bundles: (value['bundles'] ?? []) as readonly BundleRecord[],
     }
   }
   throw new SwarmError(

@@ -10,7 +10,7 @@ import type { Verdict } from '../../trust/verdict.ts'
 import type { Violation } from '../workload.ts'
 
 export interface SignatureSources {
-  readonly store: Pick<StoreView, 'get'>
+  readonly store: Pick<StoreView, 'get' | 'list'>
   readonly images: Images
 }
 

@@ -25,7 +25,7 @@ export interface VerifyOptions {
 
 /** The reasons do not repeat the image's name, so that they can follow `image web:1: `. */
 export function verifyImage(
-  store: Pick<StoreView, 'get'>,
+  store: Pick<StoreView, 'get' | 'list'>,
   image: ImageToVerify,
   options: VerifyOptions,
 ): Verdict {
@@ -43,9 +43,12 @@ export function verifyImage(
   const reason =
     revocationReason(repository.catalogue, image.digest) ??
     (options.nowMs === undefined ? undefined : expiryProblem(repository, options.nowMs))
-  return reason === undefined
-    ? findSignature(repository, image, options)
-    : { kind: 'refused', reason }
+  if (reason !== undefined) return { kind: 'refused', reason }
+  // A site can learn that a tag has moved before it receives the bundle with the new image.
+  const isBundled = store.list('bundles').some(({ images }) => images.includes(image.digest))
+  return findSignature(repository, image, {
+    acceptsSuperseded: options.acceptsSuperseded || isBundled,
+  })
 }
 
 /**
