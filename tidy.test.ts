@@ -95,7 +95,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   compose: ['base', 'formats', 'store/specs'],
   client: ['base', 'store/specs', 'api'],
   stack: ['base', 'formats', 'store/specs', 'api', 'compose', 'client'],
-  bundle: ['base', 'formats', 'image', 'client'],
+  bundle: ['base', 'formats', 'store', 'image', 'trust', 'compose', 'client'],
   builder: [
     'base',
     'formats/wasm-platform.ts',
@@ -165,6 +165,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
   cli: [
     'runtime/classes/runtime-definition.ts',
+    'image/oci/platform.ts',
     'image/oci/reference.ts',
     'store/tables/trust.ts',
     'trust/tuf',
@@ -179,6 +180,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'client',
     'stack',
     'release/installation/launcher.ts',
+    'bundle',
     'dashboard',
     'daemon',
   ],

@@ -19,6 +19,7 @@ const LOADED_ON_DEMAND = [
   'src/api/admission/',
   'src/api/alerts/',
   'src/api/build/',
+  'src/api/bundles/',
   'src/api/changes/',
   'src/api/containers/exec.ts',
   'src/api/containers/schemas/',

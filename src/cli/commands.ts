@@ -2,6 +2,7 @@
 import { findEntry } from './parser/entry.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import { alert } from './groups/alert-commands.ts'
+import { bundle } from './groups/bundle-commands.ts'
 import { identity } from './groups/identity-commands.ts'
 import {
   builder,
@@ -20,6 +21,7 @@ import { trust } from './groups/trust-commands.ts'
 export const GROUPS: Readonly<Record<string, Group>> = {
   alert,
   builder,
+  bundle,
   config: secretOrConfigGroup('config'),
   context,
   identity,

@@ -106,7 +106,7 @@ function cellText(row: Row, field: Column[1]): string {
 }
 
 /** Aligns cells in columns. `decorate` may add zero-width text, such as colour codes. */
-function alignColumns(
+export function alignColumns(
   lines: readonly (readonly string[])[],
   decorate: (cell: string, column: number) => string = (cell) => cell,
 ): string {

@@ -25,6 +25,14 @@ export class Arguments {
     return new Arguments(new Map([...this.#values, [name, ['true']]]), this.positionals)
   }
 
+  /** Returns a copy in which a flag was not given. */
+  without(name: string): Arguments {
+    return new Arguments(
+      new Map([...this.#values].filter(([key]) => key !== name)),
+      this.positionals,
+    )
+  }
+
   /** The last value of a flag. */
   text(name: string): string | undefined {
     return this.#values.get(name)?.at(-1)

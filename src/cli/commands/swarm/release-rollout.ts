@@ -14,6 +14,8 @@ export interface RolloutRelease {
     readonly digest: string
     /** May be omitted if the manager already has the executable. */
     readonly source?: ExecutableSource['source']
+    /** The earlier executables that have the chunks which `source` lacks. */
+    readonly bases?: readonly string[]
   }[]
 }
 
@@ -53,9 +55,9 @@ export async function startRollout(
 ): Promise<void> {
   if (!plan.Changes && !plan.Exists) return
   const { Version: version } = plan.Rollout
-  for (const { architecture, digest, source } of release?.files ?? []) {
+  for (const { architecture, digest, source, bases = [] } of release?.files ?? []) {
     if (source === undefined || !plan.Uploads.includes(architecture)) continue
-    await upload(context, { version, architecture, digest, source })
+    await upload(context, { version, architecture, digest, source, bases })
   }
   await context.client.call('POST', '/skein/rollout', { body: requestBody(release, options) })
 }

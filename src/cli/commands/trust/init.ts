@@ -118,7 +118,7 @@ async function adoptRoot(context: CommandContext, args: Arguments, path: string)
   context.console.write(`The swarm uses this root, which is now in ${publisher.directory.path}.\n`)
 }
 
-async function readRoot(path: string): Promise<string> {
+export async function readRoot(path: string): Promise<string> {
   const text = await readText(path)
   try {
     verifyRoots([text])

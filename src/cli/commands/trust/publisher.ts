@@ -55,7 +55,13 @@ export interface Publication {
   readonly change?: (catalogue: Catalogue, serial: number) => Catalogue
   /** Whether the change adds signatures. */
   readonly isGrowing?: boolean
+  /** Whether to sign the local copy without a swarm. */
+  readonly isOffline?: boolean
+  /** Extends the expiry of this one version, if the repository's lifetime is shorter. */
+  readonly minimumLifetimeSeconds?: number
 }
+
+type Signed = Pick<Repository, 'files' | 'version' | 'catalogue'>
 
 export async function fetchFiles({ client }: CommandContext): Promise<RepositoryFiles | undefined> {
   const { Repository: json } = (await client.get('/skein/trust')) as TrustJson
@@ -102,6 +108,11 @@ export class Publisher {
 
   /** Returns the published catalogue. */
   async publish(publication: Publication): Promise<Catalogue> {
+    return (await this.sign(publication)).catalogue
+  }
+
+  /** Like `publish`, but also returns the signed files. */
+  async sign(publication: Publication): Promise<Signed> {
     for (let attempt = 1; ; attempt += 1) {
       try {
         return await this.#attempt(publication)
@@ -154,9 +165,9 @@ export class Publisher {
     )
   }
 
-  async #attempt(publication: Publication): Promise<Catalogue> {
+  async #attempt(publication: Publication): Promise<Signed> {
     const context = this.#context
-    const remote = publication.isFirst === true ? undefined : await fetchRepository(context)
+    const remote = await this.#fetchBase(publication)
     const local = publication.local ?? (await this.localCopy())
     const [remoteRoots, remoteVersion] = remote ? [remote.files.roots, remote.version] : [[], 0]
     const known = extendRoots(local.roots, remoteRoots)
@@ -168,20 +179,36 @@ export class Publisher {
     const lifetimeSeconds = this.#lifetimeSeconds ?? changed.lifetimeSeconds
     const catalogue = { ...changed, lifetimeSeconds }
 
-    const key = publication.key ?? (await this.keys.signingKey(describeRoot(root).signers))
-    const nowMs = context.now()
-    const files = { roots, ...signCatalogue(catalogue, { version, nowMs, key }) }
-    if (publication.isGrowing === true && repositoryBytes(files) > SIGNATURE_BYTES_MAX) {
-      throw new CommandError('the trust repository is full; remove old tags with skein trust rm')
-    }
+    const { files, expiry } = await this.#signFiles({ roots, version, catalogue }, publication)
+    const isOnline = publication.isOffline !== true
     const body = { ...repositoryJson(files), BaseVersion: remoteVersion }
-    await context.client.call('POST', '/skein/trust', { body })
+    if (isOnline) await context.client.call('POST', '/skein/trust', { body })
     await this.directory.save({ roots: known, version, catalogue })
 
     if (remote !== undefined) this.#reportMerge(local.catalogue, remote.catalogue, merged)
-    const expiry = timeText(nowMs + lifetimeSeconds * 1000).slice(0, 10)
-    context.console.writeError(`Published version ${version}, which is valid until ${expiry}.\n`)
-    return catalogue
+    const report = `Published version ${version}, which is valid until ${expiry}.\n`
+    if (isOnline) context.console.writeError(report)
+    return { files, version, catalogue }
+  }
+
+  async #fetchBase({ isFirst, isOffline }: Publication): Promise<Repository | undefined> {
+    return isFirst === true || isOffline === true ? undefined : await fetchRepository(this.#context)
+  }
+
+  async #signFiles(
+    { roots, version, catalogue }: LocalCopy,
+    { key: given, isGrowing, minimumLifetimeSeconds = 0 }: Publication,
+  ): Promise<{ readonly files: RepositoryFiles; readonly expiry: string }> {
+    const key = given ?? (await this.keys.signingKey(describeRoot(verifyRoots(roots)).signers))
+    const lifetimeMs = Math.max(minimumLifetimeSeconds, catalogue.lifetimeSeconds) * 1000
+    const expiresMs = this.#context.now() + lifetimeMs
+    // The catalogue's own lifetime counts from this moment.
+    const nowMs = expiresMs - catalogue.lifetimeSeconds * 1000
+    const files = { roots, ...signCatalogue(catalogue, { version, nowMs, key }) }
+    if (isGrowing === true && repositoryBytes(files) > SIGNATURE_BYTES_MAX) {
+      throw new CommandError('the trust repository is full; remove old tags with skein trust rm')
+    }
+    return { files, expiry: timeText(expiresMs).slice(0, 10) }
   }
 
   #reportMerge(local: Catalogue, remote: Catalogue, merged: Catalogue): void {

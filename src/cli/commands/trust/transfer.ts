@@ -58,22 +58,27 @@ export const importRepository: Command = {
   async run(context, args) {
     const [directory = ''] = args.positionals
     const current = await fetchFiles(context)
-    const read = (name: string): Promise<string> => readText(join(directory, name))
-    const timestamp = await read('timestamp.json')
-    const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
-    const exported = await Promise.all(names.toSorted(byName).map(read))
-    const snapshot = await read('snapshot.json')
-    const targets = await read('targets.json')
-    const next = verifyRepository({ roots: exported, timestamp, snapshot, targets })
+    const next = await readExport(directory)
     // The two chains may start at different versions, and the swarm keeps its own start.
-    const roots = extendRoots(current?.roots ?? [], exported)
+    const roots = extendRoots(current?.roots ?? [], next.files.roots)
     if (current !== undefined && !args.flag('force'))
       assertNoOrphans(verifyRepository(current), next)
-    const body = repositoryJson({ roots, timestamp, snapshot, targets })
+    const body = repositoryJson({ ...next.files, roots })
     await context.client.call('POST', '/skein/trust', { body })
     context.console.write(`The swarm has version ${next.version}.\n`)
     return 0
   },
+}
+
+/** Returns an exported repository, verified against its own root. */
+export async function readExport(directory: string): Promise<Repository> {
+  const read = (name: string): Promise<string> => readText(join(directory, name))
+  const timestamp = await read('timestamp.json')
+  const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
+  const roots = await Promise.all(names.toSorted(byName).map(read))
+  const snapshot = await read('snapshot.json')
+  const targets = await read('targets.json')
+  return verifyRepository({ roots, timestamp, snapshot, targets })
 }
 
 /** The manager lets a new root discard a removed key's changes, so the user has to confirm that. */

@@ -61,12 +61,17 @@ export class TrustDirectory {
     }
   }
 
-  /** Adds `copy` to what is on disk, which another command may have changed. */
-  async save(copy: LocalCopy): Promise<void> {
+  /** Returns `copy` together with what is on disk, which another command may have changed. */
+  async mergedWith(copy: LocalCopy): Promise<LocalCopy> {
     const saved = (await this.read()) ?? copy
     const roots = extendRoots(saved.roots, copy.roots)
     const version = Math.max(saved.version, copy.version)
-    const catalogue = catalogueJson(mergeCatalogues(copy.catalogue, saved.catalogue))
+    return { roots, version, catalogue: mergeCatalogues(copy.catalogue, saved.catalogue) }
+  }
+
+  async save(copy: LocalCopy): Promise<void> {
+    const { roots, version, catalogue: merged } = await this.mergedWith(copy)
+    const catalogue = catalogueJson(merged)
     await writePrivateFile(this.#copyFile, JSON.stringify({ roots, version, catalogue }))
     await writePrivateFile(this.rootFile, roots.at(-1) ?? '')
   }

@@ -1,0 +1,38 @@
+/** Delivers releases of Skein in bundles, to a node that runs a real executable. */
+import { statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import { launchedProgram } from '../harness/launched-program.ts'
+import { Operator } from '../harness/rollouts.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { testBuild } from '../harness/test-builds.ts'
+
+test('a bundle upgrades the site, with only the chunks that differ from its release', async (t) => {
+  const [current, next] = [await testBuild('current'), await testBuild('relabelled')]
+  await using swarm = new TestSwarm(1, 195, [{ program: launchedProgram(current.path) }])
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  const operator = new Operator(swarm)
+  const path = (name: string): string => join(swarm.directory, name)
+  writeFileSync(
+    path('stack.yml'),
+    `services: { web: { image: "${IMAGE}", deploy: { replicas: 0 } } }`,
+  )
+  const create = `bundle create -c ${path('stack.yml')} --name shop`
+  const [first, second, third] = [path('1.skein'), path('2.skein'), path('3.skein')]
+  await operator.expect(0, 'trust init')
+  await operator.expect(0, `${create} -o ${first} --release ${current.path}`)
+  await operator.expect(0, `${create} -o ${second} --release ${next.path} --since ${first}`)
+  await operator.expect(0, `${create} -o ${third} --release ${next.path} --since ${second}`)
+  t.log(`full: ${statSync(first).size} bytes; update: ${statSync(second).size} bytes`)
+  t.true(statSync(second).size < 0.02 * statSync(first).size)
+
+  t.regex(await operator.expect(0, `bundle apply ${first}`), /Skipping the bundle's release/)
+  t.regex(await operator.expect(1, `bundle apply ${third}`), /builds on the release in bundle shop/)
+  await operator.expect(0, `bundle apply ${second} --skip-release`)
+  t.deepEqual(await operator.versions(), { n1: current.version })
+  t.log(await operator.expect(0, `bundle apply ${second}`))
+  t.deepEqual(await operator.versions(), { n1: next.version })
+  t.regex(await operator.expect(0, `bundle apply ${second}`), /Skipping.*No changes/s)
+})

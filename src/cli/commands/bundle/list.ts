@@ -1,0 +1,28 @@
+/** `skein bundle ls` */
+import type { AppliedBundleJson } from '../../../api/bundles/bundle-routes.ts'
+import { agoText } from '../../output/human.ts'
+import { printRows } from '../../output/table.ts'
+import { FORMAT_FLAG } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+
+export const list: Command = {
+  usage: '[OPTIONS]',
+  short: 'List the bundle that was last applied under each name',
+  minimum: 0,
+  maximum: 0,
+  flags: [FORMAT_FLAG],
+  async run(context, args) {
+    const applied = (await context.client.get('/skein/bundles')) as readonly AppliedBundleJson[]
+    const rows = applied.map(({ Name, Version, Digest, AppliedAt }) => {
+      return { Name, Version: String(Version), Applied: agoText(AppliedAt, context.now()), Digest }
+    })
+    const columns = [
+      ['NAME', 'Name'],
+      ['VERSION', 'Version'],
+      ['APPLIED', 'Applied'],
+      ['DIGEST', 'Digest'],
+    ] as const
+    await printRows(context, rows, { args, identifier: 'Name', columns })
+    return 0
+  },
+}
