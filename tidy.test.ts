@@ -164,6 +164,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'dashboard',
   ],
   cli: [
+    'control/volumes/task-volumes.ts',
     'runtime/classes/runtime-definition.ts',
     'image/oci/platform.ts',
     'image/oci/reference.ts',

@@ -4,7 +4,8 @@
  * runs there in a shell. The only edit is the join token, which the reader pastes in place of TOKEN.
  *
  * The commands in `SUBSTITUTES` would change the test machine, or need systemd or sshd, so they are
- * replaced. `cluster-tests/install/` builds the real package, installs it and boots it with systemd.
+ * replaced. `cluster-tests/install/` builds the real package, installs it and boots it with systemd,
+ * and `cluster-tests/fleet/` runs the commands of `skein machine`.
  */
 import { copyFileSync, globSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
@@ -30,6 +31,12 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   [/^DOMAIN=\S+ ACME_EMAIL=/, 'skip'],
   // The namespaces have no firewall.
   [/^(?:for i in sk\+ sv\+; do )?ufw /, 'skip'],
+  // `skein machine` needs sshd and systemd, so the manual steps form the same swarm instead.
+  [/^(?:npm run executable$|sudo install build\/skein-|skein machine add )/, 'skip'],
+  [
+    /^skein machine init --context (\w+) (\S+)$/,
+    (cluster, _machine, [, name = '', host = '']) => cluster.formByHand(name, host),
+  ],
   // An empty file takes the place of the package.
   [/^npm run executable -- --debian$/, (cluster, machine) => cluster.buildPackage(machine)],
   // Instead of scp, copy the files locally into the working directory of the node with that
@@ -93,6 +100,12 @@ export class GuideCluster extends TestSwarm {
       if (step.type === 'file') writeFileSync(join(this.home('node1'), step.name), step.content)
       else await this.#perform(step.machine, step.line)
     }
+  }
+
+  async formByHand(context: string, host: string): Promise<void> {
+    await this.follow('install-by-hand.md')
+    await this.#perform(WORKSTATION, `skein context create ${context} --host ssh://${host}`)
+    await this.#perform(WORKSTATION, `skein context use ${context}`)
   }
 
   /** The output of each command so far that contains `text`. */

@@ -4,6 +4,7 @@ import type { Entry, Group } from './parser/entry.ts'
 import { alert } from './groups/alert-commands.ts'
 import { bundle } from './groups/bundle-commands.ts'
 import { identity } from './groups/identity-commands.ts'
+import { machine } from './groups/machine-commands.ts'
 import {
   builder,
   context,
@@ -26,6 +27,7 @@ export const GROUPS: Readonly<Record<string, Group>> = {
   context,
   identity,
   image,
+  machine,
   network,
   node,
   policy,

@@ -87,6 +87,9 @@ const INTERACTIVE = new Set(['swarm restore', 'swarm unlock', 'system dial-stdio
 /** Commands that report the selection instead of connecting. */
 const REPORTING = new Set(['context inspect', 'context ls', 'context show'])
 
+/** Commands that log in to the host that they are given, and refuse a selection. */
+const OVER_SSH = new Set(['machine init'])
+
 const ENTRIES: readonly (readonly [string, Entry])[] = [
   ...Object.entries(COMMANDS),
   ...Object.entries(GROUPS).flatMap(([group, { entries }]) =>
@@ -102,7 +105,7 @@ test.serial('every command uses the selected daemon, or says that it is local', 
   ] as const
   const ignoring: string[] = []
   for (const [name, entry] of ENTRIES) {
-    if (INTERACTIVE.has(name) || REPORTING.has(name)) continue
+    if (INTERACTIVE.has(name) || REPORTING.has(name) || OVER_SSH.has(name)) continue
     const args = ARGUMENTS[name] ?? 'x '.repeat((await entry.load()).minimum)
     const isLocal = (await type(`help ${name}`)).output.includes('acts on this machine')
     for (const [flags, variables] of selections) {

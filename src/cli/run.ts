@@ -16,6 +16,7 @@ import { defaultSocketPath } from './default-paths.ts'
 import { commandHelp, commandList, groupHelp, optionsText, usageLine } from './parser/help.ts'
 import { suggestContext } from './client/contexts.ts'
 import { hostFlag, resolveHost } from './client/hosts.ts'
+import type { SshTunnel } from './client/ssh-connection.ts'
 import { isDestructive, isDestructiveVerb } from './parser/destructive-commands.ts'
 import { suggestionText } from '../base/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
@@ -176,7 +177,7 @@ async function connectAndRun(
   using tunnel = await openTunnel(host, command)
   const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
   try {
-    return await command.run({ ...context, client }, args)
+    return await command.run({ ...context, client, login: tunnel?.login }, args)
   } catch (error) {
     throw await withSuggestion(error, context, client)
   }
@@ -186,7 +187,7 @@ async function connectAndRun(
 async function openTunnel(
   host: string,
   { isLongLived = false }: Command,
-): Promise<(Disposable & { socketPath: string }) | undefined> {
+): Promise<SshTunnel | undefined> {
   if (!host.startsWith('ssh:')) return undefined
   return await (await import('./client/ssh-connection.ts')).openSshTunnel(host, { isLongLived })
 }

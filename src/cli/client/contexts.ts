@@ -60,12 +60,15 @@ export function readContexts(environment: Environment): Contexts {
   }
 }
 
-/** Replaces the file atomically, so that readers never see a partial write. */
 export function writeContexts(environment: Environment, contexts: Contexts): void {
-  const path = contextsPath(environment)
+  writeConfigFile(contextsPath(environment), contexts)
+}
+
+/** Replaces a JSON file atomically, so that readers never see a partial write. */
+export function writeConfigFile(path: string, content: object): void {
   mkdirSync(dirname(path), { recursive: true })
   const temporary = `${path}.${process.pid}`
-  writeFileSync(temporary, `${JSON.stringify(contexts, null, 2)}\n`)
+  writeFileSync(temporary, `${JSON.stringify(content, null, 2)}\n`)
   renameSync(temporary, path)
 }
 

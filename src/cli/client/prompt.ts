@@ -21,7 +21,7 @@ export async function readKey(context: CommandContext, prompt: string): Promise<
 }
 
 /** Reads a line from the terminal without echoing it. */
-async function promptHidden({ console }: CommandContext, prompt: string): Promise<string> {
+export async function promptHidden({ console }: CommandContext, prompt: string): Promise<string> {
   process.stdin.setRawMode(true)
   console.writeError(prompt)
   try {

@@ -3,87 +3,89 @@
  * `ssh` process that runs `skein system dial-stdio` on the remote host. All connections share one
  * SSH login.
  */
-import { spawn, spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { spawn } from 'node:child_process'
 import { createServer } from 'node:net'
 import type { Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Transform } from 'node:stream'
 import { shellWord } from '../../base/wording.ts'
+import { SshLogin } from './ssh-login.ts'
 
-/**
- * Timeouts for `ssh`: how long to wait for a connection, and how long an idle login stays open if
- * this process fails to close it.
- */
-const CONNECT_TIMEOUT_SECONDS = 30
-const IDLE_TIMEOUT_SECONDS = 30
-
-/**
- * For a long-lived command, the login outlasts idle periods, because a later one cannot ask for a
- * password. A login whose link has died ends after three unanswered probes, so that the next
- * connection logs in again instead of hanging.
- */
-const LONG_LIVED_OPTIONS = ['-oControlPersist=1h', '-oServerAliveInterval=10']
+const RESPONSE_START = 'HTTP/1.'
 
 /** A local socket that forwards to a remote daemon. */
-interface SshTunnel extends Disposable {
+export interface LocalSocket extends Disposable {
   readonly socketPath: string
+}
+
+export interface SshTunnel extends LocalSocket {
+  readonly login: SshLogin
 }
 
 /** @param host `ssh://[USER@]HOST[:PORT][/SOCKET]` */
 export async function openSshTunnel(
   host: string,
-  { isLongLived }: { readonly isLongLived: boolean },
+  options: { readonly isLongLived: boolean },
 ): Promise<SshTunnel> {
-  const { hostname, username, port, pathname } = new URL(host)
-  // Only the current user can access this directory.
-  const directory = mkdtempSync(join(tmpdir(), 'skein-ssh-'))
-  const controlPath = join(directory, 'login')
-  const target = hostname.replace(/^\[(.*)\]$/, '$1')
-  const options = [
-    `-oConnectTimeout=${CONNECT_TIMEOUT_SECONDS}`,
-    `-oControlPath=${controlPath}`,
-    ...(username === '' ? [] : ['-l', decodeURIComponent(username)]),
-    ...(port === '' ? [] : ['-p', port]),
-  ]
-  const lifetime = isLongLived ? LONG_LIVED_OPTIONS : [`-oControlPersist=${IDLE_TIMEOUT_SECONDS}`]
-  const loginOptions = ['-oControlMaster=auto', ...lifetime, '-T']
+  const { pathname } = new URL(host)
+  const login = new SshLogin(host, options)
   const hostFlags = pathname.length > 1 ? ['-H', shellWord(decodeURIComponent(pathname))] : []
-  const remote = ['skein', ...hostFlags, 'system', 'dial-stdio']
-  const clients = new Set<Socket>()
+  const args = login.arguments(['skein', ...hostFlags, 'system', 'dial-stdio'])
   // Later connections wait for the first to log in, so that the user is prompted for a password
   // only once.
   let loggedIn: Promise<boolean> | undefined
-  const args = [...options, ...loginOptions, '--', target, ...remote]
-  const server = createServer({ allowHalfOpen: true }, (client) => {
-    clients.add(client)
-    client.once('close', () => clients.delete(client))
-    client.on('error', () => client.destroy())
+  const socket = await listenLocally(join(login.directory, 'api.sock'), (client) => {
     loggedIn =
       loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, args, isLoggedIn)) ??
       forward(client, args, { mayPrompt: true })
   })
-  const socketPath = join(directory, 'api.sock')
+  return {
+    login,
+    socketPath: socket.socketPath,
+    [Symbol.dispose]: () => {
+      socket[Symbol.dispose]()
+      login[Symbol.dispose]()
+    },
+  }
+}
+
+/** Listens on a Unix socket. Disposing of it also closes its connections. */
+export async function listenLocally(
+  socketPath: string,
+  onConnection: (client: Socket) => void,
+): Promise<LocalSocket> {
+  const clients = new Set<Socket>()
+  const server = createServer({ allowHalfOpen: true }, (client) => {
+    clients.add(client)
+    client.once('close', () => clients.delete(client))
+    client.on('error', () => client.destroy())
+    onConnection(client)
+  })
   await new Promise<void>((resolve) => server.listen(socketPath, resolve))
   // The server must not keep the process alive after the command finishes.
   server.unref()
-  const close = (): void => {
-    if (existsSync(controlPath)) {
-      spawnSync('ssh', [...options, '-O', 'exit', '--', target], { stdio: 'ignore' })
-    }
-    rmSync(directory, { recursive: true, force: true })
-  }
-  process.once('exit', close)
   return {
     socketPath,
     [Symbol.dispose]: () => {
       server.close()
       // HTTP clients keep idle connections open for reuse, so close them explicitly.
       for (const client of clients) client.destroy()
-      process.off('exit', close)
-      close()
     },
   }
+}
+
+/** Drops whatever the remote shell's profile prints before the daemon's first response. */
+export function skipToResponse(): Transform {
+  let skipped: Buffer | undefined = Buffer.alloc(0)
+  return new Transform({
+    transform(chunk: Buffer, _encoding, done) {
+      if (skipped === undefined) return done(null, chunk)
+      const bytes = Buffer.concat([skipped, chunk])
+      const start = bytes.indexOf(RESPONSE_START)
+      skipped = start === -1 ? bytes.subarray(-RESPONSE_START.length) : undefined
+      return done(null, start === -1 ? undefined : bytes.subarray(start))
+    },
+  })
 }
 
 /**
@@ -117,9 +119,10 @@ function forward(
   remote.stdin.on('error', () => client.destroy())
   client.once('close', () => remote.kill())
   client.pipe(remote.stdin)
-  remote.stdout.pipe(client)
+  const responses = remote.stdout.pipe(skipToResponse())
+  responses.pipe(client)
   return new Promise((resolve) => {
-    remote.stdout.once('data', () => resolve(true))
+    responses.once('data', () => resolve(true))
     // There is no exit code if we killed `ssh` because the client disconnected.
     remote.once('close', (code) => resolve(code === null || code === 0))
   })

@@ -5,6 +5,7 @@
 import type { Arguments } from './arguments.ts'
 import { CommandError } from '../../base/command-error.ts'
 import type { ApiClient } from '../../client/connection.ts'
+import type { SshLogin } from '../client/ssh-login.ts'
 
 export { CommandError }
 
@@ -51,6 +52,8 @@ export interface HostChoice {
 /** The dependencies of a command. */
 export interface CommandContext {
   readonly client: ApiClient
+  /** The SSH login that `client` uses, if the daemon is on another machine. */
+  readonly login?: SshLogin | undefined
   readonly console: Console
   readonly hostChoice?: HostChoice
   /** If true, errors do not suggest other names (`destructive-commands.ts`). */

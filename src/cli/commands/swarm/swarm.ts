@@ -249,7 +249,10 @@ async function fetchJoinToken(api: SwarmApi, role: 'worker' | 'manager'): Promis
   )
 }
 
-async function createSingleUseToken({ client }: CommandContext, role: string): Promise<string> {
+export async function createSingleUseToken(
+  { client }: CommandContext,
+  role: string,
+): Promise<string> {
   const response = await client.call('POST', '/skein/swarm/join-tokens', { body: { Role: role } })
   return (response as { readonly Token: string }).Token
 }

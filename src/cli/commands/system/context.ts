@@ -7,7 +7,7 @@ import { byName } from '../../output/human.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import { inspectAll } from '../inspect.ts'
 
-const NAME_PATTERN = /^[a-zA-Z0-9][\w.+-]*$/
+export const NAME_PATTERN = /^[a-zA-Z0-9][\w.+-]*$/
 
 export const create: Command = {
   usage: '[OPTIONS] CONTEXT',
@@ -94,7 +94,7 @@ export const use: Command = {
   },
 }
 
-function warnIfOverridden({
+export function warnIfOverridden({
   console,
   environment,
 }: Pick<CommandContext, 'console' | 'environment'>): void {
