@@ -50,10 +50,7 @@ for (const { title, kind, managers } of scenarios) {
     installFakeSsh(bin, swarm.node(0))
     const PATH = `${bin}:${process.env['PATH']}`
     const operator = new Operator(swarm, { SKEIN_HOST: 'ssh://manager', PATH })
-    await operator.expect(
-      0,
-      `service create -q --name web --replicas ${size} -p 8080:8080 ${IMAGE}`,
-    )
+    await operator.expect(0, `service create -q --name web --replicas ${size} -p 8080:80 ${IMAGE}`)
     await sign(operator, release)
     const taskIds = async () => (await swarm.tasks(swarm.node(0))).map(({ ID }) => ID).toSorted()
     const [pids, tasks] = [swarm.containerPids(), await taskIds()]
@@ -77,7 +74,7 @@ for (const { title, kind, managers } of scenarios) {
     for (const { requests, failures } of reports) {
       t.true(requests > 0)
       t.deepEqual(
-        failures.map((failure) => describeFailure(failure)),
+        failures.slice(0, 10).map((failure) => describeFailure(failure)),
         [],
       )
     }
@@ -130,39 +127,42 @@ test.serial('the format switch waits until the last trial has ended', async (t) 
   await until('the new format', async () => formatOf(manager) === LATEST_FORMAT + 1)
 })
 
-test.serial('a checkout is named, and a revoked release reaches no later node', async (t) => {
-  const release = await testBuild('relabelled')
-  await using swarm = new TestSwarm(4, 190, [installed(), {}, installed(), installed()])
-  await swarm.start()
-  const operator = new Operator(swarm)
-  await operator.expect(0, 'swarm init')
-  await swarm.join(swarm.node(1), 'worker')
-  await sign(operator, release)
-  const plan = await operator.expect(10, `${upgrade(release.path)} --dry-run`)
-  t.regex(plan, /n1 +leader +\S+ +to be upgraded\nn2 +worker +\S+ +cannot be upgraded/)
-  const output = await operator.expect(2, upgrade(release.path))
-  t.regex(output, /n2 cannot be upgraded through the mesh[^]*skein machine upgrade/)
+test.serial(
+  'nodes that are left out are named, and a revoked release reaches no later node',
+  async (t) => {
+    const release = await testBuild('relabelled')
+    await using swarm = new TestSwarm(4, 190, [installed(), {}, installed(), installed()])
+    await swarm.start()
+    const operator = new Operator(swarm)
+    await operator.expect(0, 'swarm init')
+    await swarm.join(swarm.node(1), 'worker')
+    await sign(operator, release)
+    const plan = await operator.expect(10, `${upgrade(release.path)} --dry-run`)
+    t.regex(plan, /n1 +leader +\S+ +to be upgraded\nn2 +worker +\S+ +cannot be upgraded/)
+    const output = await operator.expect(2, upgrade(release.path))
+    t.regex(output, /n2 cannot be upgraded through the mesh[^]*skein machine upgrade/)
 
-  await swarm.join(swarm.node(2), 'worker')
-  await until(
-    'n3 to be upgraded',
-    async () => (await operator.versions())['n3'] === release.version,
-  )
-  await operator.expect(2, 'swarm upgrade --watch')
+    await swarm.join(swarm.node(2), 'worker')
+    await until(
+      'n3 to be upgraded',
+      async () => (await operator.versions())['n3'] === release.version,
+    )
+    await operator.expect(2, 'swarm upgrade --watch')
 
-  await operator.expect(0, `trust revoke --release ${release.version}`)
-  await swarm.join(swarm.node(3), 'worker')
-  t.regex(await operator.expect(1, 'swarm upgrade --watch'), /has stopped: .*revoked/)
-  t.regex(await operator.expect(1, 'swarm upgrade --retry'), /revoked/)
-  t.regex(await operator.expect(0, 'swarm upgrade --cancel'), /is cancelled/)
-  t.notRegex((await operator.run('status')).stdout, /upgrade to/)
-  t.is((await operator.versions())['n4'], current.version)
-})
+    await operator.expect(0, `trust revoke --release ${release.version}`)
+    await swarm.join(swarm.node(3), 'worker')
+    t.regex(await operator.expect(1, 'swarm upgrade --watch'), /has stopped: .*revoked/)
+    t.regex(await operator.expect(1, 'swarm upgrade --retry'), /revoked/)
+    t.regex(await operator.expect(0, 'swarm upgrade --cancel'), /is cancelled/)
+    t.notRegex((await operator.run('status')).stdout, /upgrade to/)
+    t.is((await operator.versions())['n4'], current.version)
+  },
+)
 
 const oldRelease = earlierRelease('0.2.0')
 
 testUnless('need' in oldRelease ? oldRelease : undefined).serial(
-  'a 0.2.0 node is named, before and after --force',
+  'release 0.2.0 is named, before and after --force',
   async (t) => {
     if ('need' in oldRelease) return
     const release = await testBuild('relabelled')

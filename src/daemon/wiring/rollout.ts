@@ -34,6 +34,8 @@ class MemberRollout {
   readonly #member: SwarmMember
   readonly #leader: LeaderQuery<RolloutJson>
   readonly #task: LatestTask<void>
+  /** Its first run indexes the executable, so neither the loop nor a shutdown waits for it. */
+  readonly #keepTask: LatestTask<void>
   readonly #unsubscribers: readonly (() => void)[]
   #running: { readonly term: number; readonly loop: RolloutLoop } | undefined
   /** The digests that this node was last told to keep. */
@@ -60,8 +62,16 @@ class MemberRollout {
       () => this.#reconcile(),
       (error) => log.error({ err: errorText(error) }, 'could not start or stop the rollout'),
     )
+    this.#keepTask = new LatestTask(
+      () => this.#keepExecutables(),
+      (error) => {
+        if (!this.#isClosed) log.error({ err: errorText(error) }, 'could not keep the release')
+      },
+    )
     const update = (): void => {
-      if (store.get('releaseRollouts', ROLLOUT_ID) !== undefined) this.#task.request()
+      if (store.get('releaseRollouts', ROLLOUT_ID) === undefined) return
+      this.#task.request()
+      this.#keepTask.request()
     }
     this.#unsubscribers = [
       raft.onLeadership(update),
@@ -99,7 +109,6 @@ class MemberRollout {
       this.#running = undefined
       await running.loop.stop()
     }
-    if (!this.#isClosed) await this.#keepExecutables()
     if (this.#running !== undefined || !leads() || !this.#hasWork()) return
     const { RolloutLoop } = await import('../../release/rollout/rollout-loop.ts')
     const components = await this.#load()
@@ -123,7 +132,7 @@ class MemberRollout {
     const rollout = store.get('releaseRollouts', ROLLOUT_ID)
     const isNeeded = role === 'manager' && rollout !== undefined && rollout.state !== 'cancelled'
     const digests = isNeeded ? Object.values(rollout.digests) : []
-    if (digests.join() === this.#kept) return
+    if (this.#isClosed || digests.join() === this.#kept) return
     const releases = await this.#components.releases.get()
     await releases.keep(digests)
     this.#kept = digests.join()

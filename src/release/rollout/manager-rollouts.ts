@@ -40,7 +40,7 @@ export class ManagerRollouts implements Rollouts {
     if (live !== undefined || rollout === undefined) return live
     const nodes = sortedByName(viewNodes(member, rollout, () => NO_REPORT))
     const leaderId = member.raft.leader
-    const waiting = leaderId === undefined ? 'waiting for the swarm to have a leader' : ''
+    const waiting = leaderId === undefined ? 'waiting for the manager to reach a leader' : ''
     return rolloutJson(rollout, nodes, { leaderId, waiting })
   }
 
@@ -68,8 +68,9 @@ export class ManagerRollouts implements Rollouts {
     writer: RolloutWriter,
     signal: AbortSignal,
   ): Promise<void> {
-    const missing = request.Release && (await this.#missing(this.#resolve(request).rollout))
-    const unsent = missing?.filter((name) => request.Release?.Digests[name] !== undefined) ?? []
+    const { current, rollout } = this.#resolve(request)
+    const missing = isDeepStrictEqual(current, rollout) ? [] : await this.#missing(rollout)
+    const unsent = missing.filter((name) => request.Release?.Digests[name] !== undefined)
     if (unsent.length > 0) {
       const message = `the executable for linux-${unsent[0]} has not been uploaded to this manager`
       throw new SwarmError('FAILED_PRECONDITION', message)

@@ -18,7 +18,7 @@ const POLL_MIN_MS = 500
 const POLL_MAX_MS = 30_000
 
 /** How long a linked node may fail to answer. */
-const SILENCE_MAX_MS = 60_000
+const SILENCE_MAX_MS = 3 * 60_000
 
 /** How often a node is asked to fetch the release, and how many turns a worker gets. */
 export const ATTEMPTS_MAX = 3

@@ -144,7 +144,7 @@ test('a reason from a worker is stored as one short, printable line', (t) => {
 test('a node that vanishes stops the rollout, which resumes if it returns upgraded', (t) => {
   const late = { turnAgeMs: LIMIT_MS + 1 }
   const step = nextStep(situation({ m1: READY, w1: UNLINKED }, turnOf('w1'), late))
-  const failure = { nodeId: 'w1', isMissing: true, reason: 'w1 did not come back within 120 s' }
+  const failure = { nodeId: 'w1', isMissing: true, reason: 'w1 did not come back within 180 s' }
   t.deepEqual(step, { type: 'stop', failure, endsTurn: true })
   const stopped = (w1: Facts): string => decide({ m1: READY, w1 }, { state: 'stopped', failure })
   t.is(stopped({ ...OFFLINE, recordedVersion: '0.4.0' }), 'idle')
@@ -234,7 +234,7 @@ test('another release replaces a rollout only when no node can be on trial', (t)
 })
 
 test('a trial timeout that no daemon could meet is refused', (t) => {
-  for (const times of [{ TrialTimeoutMs: 12_000 }, { MonitorMs: 120_000 }, { MonitorMs: -1 }]) {
+  for (const times of [{ TrialTimeoutMs: 12_000 }, { MonitorMs: 240_000 }, { MonitorMs: -1 }]) {
     t.throws(() => afterRequest(undefined, { Release: SAME, ...times }), {
       code: 'INVALID_ARGUMENT',
     })

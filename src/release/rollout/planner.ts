@@ -187,7 +187,7 @@ function fail(
 function waitFor(nodes: readonly NodeProgress[], action: string): Step {
   return {
     type: 'wait',
-    reason: `waiting for ${nameList(nodes.map(({ name }) => name))} ${action}`,
+    reason: `waiting for ${nameList(nodes.map(({ name }) => name).toSorted(byName))} ${action}`,
   }
 }
 

@@ -5,7 +5,8 @@ import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Rollout } from './node-phase.ts'
 
 const MONITOR_MS_DEFAULT = 10_000
-const TRIAL_TIMEOUT_MS_DEFAULT = 2 * 60_000
+/** A very slow machine needs 90 s to start a daemon and to rejoin the swarm. */
+const TRIAL_TIMEOUT_MS_DEFAULT = 4 * 60_000
 const TRIAL_TIMEOUT_MS_MAX = 60 * 60_000
 
 /** The least time that a trial leaves for the new daemon to start. */

@@ -193,7 +193,7 @@ test('no other node is tried after one has rolled back or vanished', async (t) =
   for (const fault of ['rolls back', 'vanishes'] as const) {
     await using swarm = new SimulatedSwarm(NODES)
     swarm.faults.set('m2', fault)
-    await swarm.clock.advance(200_000)
+    await swarm.clock.advance(240_000)
     t.deepEqual(swarm.trials, ['w1', 'm2'])
     t.like(swarm.rollout, { state: 'stopped', turn: undefined })
     t.regex(swarm.rollout.failure?.reason ?? '', reasons[fault])
@@ -206,7 +206,7 @@ test('a worker that misbehaves is named, and cannot hold the rollout', async (t)
   for (const fault of ['is silent', 'is full', 'forgets'] as const) {
     await using swarm = new SimulatedSwarm(['m1', 'm2', 'w1', 'w2'])
     swarm.faults.set('w1', fault)
-    await swarm.clock.advance(150_000)
+    await swarm.clock.advance(400_000)
     t.deepEqual(swarm.trials, ['w2', 'm2', 'm1'], fault)
     t.is(swarm.rollout.state, 'succeeded')
     t.regex(swarm.detailOf('w1') ?? '', details[fault])

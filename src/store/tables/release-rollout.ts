@@ -46,7 +46,7 @@ export interface ReleaseRollout extends StoredObject {
 export const ROLLOUT_ID = identifierFrom('release rollout', '')
 
 /** Time for a slow machine to stop one daemon and to start the old one after a failed trial. */
-const ROLLBACK_MARGIN_MS = 60_000
+const ROLLBACK_MARGIN_MS = 2 * 60_000
 
 export const releaseRollouts: TableDefinition<ReleaseRollout, never> = {
   since: requiredFormat('releaseRollouts'),

@@ -51,7 +51,7 @@ export const upgrade: Command = {
     {
       name: 'trial-timeout',
       kind: 'duration',
-      help: 'Time after which a node rolls back an unhealthy release (default 2m)',
+      help: 'Time after which a node rolls back an unhealthy release (default 4m)',
     },
     {
       name: 'monitor',
@@ -127,7 +127,7 @@ async function rollOut(context: CommandContext, args: Arguments): Promise<number
     return outcomeOf({ ...plan.Rollout, State: 'succeeded', Settled: true }).exitCode
   }
   await startRollout(context, { plan, release, options })
-  if (!args.flag('detach') || plan.Rollout.State === 'stopped') return await watchRollout(context)
+  if (!args.flag('detach') || plan.Rollout.Settled) return await watchRollout(context)
   console.write(`Rolling out Skein ${version}. To follow it, run: skein swarm upgrade --watch\n`)
   return 0
 }
