@@ -25,6 +25,7 @@ export const DICTIONARY_BYTES_MAX = 8 << 20
 const DECOMPRESSED_BYTES_MAX = 256 << 20
 /** log2 of the compression window, which must cover the dictionary and the content. */
 const WINDOW_LOG = 24
+const OUTPUT_BUFFER_BYTES_MAX = 512 << 10
 
 const HEADER_FIELDS = 6
 const HEADER_BYTES = HEADER_FIELDS * 4
@@ -69,7 +70,12 @@ export function compressChunks(
     [constants.ZSTD_c_compressionLevel]: LEVELS[preset],
     ...(dictionary && { [constants.ZSTD_c_windowLog]: WINDOW_LOG }),
   }
-  return compress(bytes, { params, ...(dictionary && { dictionary: Buffer.from(dictionary) }) })
+  const chunkSize = outputBufferBytes(bytes.length)
+  return compress(bytes, {
+    params,
+    chunkSize,
+    ...(dictionary && { dictionary: Buffer.from(dictionary) }),
+  })
 }
 
 /**
@@ -90,11 +96,21 @@ export async function decompressChunks(
   dictionary?: Uint8Array,
 ): Promise<Uint8Array> {
   const params = { [constants.ZSTD_d_windowLogMax]: WINDOW_LOG + 1 }
-  const options = { params, maxOutputLength: sizeBytes + 1, finishFlush: constants.ZSTD_e_continue }
+  const options = {
+    params,
+    maxOutputLength: sizeBytes + 1,
+    finishFlush: constants.ZSTD_e_continue,
+    chunkSize: outputBufferBytes(sizeBytes),
+  }
   const dictionaryOption = dictionary && { dictionary: Buffer.from(dictionary) }
   const bytes = await decompress(packed, { ...options, ...dictionaryOption }).catch(throwDamaged)
   if (bytes.length === sizeBytes || isTruncated) return bytes
   throw new SwarmError('INVALID_ARGUMENT', 'chunks: size does not match the index')
+}
+
+/** Each buffer of output costs a call to the thread pool, and the default is only 16 KiB. */
+function outputBufferBytes(contentBytes: number): number {
+  return Math.max(constants.Z_DEFAULT_CHUNK, Math.min(contentBytes, OUTPUT_BUFFER_BYTES_MAX))
 }
 
 function throwDamaged(cause: unknown): never {
