@@ -47,7 +47,7 @@ function startMonitor(
   t: ExecutionContext,
   readiness: Readiness,
   check: () => Promise<CheckResult> = () => Promise.reject(new Error('no check')),
-  directory = mkdtempSync(join(suite.base, 'monitor-')),
+  { directory = mkdtempSync(join(suite.base, 'monitor-')), isFrozen = (): boolean => false } = {},
 ): Monitor {
   const stop = new AbortController()
   t.teardown(() => stop.abort())
@@ -63,7 +63,7 @@ function startMonitor(
   const task = { id: 'x', directory, pid: process.pid, ports, wasReady: false }
   const startedMs = fastClock.monotonicMs()
   const components = {
-    runtimes: { check, isFrozen: () => Promise.resolve(false) },
+    runtimes: { check, isFrozen: () => Promise.resolve(isFrozen()) },
     clock: fastClock,
     log: silentLogger,
   }
@@ -159,6 +159,26 @@ test('checks never overlap: while one cannot be killed, later checks count as fa
   t.deepEqual(monitor.details, [{ health: 'starting' }])
 })
 
+test('a check that fails because the container was paused meanwhile does not count', async (t) => {
+  let [runs, isPaused] = [0, false]
+  const check = (): Promise<CheckResult> => {
+    isPaused = ++runs <= HEALTH_DEFAULTS.retries
+    return Promise.resolve({
+      exitCode: isPaused ? undefined : 0,
+      output: '',
+      hasExited: () => true,
+    })
+  }
+  const isFrozen = (): boolean => {
+    const wasPaused = isPaused
+    isPaused = false
+    return wasPaused
+  }
+  const monitor = startMonitor(t, CHECK, check, { isFrozen })
+  await until(() => monitor.calls.includes('ready'), 'the task to be healthy')
+  t.is(runs, HEALTH_DEFAULTS.retries + 1)
+})
+
 test('the last check’s output becomes the reason, as one line of bounded length', async (t) => {
   const output = `no   connection\n\n${'x'.repeat(5_000)}`
   const monitor = startMonitor(t, CHECK, () =>
@@ -184,9 +204,9 @@ test('the last five results are kept, and a new daemon continues the failing str
     const log = await readHealthLog(directory)
     return [log?.failingStreak, log?.results.map(({ output }) => output).join(' ')]
   }
-  await startMonitor(t, CHECK, check, directory).ended
+  await startMonitor(t, CHECK, check, { directory }).ended
   t.deepEqual(await readLog(), [3, '2 3 4 5 6'])
-  await startMonitor(t, CHECK, check, directory).ended
+  await startMonitor(t, CHECK, check, { directory }).ended
   t.deepEqual(await readLog(), [4, '3 4 5 6 7'])
 })
 
