@@ -79,6 +79,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'image save': `-o ${file}.tar x`,
   'volume backup': `-o ${file}.tar x`,
   'volume restore': `-i ${file} x`,
+  'volume copy': '--from x --to y x',
 }
 
 /** Commands that use this process's standard input. Their own tests select a daemon. */

@@ -61,7 +61,7 @@ function parseRequest(components: ApiComponents, request: ApiRequest): CopyReque
   return { ...nodes, volumes: [parameter(request, 'name')], existing, containers: 'pause' }
 }
 
-/** A copy that cannot even begin fails at once. */
+/** A copy that cannot even begin fails immediately. */
 async function copyResuming(
   { copier, clock }: Pick<ApiComponents, 'clock'> & { readonly copier: VolumeCopier },
   request: CopyRequest,

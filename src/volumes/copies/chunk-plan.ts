@@ -5,12 +5,18 @@ import type { Entry } from './manifest.ts'
 import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './messages.ts'
 import type { PackPart } from './messages.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
-import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, segmentLength } from './segments.ts'
+import {
+  CHUNKS_PER_TURN,
+  SEGMENT_BYTES,
+  byIndex,
+  chunksOf,
+  keyOf,
+  segmentLength,
+} from './segments.ts'
 import type { Segment } from './segments.ts'
 import type { VolumeReader } from './volume-reader.ts'
 
 const STEPS_PER_TURN = 2_000
-const HASHES_PER_TURN = 32
 
 /** Chunks to ask the source for in one request. */
 export interface PlannedPack {
@@ -19,7 +25,7 @@ export interface PlannedPack {
   sizeBytes: number
 }
 
-interface Place {
+interface ChunkLocation {
   readonly path: string
   readonly offset: number
 }
@@ -30,10 +36,10 @@ export class ChunkPlan {
   /** The files of the existing volume, by path. */
   readonly oldFiles: ReadonlyMap<string, Entry>
   readonly #received: ReceivedChunks
-  /** The segments that the existing volume does not have in the same place. */
+  /** The segments that the existing volume does not have at the same offset. */
   readonly #changed = new Set<Segment>()
   /** Where the existing volume has the chunks of those segments, if it does. */
-  readonly #places = new Map<string, Place | undefined>()
+  readonly #locations = new Map<string, ChunkLocation | undefined>()
   readonly #slices = new StepSlices(STEPS_PER_TURN)
 
   private constructor(oldEntries: readonly Entry[], received: ReceivedChunks) {
@@ -49,7 +55,7 @@ export class ChunkPlan {
     const plan = new ChunkPlan(oldEntries, received)
     received.resetReads()
     for (const entry of entries) await plan.#findChanges(entry)
-    if (plan.#places.size > 0) for (const entry of oldEntries) await plan.#findPlaces(entry)
+    if (plan.#locations.size > 0) for (const entry of oldEntries) await plan.#findLocations(entry)
     for (const [number, entry] of entries.entries()) await plan.#requestMissing(number, entry)
     return plan
   }
@@ -73,14 +79,14 @@ export class ChunkPlan {
     for (const { key, offset, sizeBytes: length } of chunksOf(segment)) {
       const chunk = bytes.subarray(offset, offset + length)
       if (isChanged && !(await this.#received.read(key, chunk))) {
-        const place = this.#places.get(key)
-        if (place !== undefined) await reader.read(place.path, chunk, place.offset)
+        const location = this.#locations.get(key)
+        if (location !== undefined) await reader.read(location.path, chunk, location.offset)
       }
       if (keyOf(chunk) !== key) {
         const message = 'the previous copy or the received data is damaged; try again'
         throw new SwarmError('STORAGE_CORRUPT', message)
       }
-      await this.#slices.maybeYield(STEPS_PER_TURN / HASHES_PER_TURN)
+      await this.#slices.maybeYield(STEPS_PER_TURN / CHUNKS_PER_TURN)
     }
     return bytes
   }
@@ -92,18 +98,18 @@ export class ChunkPlan {
       this.#changed.add(segment)
       const chunks = chunksOf(segment)
       for (const { key } of chunks)
-        if (!this.#received.expectRead(key)) this.#places.set(key, undefined)
+        if (!this.#received.expectRead(key)) this.#locations.set(key, undefined)
       await this.#slices.maybeYield(chunks.length)
     }
     await this.#slices.maybeYield()
   }
 
-  async #findPlaces({ path, segments }: Entry): Promise<void> {
+  async #findLocations({ path, segments }: Entry): Promise<void> {
     for (const segment of segments) {
       const chunks = chunksOf(segment)
       for (const { key, offset } of chunks) {
-        if (this.#places.has(key))
-          this.#places.set(key, { path, offset: segment.index * SEGMENT_BYTES + offset })
+        if (this.#locations.has(key))
+          this.#locations.set(key, { path, offset: segment.index * SEGMENT_BYTES + offset })
       }
       await this.#slices.maybeYield(chunks.length)
     }
@@ -117,7 +123,7 @@ export class ChunkPlan {
       let partBytes = 0
       for (const [number, { key, sizeBytes }] of chunks.entries()) {
         // Deleting the key keeps a repeated chunk from being requested twice.
-        if (this.#places.get(key) !== undefined || !this.#places.delete(key)) continue
+        if (this.#locations.get(key) !== undefined || !this.#locations.delete(key)) continue
         part.chunks.push(number)
         partBytes += sizeBytes
       }

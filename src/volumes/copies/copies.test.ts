@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
-import { setImmediate } from 'node:timers/promises'
+import { setTimeout } from 'node:timers/promises'
 import test from 'ava'
 import koffi from 'koffi'
 import { systemClock } from '../../base/clock.ts'
@@ -98,6 +98,18 @@ test('only changes are sent, and a large file is patched in place', async (t) =>
   t.deepEqual(fs.readdirSync(nodes.path('b/.copies/db')), ['marker', 'scan'])
 })
 
+test('a file that has a hard link outside the volume is not patched', async (t) => {
+  await using nodes = await CopyNodes.start()
+  const original = randomBytes(300_000)
+  nodes.write('a/db/table', original)
+  await nodes.copy()
+  fs.linkSync(nodes.path('b/db/table'), nodes.path('b/.backup'))
+  nodes.write('a/db/table', Buffer.concat([original, Buffer.from('more')]))
+  await nodes.copy({ existing: 'replace' })
+  t.true(hasSameContent(nodes, 'db/table'))
+  t.true(fs.readFileSync(nodes.path('b/.backup')).equals(original))
+})
+
 test('the copy is the volume at the final pass, whatever happens before and after', async (t) => {
   await using nodes = await CopyNodes.start()
   const [first, final] = [randomBytes(100_000), randomBytes(100_000)]
@@ -132,22 +144,21 @@ test('a write through a memory mapping is noticed, even to a page that is alread
   const keys = async (): Promise<unknown> =>
     (await scanner.scan({ signal })).entries[1]?.segments[0]?.keys
   t.is(await keys(), keyOf(Buffer.alloc(4_096, 1)))
-  while (Date.now() < fs.statSync(nodes.path('a/db/file')).ctimeMs + 20) await setImmediate()
+  while (Date.now() < fs.statSync(nodes.path('a/db/file')).ctimeMs + 20) await setTimeout(1)
   memset(page, 2, 4_096)
   t.is(await keys(), keyOf(Buffer.alloc(4_096, 2)))
 })
 
 test('an interrupted copy resumes after a restart, even if the volume has changed', async (t) => {
   await using nodes = await CopyNodes.start()
-  nodes.write('a/db/table', randomBytes(12 * MB))
-  const controller = new AbortController()
-  const interrupted = t.throwsAsync(nodes.copy({}, controller.signal), { code: 'UNAVAILABLE' })
-  while (nodes.network.totalBytes < 2 * MB) await setImmediate()
+  nodes.write('a/db/table', randomBytes(4 * MB))
+  const interrupted = t.throwsAsync(nodes.copy(), { code: 'UNAVAILABLE' })
+  while (nodes.network.totalBytes < 1.1 * MB) await setTimeout(1)
   await nodes.restart('b')
   await interrupted
   t.deepEqual(await nodes.inspect('b', 'db'), ['missing'])
   overwrite(nodes.path('a/db/table'), 0, Buffer.from('changed'))
-  t.true((await nodes.copy()).sentBytes < 11.6 * MB)
+  t.true((await nodes.copy()).sentBytes < 3.9 * MB)
   t.true(hasSameContent(nodes, 'db/table'))
 })
 

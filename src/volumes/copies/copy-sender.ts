@@ -37,11 +37,11 @@ export class CopySender implements AsyncDisposable {
   readonly #components: SenderComponents
   readonly #request: SendStep
   readonly #outgoing: OutgoingVolume[] = []
-  /** Keeps a destination from having several packs assembled at once, or one during a scan. */
+  /** Keeps a destination from having several packs assembled together, or one during a scan. */
   readonly #queue = new SerialQueue()
   #manifests: readonly ChunkSource[] = []
   #pack: ChunkSource | undefined
-  /** For each volume, whether it has been used since the final pass. */
+  /** Functions that tell whether each volume has been used since the final pass. */
   #wasUsed: readonly (() => boolean)[] = []
 
   constructor(components: SenderComponents, request: SendStep) {

@@ -33,7 +33,7 @@ export interface Installation {
   readonly kept?: VolumeRecord | undefined
 }
 
-/** Where the parts of a new copy are until it is installed. */
+/** Returns the paths of a volume and of the parts of its new copy. */
 export function stagingPaths(
   state: CopyState,
   name: string,
@@ -54,7 +54,13 @@ export async function install(
 ): Promise<void> {
   await makeDirectoryDurably(state.journals, 0o700)
   const path = join(state.journals, `${at(installations, 0).name}.json`)
-  await writeFileDurably(path, Buffer.from(JSON.stringify(installations)))
+  try {
+    await writeFileDurably(path, Buffer.from(JSON.stringify(installations)))
+  } catch (error) {
+    // The caller deletes the staged files, so the journal must not be replayed.
+    await rm(path, { force: true })
+    throw error
+  }
   await replayJournal(state, path)
 }
 

@@ -64,7 +64,7 @@ const schemas = {
   fetchResult: z.object({ chunkBytes: count, sentBytes: count }),
   installResult: z.object({ keptAs: volumes }),
   inspectResult: z.array(z.enum(['copy', 'other', 'missing'])).max(VOLUMES_MAX),
-  /** Chunks are named by their place in the manifest, so nothing else can be requested. */
+  /** Chunks are named by their position in the manifest, so nothing else can be requested. */
   packRequest: z.object({
     id,
     volume,

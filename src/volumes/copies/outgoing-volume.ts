@@ -4,8 +4,8 @@
  * aside, in an unlinked file, so the space needed depends on the rate of change and not the size.
  */
 import type { FileHandle } from 'node:fs/promises'
-import { setImmediate } from 'node:timers/promises'
 import { SwarmError } from '../../base/errors.ts'
+import { StepSlices } from '../../base/time-slices.ts'
 import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
@@ -15,7 +15,7 @@ import { MANIFEST_BYTES_MAX, encodeManifest } from './manifest.ts'
 import { layerOfBytes, memoryLayer } from './memory-layer.ts'
 import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './messages.ts'
 import type { PackPart } from './messages.ts'
-import { SEGMENT_BYTES, chunksOf, keyOf, readAt } from './segments.ts'
+import { CHUNKS_PER_TURN, SEGMENT_BYTES, chunksOf, keyOf, readAt } from './segments.ts'
 import type { Chunk, Segment } from './segments.ts'
 import type { Listing } from './tree-listing.ts'
 import { VolumeReader } from './volume-reader.ts'
@@ -66,6 +66,7 @@ export class OutgoingVolume implements AsyncDisposable {
     await using reader = new VolumeReader(this.volume.mountpoint)
     const bytes = Buffer.allocUnsafeSlow(sizeBytes)
     const keys: string[] = []
+    const slices = new StepSlices(CHUNKS_PER_TURN)
     let end = 0
     for (const { path, key, offset, sizeBytes: length } of wanted) {
       const chunk = bytes.subarray(end, end + length)
@@ -76,10 +77,8 @@ export class OutgoingVolume implements AsyncDisposable {
       if (keyOf(chunk) === key) {
         keys.push(key)
         end += length
-      } else {
-        this.#omitted.add(key)
-        await setImmediate()
-      }
+      } else this.#omitted.add(key)
+      await slices.maybeYield()
     }
     return end === 0 ? undefined : memoryLayer(keys.join(''), bytes.subarray(0, end))
   }

@@ -4,15 +4,13 @@
  * sequence of keys, each followed by its chunk. The files are verified instead of synced.
  */
 import { mkdir, open, readFile, readdir, rm, writeFile } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { StepSlices } from '../../base/time-slices.ts'
-import { CHUNK_DIGEST_BYTES } from '../../image/chunks/layer-index.ts'
+import { CHUNK_DIGEST_BYTES, tarSizeBytes } from '../../image/chunks/layer-index.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
-import { KEY_BYTES, keyOf, readAt, sizeOfKey } from './segments.ts'
-
-const CHUNKS_PER_TURN = 32
+import { BufferedFile } from './buffered-file.ts'
+import { CHUNKS_PER_TURN, KEY_BYTES, keyOf, sizeOfKey } from './segments.ts'
 
 interface Pack {
   readonly path: string
@@ -25,7 +23,7 @@ export class ReceivedChunks implements AsyncDisposable {
   readonly #reserve: DiskReserve
   readonly #packs = new Set<Pack>()
   readonly #chunks = new Map<string, { readonly pack: Pack; readonly offset: number }>()
-  #open: { readonly pack: Pack; readonly file: FileHandle } | undefined
+  #open: { readonly pack: Pack; readonly file: BufferedFile } | undefined
   #nextNumber = 0
 
   private constructor(directory: string, reserve: DiskReserve) {
@@ -47,23 +45,23 @@ export class ReceivedChunks implements AsyncDisposable {
   /** Stores the chunks that a verified layer has. @throws STORAGE_FULL */
   async add(layer: ChunkSource): Promise<void> {
     const { sizes, digests } = layer.index
+    const bytes = Buffer.allocUnsafeSlow(tarSizeBytes(layer.index) + sizes.length * KEY_BYTES)
     const slices = new StepSlices(CHUNKS_PER_TURN)
-    const pieces: Uint8Array[] = []
     const offsets = new Map<string, number>()
     let end = 0
     for (const [number, size] of sizes.entries()) {
       if (layer.held?.has(number) === false) continue
-      const key = Buffer.alloc(KEY_BYTES)
+      const key = bytes.subarray(end, end + KEY_BYTES)
       digests.copy(key, 0, number * CHUNK_DIGEST_BYTES, (number + 1) * CHUNK_DIGEST_BYTES)
       key.writeUInt16BE(size - 1, CHUNK_DIGEST_BYTES)
-      pieces.push(key, await layer.read(number, 1))
+      bytes.set(await layer.read(number, 1), end + KEY_BYTES)
       offsets.set(key.toString('base64'), end + KEY_BYTES)
       end += KEY_BYTES + size
       await slices.maybeYield()
     }
     await this.#reserve.consume(end)
     const pack = this.#addPack(this.#nextNumber)
-    await writeFile(pack.path, Buffer.concat(pieces), { mode: 0o600 })
+    await writeFile(pack.path, bytes.subarray(0, end), { mode: 0o600 })
     for (const [key, offset] of offsets) this.#chunks.set(key, { pack, offset })
   }
 
@@ -86,9 +84,9 @@ export class ReceivedChunks implements AsyncDisposable {
     const { pack, offset } = found
     if (this.#open?.pack !== pack) {
       await this[Symbol.asyncDispose]()
-      this.#open = { pack, file: await open(pack.path) }
+      this.#open = { pack, file: new BufferedFile(await open(pack.path)) }
     }
-    await readAt(this.#open.file, buffer, offset)
+    await this.#open.file.read(buffer, offset)
     pack.pendingReads -= 1
     return true
   }
@@ -108,7 +106,7 @@ export class ReceivedChunks implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     const file = this.#open?.file
     this.#open = undefined
-    await file?.close()
+    await file?.[Symbol.asyncDispose]()
   }
 
   #addPack(number: number): Pack {

@@ -17,7 +17,7 @@ export const KEY_BYTES = CHUNK_DIGEST_BYTES + 2
 export const KEY_LENGTH = (KEY_BYTES / 3) * 4
 
 /** Number of chunks that are hashed before the event loop gets a turn. */
-const CHUNKS_PER_TURN = 32
+export const CHUNKS_PER_TURN = 32
 
 export interface Segment {
   /** The offset in the file, divided by {@link SEGMENT_BYTES}. */

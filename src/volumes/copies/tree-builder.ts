@@ -87,8 +87,11 @@ class TreeBuilder {
     const doneBytes = progress.doneBytes + entry.sizeBytes
     const location = await writer.locate(entry.path)
     const old = reusesFiles && entry.type === 'file' ? plan.oldFiles.get(entry.path) : undefined
-    if (old !== undefined && this.#canReuse(entry, old)) await this.#reuse(entry, old, location)
-    else {
+    const isReused =
+      old !== undefined &&
+      this.#canReuse(entry, old) &&
+      (await this.#maybeReuse(entry, old, location))
+    if (!isReused) {
       await writer.create(toTreeEntry(entry), location)
       await this.#writeContent(entry)
       await writer.end()
@@ -133,15 +136,18 @@ class TreeBuilder {
     return isPlain && changedBytes < dataBytes / 2
   }
 
-  async #reuse(entry: Entry, old: Entry, location: FileLocation): Promise<void> {
+  /** Returns false if a patch would also change the file under another name, perhaps a backup. */
+  async #maybeReuse(entry: Entry, old: Entry, location: FileLocation): Promise<boolean> {
     const { plan, paths, signal, claimSpace } = this.#options
     const { reader, patchFile } = this.#files
     const { path, sizeBytes, modifiedNs } = entry
     await using root = await Directory.openRoot(paths.volume)
     await using source = await root.find(path, { followsLast: false })
+    const changed = entry.segments.filter((segment) => plan.isChanged(segment))
+    if ((changed.length > 0 || !hasSameStamp(entry, old)) && source.stats?.nlink !== 1) return false
     await link(source.directory.at(source.name), location.directory.at(location.name))
     let patchBytes = 0
-    for (const segment of entry.segments.filter((candidate) => plan.isChanged(candidate))) {
+    for (const segment of changed) {
       signal.throwIfAborted()
       const position = segment.index * SEGMENT_BYTES
       const bytes = await plan.read(entry, segment, { reader, buffer: this.#buffer })
@@ -153,6 +159,7 @@ class TreeBuilder {
     }
     if (patchBytes > 0 || !hasSameStamp(entry, old))
       this.patches.push({ path, sizeBytes, modifiedNs, patchBytes })
+    return true
   }
 
   async #writeContent(entry: Entry): Promise<void> {

@@ -1,12 +1,11 @@
 /** Reads ranges of a volume's files, without following links out of the volume. */
-import type { FileHandle } from 'node:fs/promises'
 import { Directory, ignoreUnresolved, openFile } from '../../host/files/rooted-files.ts'
-import { readAt } from './segments.ts'
+import { BufferedFile } from './buffered-file.ts'
 
 /** Keeps the last file open. Calls must not overlap. */
 export class VolumeReader implements AsyncDisposable {
   readonly #root: string
-  #current: { readonly path: string; readonly file: FileHandle | undefined } | undefined
+  #current: { readonly path: string; readonly file: BufferedFile | undefined } | undefined
 
   constructor(root: string) {
     this.#root = root
@@ -18,15 +17,16 @@ export class VolumeReader implements AsyncDisposable {
       await this[Symbol.asyncDispose]()
       await using root = await Directory.openRoot(this.#root)
       await using location = await root.find(path, { followsLast: false }).catch(ignoreUnresolved)
-      this.#current = { path, file: location && (await openFile(location)) }
+      const handle = location && (await openFile(location))
+      this.#current = { path, file: handle && new BufferedFile(handle) }
     }
     const { file } = this.#current
-    return file === undefined ? buffer.fill(0) : await readAt(file, buffer, position)
+    return file === undefined ? buffer.fill(0) : await file.read(buffer, position)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     const file = this.#current?.file
     this.#current = undefined
-    await file?.close()
+    await file?.[Symbol.asyncDispose]()
   }
 }
