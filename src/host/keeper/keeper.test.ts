@@ -10,7 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { createServer, request } from 'node:http'
-import { connect } from 'node:net'
+import { connect, createServer as createNetServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -272,6 +272,20 @@ addonTest(
     const next = await connectToKeeper(path)
     t.false(next?.isOutdated, 'the versions in C and TypeScript agree')
     next?.destroy()
+  },
+)
+
+addonTest(
+  'the keeper of a newer release that was rolled back is due for replacement',
+  async (t) => {
+    const { path } = dataDirectory(t)
+    const newer = createNetServer((socket) => socket.resume().write('version 999\nerror 22\n'))
+    t.teardown(() => void newer.close())
+    await once(newer.listen(join(path, 'keeper.sock')), 'listening')
+    const connection = await connectToKeeper(path)
+    t.true(connection?.isOutdated)
+    await connection?.close()
+    await once(newer.close(), 'close')
   },
 )
 
