@@ -43,7 +43,7 @@ test('the pin label is suggested only for a new single replica with local data i
 test('a skein label is either applied, rejected or reported in a warning', async (t) => {
   const { call, create } = await start(t)
   const bad = { ...DATABASE, Labels: { 'skein.volumes': 'yes' } }
-  t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not "pin"')
+  t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not one of "pin", "move"')
   const unknown = { ...DATABASE, Labels: { 'skein.volume': 'pin' } }
   t.regex(await create(unknown), /^label skein\.volume is unknown .* skein\.volumes$/)
   const { Version } = (await call('GET', '/services/s1')).json() as { Version: { Index: number } }

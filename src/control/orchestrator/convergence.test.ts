@@ -78,8 +78,13 @@ test('no task starts on stale data after a drain, and no copy destroys a write',
         size: 'max',
       }),
       fc.tuple(fc.integer({ min: 1, max: 1_000_000 }), fc.constantFrom(0, 7, 35)),
-      (services, events, [seed, latencyMs]) =>
-        converge([...services, ...events], seed, latencyMs, LATEST_FORMAT),
+      (services, events, [seed, latencyMs]) => {
+        const start: Event[] = [
+          { type: 'wait', durationMs: 200 },
+          { type: 'node', target: 0, do: 'drain' },
+        ]
+        return converge([...services, ...start, ...events], seed, latencyMs, LATEST_FORMAT)
+      },
     ),
     { numRuns: 6 },
   )

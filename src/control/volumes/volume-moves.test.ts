@@ -213,6 +213,17 @@ test('the task keeps running while the first copy fails, also through a crash an
   t.deepEqual([f.nodes, f.hasEveryWrite, f.task.spec.ContainerSpec.Image], [['n0'], true, 'db:2'])
 })
 
+test('a single task keeps its lease during the first copy, and hands it over afterwards', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, 'skein.partition': 'single:5s' })])
+  f.disks.durationMs = 6_000
+  await f.drainUntil('first-copy')
+  f.disks.durationMs = 50
+  await f.swarm.settle(5_500)
+  t.is(f.task.id, f.firstId)
+  await f.swarm.settle(2_000)
+  t.deepEqual([f.nodes, f.hasEveryWrite], [['n0'], true])
+})
+
 test('a move passes over nodes with other data, and waits if all have some', async (t) => {
   const f = await Fixture.start([database(MOVE)])
   for (const nodeId of ['n0', 'n2']) f.putOtherData(nodeId)
