@@ -21,7 +21,7 @@ const postgresTest = testUnless(missing ?? firstMissing('root', 'mounts')).seria
 
 const SUBNET = 199
 const PORT = 15_432
-const TIMEOUT_MS = 180_000
+const TIMEOUT_MS = 90_000
 const RECONNECT_MS = 50
 /** The client connects through the third node, which is never drained. */
 const SERVER = `postgresql://postgres:secret@127.${SUBNET}.0.3:${PORT}?connect_timeout=2`
@@ -89,7 +89,8 @@ function serviceFlags(): string[] {
     ...binds.flatMap((bind) => ['--mount', `type=bind,readonly,${bind}`]),
     ...['--env', 'PGDATA=/data/pgdata', '--env', 'POSTGRES_PASSWORD=secret'],
     ...['--publish', `${PORT}:5432`, '--stop-signal', 'SIGINT', '--stop-grace-period', '60s'],
-    ...['--constraint', 'node.hostname!=n3', IMAGE, 'sh', '-c', 'exec /start postgres'],
+    ...['--constraint', 'node.hostname!=n3', IMAGE, '/usr/bin/dash', '/start', 'postgres'],
+    ...['-c', 'unix_socket_directories='],
   ]
 }
 

@@ -1,5 +1,6 @@
 /** Describes copies and moves of volumes to users. */
 import { formatGoDuration } from '../../formats/quantity.ts'
+import { features, requiredRelease } from '../../store/features.ts'
 import type { StoreView } from '../../store/view.ts'
 import { completeCopies } from './copy-records.ts'
 import { formatVolumes } from './task-volumes.ts'
@@ -29,8 +30,13 @@ export function copyText(store: Nodes, data: SlotData, nodeId: string): string {
 }
 
 /** Describes the progress of a move from a node that is up. */
-export function moveText(store: Nodes, { current, move }: SlotData): string {
+export function moveText(store: StoreView, { current, move }: SlotData): string {
   const subject = `${formatVolumes(current.volumes)} from ${current.hostname}`
+  // An older release may have stored the label without knowing it.
+  if (!features(store).volumeMoves) {
+    const release = requiredRelease('volumeMoves')
+    return `cannot move ${subject} until all nodes have Skein ${release} or later`
+  }
   if (move?.phase === 'blocked') return `cannot move ${subject}: ${move.error}`
   if (move?.phase !== 'first-copy' && move?.phase !== 'final-copy')
     return `preparing to move ${subject}`

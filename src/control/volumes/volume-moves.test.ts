@@ -360,8 +360,8 @@ test('a lost node is replaced by the one with the newest copy, and its volume is
     f.trouble ?? '',
     /^cannot copy volume db from host-n0: no suitable node .*; there is no copy$/,
   )
+  await f.wait(120_000)
   await f.reconnect('n1')
-  await f.wait(2_000)
   t.regex(f.notice ?? '', /old; earlier data was set aside on node host-n1 \(volume db-kept-\d+\)$/)
   t.deepEqual([f.copies, f.trouble, f.disks.lostWriters()], [['n1'], undefined, []])
   f.swarm.write(acceptMoves(f.swarm.store, f.id))

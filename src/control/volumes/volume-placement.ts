@@ -59,14 +59,14 @@ export function findHome(plan: Plan, service: Service, task: Task): Home | undef
   const home = homeAt(plan, service, task, data.current)
   const { phase, toNodeId = '' } = data.move ?? {}
   if (phase === 'blocked' || phase === 'first-copy' || phase === 'final-copy') {
-    const reason = moveText(plan, data)
+    const reason = moveText(plan.store, data)
     return { ...home, obstacle: reason, reason, ...(toNodeId !== '' && { nextNodeId: toNodeId }) }
   }
   if (!mayLeave(service, home)) return home
   const other = startingHome(plan, service, task) ?? copyHome(plan, service, task, data)
   if (other !== undefined || !movesVolumes(service.spec.Labels)) return other
   const reason = isUp(plan, home.nodeId)
-    ? moveText(plan, data)
+    ? moveText(plan.store, data)
     : `${waitingFor(home)} (${VOLUMES_LABEL}=${MOVE}): ${home.obstacle}`
   return { ...home, reason }
 }

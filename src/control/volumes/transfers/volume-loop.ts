@@ -11,7 +11,9 @@ import type { Timer } from '../../../base/clock.ts'
 import { SwarmError, errorText } from '../../../base/errors.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
+import type { Task } from '../../../store/tables/tasks.ts'
 import type { Change, Commit } from '../../../store/view.ts'
+import { isReleased } from '../../task-state.ts'
 import type { Route } from '../copy-records.ts'
 import { Destinations } from '../destinations.ts'
 import { overlaps } from '../shared-volumes.ts'
@@ -44,6 +46,8 @@ const CLOCK_CHECK_MS = 30_000
 interface Entry {
   job: Job
   failures: number
+  /** Whether the last attempt found no destination. */
+  isBlocked: boolean
   startAtMs: number
   /** When to report a scheduled copy that has neither finished nor failed. */
   overdueAtMs: number
@@ -93,12 +97,23 @@ export class VolumeLoop {
     if (table === 'slotVolumes') {
       for (const record of [before, after]) if (record) this.#mark(record.current.nodeId)
     } else if (table === 'tasks') {
-      const task = after ?? before
-      if (task?.spec.ContainerSpec.Mounts !== undefined) this.#mark(task.nodeId)
+      this.#onTask(before, after)
     } else if (table === 'services') {
       for (const { current } of store.find('slotVolumes', 'serviceId', id))
         this.#mark(current.nodeId)
     } else if (table === 'nodes') this.#onNode(id, before, after)
+  }
+
+  #onTask(before: Task | undefined, after: Task | undefined): void {
+    const task = after ?? before
+    if (task?.spec.ContainerSpec.Mounts === undefined) return
+    this.#mark(task.nodeId)
+    // A node that has returned can receive copies once its old task has ended.
+    if (isReleased(before, after)) this.#retry(({ isBlocked }) => isBlocked)
+  }
+
+  #retry(isAffected: (entry: Entry) => boolean): void {
+    for (const entry of this.#entries.values()) if (isAffected(entry)) entry.startAtMs = 0
   }
 
   #onNode(id: string, before: Node | undefined, after: Node | undefined): void {
@@ -111,7 +126,7 @@ export class VolumeLoop {
     )
       return
     // The node may be what the failed jobs were missing.
-    for (const entry of this.#entries.values()) if (entry.failures > 0) entry.startAtMs = 0
+    this.#retry(({ failures }) => failures > 0)
   }
 
   #markAll(): void {
@@ -157,8 +172,8 @@ export class VolumeLoop {
     }
     for (const job of jobs) {
       const overdueAtMs = job.phase === 'scheduled' ? nowMs + job.overdueAfterMs : Infinity
-      const fresh = { failures: 0, startAtMs: nowMs, overdueAtMs, abort: new AbortController() }
-      const entry = this.#entries.get(job.key) ?? { ...fresh, job }
+      const fresh = { failures: 0, isBlocked: false, startAtMs: nowMs, overdueAtMs }
+      const entry = this.#entries.get(job.key) ?? { ...fresh, job, abort: new AbortController() }
       entry.job = job
       this.#entries.set(job.key, entry)
     }
@@ -183,6 +198,9 @@ export class VolumeLoop {
       if (job.toNodeId === '') obstacle = destinations.obstacle(usages)
       if (this.#hasConflict(job)) return
     }
+    // Waiting for a destination does not lengthen the delays between real attempts.
+    if (entry.isBlocked && obstacle === undefined) entry.failures = 0
+    entry.isBlocked = obstacle !== undefined
     this.#running.set(entry, job)
     this.#track(entry, async () => {
       try {
