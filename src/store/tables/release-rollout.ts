@@ -35,7 +35,7 @@ export interface ReleaseRollout extends StoredObject {
   readonly monitorMs: number
   /** The IDs of the nodes that the operator has left out. */
   readonly skipped: readonly string[]
-  /** The only node that may be restarting or on trial. It is committed before the request is sent. */
+  /** The only node that may be restarting or on trial. It is committed before the node switches. */
   readonly turn?: { readonly nodeId: string; readonly attemptId: string }
   /** How often a leader has tried to pass its role to an upgraded manager. */
   readonly handovers: number
