@@ -53,11 +53,11 @@ export function requestedDaemonFlags(args: Arguments): readonly string[] {
   return flags
 }
 
-/** How a daemon was started. */
+/** The flags and variables that a daemon was started with. */
 export interface DaemonInvocation {
   /** The arguments after `daemon`. */
   readonly flags: readonly string[]
-  /** Its `SKEIN_*` variables. */
+  /** The `SKEIN_*` variables. */
   readonly variables: Readonly<Record<string, string>>
 }
 

@@ -1,4 +1,5 @@
 /** Drains a node before it is removed, and finds what the swarm would lose with it. */
+import type { DrainJson } from '../../api/nodes/drain-json.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import { updateNode } from '../../client/node-changes.ts'
 import { filterQuery } from '../../client/swarm-api.ts'
@@ -11,12 +12,8 @@ import { waitUntilClear } from './waiting.ts'
 
 const ENDED_STATES = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
 
-/** The part of `SkeinDrain` that is read here. Daemons before 0.3.0 omit the field. */
-interface DrainedNode extends NodeJson {
-  readonly SkeinDrain?: {
-    readonly Moving: readonly { readonly Name: string; readonly Message: string }[]
-  }
-}
+/** Daemons before 0.3.0 omit `SkeinDrain`. */
+type DrainedNode = NodeJson & { readonly SkeinDrain?: DrainJson }
 
 /**
  * Drains the node, and waits until its tasks have stopped, its volumes have moved and the
@@ -40,11 +37,10 @@ async function drainObstacle(api: SwarmApi, nodeId: string): Promise<string | un
   const [move] = node.SkeinDrain?.Moving ?? []
   if (move !== undefined) return `the volumes of ${move.Name} to move: ${move.Message}`
   const own = await api.tasks(filterQuery({ node: [nodeId] }))
-  const running = own.filter(({ Status }) => !ENDED_STATES.has(Status.State))
+  const running =
+    node.SkeinDrain?.Tasks ?? own.filter(({ Status }) => !ENDED_STATES.has(Status.State)).length
   // A node that is down cannot report that its tasks have stopped.
-  if (running.length > 0 && node.Status.State !== 'down') {
-    return `${pluralise(running.length, 'task')} to stop`
-  }
+  if (running > 0 && node.Status.State !== 'down') return `${pluralise(running, 'task')} to stop`
   const slots = new Set(own.filter(({ Slot }) => Slot !== undefined).map(slotOf))
   if (slots.size === 0) return undefined
   const waiting = (await api.tasks()).find(
@@ -64,18 +60,29 @@ function slotOf({ ServiceID, Slot }: TaskJson): string {
   return `${ServiceID}.${Slot}`
 }
 
-/** Describes each replica that would have to continue without its volumes. */
-export async function strandedData(api: SwarmApi, nodeId: string): Promise<readonly string[]> {
+/**
+ * Describes each replica that would have to continue without its volumes: it ran on the node, and
+ * does not run on another one yet.
+ * @param willDrain whether volumes with `skein.volumes=move` get the chance to move
+ */
+export async function strandedData(
+  api: SwarmApi,
+  nodeId: string,
+  { willDrain }: { readonly willDrain: boolean },
+): Promise<readonly string[]> {
   const services = new Map((await api.services()).map(({ ID, Spec }) => [ID, Spec]))
-  const tasks = await api.tasks(filterQuery({ node: [nodeId], 'desired-state': ['running'] }))
-  return tasks.flatMap(({ ServiceID, Slot, Spec }) => {
-    const service = services.get(ServiceID)
-    const volumes = localMounts(Spec).map(({ Source }) => Source ?? '')
-    if (service === undefined || Slot === undefined || volumes.length === 0) return []
+  return [...Map.groupBy(await api.tasks(), slotOf).values()].flatMap((tasks) => {
+    const task = tasks.findLast(({ NodeID }) => NodeID === nodeId)
+    const hasMoved = tasks.some(
+      ({ NodeID, Status }) => NodeID !== nodeId && Status.State === 'running',
+    )
+    const service = services.get(task?.ServiceID ?? '')
+    if (task?.Slot === undefined || service === undefined || hasMoved) return []
+    const volumes = nameList(localMounts(task.Spec).map(({ Source }) => Source ?? ''))
     const policy = service.Labels?.[VOLUMES_LABEL]
-    if (policy === 'move') return []
+    if (volumes === '' || (policy === 'move' && willDrain)) return []
     const fate = policy === 'pin' ? 'cannot run' : 'will start on another node'
-    const advice = `To take it along, first set the label ${VOLUMES_LABEL}=move.`
-    return `${service.Name}.${Slot} ${fate} without the data in ${nameList(volumes)}. ${advice}`
+    const advice = willDrain ? ` To take it along, first set the label ${VOLUMES_LABEL}=move.` : ''
+    return `${service.Name}.${task.Slot} ${fate} without the data in ${volumes}.${advice}`
   })
 }

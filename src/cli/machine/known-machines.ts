@@ -24,7 +24,7 @@ export interface KnownMachine {
   readonly name: string
   /** `ssh://[USER@]HOST[:PORT]` */
   readonly host: string
-  /** True once `machine rm` has started, so that it can continue after the node has gone. */
+  /** True once `machine rm` has started, so that it can continue once the node is removed. */
   readonly isLeaving?: boolean
 }
 

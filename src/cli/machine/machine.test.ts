@@ -110,6 +110,7 @@ test('bad flags are refused before any login', async (t) => {
     ['add --hostname x a.invalid b.invalid', /one at a time/],
     ['add --advertise-addr 10.0.0.1 a.invalid b.invalid', /or name an interface/],
     ['add a.invalid', /needs a manager[^]*skein machine init/],
+    ['rm --timeout soon a', /invalid argument/],
     ['rm --gone --purge a', /cannot be used together/],
     ['upgrade --timeout 0s', /must be positive/],
   ]

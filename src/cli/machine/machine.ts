@@ -36,7 +36,7 @@ elif timeout 5 skein -H ${SOCKET_PATH_DEFAULT} version >/dev/null 2>&1; then
   echo 'unsupervised yes'
 fi`
 
-/** What is installed and running on a machine. */
+/** The installation and the daemon of a machine. */
 export interface MachineState {
   readonly architecture: Architecture
   readonly hasUnit: boolean

@@ -68,7 +68,7 @@ async function likelyAddress(
   )
 }
 
-/** For a machine that was in the swarm before the command ran. */
+/** A machine that was already in the swarm keeps its address. */
 export function warnIfAddressIgnored(
   { reporter }: Machine,
   advertiseAddress: string | undefined,

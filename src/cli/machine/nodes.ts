@@ -70,7 +70,7 @@ export function resolveTarget({ nodes, hosts }: Inventory, text: string): Target
 }
 
 /**
- * Returns the node that runs on a machine, or undefined if it is none of this swarm's. An address
+ * Returns the node that runs on a machine, or undefined if it is not in this swarm. An address
  * can pass to another machine, so the daemon's own answer counts wherever there is one.
  * @throws CommandError if the machine is not the node that the user named
  */

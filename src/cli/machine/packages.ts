@@ -4,7 +4,7 @@ import { CommandError } from '../parser/command.ts'
 import type { Reporter } from './progress.ts'
 import type { RemoteShell } from './remote-shell.ts'
 
-/** The Debian package for each required program. runc can take the place of crun. */
+/** The Debian package for each required program. runc can replace crun. */
 const PACKAGES = {
   crun: 'crun',
   conmon: 'conmon',

@@ -1,4 +1,4 @@
-/** Shows what `skein machine` is doing on several machines at once. */
+/** Shows what `skein machine` is doing on several machines concurrently. */
 import { Canvas } from '../output/canvas.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { isSwarmError } from '../../base/errors.ts'

@@ -17,7 +17,7 @@ const DIRECTORY = `${UPLOAD_DIRECTORY}/upgrade`
 /** The number of checks, one a second, that the same daemon process must pass in a row. */
 const STABLE_CHECKS = 5
 /** The old daemon gets at least this long, whatever `--timeout` says. */
-const RESTORE_TIMEOUT_SECONDS = 60
+const RESTORE_TIMEOUT_SECONDS = 300
 
 const WAIT_FOR_UNIT = `while systemctl --quiet is-active ${UNIT}; do sleep 0.2; done`
 
@@ -86,7 +86,8 @@ install_new() {
 if [ ! -d backup ]; then
   rm -rf partial; mkdir partial
   for file in $files; do
-    [ ! -e $file ] && [ ! -L $file ] || cp -a --parents $file partial || exit
+    mkdir -p "partial$(dirname $file)"
+    [ ! -e $file ] && [ ! -L $file ] || cp -a $file partial$file || exit
   done
   sync -f partial; mv partial backup
 fi
@@ -137,10 +138,10 @@ becomes_healthy() {
     pid=$(daemon_pid)
     [ "$pid" = "\${last:-$pid}" ] || checks=-1
     last=$pid
-    answer=$(timeout 20 "$@" ${query} 2>&1)
+    answer=$(timeout 60 "$@" ${query} 2>&1)
     case $answer in
       ${healthyStates}) checks=$((checks + 1)) ;;
-      error) checks=0; problem=$(timeout 20 "$@" info --format '{{.Swarm.Error}}' 2>&1) ;;
+      error) checks=0; problem=$(timeout 60 "$@" info --format '{{.Swarm.Error}}' 2>&1) ;;
       *) checks=0; problem=\${answer:-$problem} ;;
     esac
   done

@@ -3,6 +3,7 @@ import type { ContainerJson } from '../../client/swarm-json.ts'
 import { ApiError } from '../../client/connection.ts'
 import { shellWord } from '../../base/wording.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from '../../daemon/install/paths.ts'
+import { withSettings } from '../../daemon/install/settings-file.ts'
 import { DATA_DIRECTORY_DEFAULT } from '../../daemon/options.ts'
 import { trialFiles } from '../../release/installation/trial-files.ts'
 import { openExecutables } from './executables.ts'
@@ -59,8 +60,7 @@ export async function uninstall(
   if (method === 'apt') steps.push(aptScript(`${shouldPurge ? 'purge' : 'remove'} skein`))
   else if (method !== '' && shouldPurge) {
     const program = method === 'skein' ? 'skein' : await uploadOwnExecutable(machine, state)
-    const paths = ['--data-dir', state.dataDirectory, '--socket', state.socketPath].map(shellWord)
-    steps.push(`${program} daemon --uninstall --purge ${paths.join(' ')} >&2`)
+    steps.push(`${saveDataPaths(state)}\n${program} daemon --uninstall --purge >&2`)
   }
   await shell.run('uninstall Skein', [...steps, REMOVE_FILES].join('\n'))
   if (method === '') return reporter.step('Skein is not installed')
@@ -70,6 +70,13 @@ export async function uninstall(
   if (state.hasUnit && state.info === undefined) {
     reporter.warn('the daemon was not running, so its containers run until the machine restarts')
   }
+}
+
+/** The purge reads the settings file, which lacks any paths that a hand-written unit has set. */
+function saveDataPaths({ unitSettings, dataDirectory, socketPath }: MachineState): string {
+  if (unitSettings.length === 0) return ''
+  const lines = withSettings('', { SKEIN_DATA_DIR: dataDirectory, SKEIN_SOCKET: socketPath })
+  return `printf '\\n%s' ${shellWord(lines)} >>${SETTINGS_PATH}`
 }
 
 /** Stops everything that the daemon runs, and returns the names of its volumes. */
@@ -99,7 +106,7 @@ function unlessRemoved(error: unknown): void {
   if (!(error instanceof ApiError) || ![404, 409].includes(error.status)) throw error
 }
 
-/** For a machine whose own executable is gone, or is too old to uninstall itself. */
+/** The machine's own executable may be missing, or too old to uninstall itself. */
 async function uploadOwnExecutable(machine: Machine, state: MachineState): Promise<string> {
   const executables = await openExecutables(undefined)
   return await uploadExecutable(machine, await executables.find(state.architecture))

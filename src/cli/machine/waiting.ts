@@ -10,7 +10,7 @@ const POLL_MS = 300
 const NANOSECONDS_PER_MS = 1e6
 
 /** The time limit for a node to settle after a change, which normally takes a few seconds. */
-const SETTLE_TIMEOUT_MS = 120_000
+const SETTLE_TIMEOUT_MS = 300_000
 
 /**
  * Waits until `obstacle` resolves to undefined. Until then, it describes what is being waited for.

@@ -21,7 +21,7 @@ import { CommandError, invalidFlag } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { createSingleUseToken } from '../swarm/swarm.ts'
 
-/** How many machines are set up at once. They share the uplink of the user's computer. */
+/** How many machines are set up concurrently. They share the uplink of the user's computer. */
 const CONCURRENCY = 4
 
 /** Ctrl-C ends the whole process, so no wait has to be aborted. */
@@ -165,7 +165,7 @@ async function reportMembership(
   reporter.step(`Node ${name} is a ${node.Spec.Role} at ${node.Status.Addr}`)
   if (node.Spec.Availability !== 'active') {
     reporter.warn(
-      `the node gets no tasks until you run: skein node update --availability active ${name}`,
+      `the node will not run tasks until you run: skein node update --availability active ${name}`,
     )
   }
   if ((await manager.nodes()).some((other) => other.ID !== nodeId && nodeName(other) === name)) {

@@ -115,7 +115,7 @@ async function removeGone(removal: Removal): Promise<void> {
   }
   assertRemovable(inventory, node)
   const manager = new SwarmApi(context.client)
-  await confirm(removal, await strandedData(manager, node.ID))
+  await confirm(removal, await strandedData(manager, node.ID, { willDrain: false }))
   // Its volumes cannot move, so there is nothing to wait for.
   await removeNode(manager, node, reporter)
   redirectContexts(removal, context.client.host)
@@ -134,6 +134,7 @@ async function removeMachine(removal: Removal): Promise<void> {
   const state = await machine.inspect()
   const node = identify(removal, state)
   const isLast = node !== undefined && inventory.nodes.length === 1
+  const willDrain = !args.flag('force')
   let manager = new SwarmApi(context.client)
   let managerHost = context.client.host
   if (node !== undefined) assertRemovable(inventory, node)
@@ -150,13 +151,13 @@ async function removeMachine(removal: Removal): Promise<void> {
     ...(isLast
       ? ['This is the last node, so the swarm and all its services will be deleted.']
       : []),
-    ...(node === undefined || isLast ? [] : await strandedData(manager, node.ID)),
+    ...(node === undefined || isLast ? [] : await strandedData(manager, node.ID, { willDrain })),
     ...(await deletedData(args, state)),
   ])
   if (node !== undefined && !isLast) {
     const record = { nodeId: node.ID, name: nodeName(node), host: target.host, isLeaving: true }
     rememberMachine(context.environment, record)
-    if (!args.flag('force')) await drainNode(manager, node.ID, removal)
+    if (willDrain) await drainNode(manager, node.ID, removal)
     redirectContexts(removal, managerHost)
     await removeNode(manager, node, reporter)
   }

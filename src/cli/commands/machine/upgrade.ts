@@ -19,7 +19,8 @@ import { exitOnInterrupt, timeoutFlagMs, waitUntilClear } from '../../machine/wa
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 
-const START_TIMEOUT_MS = 120_000
+/** As long as systemd waits, because a slow board can take minutes. */
+const START_TIMEOUT_MS = 300_000
 
 interface Upgrade {
   readonly context: CommandContext
@@ -43,7 +44,7 @@ export const upgrade: Command = {
     {
       name: 'timeout',
       kind: 'duration',
-      help: 'How long a new daemon has to come up before the old one is put back (default 2m)',
+      help: 'How long a new daemon has to come up before the old one is put back (default 5m)',
     },
   ],
   async run(context, args) {
@@ -89,7 +90,7 @@ function knownTargets({ nodes, hosts }: Inventory): readonly Target[] {
 
 /**
  * Returns the machines that were not upgraded. One that fails before its daemon is touched is
- * skipped. A later failure stops the rest, because the release may be at fault.
+ * skipped. A later failure stops the rest, because the release may be broken.
  */
 async function upgradeInTurn(plan: Upgrade, targets: readonly Target[]): Promise<string[]> {
   const progress = new Progress(plan.context.console)
