@@ -199,12 +199,12 @@ test('an update is accepted after the site has learnt of its successor, and keep
   t.is(await page(), 'page 2')
 })
 
-test('a new value rotates a secret, but an old one does not undo that', async (t) => {
+test('a new value rotates a secret, but an old one does not undo that (long)', async (t) => {
   t.regex(await apply('@2.skein -e TOKEN=second'), /Updating secret shop_token/)
   t.regex(await apply('@2.skein -e TOKEN=first'), /has been rotated since.*No changes/s)
 })
 
-test('an older bundle is applied only on purpose, and versions can be skipped', async (t) => {
+test('an older bundle is applied only on purpose, and versions can be skipped (long)', async (t) => {
   await assertRefused(t, '@1.skein -e SITE=north', /is older than version 3.*--allow-older/)
   await apply('@1.skein --allow-older')
   t.is(await page(), 'page 1')
@@ -213,7 +213,7 @@ test('an older bundle is applied only on purpose, and versions can be skipped', 
   t.regex(await succeed(site, 'bundle ls'), /^shop +4 /m)
 })
 
-test('a stack that the policy refuses changes nothing, not even the audit log', async (t) => {
+test('a stack that the policy refuses changes nothing, not even the audit log (long)', async (t) => {
   writeFileSync(path('policy.yml'), 'admission:\n  signatures: enforce\n  privileged: enforce\n')
   await succeed(site, 'policy apply @policy.yml')
   writeFileSync(path('bad.yml'), 'services: { web: { image: web, privileged: true } }')

@@ -36,10 +36,10 @@ export async function planRelease(bundle: Bundle, swarm: Swarm): Promise<Release
   const { release: version, content, base } = bundle.manifest
   if (version === undefined) return { notes: [], problems: [] }
   const { client, nodes, check } = swarm
-  const { Version: running } = (await client.get('/version')) as { readonly Version: string }
+  const running = await managerVersion(swarm)
   const isOlder = (other = ''): boolean => !isVersion(other) || compareVersions(other, version) < 0
   const isBehind = nodes.some(({ Description }) => isOlder(Description.Engine.EngineVersion))
-  if (compareVersions(running, version) > 0 || !(isBehind || isOlder(running))) {
+  if (!isBehind || (isVersion(running) && compareVersions(running, version) > 0)) {
     const note = `Skipping the bundle's release ${version}: the swarm already runs ${running}.`
     return { notes: [note], problems: [] }
   }
@@ -70,6 +70,12 @@ export async function planRelease(bundle: Bundle, swarm: Swarm): Promise<Release
     notes: [],
     problems: problems.map((problem) => `${problem}; ${SKIP_ADVICE}`),
   }
+}
+
+/** `/version` reports the version of Docker that Skein is compatible with, and not its own. */
+async function managerVersion({ client, nodes }: Swarm): Promise<string> {
+  const info = (await client.get('/info')) as { readonly Swarm: { readonly NodeID: string } }
+  return nodes.find(({ ID }) => ID === info.Swarm.NodeID)?.Description.Engine.EngineVersion ?? ''
 }
 
 function architectureOf({ Description: { Platform } }: NodeJson): string {
