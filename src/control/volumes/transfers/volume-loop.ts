@@ -14,7 +14,7 @@ import type { Node } from '../../../store/tables/nodes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { Change, Commit } from '../../../store/view.ts'
 import { isReleased } from '../../task-state.ts'
-import type { Route } from '../copy-records.ts'
+import { changedRecords, type Route } from '../copy-records.ts'
 import { Destinations } from '../destinations.ts'
 import { overlaps } from '../shared-volumes.ts'
 import { findJobs, type Job } from './job-finder.ts'
@@ -92,16 +92,13 @@ export class VolumeLoop {
     else for (const change of commit.changes) this.#onChange(change)
   }
 
-  #onChange({ table, id, before, after }: Change): void {
-    const { store } = this.#components
-    if (table === 'slotVolumes') {
-      for (const record of [before, after]) if (record) this.#mark(record.current.nodeId)
-    } else if (table === 'tasks') {
-      this.#onTask(before, after)
-    } else if (table === 'services') {
-      for (const { current } of store.find('slotVolumes', 'serviceId', id))
-        this.#mark(current.nodeId)
-    } else if (table === 'nodes') this.#onNode(id, before, after)
+  #onChange(change: Change): void {
+    const { table, id, before, after } = change
+    for (const { current } of changedRecords(this.#components.store, change))
+      this.#mark(current.nodeId)
+    if (table === 'tasks') this.#onTask(before, after)
+    else if (table === 'nodes') this.#onNode(id, before, after)
+    else if (table === 'slotVolumes' && before !== undefined) this.#mark(before.current.nodeId)
   }
 
   #onTask(before: Task | undefined, after: Task | undefined): void {
