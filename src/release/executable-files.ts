@@ -2,15 +2,17 @@
  * The executables on this node, by digest: the running one, and those in a directory. Indexes are
  * kept only in memory, because building them again also verifies the files.
  */
+import { createHash } from 'node:crypto'
 import { mkdir, open, readdir, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { syncPath } from '../base/durable-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import { asStorageError } from '../base/storage-error.ts'
+import type { LayerIndex } from '../image/chunks/layer-index.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
 import type { LayerTarget } from '../image/chunks/transfer/layer-exchange.ts'
-import { digestHex, isDigest } from '../image/oci/digest.ts'
+import { digestFromHex, digestHex, isDigest } from '../image/oci/digest.ts'
 import type { Digest } from '../image/oci/digest.ts'
 import { DiskReserve } from '../image/storage/disk-reserve.ts'
 import type { LayerSource } from '../image/unpack/layer-unpacker.ts'
@@ -38,8 +40,11 @@ export class ExecutableFiles implements LayerTarget {
     const files = new ExecutableFiles(directory, running)
     for (const name of await readdir(directory)) {
       const path = join(directory, name)
-      const file = isDigest(`sha256:${name}`) ? await PlainFile.open(path) : undefined
-      if (file?.digest === `sha256:${name}`) files.#stored.set(file.digest, file)
+      const digest = `sha256:${name}`
+      // A copy of the running executable is only waiting to be deleted, so it is not read.
+      const isUnknown = isDigest(digest) && digest !== running?.digest
+      const file = isUnknown ? await PlainFile.open(path) : running
+      if (file?.digest === digest) files.#stored.set(file.digest, file)
       else await rm(path, { recursive: true, force: true })
     }
     return files
@@ -69,21 +74,23 @@ export class ExecutableFiles implements LayerTarget {
   }
 
   /** @throws INVALID_ARGUMENT if the content does not match its digest; STORAGE_FULL */
-  ensure(source: LayerSource, signal?: AbortSignal): Promise<void> {
+  ensure(
+    source: LayerSource & { readonly index: LayerIndex },
+    signal?: AbortSignal,
+  ): Promise<void> {
     return this.#writes.run(async () => {
       if (this.has(source.diffId)) return
       const path = this.pathOf(source.diffId)
       const temporary = `${path}.new`
       try {
-        const content = writeThrough(temporary, this.reserve.meter(source.read()), signal)
-        const file = await PlainFile.fromContent(path, content)
-        if (file.digest !== source.diffId) {
+        const digest = await writeExecutable(temporary, this.reserve.meter(source.read()), signal)
+        if (digest !== source.diffId) {
           const message = `executable ${source.diffId}: the content does not match the digest`
           throw new SwarmError('INVALID_ARGUMENT', message)
         }
         await rename(temporary, path)
         await syncPath(this.#directory)
-        this.#stored.set(file.digest, file)
+        this.#stored.set(digest, new PlainFile(path, digest, source.index))
       } catch (error) {
         await rm(temporary, { force: true })
         throw asStorageError('release', error)
@@ -99,20 +106,19 @@ export class ExecutableFiles implements LayerTarget {
   }
 }
 
-/**
- * Writes `content` to a new executable file, and syncs it at the end.
- * @yields each piece once it is written
- */
-async function* writeThrough(
+/** Writes and syncs a new file, and returns its digest. */
+async function writeExecutable(
   path: string,
   content: AsyncIterable<Uint8Array>,
   signal: AbortSignal | undefined,
-): AsyncGenerator<Uint8Array, void> {
+): Promise<Digest> {
   await using file = await open(path, 'w', 0o755)
+  const hash = createHash('sha256')
   for await (const bytes of content) {
     signal?.throwIfAborted()
     await file.writeFile(bytes)
-    yield bytes
+    hash.update(bytes)
   }
   await file.sync()
+  return digestFromHex(hash.digest('hex'))
 }

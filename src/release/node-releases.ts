@@ -12,7 +12,7 @@ import type { NodeUpgrade } from './node-upgrade.ts'
 import { decodeReleaseBody } from './protocol.ts'
 import type { NodeStatus, SwitchRequest } from './protocol.ts'
 
-/** A slow board needs this long to index its executable, or to copy the new one. */
+/** A slow board needs this long to copy the new executable. */
 const WORK_TIMEOUT_MS = 120_000
 const INTRODUCTION_INTERVAL_MS = 10_000
 const INTRODUCED_NODES_MAX = 1_024

@@ -1,4 +1,6 @@
 /** This node's side of an upgrade: it verifies a release, fetches it, and restarts on trial. */
+import { relative } from 'node:path'
+import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import { compareVersions } from '../formats/semver.ts'
@@ -38,6 +40,7 @@ export class NodeUpgrade {
   readonly #switches = new SerialQueue()
   /** Set once the store is open. A status must not wait for that. */
   #store: ReleaseStore | undefined
+  #openError: string | undefined
   #prepared: { readonly version: string; readonly digest: Digest } | undefined
 
   constructor(components: UpgradeComponents, options: UpgradeOptions) {
@@ -53,7 +56,7 @@ export class NodeUpgrade {
     const { version, architecture } = this.#options
     const [obstacle, trial] = [await this.#obstacle(), await this.#components.installation.trial()]
     const prepared = this.#prepared
-    const progress = prepared && this.#store?.progress(prepared.digest)
+    const progress = prepared && this.#progress(prepared.digest)
     return {
       version,
       architecture,
@@ -67,9 +70,13 @@ export class NodeUpgrade {
   /** @throws FAILED_PRECONDITION, INVALID_ARGUMENT */
   async prepare(request: PrepareRequest): Promise<NodeStatus> {
     const digest = await this.#verify(request)
-    const store = await this.store()
-    store.fetch(digest)
     this.#prepared = { version: request.version, digest }
+    this.#openError = undefined
+    // Opening the store can take a minute on a slow board.
+    this.store().then(
+      (store) => store.fetch(digest),
+      (error: unknown) => (this.#openError = errorText(error)),
+    )
     return await this.status()
   }
 
@@ -85,18 +92,27 @@ export class NodeUpgrade {
     })
   }
 
+  #progress(digest: Digest): ReturnType<ReleaseStore['progress']> {
+    if (this.#store !== undefined) return this.#store.progress(digest)
+    const error = this.#openError
+    return { state: error === undefined ? 'fetching' : 'failed', fraction: 0, error }
+  }
+
   async #begin(request: SwitchRequest): Promise<void> {
     const { installation, failingChecks, log } = this.#components
     const { version, attemptId, timeoutMs, stableMs } = request
+    const { directory } = this.#options
     // The release may have been revoked since it was prepared.
     const digest = await this.#verify(request)
     const { files } = await this.store()
     if (!files.stored().includes(digest)) {
       throw refusal(`release ${version} has not arrived on this node yet`)
     }
-    const plan = { attemptId, format: LATEST_FORMAT, stableMs, excused: failingChecks() }
-    await writeTrialPlan(this.#options.directory, plan)
-    await installation.begin({ path: files.pathOf(digest), version, attemptId }, timeoutMs)
+    const path = files.pathOf(digest)
+    const staged = relative(directory, path)
+    const plan = { attemptId, staged, format: LATEST_FORMAT, stableMs, excused: failingChecks() }
+    await writeTrialPlan(directory, plan)
+    await installation.begin({ path, version, attemptId }, timeoutMs)
     log.info({ version, digest }, 'restarting to try a new release')
   }
 

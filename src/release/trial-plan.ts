@@ -8,6 +8,8 @@ import { readJsonFile } from '../base/json-file.ts'
 
 export interface TrialPlan {
   readonly attemptId: string
+  /** The copy of the new executable that a confirmation makes unnecessary, as a relative path. */
+  readonly staged: string
   /** The newest format that the old release reads. */
   readonly format: number
   readonly stableMs?: number | undefined

@@ -84,7 +84,12 @@ export class Uploads {
         throw error
       }
       try {
-        await this.#files.ensure({ digest, diffId: digest, read: () => partial.tar() })
+        await this.#files.ensure({
+          digest,
+          diffId: digest,
+          index: partial.index,
+          read: () => partial.tar(),
+        })
       } catch (error) {
         // If the chunks do not add up to the executable, the next attempt must not reuse them.
         await (isSwarmError(error, 'INVALID_ARGUMENT') ? partial.discard() : partial.close())

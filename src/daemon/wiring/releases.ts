@@ -1,6 +1,6 @@
 /** Upgrades of this node over the mesh. Nothing is loaded before a manager asks or a trial runs. */
+import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { readdir } from 'node:fs/promises'
 import { isSea } from 'node:sea'
 import { errorText } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
@@ -111,6 +111,7 @@ export class ReleaseWiring {
     if (!(await confirmWhenHealthy(components, this.#stop.signal, trial.plan?.stableMs)))
       return false
     trial.limit?.lift()
+    if (trial.plan) await rm(join(this.#directory, trial.plan.staged), { force: true })
     return true
   }
 }

@@ -12,8 +12,8 @@ import type { ChunkSource } from './local-chunks.ts'
 import { prefixSums } from './offsets.ts'
 import { readFully } from './stored-layer.ts'
 
-/** Indexing this much takes a few milliseconds, after which the event loop runs again. */
-const READ_BYTES = 256 << 10
+/** Indexing this much takes about a millisecond, after which the event loop runs again. */
+const READ_BYTES = 64 << 10
 
 export class PlainFile implements ChunkSource {
   readonly digest: Digest
@@ -22,7 +22,8 @@ export class PlainFile implements ChunkSource {
   readonly #path: string
   readonly #starts: Float64Array
 
-  private constructor(path: string, digest: Digest, index: LayerIndex) {
+  /** Use this if the file's index is already known. */
+  constructor(path: string, digest: Digest, index: LayerIndex) {
     this.#path = path
     this.#starts = prefixSums(index.sizes)
     this.digest = digest

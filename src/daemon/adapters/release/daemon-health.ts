@@ -11,7 +11,7 @@ import type { DaemonOptions } from '../../options.ts'
 import type { RunningNode } from '../../wiring/node.ts'
 
 /** Timeout for the leader's and the API's responses. */
-const CHECK_TIMEOUT_MS = 5_000
+const CHECK_TIMEOUT_MS = 30_000
 
 /**
  * Returns the problems that the machine may cause, by a name that later releases must keep.
@@ -74,18 +74,18 @@ async function logProblem(
   limit: FormatLimit | undefined,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const hasLeader = (): boolean => member.stepDowns.leader !== undefined
   const peers = member.mesh.peers()
   const isAlone = peers.length > 0 && !peers.some(({ reachable }) => reachable)
   if (isAlone && member.raft.leader !== member.nodeId) return 'it could not reach any other node'
+  if (member.stepDowns.leader === undefined) return 'it found no leader'
   // The rest of the log has to wait until the release is confirmed.
-  if (limit?.hasWithheld === true && hasLeader()) return undefined
+  if (limit?.hasWithheld === true) return undefined
   try {
     await member.raft.read(() => undefined, { timeoutMs: CHECK_TIMEOUT_MS, signal })
     return undefined
   } catch (cause) {
     if (!isSwarmError(cause)) throw cause
-    return hasLeader() ? 'it did not catch up with the leader' : 'it found no leader'
+    return 'it did not catch up with the leader'
   }
 }
 

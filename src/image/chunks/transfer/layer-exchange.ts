@@ -37,6 +37,7 @@ import { FramePacker } from './frame-packer.ts'
 import { decompressAll } from './frame.ts'
 import { estimateLayerBytes, serveCostQueries } from './layer-costs.ts'
 import { decodeIndex, uniqueChunkBytes } from '../layer-index.ts'
+import type { LayerIndex } from '../layer-index.ts'
 
 /** The store that receives fetched layers. */
 export interface LayerTarget extends LocalLayers {
@@ -45,7 +46,7 @@ export interface LayerTarget extends LocalLayers {
    * Unpacks a layer.
    * @throws INVALID_ARGUMENT if the content does not match its digests
    */
-  ensure(source: LayerSource, signal?: AbortSignal): Promise<void>
+  ensure(source: LayerSource & { readonly index: LayerIndex }, signal?: AbortSignal): Promise<void>
 }
 
 /**
@@ -210,7 +211,8 @@ export class LayerExchange {
   /** Returns false if the assembled tar is not the expected layer. */
   async #unpack(diffId: Digest, partial: PartialLayer, signal: AbortSignal): Promise<boolean> {
     try {
-      await this.#layers.ensure({ digest: diffId, diffId, read: () => partial.tar() }, signal)
+      const source = { digest: diffId, diffId, index: partial.index, read: () => partial.tar() }
+      await this.#layers.ensure(source, signal)
       return true
     } catch (error) {
       const isInvalid =
