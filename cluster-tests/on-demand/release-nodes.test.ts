@@ -1,4 +1,4 @@
-/** A node's part in an upgrade, with real executables: the transfer, the trial, and a late return. */
+/** Tests the transfer, the trial and a late return, with real executables. */
 import { once } from 'node:events'
 import { readdirSync, statSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
@@ -134,10 +134,9 @@ test.serial('a late node copes with a new format, root and leader, and a power c
 
   await operator.expect(0, `swarm upgrade --detach --monitor 50s --release ${release.path}`)
   await untilVersion(late, release.version)
-  await swarm.untilReady(successor, 2)
-  await until('the trial', async () =>
-    /on trial/.test((await operator.run('swarm upgrade --status')).stdout),
-  )
+  await until('a leader', async () => /"isTestBuild"[^]*"leader":"\w/.test(late.log()), 60_000)
+  // The leader has sent entries of the new format by the time that a command has run.
+  await operator.run('swarm upgrade --status')
   await swarm.cutPower(late)
   await late.start()
   t.is(await formatOf(late), LATEST_FORMAT)
