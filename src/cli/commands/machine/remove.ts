@@ -2,12 +2,12 @@
  * `skein machine rm`. The machine's address is forgotten last, so that the command can finish the
  * job even after the node has left the swarm's list.
  */
-import { nameList } from '../../../base/wording.ts'
+import { byName, nameList } from '../../../base/wording.ts'
 import { setNodeRole } from '../../../client/node-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { NodeJson } from '../../../client/swarm-json.ts'
 import { promptLine } from '../../client/prompt.ts'
-import { destinationText } from '../../machine/destination.ts'
+import { destinationText, withoutSocket } from '../../machine/destination.ts'
 import { drainNode, strandedData } from '../../machine/drain.ts'
 import {
   forgetMachine,
@@ -118,7 +118,7 @@ async function removeGone(removal: Removal): Promise<void> {
   await confirm(removal, await strandedData(manager, node.ID, { willDrain: false }))
   // Its volumes cannot move, so there is nothing to wait for.
   await removeNode(manager, node, reporter)
-  redirectContexts(removal, context.client.host)
+  redirectContexts(removal, node, context.client.host)
   forgetMachine(context.environment, target.host)
   reporter.step(
     'Skein was not uninstalled. If the machine was stolen, run "skein swarm ca --rotate", and ' +
@@ -158,11 +158,11 @@ async function removeMachine(removal: Removal): Promise<void> {
     const record = { nodeId: node.ID, name: nodeName(node), host: target.host, isLeaving: true }
     rememberMachine(context.environment, record)
     if (willDrain) await drainNode(manager, node.ID, removal)
-    redirectContexts(removal, managerHost)
+    redirectContexts(removal, node, managerHost)
     await removeNode(manager, node, reporter)
   }
   await uninstall(machine, state, { shouldPurge: args.flag('purge') })
-  if (isLast) redirectContexts(removal, undefined)
+  if (isLast) redirectContexts(removal, node, undefined)
   forgetMachine(context.environment, target.host)
 }
 
@@ -212,6 +212,7 @@ function connectToOtherManager(removal: Removal, node: NodeJson): Promise<Machin
   const { context, inventory, reporter } = removal
   const [host] = inventory.nodes
     .filter((other) => other.ID !== node.ID && isReachableManager(other))
+    .toSorted((a, b) => byName(nodeName(a), nodeName(b)))
     .flatMap(({ ID }) => inventory.hosts.get(ID) ?? [])
   if (host !== undefined) return Machine.connect(context, host, reporter)
   throw new CommandError(
@@ -258,8 +259,13 @@ async function removeNode(manager: SwarmApi, node: NodeJson, reporter: Reporter)
 }
 
 /** Keeps the user's contexts from pointing at the removed machine. */
-function redirectContexts({ context, target, reporter }: Removal, to: string | undefined): void {
-  const names = moveContexts(context.environment, { from: target.host, to })
+function redirectContexts(removal: Removal, node: NodeJson, to: string | undefined): void {
+  const { context, inventory, target, reporter } = removal
+  const { host } = context.client
+  // The current context may reach the same machine as another user, or through another alias.
+  const isSelected = node.ID === inventory.ownId && host.startsWith('ssh:')
+  const hosts = new Set([target.host, ...(isSelected ? [withoutSocket(host)] : [])])
+  const names = [...hosts].flatMap((from) => moveContexts(context.environment, { from, to }))
   if (names.length === 0) return
   const subject = `context ${nameList(names.map((name) => `"${name}"`))}`
   reporter.step(to === undefined ? `Removed the ${subject}` : `Pointed the ${subject} at ${to}`)
