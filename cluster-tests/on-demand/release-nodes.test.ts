@@ -22,8 +22,13 @@ const current = await testBuild('current')
 const installed = (path = current.path) => ({ program: launchedProgram(path) })
 
 async function untilVersion({ socket }: Daemon, version: string): Promise<void> {
-  const read = async () => ((await api(socket, 'GET', '/version')) as { Version: string }).Version
-  await until(`version ${version}`, async () => (await read()) === version, 90_000)
+  const isRunning = async (): Promise<boolean> => {
+    const { Components } = (await api(socket, 'GET', '/version')) as {
+      readonly Components: readonly { Name: string; Version: string }[]
+    }
+    return Components.some(({ Name, Version }) => Name === 'skein' && Version === version)
+  }
+  await until(`version ${version}`, isRunning, 90_000)
 }
 
 async function formatOf({ dataDirectory }: Daemon): Promise<number> {
