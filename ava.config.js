@@ -1,6 +1,7 @@
 // Unit tests, which live next to the sources. `cluster-tests/` has its own configuration.
 import { withoutProxies } from './src/base/testing/proxy-variables.ts'
 import { countSkips } from './src/base/testing/skip-count.ts'
+import { withoutSsh } from './src/base/testing/without-ssh.ts'
 
 export default {
   extensions: ['ts'],
@@ -19,6 +20,7 @@ export default {
   environmentVariables: {
     ...countSkips(),
     ...withoutProxies(),
+    ...withoutSsh(),
     NODE_COMPILE_CACHE: 'node_modules/.cache/compiled',
   },
   // Idle timeout. It is longer than the time that a test may wait in `base/testing/until.ts`.

@@ -5,9 +5,13 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
+import { withoutSsh } from '../base/testing/without-ssh.ts'
 import { COMMANDS, GROUPS } from './commands.ts'
 import type { Entry } from './parser/entry.ts'
 import { run } from './run.ts'
+
+// The commands run in this process, and `machine` takes the placeholder `x` for a host.
+Object.assign(process.env, withoutSsh())
 
 const directory = await mkdtemp(join(tmpdir(), 'skein-hosts-'))
 const [socket, file] = [join(directory, 'api.sock'), join(directory, 'files', 'stack.yml')]
@@ -95,6 +99,9 @@ const REPORTING = new Set(['context inspect', 'context ls', 'context show'])
 /** Commands that log in to the host that they are given, and refuse a selection. */
 const OVER_SSH = new Set(['machine init'])
 
+/** Commands that first need a key or a signed file. Their own tests select a daemon. */
+const SIGNED = new Set(['bundle apply', 'bundle create'])
+
 const ENTRIES: readonly (readonly [string, Entry])[] = [
   ...Object.entries(COMMANDS),
   ...Object.entries(GROUPS).flatMap(([group, { entries }]) =>
@@ -110,7 +117,7 @@ test.serial('every command uses the selected daemon, or says that it is local', 
   ] as const
   const ignoring: string[] = []
   for (const [name, entry] of ENTRIES) {
-    if (INTERACTIVE.has(name) || REPORTING.has(name) || OVER_SSH.has(name)) continue
+    if ([INTERACTIVE, REPORTING, OVER_SSH, SIGNED].some((set) => set.has(name))) continue
     const args = ARGUMENTS[name] ?? 'x '.repeat((await entry.load()).minimum)
     const isLocal = (await type(`help ${name}`)).output.includes('acts on this machine')
     for (const [flags, variables] of selections) {
