@@ -8,10 +8,11 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import { packageVersion } from '../../host/program-files.ts'
 import type { RolloutComponents } from '../../release/rollout/ports.ts'
 import type { RolloutLoop } from '../../release/rollout/rollout-loop.ts'
 import { isRecord } from '../../store/plain-value.ts'
-import { ROLLOUT_ID, isAtLeast } from '../../store/tables/release-rollout.ts'
+import { ROLLOUT_ID, digestsToKeep, isAtLeast } from '../../store/tables/release-rollout.ts'
 import type { Change } from '../../store/view.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
@@ -130,8 +131,7 @@ class MemberRollout {
   async #keepExecutables(): Promise<void> {
     const { store, role } = this.#member
     const rollout = store.get('releaseRollouts', ROLLOUT_ID)
-    const isNeeded = role === 'manager' && rollout !== undefined && rollout.state !== 'cancelled'
-    const digests = isNeeded ? Object.values(rollout.digests) : []
+    const digests = role === 'manager' ? digestsToKeep(rollout, packageVersion()) : []
     if (this.#isClosed || digests.join() === this.#kept) return
     const releases = await this.#components.releases.get()
     await releases.keep(digests)

@@ -31,6 +31,8 @@ const TRANSIENT_CODES: readonly ErrorCode[] = [
   'TIMED_OUT',
   'ABORTED',
   'SHUTTING_DOWN',
+  // A daemon that is stopping answers this until its links close.
+  'NOT_SWARM_MEMBER',
 ]
 
 /** Times are monotonic. */

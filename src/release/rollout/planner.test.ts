@@ -1,6 +1,6 @@
 /** Tests the decisions of a rollout, one situation at a time. */
 import test from 'ava'
-import { turnLimitMs } from '../../store/tables/release-rollout.ts'
+import { digestsToKeep, turnLimitMs } from '../../store/tables/release-rollout.ts'
 import { rolloutDraft } from '../../store/testing/fixtures.ts'
 import type { NodeStatus } from '../protocol.ts'
 import { FETCH_STALL_MS, nodeProgress } from './node-phase.ts'
@@ -239,4 +239,11 @@ test('a trial timeout that no daemon could meet is refused', (t) => {
       code: 'INVALID_ARGUMENT',
     })
   }
+})
+
+test('a manager keeps the executables until it cancels or outgrows the rollout', (t) => {
+  const rollout = rolloutDraft({ state: 'succeeded' })
+  for (const version of ['0.3.0', '0.4.0']) t.deepEqual(digestsToKeep(rollout, version), [DIGEST])
+  t.deepEqual(digestsToKeep(rollout, '0.4.1'), [])
+  t.deepEqual(digestsToKeep({ ...rollout, state: 'cancelled' }, '0.3.0'), [])
 })

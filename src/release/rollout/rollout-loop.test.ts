@@ -20,7 +20,7 @@ const FETCH = { version: '0.4.0', digest: DIGEST, state: 'ready', fraction: 1 } 
 const OLD: NodeStatus = { version: '0.3.0', architecture: 'x64', stored: [] }
 
 /** How a node deviates from a successful upgrade. */
-type Fault = 'rolls back' | 'vanishes' | 'is silent' | 'is full' | 'forgets'
+type Fault = 'rolls back' | 'vanishes' | 'is silent' | 'is stopping' | 'is full' | 'forgets'
 
 /** Nodes whose names start with `m` are voters. */
 class SimulatedSwarm implements AsyncDisposable {
@@ -117,6 +117,7 @@ class SimulatedSwarm implements AsyncDisposable {
   #status(id: string, change: Partial<NodeStatus> = {}): NodeStatus {
     if (this.#unlinked.has(id) || this.faults.get(id) === 'is silent')
       throw new SwarmError('TIMED_OUT', 'no response')
+    if (this.faults.get(id) === 'is stopping') throw new SwarmError('NOT_SWARM_MEMBER', 'stopping')
     const status = { ...this.#statuses.get(id), ...change } as NodeStatus
     this.#statuses.set(id, status)
     return status
@@ -211,4 +212,13 @@ test('a worker that misbehaves is named, and cannot hold the rollout', async (t)
     t.is(swarm.rollout.state, 'succeeded')
     t.regex(swarm.detailOf('w1') ?? '', details[fault])
   }
+})
+
+test('a daemon that is stopping is waited for, and not given up on', async (t) => {
+  await using swarm = new SimulatedSwarm(['m1', 'm2', 'w1'])
+  swarm.faults.set('w1', 'is stopping')
+  await swarm.clock.advance(2_000)
+  swarm.faults.clear()
+  await swarm.clock.advance(60_000)
+  t.deepEqual(swarm.trials, ['w1', 'm2', 'm1'])
 })

@@ -70,6 +70,18 @@ export function turnLimitMs({ trialTimeoutMs }: Pick<ReleaseRollout, 'trialTimeo
   return trialTimeoutMs + ROLLBACK_MARGIN_MS
 }
 
+/**
+ * Returns the executables that a manager with this version keeps for the rollout. One that has
+ * moved on to a later release keeps none, or it would search forever for a file that no node has.
+ */
+export function digestsToKeep(
+  rollout: Omit<ReleaseRollout, 'meta'> | undefined,
+  version: string,
+): readonly string[] {
+  if (rollout === undefined || rollout.state === 'cancelled') return []
+  return isAtLeast(rollout.version, version) ? Object.values(rollout.digests) : []
+}
+
 /** Whether `reported`, which comes from a node and may be anything, is `version` or later. */
 export function isAtLeast(reported: unknown, version: string): boolean {
   return isVersionText(reported) && compareVersions(reported, version) >= 0
