@@ -17,6 +17,7 @@ export function suspendingRollout(store: Store): ReleaseRollout | undefined {
   if (rollout === undefined) return undefined
   // A node on trial already announces its new formats, but may still roll back.
   if (rollout.turn !== undefined) return rollout
+  if (rollout.unconfirmed?.some((id) => store.get('nodes', id) !== undefined)) return rollout
   if (rollout.state === 'succeeded') return undefined
   if (rollout.state !== 'cancelled') return rollout
   // The operator may be taking the upgraded nodes back, or upgrading the others by hand.

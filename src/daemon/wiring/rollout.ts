@@ -120,7 +120,7 @@ class MemberRollout {
     const { store, formats } = this.#member
     const rollout = store.get('releaseRollouts', ROLLOUT_ID)
     if (rollout === undefined) return false
-    if (rollout.turn !== undefined) return true
+    if (rollout.turn !== undefined || (rollout.unconfirmed ?? []).length > 0) return true
     if (rollout.state !== 'succeeded') return rollout.state !== 'cancelled'
     return store.list('nodes').some(({ id, description }) => {
       return !isAtLeast(description.engineVersion, rollout.version) || formats.isBehind(id)

@@ -1,6 +1,6 @@
 /** Derives where a node stands in a rollout from what the leader knows about it. */
 import type { NodePhase } from '../../api/rollout/rollout-json.ts'
-import { isAtLeast, turnLimitMs } from '../../store/tables/release-rollout.ts'
+import { isAtLeast, isUnconfirmed, turnLimitMs } from '../../store/tables/release-rollout.ts'
 import type { ReleaseRollout } from '../../store/tables/release-rollout.ts'
 import type { NodeStatus } from '../protocol.ts'
 
@@ -70,8 +70,9 @@ function digestFor({ digests }: Rollout, { architecture }: NodeStatus): string |
 
 function standing(rollout: Rollout, node: NodeFacts): Standing {
   const { id, status } = node
-  const hasRelease = isAtLeast(status?.version ?? node.recordedVersion, rollout.version)
   const hasAnswered = status !== undefined
+  const recordedVersion = isUnconfirmed(rollout, id) ? undefined : node.recordedVersion
+  const hasRelease = isAtLeast(status?.version ?? recordedVersion, rollout.version)
   if (rollout.turn?.nodeId === id) return [hasAnswered && hasRelease ? 'on-trial' : 'restarting']
   if (hasAnswered && hasRelease && !isOnTrial(status)) return ['upgraded']
   return exclusion(rollout, node, hasRelease) ?? candidateStanding(rollout, node, hasRelease)

@@ -7,6 +7,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import { printableLine } from '../../base/printable.ts'
 import { truncate } from '../../base/wording.ts'
+import { isUnconfirmed } from '../../store/tables/release-rollout.ts'
 import type { NodeStatus } from '../protocol.ts'
 import { currentFetch, isActive, isOnTrial } from './node-phase.ts'
 import type { NodeProgress, NodeReport, Rollout } from './node-phase.ts'
@@ -228,7 +229,7 @@ export class NodeWatcher {
 }
 
 function needsStatus(rollout: Rollout, { id, status, phase, problem }: NodeProgress): boolean {
-  if (rollout.turn?.nodeId === id) return true
+  if (rollout.turn?.nodeId === id || isUnconfirmed(rollout, id)) return true
   if (problem !== undefined || phase === 'skipped') return false
   if (status === undefined) return phase === 'pending' || phase === 'failed'
   if (isOnTrial(status)) return true

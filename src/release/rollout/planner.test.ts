@@ -247,3 +247,9 @@ test('a manager keeps the executables until it cancels or outgrows the rollout',
   t.deepEqual(digestsToKeep(rollout, '0.4.1'), [])
   t.deepEqual(digestsToKeep({ ...rollout, state: 'cancelled' }, '0.3.0'), [])
 })
+
+test('the version that a missing node reported on trial does not count', (t) => {
+  const nodes = { w1: { ...OFFLINE, recordedVersion: '0.4.0' } }
+  t.like(situation(nodes).nodes, [{ phase: 'upgraded' }])
+  t.like(situation(nodes, { unconfirmed: ['w1'] }).nodes, [{ phase: 'offline' }])
+})

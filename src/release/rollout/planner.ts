@@ -9,9 +9,9 @@
  */
 import { printableLine } from '../../base/printable.ts'
 import { byName, nameList, truncate } from '../../base/wording.ts'
-import { isAtLeast, turnLimitMs } from '../../store/tables/release-rollout.ts'
+import { isAtLeast, isUnconfirmed, turnLimitMs } from '../../store/tables/release-rollout.ts'
 import type { RolloutFailure } from '../../store/tables/release-rollout.ts'
-import { currentFetch, isActive, isUnfinished } from './node-phase.ts'
+import { currentFetch, isActive, isOnTrial, isUnfinished } from './node-phase.ts'
 import type { NodeProgress, Rollout } from './node-phase.ts'
 
 export interface Situation {
@@ -30,7 +30,8 @@ export type Step =
   | { readonly type: 'wait'; readonly reason: string }
   | { readonly type: 'beginTurn'; readonly nodeId: string }
   | { readonly type: 'switch'; readonly nodeId: string; readonly attemptId: string }
-  | { readonly type: 'endTurn' }
+  | { readonly type: 'endTurn'; readonly isMissing?: boolean }
+  | { readonly type: 'recordReturn'; readonly nodeId: string }
   | { readonly type: 'handOver'; readonly nodeId: string }
   | { readonly type: 'stop'; readonly failure: RolloutFailure; readonly endsTurn: boolean }
   | { readonly type: 'resume' }
@@ -52,6 +53,10 @@ const REASON_LENGTH_MAX = 500
 
 export function nextStep(situation: Situation): Step {
   const { rollout, nodes, trustProblem } = situation
+  const returned = nodes.find(({ id, status }) => {
+    return isUnconfirmed(rollout, id) && status !== undefined && !isOnTrial(status)
+  })
+  if (returned !== undefined) return { type: 'recordReturn', nodeId: returned.id }
   const hasWork = rollout.state === 'running' || nodes.some(isUnfinished)
   if (trustProblem !== undefined && isActive(rollout) && hasWork) {
     return { type: 'stop', failure: { reason: trustProblem }, endsTurn: false }
@@ -179,7 +184,7 @@ function fail(
   problem: string,
   extra: Pick<RolloutFailure, 'isMissing'> = {},
 ): Step {
-  if (rollout.state === 'cancelled') return { type: 'endTurn' }
+  if (rollout.state === 'cancelled') return { type: 'endTurn', ...extra }
   const reason = truncate(printableLine(`${name} ${problem}`), REASON_LENGTH_MAX).toWellFormed()
   return { type: 'stop', failure: { ...extra, nodeId: id, reason }, endsTurn: true }
 }
@@ -193,7 +198,6 @@ function waitFor(nodes: readonly NodeProgress[], action: string): Step {
 
 /** Returns the record after a step, or undefined if the step is not a decision. */
 export function afterStep(rollout: Rollout, step: Step, newId: () => string): Rollout | undefined {
-  const { turn: _turn, ...withoutTurn } = rollout
   const { failure: _failure, ...withoutFailure } = rollout
   switch (step.type) {
     case 'idle':
@@ -203,11 +207,18 @@ export function afterStep(rollout: Rollout, step: Step, newId: () => string): Ro
     case 'beginTurn':
       return { ...rollout, turn: { nodeId: step.nodeId, attemptId: newId() } }
     case 'endTurn':
-      return withoutTurn
+      return withoutTurn(rollout, step)
+    case 'recordReturn':
+      return {
+        ...rollout,
+        unconfirmed: (rollout.unconfirmed ?? []).filter((id) => id !== step.nodeId),
+      }
     case 'handOver':
       return { ...rollout, handovers: rollout.handovers + 1 }
-    case 'stop':
-      return { ...(step.endsTurn ? withoutTurn : rollout), state: 'stopped', failure: step.failure }
+    case 'stop': {
+      const { failure, endsTurn } = step
+      return { ...(endsTurn ? withoutTurn(rollout, failure) : rollout), state: 'stopped', failure }
+    }
     case 'resume':
       return { ...withoutFailure, state: 'running', handovers: 0 }
     case 'succeed':
@@ -215,6 +226,14 @@ export function afterStep(rollout: Rollout, step: Step, newId: () => string): Ro
     default:
       return step satisfies never
   }
+}
+
+function withoutTurn(
+  { turn, ...rest }: Rollout,
+  { isMissing }: Pick<RolloutFailure, 'isMissing'>,
+): Rollout {
+  if (turn === undefined || isMissing !== true) return rest
+  return { ...rest, unconfirmed: [...(rest.unconfirmed ?? []), turn.nodeId] }
 }
 
 function isSlow({ phase }: NodeProgress): number {

@@ -72,6 +72,7 @@ function continued(current: Rollout | undefined, release: Release | undefined): 
     monitorMs: MONITOR_MS_DEFAULT,
     skipped: [],
     handovers: 0,
+    ...(current?.unconfirmed && { unconfirmed: current.unconfirmed }),
   }
 }
 

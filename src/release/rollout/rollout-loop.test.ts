@@ -4,6 +4,7 @@ import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
+import { suspendingRollout } from '../../cluster/upgrade/suspension.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import type { PeerState } from '../../mesh/ports.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
@@ -58,6 +59,20 @@ class SimulatedSwarm implements AsyncDisposable {
 
   detailOf(nodeId: string): string | undefined {
     return this.#loop?.progress()?.Nodes.find(({ ID }) => ID === nodeId)?.Detail
+  }
+
+  /** Changes the rollout, as an operator's request would. */
+  request(state: 'succeeded' | 'cancelled'): void {
+    const { meta, failure: _failure, ...rest } = this.rollout
+    const object = { ...rest, state }
+    writeTo(this.store, { type: 'update', table: 'releaseRollouts', object, version: meta.version })
+  }
+
+  /** Brings back a node that vanished, with the old release. */
+  bringBack(nodeId: string): void {
+    this.faults.delete(nodeId)
+    this.#statuses.set(nodeId, OLD)
+    this.#setLink(nodeId, true)
   }
 
   /** Starts a new term, with a loop that remembers nothing. */
@@ -221,4 +236,18 @@ test('a daemon that is stopping is waited for, and not given up on', async (t) =
   swarm.faults.clear()
   await swarm.clock.advance(60_000)
   t.deepEqual(swarm.trials, ['w1', 'm2', 'm1'])
+})
+
+test('the format switch waits for a node that vanished on trial until it answers', async (t) => {
+  for (const state of ['succeeded', 'cancelled'] as const) {
+    await using swarm = new SimulatedSwarm(['m1', 'w1'])
+    swarm.faults.set('w1', 'vanishes').set('m1', 'is full')
+    await swarm.clock.advance(240_000)
+    swarm.request(state)
+    await swarm.clock.advance(1_000)
+    t.truthy(suspendingRollout(swarm.store), state)
+    swarm.bringBack('w1')
+    await swarm.clock.advance(30_000)
+    t.is(suspendingRollout(swarm.store), undefined, state)
+  }
 })

@@ -118,7 +118,7 @@ export class RolloutLoop {
     if (!this.#isCurrent) await this.#components.member.raft.barrier({ signal: this.#stop.signal })
     this.#isCurrent = true
     const stored = this.#stored()
-    if (stored === undefined || (stored.state === 'cancelled' && !stored.turn)) return undefined
+    if (stored === undefined || isOver(stored)) return undefined
     const situation = this.#situation(stored)
     const step = nextStep(situation)
     if (step.type === 'switch') await this.#switch(stored, step)
@@ -219,6 +219,10 @@ export class RolloutLoop {
     if (ended !== undefined && !votersOf(member).includes(ended.nodeId))
       this.#watcher.countTurn(ended.nodeId)
   }
+}
+
+function isOver({ state, turn, unconfirmed = [] }: Rollout): boolean {
+  return state === 'cancelled' && turn === undefined && unconfirmed.length === 0
 }
 
 /** Expiry does not matter here: it was checked when the rollout began. */

@@ -37,6 +37,11 @@ export interface ReleaseRollout extends StoredObject {
   readonly skipped: readonly string[]
   /** The only node that may be restarting or on trial. It is committed before the node switches. */
   readonly turn?: { readonly nodeId: string; readonly attemptId: string }
+  /**
+   * The nodes that went missing during their turn and have not answered since. They may have
+   * reported the new version, but will roll back unless they had confirmed it.
+   */
+  readonly unconfirmed?: readonly string[]
   /** How often a leader has tried to pass its role to an upgraded manager. */
   readonly handovers: number
   /** Why the rollout is stopped. */
@@ -60,6 +65,7 @@ export const releaseRollouts: TableDefinition<ReleaseRollout, never> = {
     monitorMs: natural,
     skipped: listOf(identifier),
     turn: maybe(fields({ nodeId: identifier, attemptId: identifier })),
+    unconfirmed: maybe(listOf(identifier)),
     handovers: natural,
     failure: maybe(fields({ reason: text, nodeId: maybe(identifier) })),
   }),
@@ -68,6 +74,13 @@ export const releaseRollouts: TableDefinition<ReleaseRollout, never> = {
 /** How long a node may take over its turn, including a rollback. It keeps its tasks that long. */
 export function turnLimitMs({ trialTimeoutMs }: Pick<ReleaseRollout, 'trialTimeoutMs'>): number {
   return trialTimeoutMs + ROLLBACK_MARGIN_MS
+}
+
+export function isUnconfirmed(
+  { unconfirmed = [] }: Pick<ReleaseRollout, 'unconfirmed'>,
+  nodeId: string,
+): boolean {
+  return unconfirmed.includes(nodeId)
 }
 
 /**
