@@ -6,13 +6,12 @@ import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { QEMU_ENVIRONMENT, qemuCommand } from '../guest/qemu.ts'
 import { runInside } from '../harness/hosts.ts'
 
-/** Where `build-system.sh` keeps the Debian root and the SSH key. */
-export const SYSTEM = process.env['SKEIN_FLEET_PLACE'] ?? '/var/tmp/skein-fleet'
+/** The directory with the Debian root and the SSH key from `build-system.sh`. */
+export const SYSTEM = process.env['SKEIN_FLEET_CACHE'] ?? '/var/tmp/skein-fleet'
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
 
-/** Where a machine runs. */
-export interface Place {
+export interface MachineSpec {
   readonly name: string
   readonly address: string
   /** The network namespace whose `eth0` has that address. */
@@ -27,7 +26,7 @@ export interface Hardware extends Disposable {
 }
 
 /** Boots in seconds, but shares the host's kernel and page cache, so it never loses a write. */
-export function container({ name, namespace, directory }: Place): Hardware {
+export function container({ name, namespace, directory }: MachineSpec): Hardware {
   const cgroups = ownCgroups().map((parent) => join(parent, `skein-test-${namespace}`))
   for (const cgroup of cgroups) mkdirSync(cgroup)
   const script = join(import.meta.dirname, 'container.sh')
@@ -71,7 +70,12 @@ const DISK_ROOT = {
 const PARAMETERS = 'norandmaps init_on_alloc=0'
 
 /** Has its own kernel, with IPVS and cgroup v2. A power cut loses what it has not synced. */
-export async function guest({ name, address, namespace, directory }: Place): Promise<Hardware> {
+export async function guest({
+  name,
+  address,
+  namespace,
+  directory,
+}: MachineSpec): Promise<Hardware> {
   const disk = join(directory, 'disk')
   const environment = { PATH: SYSTEM_PATH }
   execFileSync('mke2fs', ['-q', '-t', 'ext4', '-d', join(SYSTEM, 'root'), disk, '4G'], {

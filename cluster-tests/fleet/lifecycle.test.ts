@@ -61,7 +61,7 @@ async function signedBuild(kind: Parameters<typeof testBuild>[0]) {
   return build
 }
 
-/** Upgrades to a release, and checks that no container restarts and no request fails meanwhile. */
+/** Upgrades to a release, and checks that no container restarts and no request fails. */
 async function upgradeUnderLoad(t: ExecutionContext, path: string) {
   const before = await containerPids()
   t.true(before.every((pids) => /^\d+\n$/.test(pids)))

@@ -16,7 +16,7 @@ import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { until } from '../../src/base/testing/until.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { SYSTEM, container, guest } from './hardware.ts'
-import type { Hardware, Place } from './hardware.ts'
+import type { Hardware, MachineSpec } from './hardware.ts'
 
 const SSH_POLL_MS = 300
 
@@ -32,13 +32,13 @@ export class Laptop {
   readonly environment: Readonly<Record<string, string>>
   readonly #namespace: string
 
-  constructor(home: string, namespace: string, places: readonly Place[]) {
+  constructor(home: string, namespace: string, specs: readonly MachineSpec[]) {
     this.home = home
     this.#namespace = namespace
     this.environment = { HOME: home, PATH: `${home}/bin:${SYSTEM_PATH}` }
     mkdirSync(join(home, 'bin'), { recursive: true })
     const settings = [
-      ...places.map(({ name, address }) => `Host ${name}\n  HostName ${address}`),
+      ...specs.map(({ name, address }) => `Host ${name}\n  HostName ${address}`),
       `Host *\n  IdentityFile ${SYSTEM}/key\n  UserKnownHostsFile ${home}/known_hosts`,
       '  StrictHostKeyChecking accept-new\n  LogLevel ERROR',
       // The default key exchange is slow on an emulated processor.
@@ -78,15 +78,15 @@ export class Laptop {
 export class Machine {
   readonly name: string
   readonly address: string
-  readonly #place: Place
+  readonly #spec: MachineSpec
   readonly #hardware: Hardware
   readonly #laptop: Laptop
   #process: ChildProcess | undefined
 
-  constructor(place: Place, hardware: Hardware, laptop: Laptop) {
-    this.name = place.name
-    this.address = place.address
-    this.#place = place
+  constructor(spec: MachineSpec, hardware: Hardware, laptop: Laptop) {
+    this.name = spec.name
+    this.address = spec.address
+    this.#spec = spec
     this.#hardware = hardware
     this.#laptop = laptop
   }
@@ -109,7 +109,7 @@ export class Machine {
 
   /** Boots the machine and waits for sshd. */
   async powerOn(): Promise<void> {
-    const { namespace, directory } = this.#place
+    const { namespace, directory } = this.#spec
     const log = join(directory, 'console')
     const output = openSync(log, 'a')
     const confine = ['--pdeathsig', 'KILL', ...TestHosts.inside(namespace)]
@@ -166,18 +166,18 @@ export class Fleet implements AsyncDisposable {
     const directory = mkdtempSync(join(tmpdir(), 'skein-fleet-'))
     cleanup.defer(() => rmSync(directory, { recursive: true }))
     const hosts = cleanup.use(new TestHosts('flt', '10.234.0', count + 1))
-    const places = hosts.names.slice(0, count).map((namespace, index) => ({
+    const specs = hosts.names.slice(0, count).map((namespace, index) => ({
       name: `m${index + 1}`,
       address: hosts.addresses[index] ?? '',
       namespace,
       directory: join(directory, `m${index + 1}`),
     }))
-    const laptop = new Laptop(join(directory, 'laptop'), hosts.names[count] ?? '', places)
+    const laptop = new Laptop(join(directory, 'laptop'), hosts.names[count] ?? '', specs)
     const machines: Machine[] = []
-    for (const place of places) {
-      mkdirSync(place.directory)
-      const hardware = cleanup.use(kind === 'guest' ? await guest(place) : container(place))
-      const machine = new Machine(place, hardware, laptop)
+    for (const spec of specs) {
+      mkdirSync(spec.directory)
+      const hardware = cleanup.use(kind === 'guest' ? await guest(spec) : container(spec))
+      const machine = new Machine(spec, hardware, laptop)
       cleanup.defer(() => machine.cutPower())
       machines.push(machine)
     }

@@ -38,7 +38,7 @@ export const QEMU_ENVIRONMENT = {
 export interface RamDisk {
   /** The path of the script that runs as PID 1. */
   readonly script: string
-  /** Their dependencies are added automatically. */
+  /** Kernel modules to load. Dependencies are added automatically. */
   readonly modules: readonly string[]
 }
 
