@@ -3,7 +3,7 @@ import { errorText } from '../base/errors.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import { copySchedule } from '../store/specs/service-labels.ts'
 import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
-import { changedRecords } from './volumes/copy-records.ts'
+import { changedRecords, watchedCopies } from './volumes/copy-records.ts'
 import type { TransferComponents } from './volumes/transfers/ports.ts'
 import type { VolumeLoop } from './volumes/transfers/volume-loop.ts'
 
@@ -45,9 +45,10 @@ export class LazyVolumeLoop {
     await this.#loop?.stop()
   }
 
-  #needsLoop({ serviceId, move, copies = [] }: SlotVolumes): boolean {
-    if (move !== undefined || copies.some(({ isLeftover }) => !isLeftover)) return true
-    const service = this.#components.store.get('services', serviceId)
+  #needsLoop(record: SlotVolumes): boolean {
+    const { store } = this.#components
+    if (record.move !== undefined || watchedCopies(store, record).length > 0) return true
+    const service = store.get('services', record.serviceId)
     return copySchedule(service?.spec.Labels) !== undefined
   }
 

@@ -45,13 +45,13 @@ test('a skein label is either applied, rejected or reported in a warning', async
   const bad = { ...DATABASE, Labels: { 'skein.volumes': 'yes' } }
   t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not one of "pin", "move"')
   const unknown = { ...DATABASE, Labels: { 'skein.volume': 'pin' } }
-  t.regex(await create(unknown), /^label skein\.volume is unknown .* skein\.volumes$/)
+  t.regex(await create(unknown), /^label skein\.volume is unknown .* skein\.volumes\b/)
   const { Version } = (await call('GET', '/services/s1')).json() as { Version: { Index: number } }
   const update = await call('POST', `/services/s1/update?version=${Version.Index}`, {
     ...bad,
     Name: 's1',
   })
-  t.regex(update.text, /is not \\"pin\\"/)
+  t.regex(update.text, /is not one of \\"pin\\", \\"move\\"/)
   t.regex(await create(serviceSpec('web', 1, { Labels: PIN })), /has no named local volume/)
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', Labels: PIN } }
   t.regex(

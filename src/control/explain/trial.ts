@@ -15,6 +15,7 @@ import {
   type TaskRequirements,
 } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
+import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 import { changedLoad, changedSpec, isNodeChange, isServiceChange, type Change } from './changes.ts'
 import { asSeenBy, type Demand } from './demands.ts'
@@ -34,6 +35,7 @@ export function countPlaced(situation: Situation, changes: readonly Change[]): n
   const needs = demands.map((demand) => ({
     ...demand,
     requirements: buildRequirements(demand.task, service, situation.plan.store),
+    taken: demand.nodeId === undefined && nodesOfOtherReplicas(situation.plan, demand.task),
   }))
   // The scheduler places tasks that are bound to a node first.
   const byNode = Map.groupBy(needs, ({ nodeId }) => nodeId)
@@ -43,7 +45,7 @@ export function countPlaced(situation: Situation, changes: readonly Change[]): n
     if (placed === total) break
     let usage: NodeUsage | undefined
     for (const need of [...(byNode.get(load.node.id) ?? []), ...(byNode.get(undefined) ?? [])]) {
-      if (need.count === 0) continue
+      if (need.count === 0 || (need.taken && need.taken.has(load.node.id))) continue
       if (!passes(STATIC_FILTERS, need.requirements, asSeenBy(need, load).usage)) continue
       usage ??= new NodeUsage(load.node, load.usage)
       const count = fill(usage, need.requirements, need.count, service)

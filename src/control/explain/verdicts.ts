@@ -5,9 +5,10 @@ import type { Observations } from '../observations.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
 import { rankNodes, type RankedNode } from '../scheduler/ranking.ts'
 import { shouldRun } from '../task-state.ts'
+import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
 import { formatVolumes } from '../volumes/task-volumes.ts'
 import { findHome } from '../volumes/volume-placement.ts'
-import { findSlotData, hasCopyOfOtherSlot } from '../volumes/volume-records.ts'
+import { findSlotData } from '../volumes/volume-records.ts'
 import { asSeenBy, type Demand } from './demands.ts'
 import { EFFORT, findObstacles, type Obstacle } from './obstacles.ts'
 import type { Situation } from './trial.ts'
@@ -16,7 +17,7 @@ const HOSTNAME_ORDER = new Intl.Collator('en', { numeric: true })
 
 interface Rank extends Omit<RankedNode, 'usage'> {
   readonly rank: number
-  /** Whether the node has abandoned data or another slot's copy, which makes it a last resort. */
+  /** Whether the slot abandoned data on the node, which makes the node a last resort. */
   readonly hasOldData: boolean
 }
 
@@ -44,12 +45,15 @@ export function judgeNodes(
       remedies: [],
     }
   })
+  const taken = home ? undefined : nodesOfOtherReplicas(plan, task)
   const isOwn = (other: Task): boolean => other.serviceId === service.id && shouldRun(other)
   const judged = loads.map((stored) => {
     const load = asSeenBy(demand, stored)
     // A global service needs only one task on each node.
     const isServed = task.slot === 0 && load.node.status.state !== 'down' && load.tasks.some(isOwn)
+    const text = taken?.get(load.node.id)
     const obstacles = [
+      ...(text === undefined ? [] : [{ filter: 'volume', text, remedies: [] }]),
       ...(load.node.id === home?.nodeId ? [] : elsewhere),
       ...(isServed ? [] : findObstacles(requirements, load)),
     ]
@@ -60,17 +64,16 @@ export function judgeNodes(
     .filter(({ obstacles }) => obstacles.length > 0)
     .toSorted((a, b) => distance(a) - distance(b) || byHostname(a, b))
   if (task.slot === 0) return [...accepted.toSorted(byHostname), ...rejected]
-  const usable = loads.filter(({ node }) => home === undefined || node.id === home.nodeId)
+  const usable = loads.filter(({ node }) =>
+    taken ? !taken.has(node.id) : node.id === home?.nodeId,
+  )
   const abandoned = new Set(findSlotData(plan, task)?.abandoned.map(({ nodeId }) => nodeId))
   const ranked = rankNodes(
     requirements,
     usable.map((load) => asSeenBy(demand, load).usage),
     (nodeId) => observations.recentFailures(nodeId, task, plan.context.nowMs),
   )
-    .map((entry) => {
-      const { id } = entry.usage.node
-      return { ...entry, hasOldData: abandoned.has(id) || hasCopyOfOtherSlot(plan, task, id) }
-    })
+    .map((entry) => ({ ...entry, hasOldData: abandoned.has(entry.usage.node.id) }))
     .toSorted((a, b) => Number(a.hasOldData) - Number(b.hasOldData))
     .map(({ usage: { node }, ...score }, index) => {
       return { node, obstacles: [], ranking: { ...score, rank: index + 1 } }

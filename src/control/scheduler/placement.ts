@@ -5,13 +5,15 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan, Writable } from '../plan.ts'
+import { hostnameOf } from '../volumes/move-text.ts'
+import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
 import {
   findHome,
   isHomeReady,
   reservedNodeId,
   waitingReason,
 } from '../volumes/volume-placement.ts'
-import { findSlotData, hasCopyOfOtherSlot, hasLocalData } from '../volumes/volume-records.ts'
+import { findSlotData, hasLocalData } from '../volumes/volume-records.ts'
 import {
   LOAD_FILTERS,
   buildRequirements,
@@ -96,7 +98,15 @@ export class Placement {
     const { allocations } = this.plan
     const { requirements, tasks } = group
     for (const task of tasks) {
-      const usage = this.#choose(task, ranking)
+      const taken = nodesOfOtherReplicas(this.plan, task)
+      const usage = this.#choose(task, ranking, [...taken.keys()])
+      const passedOver = usage === undefined ? ranking.best()?.node.id : undefined
+      if (passedOver !== undefined) {
+        const obstacle = `node ${hostnameOf(this.plan, passedOver)} ${taken.get(passedOver)}`
+        group.wait.release = true
+        if (this.#markPending(task, `no suitable node (${obstacle})`)) continue
+        return
+      }
       if (usage === undefined) {
         const reason = explainNoSuitableNode(requirements, allocations.usages())
         this.markAllPending(tasks.slice(tasks.indexOf(task)), reason)
@@ -129,16 +139,11 @@ export class Placement {
     for (const task of tasks) if (!this.#markPending(task, reason)) return
   }
 
-  /** Avoids the nodes on which the task would find the wrong data, unless no other has capacity. */
-  #choose(task: Task, ranking: Ranking): NodeUsage | undefined {
-    if (!hasLocalData(this.plan, task)) return ranking.best()
-    const avoided = findSlotData(this.plan, task)?.abandoned.map(({ nodeId }) => nodeId) ?? []
-    for (;;) {
-      const best = ranking.bestExcept(avoided)
-      if (best === undefined) return ranking.best()
-      if (!hasCopyOfOtherSlot(this.plan, task, best.node.id)) return best
-      avoided.push(best.node.id)
-    }
+  /** Avoids the nodes on which the slot has abandoned data, unless no other node has capacity. */
+  #choose(task: Task, ranking: Ranking, takenIds: readonly string[]): NodeUsage | undefined {
+    const abandoned = findSlotData(this.plan, task)?.abandoned.map(({ nodeId }) => nodeId)
+    const best = abandoned && ranking.bestExcept([...new Set([...abandoned, ...takenIds])])
+    return best ?? (takenIds.length === 0 ? ranking.best() : ranking.bestExcept(takenIds))
   }
 
   /** Records the reason if it has changed. Returns false if the plan is full. */

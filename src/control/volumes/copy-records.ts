@@ -74,6 +74,16 @@ export function changedRecords(store: StoreView, { table, id, after }: Change): 
   return table === 'slotVolumes' && after !== undefined ? [after] : []
 }
 
+/**
+ * Returns the copies that the leader checks regularly. What a move has left behind is checked only
+ * if it may keep another replica waiting (`other-replicas.ts`).
+ */
+export function watchedCopies(store: StoreView, record: SlotVolumes): readonly VolumeCopy[] {
+  const { serviceId, slot, copies = [] } = record
+  const replicas = store.get('services', serviceId)?.spec.Mode?.Replicated?.Replicas ?? 1
+  return replicas > 1 || slot > 1 ? copies : copies.filter(({ isLeftover }) => !isLeftover)
+}
+
 export function withoutCopies(
   record: SlotVolumes,
   nodeId: string,

@@ -250,6 +250,28 @@ test('a replica does not move onto another replica with the same volume name', a
   )
 })
 
+test('a new replica waits rather than use the volume of another one, or its copy', async (t) => {
+  const f = await Fixture.start([database(HOURLY)])
+  await f.wait(0)
+  f.scale(3)
+  await f.wait(0)
+  t.deepEqual(f.nodes.toSorted(), ['n1', 'n2'])
+  t.is(f.waiting, 'no suitable node (node host-n0 has a copy of volume db of db.1)')
+})
+
+test('a new replica waits until the volume that a move left behind has been removed', async (t) => {
+  const f = await Fixture.start([database(MOVE)], 2)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  f.swarm.setAvailability('n1', 'active')
+  f.scale(2)
+  await f.wait(0)
+  t.deepEqual(f.nodes, ['n0'])
+  f.disks.volumes.delete('n1/db')
+  await f.wait(VERIFY_INTERVAL_MS)
+  t.deepEqual(f.nodes.toSorted(), ['n0', 'n1'])
+})
+
 test('services that share a volume move together, and other slots on their own', async (t) => {
   const slots = database(MOVE, { name: 'queue', replicas: 3, source: 'queue-{{.Task.Slot}}' })
   const f = await Fixture.start([database(MOVE), database(MOVE, { name: 'backup' }), slots])

@@ -115,17 +115,6 @@ export function locationOf(view: VolumeView, task: Task): VolumeLocation {
   return { nodeId, hostname, volumes }
 }
 
-/** Whether the task would mount a copy of another replica's volume if it ran on the node. */
-export function hasCopyOfOtherSlot(plan: Plan, task: Task, nodeId: string): boolean {
-  const copies = plan.store
-    .find('slotVolumes', 'copyNodeId', nodeId)
-    .filter(({ serviceId, slot }) => serviceId === task.serviceId && slot !== task.slot)
-    .flatMap((record) => record.copies?.filter((copy) => copy.nodeId === nodeId) ?? [])
-  if (copies.length === 0) return false
-  const { volumes } = locationOf(plan, { ...task, nodeId })
-  return copies.some(({ volume }) => volumes.includes(volume))
-}
-
 function withCurrentLocation(before: SlotData | undefined, current: VolumeLocation): SlotData {
   if (before === undefined) return { current, abandoned: [] }
   const others = before.abandoned.filter(({ nodeId }) => nodeId !== current.nodeId)

@@ -7,7 +7,7 @@ import type { StoreView } from '../../../store/view.ts'
 import { isUsable } from '../../orchestrator/slots.ts'
 import { parseCron, type NextTime } from '../../schedules/cron.ts'
 import { isUnassigned, shouldRun } from '../../task-state.ts'
-import { completeCopies } from '../copy-records.ts'
+import { completeCopies, watchedCopies } from '../copy-records.ts'
 import type { Route } from '../copy-records.ts'
 import { readySteps, type MoveStep } from '../move-steps.ts'
 import { sharingGroups, volumesOf } from '../shared-volumes.ts'
@@ -100,10 +100,9 @@ function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
   }
 }
 
-/** What a move has left behind is verified only when a task needs it. */
 function verifications(store: StoreView, records: readonly SlotVolumes[]): Job[] {
   const copies = records.flatMap((record) => {
-    return (record.copies ?? []).flatMap((copy) => (copy.isLeftover ? [] : { record, copy }))
+    return watchedCopies(store, record).map((copy) => ({ record, copy }))
   })
   return [...Map.groupBy(copies, ({ copy }) => copy.nodeId)].flatMap(([toNodeId, entries]) => {
     if (store.get('nodes', toNodeId)?.status.state === 'down') return []
