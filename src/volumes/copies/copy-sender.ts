@@ -4,6 +4,7 @@ import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
+import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { isExternalVolume } from '../../store/specs/local-volume.ts'
 import { mountedStorageError } from '../volume-store.ts'
@@ -166,6 +167,8 @@ export class CopySender implements AsyncDisposable {
       if (used !== undefined)
         throw new SwarmError('ABORTED', `volume ${used} was used during the move; try again`)
       if (!marks) return
+      // A power cut could otherwise keep the marker and lose the container's last writes.
+      await syncFileSystems(this.#outgoing.map(({ volume }) => volume.mountpoint))
       const copy = { nodeId: this.toNodeId, copiedAt: wallTimeText(clock.wallMs()) }
       for (const { volume, listing } of this.#outgoing) {
         const fingerprint = await fingerprintOf(listing.entries)

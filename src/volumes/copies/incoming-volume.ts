@@ -83,6 +83,10 @@ export class IncomingVolume implements AsyncDisposable {
     return this.#old !== undefined && this.#old.layer.indexDigest === this.#new?.layer.indexDigest
   }
 
+  get wasCopy(): boolean {
+    return this.#existing?.isCopy === true
+  }
+
   get sizeBytes(): number {
     return totalBytes(this.#new?.manifest.entries ?? [])
   }

@@ -61,18 +61,25 @@ export async function install(
     await rm(path, { force: true })
     throw error
   }
-  await replayJournal(state, path)
+  await finishAll(state, path, installations)
 }
 
 export async function replayJournal(state: CopyState, path: string): Promise<void> {
   // Anything else is the temporary file of a journal that was never committed.
   if (!path.endsWith('.json')) return await rm(path)
   // The cast is safe because only this module writes the file.
-  const installations = (await readJsonFile(path)) as readonly Installation[]
+  await finishAll(state, path, (await readJsonFile(path)) as readonly Installation[])
+}
+
+async function finishAll(
+  state: CopyState,
+  journal: string,
+  installations: readonly Installation[],
+): Promise<void> {
   const names = installations.map(({ name }) => name)
   await state.install(names, async () => {
     for (const installation of installations) await finish(state, installation)
-    await removeDurably(path)
+    await removeDurably(journal)
   })
   for (const name of names) await rm(state.path(name, 'incoming'), { recursive: true, force: true })
 }

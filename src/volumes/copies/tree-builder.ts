@@ -145,6 +145,7 @@ class TreeBuilder {
     await using source = await root.find(path, { followsLast: false })
     const changed = entry.segments.filter((segment) => plan.isChanged(segment))
     if ((changed.length > 0 || !hasSameStamp(entry, old)) && source.stats?.nlink !== 1) return false
+    if (sizeBytes > old.sizeBytes) await this.#assertSizeAllowed(sizeBytes)
     await link(source.directory.at(source.name), location.directory.at(location.name))
     let patchBytes = 0
     for (const segment of changed) {
@@ -160,6 +161,14 @@ class TreeBuilder {
     if (patchBytes > 0 || !hasSameStamp(entry, old))
       this.patches.push({ path, sizeBytes, modifiedNs, patchBytes })
     return true
+  }
+
+  /** A patch cannot be undone, so it must not exceed the file system's limit. @throws EFBIG */
+  async #assertSizeAllowed(sizeBytes: number): Promise<void> {
+    const { patchFile } = this.#files
+    const { size } = await patchFile.stat()
+    await patchFile.truncate(Math.max(size, sizeBytes))
+    await patchFile.truncate(size)
   }
 
   async #writeContent(entry: Entry): Promise<void> {

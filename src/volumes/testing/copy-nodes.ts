@@ -1,5 +1,5 @@
 /** Nodes in one process that copy real volumes to each other, with a manager named `manager`. */
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { CopyRequest, CopyResult } from '../../api/volumes/copy-ports.ts'
@@ -37,9 +37,11 @@ export class CopyNodes implements AsyncDisposable {
   beforePack: (request: Message<'packRequest'>) => unknown = () => undefined
   readonly #nodes = new Map<string, TestNode>()
 
-  /** Starts the nodes `a` and `b`. */
-  static async start(): Promise<CopyNodes> {
+  /** Starts the nodes `a` and `b`, optionally with data directories on other disks. */
+  static async start(directories: Partial<Record<'a' | 'b', string>> = {}): Promise<CopyNodes> {
     const nodes = new CopyNodes()
+    for (const [name, path] of Object.entries(directories))
+      symlinkSync(path, join(nodes.directory, name))
     await Promise.all([nodes.restart('a'), nodes.restart('b')])
     return nodes
   }
