@@ -14,7 +14,7 @@ import type { ApiComponents } from '../ports.ts'
 import type { CopyLineJson } from './copy-json.ts'
 import type { CopyProgress, CopyRequest, CopyResult, VolumeCopier } from './copy-ports.ts'
 
-/** An interrupted copy is retried until no data has arrived for this long. */
+/** An interrupted copy is retried for this long, or longer if data arrives. */
 const RESUME_TIMEOUT_MS = 5 * 60_000
 const RETRY_MS = 1_000
 
@@ -67,12 +67,13 @@ async function copyResuming(
   request: CopyRequest,
   { signal, write }: Output,
 ): Promise<CopyResult> {
-  let progressMs: number | undefined
+  let lastPhase: CopyProgress['phase'] | undefined
+  /** When the copy first failed since data last arrived. */
+  let failedMs: number | undefined
   let [earlierBytes, attemptBytes] = [0, 0]
   const onProgress = ({ phase, doneBytes, totalBytes }: CopyProgress): void => {
-    const hasAdvanced = phase === 'transfer' && doneBytes > 0
-    if (hasAdvanced) attemptBytes = doneBytes
-    if (hasAdvanced || progressMs === undefined) progressMs = clock.monotonicMs()
+    lastPhase = phase
+    if (phase === 'transfer' && doneBytes > 0) [attemptBytes, failedMs] = [doneBytes, undefined]
     write({ Progress: { Phase: phase, DoneBytes: doneBytes, TotalBytes: totalBytes } })
   }
   for (;;) {
@@ -80,8 +81,9 @@ async function copyResuming(
       const result = await copier.copy(request, { signal, onProgress })
       return { ...result, sentBytes: earlierBytes + result.sentBytes }
     } catch (error) {
-      const isWorthRetrying = clock.monotonicMs() - (progressMs ?? -Infinity) < RESUME_TIMEOUT_MS
-      if (!isSwarmError(error, 'UNAVAILABLE') || !isWorthRetrying) throw error
+      if (!isSwarmError(error, 'UNAVAILABLE') || lastPhase === undefined) throw error
+      failedMs ??= clock.monotonicMs()
+      if (clock.monotonicMs() - failedMs >= RESUME_TIMEOUT_MS) throw error
       earlierBytes += attemptBytes
       attemptBytes = 0
       write({ Interrupted: error.message })
