@@ -140,10 +140,7 @@ hostTest(
   'a volume fits on a disk that cannot hold it twice, and a full disk loses nothing',
   async (t) => {
     using disk = new SmallDisk(160)
-    await using nodes = await CopyNodes.start()
-    fs.rmSync(join(nodes.directory, 'b'), { recursive: true })
-    fs.symlinkSync(disk.path, join(nodes.directory, 'b'))
-    await nodes.restart('b')
+    await using nodes = await CopyNodes.start({ b: disk.path })
     const [source, copy] = [nodes.path('a/db/table'), nodes.path('b/db/table')]
     nodes.write('a/db/table', randomBytes(100 * MB))
     await nodes.copy()
