@@ -2,7 +2,7 @@
  * Takes two bare machines through their life: installation, an upgrade over the mesh, a broken
  * release and a power cut during an upgrade. With `SKEIN_FLEET=guest`, they are QEMU guests.
  */
-import { symlinkSync, writeFileSync } from 'node:fs'
+import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
@@ -87,7 +87,8 @@ async function upgradeUnderLoad(t: ExecutionContext, path: string) {
 step('three commands take bare machines to a running service', async (t) => {
   const { path } = await testBuild('current')
   fleet = cleanup.use(await Fleet.start(2, KIND))
-  symlinkSync(path, join(fleet.laptop.home, 'bin/skein'))
+  // The cache of builds may delete its file before the guests are done.
+  copyFileSync(path, join(fleet.laptop.home, 'bin/skein'))
   const registry = await serveImage()
   const options = `--daemon-opt insecure-registry=${registry}`
 
