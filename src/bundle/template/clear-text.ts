@@ -19,6 +19,13 @@ const SETTING = new RegExp(
 /** A password that follows its name after a space, as in the configs of Redis and msmtp. */
 const DIRECTIVE = /^\s*(requirepass|masterauth|[\w-]{0,80}password)\s+["']?([^\s"'=:]\S*)\s*$/gi
 
+/** The value of a command's option, in a line or a list: `--requirepass hunter2`. */
+const OPTION = new RegExp(
+  String.raw`--(?!no-|ask-)(requirepass|masterauth|[\w-]{0,80}?(?:${ENDINGS}))` +
+    String.raw`["']?(?:, *| +)["']?([^\s"',\]-][^\s"',]*)`,
+  'gi',
+)
+
 /** Other names that end in `key` are common, so they count only with a long value. */
 const LONG_KEY = /\b(?!\w*PUB)([A-Z\d_]{1,80}_KEY)(?:=|: +)["']?([\w+/=:-]{20,})/g
 
@@ -71,11 +78,8 @@ function inspectLine(line: string): { readonly problem: string; readonly subject
   }
   const defaults = [...line.matchAll(DEFAULT)].map(([, name, value]) => `${name}=${value}`)
   const names = [withDefaults, ...defaults]
-    .flatMap((text) => [
-      ...text.matchAll(SETTING),
-      ...text.matchAll(DIRECTIVE),
-      ...text.matchAll(LONG_KEY),
-    ])
+    .flatMap((text) => [SETTING, DIRECTIVE, OPTION, LONG_KEY].map((form) => text.matchAll(form)))
+    .flatMap((matches) => matches.toArray())
     .filter(([, , value = '']) => !NOT_A_VALUE.test(value))
     .map(([, name = '']) => name.replace(/^-+/, ''))
   return [...new Set(names)].map((name) => ({ problem: `${name} has a value`, subject: name }))

@@ -2,7 +2,6 @@
  * Fills in a template for one site. The loader can read only the files in the bundle, and only the
  * variables that the operator has given. The files of secrets are the one exception.
  */
-import { resolve, sep } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import { withBuiltImageNames } from '../../compose/builds.ts'
@@ -16,6 +15,7 @@ import type { SecretOrConfig } from '../../compose/schema.ts'
 import { decodeSource } from '../../compose/source-text.ts'
 import { nameInSwarm } from '../../compose/stack-names.ts'
 import { STACK_DIRECTORY, fileName, isDotEnv, loaderPath, withFileNames } from './bundle-paths.ts'
+import { sitePath } from './site-path.ts'
 import { dotEnvOf, isSecretUsed, relativeMountProblems } from './template.ts'
 import type { Template } from './template.ts'
 import { VariableSurvey, secretOf } from './variable-survey.ts'
@@ -167,7 +167,7 @@ class SiteLoader {
       .map((use) => use.name)
     if (environment !== undefined && !loaded.variables[environment]) unset.push(environment)
     if (unset.length === 0 && file === undefined) return secret
-    const path = unset.length === 0 ? this.#sitePath(file ?? '') : undefined
+    const path = unset.length === 0 ? sitePath(this.#site.directory, file ?? '') : undefined
     if (path !== undefined && localFiles.kindOf(path) === 'file') {
       return { ...settings, file: this.#readSecret(name, path) }
     }
@@ -188,13 +188,6 @@ class SiteLoader {
       return { name, content: 'missing' }
     }
     return { name, external: true }
-  }
-
-  /** A bundle cannot make the operator's machine read a file outside the site's directory. */
-  #sitePath(file: string): string | undefined {
-    const directory = resolve(this.#site.directory)
-    const path = resolve(directory, fileName(file))
-    return path.startsWith(directory.replace(/\/?$/, sep)) ? path : undefined
   }
 
   /** Returns a path that the loader never produces, so a config cannot refer to the content. */

@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test from 'ava'
@@ -147,12 +147,13 @@ test('everything that a site lacks is reported together, except for the secrets 
 })
 
 test("a bundle reads no file of the site's except its secrets, and none outside its directory", (t) => {
-  const outside = directoryWith(t, { private: 'not for the bundle', 'site/site.env': '' })
+  const outside = directoryWith(t, { private: 'not for the bundle', 'site/.ssh/id': 'key' })
   const [directory, path] = [join(outside, 'site'), join(outside, 'private')]
   const stack = (rest: string): string =>
     `services: { web: { image: "web:1", secrets: [s] } }\n${rest}`
   const template = pack(t, { 'app/stack.yml': stack('secrets: { s: { file: "${FILE}" } }') })
-  for (const FILE of [path, '../private']) {
+  symlinkSync(outside, join(directory, 'link'))
+  for (const FILE of [path, '../private', '.ssh/id', 'link/private']) {
     t.deepEqual(atSite(template, { directory, variables: { FILE } }).problems, [
       'secret shop_s is missing; add: --secret s=FILE',
     ])
@@ -230,6 +231,8 @@ test('literal secrets are distinguished from references to them', (t) => {
     'password: ${X:-hunter2}',
     'url: redis://:hunter2@cache',
     'requirepass hunter2',
+    'command: redis-server --requirepass hunter2 --save 60',
+    'command: [serve, "--api-token", "abc"]',
     'APP_KEY=0123456789abcdefghijklmn',
     '-----BEGIN OPENSSH PRIVATE KEY-----',
   ]
@@ -245,6 +248,8 @@ test('literal secrets are distinguished from references to them', (t) => {
     'url: postgres://shop:${DB}@db:5432/shop',
     'proxy_pass http://web:80;',
     'bypass=cache',
+    'command: redis-server --requirepass ${PASSWORD}',
+    'command: [psql, --no-password, shop, --password, --list]',
     'SORT_KEY=name',
   ]
   t.deepEqual(
