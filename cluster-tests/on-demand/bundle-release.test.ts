@@ -34,5 +34,5 @@ test('a bundle upgrades the site, with only the chunks that differ from its rele
   t.deepEqual(await operator.versions(), { n1: current.version })
   t.log(await operator.expect(0, `bundle apply ${second}`))
   t.deepEqual(await operator.versions(), { n1: next.version })
-  t.regex(await operator.expect(0, `bundle apply ${second}`), /Skipping.*No changes/s)
+  t.regex(await operator.expect(0, `bundle apply ${second}`), /No changes.*Skipping/s)
 })

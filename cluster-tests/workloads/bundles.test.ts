@@ -157,7 +157,11 @@ test('a truncated or changed bundle is refused', async (t) => {
   const options = '--root @root.json -e SITE=north -e TOKEN=first'
   const bytes = readFileSync(path('1.skein'))
   writeFileSync(path('bad.skein'), bytes.subarray(0, bytes.length / 2))
-  await assertRefused(t, `@bad.skein ${options}`, /bad.skein/)
+  await assertRefused(
+    t,
+    `@bad.skein ${options}`,
+    /^skein: [^:]*bad.skein: the file is truncated: [^:]*$/,
+  )
   writeFileSync(path('bad.skein'), bytes.with(bytes.length >> 1, ~(bytes[bytes.length >> 1] ?? 0)))
   await assertRefused(t, `@bad.skein ${options}`, /damaged/)
 
@@ -171,8 +175,9 @@ test('a truncated or changed bundle is refused', async (t) => {
 test('a site that requires signatures accepts the images, and a second apply changes nothing', async (t) => {
   writeFileSync(path('policy.yml'), 'admission:\n  signatures: enforce\n')
   await succeed(site, 'policy apply @policy.yml')
-  writeFileSync(path('site.env'), '\uFEFFexport SITE = "north"\r\nTOKEN=first # a comment\r\n')
-  const line = 'bundle apply @1.skein --root @root.json --env-file @site.env'
+  writeFileSync(path('all.env'), 'REGION=north\nSITE=none\n')
+  writeFileSync(path('site.env'), '\uFEFFexport SITE = "$REGION"\r\nTOKEN=first # a comment\r\n')
+  const line = 'bundle apply @1.skein --root @root.json --env-file @all.env --env-file @site.env'
   const empty = await state()
   t.is((await attempt(site, `${line} --dry-run`)).exitCode, 10)
   t.deepEqual(await state(), empty)
@@ -181,6 +186,8 @@ test('a site that requires signatures accepts the images, and a second apply cha
     'the job to complete',
     async () => (await swarm.tasks(site))[0]?.Status.State === 'complete',
   )
+  const { Spec } = (await api(site.socket, 'GET', '/services/shop_web')) as ServiceJson
+  t.deepEqual(Spec.TaskTemplate.ContainerSpec.Env, ['SITE=north'])
 
   const applied = await state()
   t.regex(await succeed(site, `${line} -d`), /is already applied. No changes/)

@@ -1,5 +1,6 @@
 /** The images of a bundle's stack: which ones to pack, and how services refer to them at a site. */
 import { SwarmError } from '../base/errors.ts'
+import { nameList } from '../base/wording.ts'
 import type { NodeJson } from '../client/swarm-json.ts'
 import type { Stack } from '../compose/load.ts'
 import { taggedImage } from '../compose/specs/container-spec.ts'
@@ -55,27 +56,41 @@ export function missingImages({ services }: Stack, { images }: BundleContent): s
     .map(([name, { image }]) => `service ${name}: the image ${image} is not in the bundle`)
 }
 
-/** Returns a line for each image that none of the nodes could run. */
-export function platformProblems({ images }: BundleContent, nodes: readonly NodeJson[]): string[] {
-  const hosts = nodes.map(({ Description: { Platform } }) =>
-    normalisePlatform({ os: Platform.OS, architecture: Platform.Architecture }),
+/** An image that no node can run is a problem, and one that only some can run gets a warning. */
+export function checkPlatforms(
+  { images }: Pick<BundleContent, 'images'>,
+  nodes: readonly NodeJson[],
+): Record<'problems' | 'warnings', string[]> {
+  const names = [...new Set(nodes.map((node) => formatPlatform(platformOf(node))))].join(',')
+  const advice = `create the bundle with --platform ${names}`
+  const [problems, warnings]: [string[], string[]] = [[], []]
+  for (const { reference, platforms } of images) {
+    const unable = nodes
+      .filter((node) => !platforms.some((text) => runsOn(parsePlatform(text), platformOf(node))))
+      .map(({ Description }) => Description.Hostname)
+    const subject = `image ${reference} is for ${platforms.join(', ')}`
+    if (unable.length === nodes.length) {
+      problems.push(`${subject}, which no node can run; ${advice}`)
+    } else if (unable.length > 0) {
+      warnings.push(
+        `WARNING: ${subject}, so it will not run on ${nameList(unable)}. If it should, ${advice}.`,
+      )
+    }
+  }
+  return { problems, warnings }
+}
+
+function platformOf({ Description: { Platform: platform } }: NodeJson): Platform {
+  return normalisePlatform({ os: platform.OS, architecture: platform.Architecture })
+}
+
+/** The scheduler also ignores variants, which nodes do not report. */
+function runsOn(platform: Platform, host: Platform): boolean {
+  return (
+    isWasmArchitecture(platform.architecture) ||
+    platform.architecture === host.architecture ||
+    choosePlatform([{ platform }], host) !== undefined
   )
-  const names = [...new Set(hosts.map(formatPlatform))].join(',')
-  return images
-    .filter(({ platforms }) => {
-      const offered = platforms.map((text) => ({ platform: parsePlatform(text) }))
-      // The scheduler also ignores variants, which nodes do not report.
-      const runs = ({ platform }: (typeof offered)[number], host: Platform): boolean =>
-        isWasmArchitecture(platform.architecture) ||
-        platform.architecture === host.architecture ||
-        choosePlatform([{ platform }], host) !== undefined
-      return !offered.some((image) => hosts.some((host) => runs(image, host)))
-    })
-    .map(
-      ({ reference, platforms }) =>
-        `image ${reference} is for ${platforms.join(', ')}, which no node can run; create the ` +
-        `bundle with --platform ${names}`,
-    )
 }
 
 /** Pins the image to the bundle's digest, and the tasks to the platforms that were packed. */

@@ -37,14 +37,16 @@ interface Assignment {
 
 /**
  * Adds the variables of a `.env` file to `outer`, without overriding any that are already set.
+ * @param earlier the variables of earlier files, which this one can use and override
  * @throws INVALID_ARGUMENT
  */
 export function withDotEnv(
   { file, text }: { readonly file: string; readonly text: string },
   outer: Variables,
   onNotice: (message: string) => void,
+  earlier: Variables = {},
 ): Variables {
-  const variables = copyVariables(outer)
+  const variables = copyVariables({ ...earlier, ...outer })
   for (const { name, line, template } of parseAssignments(text, file)) {
     if (Object.hasOwn(outer, name) && outer[name] !== undefined) continue
     const onMissing = (missing: string): void =>

@@ -1,7 +1,7 @@
 /** Moves images between real image stores through bundle files and the API. */
 import { execFileSync } from 'node:child_process'
 import { randomBytes, randomUUID } from 'node:crypto'
-import { readdir, writeFile } from 'node:fs/promises'
+import { readFile, readdir, writeFile } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
@@ -98,6 +98,13 @@ test('a bundle carries each chunk once, and a second import changes nothing', as
   const plan = await checkImages({ ...site, ...bundle })
   t.like(plan, { isCurrent: false, images: [{ reference: 'web:1', digest: digestOf(bundle) }] })
   t.deepEqual(listStoreFiles(site.directory), [], 'the check stores nothing')
+  const intact = await readFile(bundle.file.name)
+  await writeFile(bundle.file.name, edited(intact, 100_000))
+  await t.throwsAsync(importImages({ ...site, ...bundle }), {
+    message: /skein: the content is damaged/,
+  })
+  t.is(await site.images.find('web:1'), undefined)
+  await writeFile(bundle.file.name, intact)
   t.deepEqual(await importImages({ ...site, ...bundle }), [])
   t.deepEqual(await site.images.find('web:1'), await laptop.images.find('web:1'))
   const tags = site.images.assignedTags()

@@ -1,6 +1,7 @@
 /** Sends the images of a bundle to a daemon, which may be on another machine. */
 import { Readable } from 'node:stream'
 import { json } from 'node:stream/consumers'
+import { ApiError } from '../../client/connection.ts'
 import type { ApiClient } from '../../client/connection.ts'
 import { ChunkSet } from '../../image/chunks/chunk-set.ts'
 import { encodeHeader, readFrames } from '../../image/chunks/transfer/frame.ts'
@@ -9,7 +10,7 @@ import { fromBase64 } from '../../image/packs/catalogue.ts'
 import { END_OF_ENTRY, assertEnd, framesOfEntry } from '../../image/packs/pack-frames.ts'
 import type { PackPlan } from '../../image/packs/ports.ts'
 import type { BundleFile } from './bundle-file.ts'
-import { readCatalogue } from './content.ts'
+import { readCatalogue, verifyContent } from './content.ts'
 import type { BundleContent, PackSections, ProgressOptions } from './content.ts'
 
 export interface ImageImport {
@@ -55,8 +56,14 @@ export async function importImages(
   const { isCurrent, wanted } = await checkImages(target, options)
   if (imagePack === undefined || isCurrent) return []
   const pack = neededParts(file, imagePack, { ...options, wanted })
-  const response = await post(client, 'import', pack, { ...options, imagePack })
-  return (response as { readonly warnings: readonly string[] }).warnings
+  try {
+    const response = await post(client, 'import', pack, { ...options, imagePack })
+    return (response as { readonly warnings: readonly string[] }).warnings
+  } catch (error) {
+    // If the file has changed since it was verified, the daemon notices first but cannot name it.
+    if (error instanceof ApiError && error.status === 400) await verifyContent(file, content)
+    throw error
+  }
 }
 
 /** @yields the pack, in which the frames that the daemon does not need have no data */

@@ -4,7 +4,7 @@
  * after the loader has made it absolute.
  */
 import { basename, isAbsolute, join, relative } from 'node:path'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 
 const SEGMENT = '/<bundle>'
 
@@ -42,5 +42,6 @@ export function withFileNames(message: string): string {
 /** Applies {@link withFileNames} to an error about a stack file. */
 export function errorWithFileNames(error: unknown): unknown {
   if (!isSwarmError(error)) return error
-  return new SwarmError(error.code, withFileNames(error.message), { cause: error })
+  // The CLI prints an error's causes, so the original would repeat the message.
+  return new SwarmError(error.code, withFileNames(errorText(error)))
 }

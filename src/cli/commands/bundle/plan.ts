@@ -10,7 +10,7 @@ import { verifyContent } from '../../../bundle/file/content.ts'
 import { checkImages } from '../../../bundle/file/import-images.ts'
 import { bundleName } from '../../../bundle/manifest.ts'
 import type { Bundle } from '../../../bundle/manifest.ts'
-import { missingImages, platformProblems, withBundledImage } from '../../../bundle/stack-images.ts'
+import { checkPlatforms, missingImages, withBundledImage } from '../../../bundle/stack-images.ts'
 import { withFileNames } from '../../../bundle/template/bundle-paths.ts'
 import { loadSiteStack } from '../../../bundle/template/site-stack.ts'
 import { ApiError } from '../../../client/connection.ts'
@@ -62,12 +62,14 @@ export async function planBundle(
   const { release, ...included }: ReleasePlan = args.flag('skip-release')
     ? { notes: [], problems: [] }
     : await planRelease(bundle, { client, nodes, check })
-  for (const notice of [...stack.notices, ...included.notes]) context.warn(notice)
+  const platforms = checkPlatforms(content, nodes)
+  for (const notice of [...stack.notices, ...included.notes, ...platforms.warnings])
+    context.warn(notice)
   const problems = [
     ...fileProblems,
     ...stack.problems,
     ...missingImages(loaded.stack, content),
-    ...platformProblems(content, nodes),
+    ...platforms.problems,
     ...included.problems,
   ]
   const images = await collect(problems, () => changedImages(context, bundle))

@@ -40,11 +40,11 @@ export async function readSite(
   args: Arguments,
 ): Promise<{ readonly site: Site; readonly problems: readonly string[] }> {
   const problems: string[] = []
+  const report = (problem: string): void => void problems.push(problem)
   const files = args.list('env-file')
   const given = flagVariables(context, args)
-  const variables = files.reduceRight<Variables>(
-    (later, file) =>
-      withDotEnv({ file, text: readSource(file) }, later, (problem) => problems.push(problem)),
+  const variables = files.reduce<Variables>(
+    (earlier, file) => withDotEnv({ file, text: readSource(file) }, given, report, earlier),
     given,
   )
   const secrets = await new SwarmApi(context.client).secretsOrConfigs('secrets')
