@@ -65,9 +65,12 @@ const create = (line: string): Promise<string> =>
 const apply = (line: string): Promise<string> =>
   succeed(site, `bundle apply -d -e SITE=north ${line}`)
 
-async function loadImage(content: string): Promise<void> {
+async function createVersion(version: number, options: string): Promise<void> {
+  writeFileSync(path('page.txt'), `page ${version}`)
+  const content = `version ${version}`
   await makeDemoImage({ output: path('web.tar'), tag: 'web:latest', content: Buffer.from(content) })
   await succeed(laptop, 'image load --input @web.tar')
+  await create(`@${version}.skein ${options}`)
 }
 
 /** Everything that a refused or repeated command must leave alone. */
@@ -107,11 +110,8 @@ ava.before(async () => {
   await trust('init')
   cpSync(path('trust/root.json'), path('root.json'))
   writeFileSync(path('stack.yml'), STACK)
-  for (const version of [1, 2, 3]) {
-    writeFileSync(path('page.txt'), `page ${version}`)
-    await loadImage(`version ${version}`)
-    await create(version === 2 ? '@2.skein --since @1.skein' : `@${version}.skein --name shop`)
-  }
+  await createVersion(1, '--name shop')
+  await createVersion(2, '--since @1.skein')
 })
 
 ava.after.always(async () => {
@@ -195,7 +195,8 @@ test('a site that requires signatures accepts the images, and a second apply cha
   t.deepEqual(await state(), applied)
 })
 
-test('an update is accepted after the site has learnt of its successor, and keeps the secret', async (t) => {
+test('an update is accepted after the site has learnt of its successor, and keeps the secret (long)', async (t) => {
+  await createVersion(3, '--name shop')
   writeFileSync(path('kiosk.yml'), 'services: { web: { image: web, deploy: { replicas: 0 } } }')
   await succeed(laptop, 'bundle create -c @kiosk.yml -o @kiosk.skein --split 300k')
   await apply('@kiosk.skein.002')

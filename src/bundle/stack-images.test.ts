@@ -10,7 +10,7 @@ function check(...platforms: string[]): ReturnType<typeof checkPlatforms> {
   return checkPlatforms({ images: [{ reference: 'web:1', digest: 'sha256:0', platforms }] }, NODES)
 }
 
-test('a site with two architectures is told which nodes cannot run an image', (t) => {
+test('the nodes of a mixed site that cannot run an image are named', (t) => {
   t.deepEqual(check('linux/amd64', 'linux/arm64/v8'), { problems: [], warnings: [] })
   t.deepEqual(check('wasip1/wasm'), { problems: [], warnings: [] })
   const { problems, warnings } = check('linux/amd64')
