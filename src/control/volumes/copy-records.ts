@@ -1,6 +1,7 @@
 /** Keeps track of the copies of each slot's volumes (`store/tables/slot-volumes.ts`). */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
+import { copySchedule } from '../../store/specs/service-labels.ts'
 import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
@@ -76,12 +77,14 @@ export function changedRecords(store: StoreView, { table, id, after }: Change): 
 
 /**
  * Returns the copies that the leader checks regularly. What a move has left behind is checked only
- * if it may keep another replica waiting (`other-replicas.ts`).
+ * if it counts as a scheduled copy, or may keep another replica waiting (`other-replicas.ts`).
  */
 export function watchedCopies(store: StoreView, record: SlotVolumes): readonly VolumeCopy[] {
   const { serviceId, slot, copies = [] } = record
-  const replicas = store.get('services', serviceId)?.spec.Mode?.Replicated?.Replicas ?? 1
-  return replicas > 1 || slot > 1 ? copies : copies.filter(({ isLeftover }) => !isLeftover)
+  const spec = store.get('services', serviceId)?.spec
+  const hasOthers = slot > 1 || (spec?.Mode?.Replicated?.Replicas ?? 1) > 1
+  if (hasOthers || copySchedule(spec?.Labels) !== undefined) return copies
+  return copies.filter(({ isLeftover }) => !isLeftover)
 }
 
 export function withoutCopies(

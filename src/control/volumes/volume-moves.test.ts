@@ -390,6 +390,17 @@ test('a lost node is replaced by the one with the newest copy, and its volume is
   t.is(f.notice, undefined)
 })
 
+test('copies resume as soon as a drained node is active again', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, ...HOURLY })], 2)
+  await f.wait(0)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(0)
+  t.regex(f.trouble ?? '', /no suitable node/)
+  f.swarm.setAvailability('n1', 'active')
+  await f.wait(0)
+  t.deepEqual([f.copies, f.trouble], [['n1'], undefined])
+})
+
 test('a pinned task waits for its node although there is a copy', async (t) => {
   const f = await Fixture.start([database({ ...HOURLY, 'skein.volumes': 'pin' })])
   await f.wait(0)

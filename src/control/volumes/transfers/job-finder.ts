@@ -83,6 +83,7 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
 /**
  * A copy is due at the first scheduled time after the newest one, so missed times count as one. A
  * copy on a node that is down still counts, so that a reboot does not cause a full copy elsewhere.
+ * A copy that has failed stays due, because only a successful one clears the error.
  */
 function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
   const expression = copySchedule(store.get('services', record.serviceId)?.spec.Labels) ?? ''
@@ -95,7 +96,7 @@ function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
   const isValid = newest !== undefined && newest.takenMs <= wallMs + CLOCK_SKEW_MS
   const upcomingMs = next(wallMs)
   return {
-    dueMs: isValid ? next(newest.takenMs) : 0,
+    dueMs: isValid && record.copyError === undefined ? next(newest.takenMs) : 0,
     periodMs: upcomingMs === Infinity ? 0 : next(upcomingMs) - upcomingMs,
   }
 }
