@@ -143,7 +143,7 @@ export interface InfoJson {
     readonly LocalNodeState: string
     readonly ControlAvailable: boolean
     readonly Error: string
-    readonly RemoteManagers: readonly { readonly Addr: string }[] | null
+    readonly RemoteManagers: readonly { readonly NodeID: string; readonly Addr: string }[] | null
     readonly Nodes?: number
     readonly Managers?: number
     readonly Cluster?: ObjectJson & { readonly TLSInfo: { readonly TrustRoot?: string } }

@@ -206,11 +206,15 @@ test('a machine is found by name, ID or address, and must answer as that node', 
     t.like(resolveTarget(inventory, given), { host: 'ssh://root@x', node: nodes[0] })
   }
   t.throws(() => resolveTarget(inventory, 'c'), { message: /matches several nodes/ })
-  const identify = (given: string, NodeID: string) =>
-    identifyNode(inventory, resolveTarget(inventory, given), { Swarm: { NodeID } } as InfoJson)
+  const identify = (given: string, NodeID: string, Name = given) =>
+    identifyNode(inventory, resolveTarget(inventory, given), {
+      Name,
+      Swarm: { NodeID },
+    } as InfoJson)
   t.is(identify('root@y', 'a-0123456789'), nodes[0])
   t.is(identify('b', ''), nodes[1])
   t.throws(() => identify('a', ''), { message: /does not answer as node a/ })
+  t.throws(() => identify('b', '', 'other'), { message: /does not answer as node b/ })
   t.throws(() => identify('b', 'other'), { message: /does not answer as node b/ })
 })
 

@@ -1,4 +1,5 @@
 /** A machine that is managed over SSH: what runs on it, and a client for its daemon. */
+import { posix } from 'node:path'
 import { ApiClient, ApiError, ConnectionError } from '../../client/connection.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { InfoJson } from '../../client/swarm-json.ts'
@@ -112,7 +113,9 @@ export class Machine implements Disposable {
 
   /** Returns the address for a context that connects to this machine's daemon. */
   contextHost({ socketPath }: MachineState): string {
-    return this.shell.host + (socketPath === SOCKET_PATH_DEFAULT ? '' : encodeURI(socketPath))
+    // A relative path would become part of the host name.
+    const path = posix.resolve('/', socketPath)
+    return this.shell.host + (path === SOCKET_PATH_DEFAULT ? '' : encodeURI(path))
   }
 
   [Symbol.dispose](): void {

@@ -82,7 +82,9 @@ export function identifyNode(
   const nodeId = info?.Swarm.NodeID ?? ''
   const node = nodes.find(({ ID }) => ID === nodeId)
   if (target.node === undefined || node === target.node) return node
-  if (nodeId === '' && target.node.Status.State === 'down') return target.node
+  // A daemon that is locked or has left the swarm has no node ID, but still has its name.
+  const hasOtherName = info !== undefined && info.Name !== target.node.Description.Hostname
+  if (nodeId === '' && !hasOtherName && target.node.Status.State === 'down') return target.node
   throw new CommandError(
     `the machine at ${destinationText(target.host)} does not answer as node ${nodeName(target.node)}; ` +
       "if the node's address has changed, give the new one as USER@HOST",

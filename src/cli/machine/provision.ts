@@ -23,6 +23,14 @@ export interface Provisioning {
   readonly daemonFlags: readonly string[]
   /** Called before anything is changed on a machine that is in a swarm. Throws to refuse it. */
   readonly assertOwnSwarm: (swarm: InfoJson['Swarm']) => void | Promise<void>
+  /** Whether the machine holds the identity of a node that the swarm has removed. */
+  readonly isFormerNode?: (swarm: InfoJson['Swarm']) => Promise<boolean>
+}
+
+/** A node that was removed while it was down leaves as soon as it reaches a manager. */
+const LEAVE_WAIT = {
+  timeoutMs: 90_000,
+  advice: 'Run "skein swarm leave --force" on the machine, and then this command again.',
 }
 
 /** A machine whose daemon answers. */
@@ -37,11 +45,7 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
   const version = before.info?.ServerVersion
   const isOlder = version === undefined || compareVersions(version, executables.version) < 0
   const file = isOlder && !isMember ? await executables.find(before.architecture) : undefined
-  if (file === undefined && daemonFlags.length > 0 && !before.hasLauncher) {
-    throw new CommandError(
-      `this installation of Skein ${version} cannot save options; set them in ${SETTINGS_PATH}`,
-    )
-  }
+  if (file === undefined) assertCanSave(before, daemonFlags)
   await installPackages(shell, reporter)
   if (file === undefined) {
     reporter.step(`Skein ${version} is already installed`)
@@ -52,10 +56,7 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
     const program = file === undefined ? before.program : await uploadExecutable(machine, file)
     reporter.step(file === undefined ? 'Saving the daemon options' : 'Starting the daemon')
     const command = installCommand(program, [...before.unitSettings, ...daemonFlags])
-    await shell.run(
-      'install the daemon',
-      `${setUnitAside(before)}\n${command} >&2\nrm -rf ${UPLOAD_DIRECTORY}`,
-    )
+    await shell.run('install the daemon', `${setUnitAside(before)}\n${command} >&2`)
     state = await machine.inspect()
     // The daemon may have found an earlier membership in its data directory.
     await checkMembership(machine, state, plan)
@@ -64,8 +65,17 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
   if (info === undefined) {
     throw new CommandError('the daemon does not answer; see "journalctl -u skein" on the machine')
   }
+  // An interrupted run may have left one too. On a member, it would belong to an upgrade.
+  if (!isMember) await shell.run('delete the upload', `rm -rf ${UPLOAD_DIRECTORY}`)
   await grantAccess(machine)
   return { ...state, info }
+}
+
+function assertCanSave({ hasLauncher, info }: MachineState, daemonFlags: readonly string[]): void {
+  if (hasLauncher || daemonFlags.length === 0) return
+  throw new CommandError(
+    `this installation of Skein ${info?.ServerVersion} cannot save options; set them in ${SETTINGS_PATH}`,
+  )
 }
 
 /** A stopped daemon cannot say which version it is, or whether it belongs to a swarm. */
@@ -82,7 +92,7 @@ async function startIfInstalled(machine: Machine): Promise<MachineState> {
 async function checkMembership(
   { reporter }: Machine,
   { api, info }: MachineState,
-  { assertOwnSwarm }: Provisioning,
+  { assertOwnSwarm, isFormerNode }: Provisioning,
 ): Promise<boolean> {
   if (info === undefined) return false
   let swarm = info.Swarm
@@ -91,6 +101,13 @@ async function checkMembership(
     swarm = (await api.info()).Swarm
     return 'an earlier attempt to join'
   })
+  if (await isFormerNode?.(swarm)) {
+    const obstacle = async (): Promise<string | undefined> => {
+      swarm = (await api.info()).Swarm
+      return swarm.LocalNodeState === 'inactive' ? undefined : 'the removed node to leave the swarm'
+    }
+    await waitUntilClear(reporter, obstacle, LEAVE_WAIT)
+  }
   if (swarm.LocalNodeState === 'inactive') return false
   if (swarm.LocalNodeState !== 'active') {
     throw new CommandError(`the machine is in a swarm, but cannot take part: ${swarm.Error}`)

@@ -57,10 +57,11 @@ export async function uninstall(
   const volumes = state.info === undefined ? [] : await emptyNode(machine, state)
   const method = (await shell.run('inspect the installation', FIND_METHOD)).trim()
   const steps = [REMOVE_UNIT]
+  if (method !== '' && shouldPurge) steps.push(saveDataPaths(state))
   if (method === 'apt') steps.push(aptScript(`${shouldPurge ? 'purge' : 'remove'} skein`))
   else if (method !== '' && shouldPurge) {
     const program = method === 'skein' ? 'skein' : await uploadOwnExecutable(machine, state)
-    steps.push(`${saveDataPaths(state)}\n${program} daemon --uninstall --purge >&2`)
+    steps.push(`${program} daemon --uninstall --purge >&2`)
   }
   await shell.run('uninstall Skein', [...steps, REMOVE_FILES].join('\n'))
   if (method === '') return reporter.step('Skein is not installed')
@@ -72,9 +73,8 @@ export async function uninstall(
   }
 }
 
-/** The purge reads the settings file, which lacks any paths that a hand-written unit has set. */
-function saveDataPaths({ unitSettings, dataDirectory, socketPath }: MachineState): string {
-  if (unitSettings.length === 0) return ''
+/** The purge reads the settings file, which lacks any paths that the unit or a drop-in has set. */
+function saveDataPaths({ dataDirectory, socketPath }: MachineState): string {
   const lines = withSettings('', { SKEIN_DATA_DIR: dataDirectory, SKEIN_SOCKET: socketPath })
   return `printf '\\n%s' ${shellWord(lines)} >>${SETTINGS_PATH}`
 }

@@ -1,5 +1,9 @@
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'ava'
 import { LOCAL_PATHS } from './paths.ts'
+import { assertOwnDirectory } from './prerequisites.ts'
 import { installedPath } from './program.ts'
 import { parseSettings, settingsTemplate, withSettings } from './settings-file.ts'
 import { executableOf, findOptionsLine, systemdUnit } from './unit.ts'
@@ -53,4 +57,16 @@ test('only an executable named skein in a system directory stays where it is', (
   for (const path of ['/home/me/skein', '/tmp/skein', '/usr/bin/skein-1.0.0-linux-x64']) {
     t.is(installedPath(path), LOCAL_PATHS.executable)
   }
+})
+
+test('a data directory must not hold files that a purge would delete by mistake', (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'skein-install-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  t.notThrows(() => assertOwnDirectory(join(directory, 'new')))
+  mkdirSync(join(directory, 'lost+found'))
+  t.notThrows(() => assertOwnDirectory(directory))
+  mkdirSync(join(directory, 'photos'))
+  t.throws(() => assertOwnDirectory(directory), { message: /other files, such as photos/ })
+  mkdirSync(join(directory, 'tasks'))
+  t.notThrows(() => assertOwnDirectory(directory))
 })

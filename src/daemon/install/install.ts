@@ -19,7 +19,7 @@ import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT } from '../options.ts'
 import type { DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
 import { assertNoDaemonByHand, assertNoOptionsInUnit, assertPackages } from './prerequisites.ts'
-import { isDebianPackageInstalled, preconditionError } from './prerequisites.ts'
+import { assertOwnDirectory, isDebianPackageInstalled, preconditionError } from './prerequisites.ts'
 import { chooseProgram, copyThisExecutable, holdsThisExecutable } from './program.ts'
 import type { UnitProgram } from './program.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
@@ -88,6 +88,7 @@ async function assertInstallable(options: DaemonOptions): Promise<void> {
   await assertNoDaemonByHand(options.dataDirectory)
   const saved = parseSettings((await readTextFile(SETTINGS_PATH)) ?? '')
   const inUse = saved['SKEIN_DATA_DIR'] || DATA_DIRECTORY_DEFAULT
+  if (options.dataDirectory !== inUse) assertOwnDirectory(options.dataDirectory)
   if ((await lockHolder(inUse)) === undefined) return
   if (await isSameFile(inUse, options.dataDirectory)) return
   throw preconditionError(

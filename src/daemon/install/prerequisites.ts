@@ -1,11 +1,13 @@
 /** The checks that `--install` and `--uninstall` make before they change anything. */
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { NFT_PROGRAM } from '../../host/run-nft.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
+import { DATA_DIRECTORY_DEFAULT } from '../options.ts'
 import type { DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import { UNIT_NAME, findOptionsLine } from './unit.ts'
@@ -56,6 +58,25 @@ export async function assertNoDaemonByHand(dataDirectory: string): Promise<void>
   throw preconditionError(
     `a daemon that ${UNIT_NAME} did not start is using ${dataDirectory}; stop it with ` +
       `"kill ${holder.pid}", which leaves its containers running, and try again`,
+  )
+}
+
+/** A daemon has used a directory that has one of these entries. */
+const DAEMON_ENTRIES = new Set(['daemon.lock', 'swarm', 'tasks', 'volumes.key'])
+
+/** Entries that an administrator may have prepared, as mount points for example. */
+const PREPARED_ENTRIES = new Set(['lost+found', 'images', 'volumes'])
+
+/** A purge deletes the whole data directory, so it must not be shared with other files. */
+export function assertOwnDirectory(dataDirectory: string): void {
+  const isDirectory = statSync(dataDirectory, { throwIfNoEntry: false })?.isDirectory() === true
+  if (dataDirectory === DATA_DIRECTORY_DEFAULT || !isDirectory) return
+  const names = readdirSync(dataDirectory)
+  const other = names.find((name) => !PREPARED_ENTRIES.has(name))
+  if (other === undefined || names.some((name) => DAEMON_ENTRIES.has(name))) return
+  throw preconditionError(
+    `${dataDirectory} contains other files, such as ${other}, which a purge would delete; ` +
+      `choose a new directory, such as ${join(dataDirectory, 'skein')}`,
   )
 }
 

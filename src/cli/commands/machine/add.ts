@@ -59,6 +59,7 @@ export const add: Command = {
       daemonFlags: requestedDaemonFlags(args),
       executables: await openExecutables(args.text('release')),
       assertOwnSwarm: (swarm) => assertOwnSwarm(manager, swarm),
+      isFormerNode: (swarm) => isFormerNode(manager, swarm),
     }
     exitOnInterrupt(context)
     await readInventory(context, manager)
@@ -173,6 +174,13 @@ async function reportMembership(
       `another node is also named ${name}; to rename this one, add it again with --hostname`,
     )
   }
+}
+
+async function isFormerNode(manager: SwarmApi, swarm: InfoJson['Swarm']): Promise<boolean> {
+  const ids = new Set((await manager.nodes()).map(({ ID }) => ID))
+  return (
+    !ids.has(swarm.NodeID) && (swarm.RemoteManagers ?? []).some(({ NodeID }) => ids.has(NodeID))
+  )
 }
 
 async function assertOwnSwarm(manager: SwarmApi, swarm: InfoJson['Swarm']): Promise<void> {

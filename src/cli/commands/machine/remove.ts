@@ -231,7 +231,7 @@ async function deletedData(args: Arguments, state: MachineState): Promise<string
   if (!args.flag('purge')) return losses
   const volumes = info === undefined ? [] : (await api.volumes()).map(({ Name }) => Name)
   const named = volumes.length === 0 ? '.' : `, including these volumes: ${volumes.join(', ')}`
-  return [...losses, `All of Skein's data on the machine will be deleted${named}`]
+  return [...losses, `Everything in ${state.dataDirectory} will be deleted${named}`]
 }
 
 /** Asks only if something would be lost. */

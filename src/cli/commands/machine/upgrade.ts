@@ -159,15 +159,15 @@ async function switchOver(plan: Upgrade, machine: Machine, prepared: Prepared): 
   const { manager, executables, timeoutMs } = plan
   const { state, node, program } = prepared
   const { reporter } = machine
-  if (program !== undefined) {
-    const unlockKey = node.Spec.Role === 'manager' ? await readUnlockKey(manager) : ''
-    reporter.step(`Restarting the daemon with Skein ${executables.version}`)
-    try {
+  const unlockKey = node.Spec.Role === 'manager' ? await readUnlockKey(manager) : ''
+  try {
+    if (program !== undefined) {
+      reporter.step(`Restarting the daemon with Skein ${executables.version}`)
       await replaceInstallation(machine, state, { program, timeoutMs })
-    } finally {
-      // The old daemon is locked too, if it was put back.
-      if (unlockKey !== '') await unlock(machine, unlockKey)
     }
+  } finally {
+    // An old daemon that was put back is locked too, and so is one that an interrupted run started.
+    if (unlockKey !== '') await unlock(machine, unlockKey)
   }
   const advice = 'See "skein status", and "journalctl -u skein" on the machine.'
   await waitUntilClear(reporter, () => rejoinObstacle(plan, node.ID), { advice })
