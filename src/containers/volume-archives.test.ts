@@ -105,7 +105,7 @@ test('unpause does not resume a container in the middle of a backup', async (t) 
   const { operations, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => {
     await t.throwsAsync(operations.setPaused(container, false), {
-      message: /a volume backup has paused it/,
+      message: /a volume backup or copy has paused it/,
     })
     await operations.setPaused(container, true)
     t.true(await operations.setPaused(container, false))
