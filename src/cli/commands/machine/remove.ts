@@ -17,6 +17,7 @@ import {
 } from '../../machine/known-machines.ts'
 import { Machine } from '../../machine/machine.ts'
 import type { MachineState } from '../../machine/machine.ts'
+import { verifyManagerClaim } from '../../machine/manager-claim.ts'
 import { isReachableManager, nodeName, quorumProblem } from '../../machine/nodes.ts'
 import { identifyNode, readInventory, resolveTarget } from '../../machine/nodes.ts'
 import type { Inventory, Target } from '../../machine/nodes.ts'
@@ -137,6 +138,7 @@ async function removeMachine(removal: Removal): Promise<void> {
   const willDrain = !args.flag('force')
   let manager = new SwarmApi(context.client)
   let managerHost = context.client.host
+  await verifyManagerClaim(target, node, { trusted: manager, machine: state.api })
   if (node !== undefined) assertRemovable(inventory, node)
   if (node?.ID === inventory.ownId && !isLast) {
     const other = logins.use(await connectToOtherManager(removal, node))

@@ -8,6 +8,7 @@ import type { Executables } from '../../machine/executables.ts'
 import { rememberMachine } from '../../machine/known-machines.ts'
 import { Machine, unlessUnavailable } from '../../machine/machine.ts'
 import type { MachineState } from '../../machine/machine.ts'
+import { verifyManagerClaim } from '../../machine/manager-claim.ts'
 import { isReachableManager, nodeName, quorumProblem } from '../../machine/nodes.ts'
 import { identifyNode, readInventory, resolveTarget } from '../../machine/nodes.ts'
 import type { Inventory, Target } from '../../machine/nodes.ts'
@@ -131,6 +132,7 @@ async function prepare(plan: Upgrade, machine: Machine, target: Target): Promise
         : 'the machine is not a node of the selected swarm',
     )
   }
+  await verifyManagerClaim(target, node, { trusted: manager, machine: state.api })
   rememberMachine(context.environment, { nodeId: node.ID, name: nodeName(node), host: target.host })
   const version = state.info?.ServerVersion ?? versionOf(node)
   if (compareVersions(version, executables.version) > 0 && !plan.allowsDowngrade) {
