@@ -40,6 +40,10 @@ export const INTENTIONAL_DIFFERENCES: readonly IntentionalDifference[] = [
     why: 'A node lists only the network, volume and log drivers that Skein provides.',
   },
   {
+    where: /^GET \/nodes\/.* \.SkeinDrain: /,
+    why: '`node inspect` includes the progress of a drain, as `SkeinDrain`.',
+  },
+  {
     where:
       /^GET \/containers\/.* \.(?:\w+Path|GraphDriver\.Data\.\w+|HostConfig\.(?:MaskedPaths|Runtime)|NetworkSettings\.SandboxID): /,
     why: 'Container `inspect` shows the paths, runtime and kernel restrictions that this node uses.',
