@@ -62,7 +62,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'control/orchestrator/service-mode.ts': [
     ...['Replicated.Replicas', 'Global', 'GlobalJob'].map((field) => `service.Mode.${field}`),
   ],
-  'control/orchestrator/rolling-update.ts': ['UpdateConfig', 'RollbackConfig'].map(
+  'control/orchestrator/update-settings.ts': ['UpdateConfig', 'RollbackConfig'].map(
     (field) => `service.${field}`,
   ),
   'control/scheduler/filters.ts': [
