@@ -14,7 +14,7 @@ import { allPages, manPage } from './manual.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** What an upgrade over the mesh leaves next to the executable. */
+/** The files that an upgrade over the mesh leaves next to the executable. */
 const TRIAL_DIRECTORY = trialFiles(PACKAGE_PATHS.executable).directory
 
 /** The postinst script. An upgrade does not re-enable a daemon that the administrator disabled. */

@@ -37,7 +37,7 @@ interface BuildTarget {
   readonly directory: string
 }
 
-/** How a build for upgrade tests differs from the checkout. */
+/** The changes to the checkout in a build for upgrade tests. */
 interface Variant {
   readonly version?: string
   readonly edits?: readonly SourceEdit[]

@@ -28,7 +28,7 @@ interface ReadOptions {
   readonly expand: Expansion | undefined
 }
 
-/** Takes the place of interpolation, for a caller that does not have every variable. */
+/** Replaces interpolation, for a caller that does not have every variable. */
 export type Expansion = (tree: Tree, options: InterpolationOptions) => Tree
 
 /** @throws INVALID_ARGUMENT with file and line */

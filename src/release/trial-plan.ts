@@ -1,5 +1,5 @@
 /**
- * What the old daemon tells the new one about its trial. The file is read by a later release, so a
+ * The trial's settings, saved by the old daemon for the new one. A later release reads them, so a
  * field may be added but never removed or redefined.
  */
 import { join } from 'node:path'

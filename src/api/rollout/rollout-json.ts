@@ -1,7 +1,7 @@
 /** The bodies of `/skein/rollout`. */
 import type { RolloutState } from '../../store/tables/release-rollout.ts'
 
-/** Where a node stands in a rollout. */
+/** A node's phase in a rollout. */
 export type NodePhase =
   /** The node has not begun to fetch the release, or has not answered yet. */
   | 'pending'

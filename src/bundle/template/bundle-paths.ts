@@ -27,7 +27,7 @@ export function isRelative(path: string): boolean {
   return path.startsWith(SEGMENT)
 }
 
-/** Such a file is never packed. The site's variables take its place. */
+/** Such a file is never packed. The site's variables replace it. */
 export function isDotEnv(path: string): boolean {
   return basename(path) === '.env'
 }

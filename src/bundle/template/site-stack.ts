@@ -109,8 +109,10 @@ class SiteLoader {
     const missing = this.#survey.uses.filter((use) => use.isMissing && !secretOf(use.path))
     for (const [name, uses] of Map.groupBy(missing, (use) => use.name)) {
       const reason = uses.find((use) => use.reason !== '')?.reason
-      const places = nameList([...new Set(uses.map(({ location }) => location))])
-      this.#problems.push(`variable ${name} is not set (${places})${reason ? `: ${reason}` : ''}`)
+      const locations = nameList([...new Set(uses.map(({ location }) => location))])
+      this.#problems.push(
+        `variable ${name} is not set (${locations})${reason ? `: ${reason}` : ''}`,
+      )
     }
     for (const [key, { environment: name }] of Object.entries(stack.configs)) {
       if (name === undefined || variables[name] !== undefined) continue

@@ -104,7 +104,7 @@ export async function explain(
   const [first] = demands
   if (first === undefined) return { summary, running, waits }
   const verdicts = judgeNodes(situation, first, observations)
-  const canHelp = !blocker && wantsAdvice(service, kind, current) && !isOnItsWay(situation, first)
+  const canHelp = !blocker && wantsAdvice(service, kind, current) && !isMoving(situation, first)
   const placesMax =
     kind === 'pending' ? addresses.count : countAddresses(plan, service, placing).count
   const advice = canHelp ? await findAdvice(situation, placesMax) : []
@@ -145,8 +145,8 @@ function wantsAdvice(service: Service, kind: Placement['kind'], current: readonl
   return isGlobal(service.spec) ? current.length === 0 : !isJob(service.spec)
 }
 
-/** A task whose volumes are on their way to another node needs no other place. */
-function isOnItsWay({ plan, service }: Situation, { task }: TaskGroup): boolean {
+/** A task whose volumes are being moved already has a destination. */
+function isMoving({ plan, service }: Situation, { task }: TaskGroup): boolean {
   return isPending(task) && findHome(plan, service, task)?.nextNodeId !== undefined
 }
 

@@ -47,7 +47,7 @@ interface Home extends VolumeLocation {
   readonly awaitsDevice?: boolean
   /** Replaces the usual explanation of why the task waits. */
   readonly reason?: string
-  /** The node that the volumes are on their way to, where the task needs capacity. */
+  /** The node that the volumes are moving to, where the task needs capacity. */
   readonly nextNodeId?: string
 }
 

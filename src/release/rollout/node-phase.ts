@@ -1,4 +1,4 @@
-/** Derives where a node stands in a rollout from what the leader knows about it. */
+/** Derives a node's phase in a rollout from what the leader knows about it. */
 import type { NodePhase } from '../../api/rollout/rollout-json.ts'
 import { isAtLeast, isUnconfirmed, turnLimitMs } from '../../store/tables/release-rollout.ts'
 import type { ReleaseRollout } from '../../store/tables/release-rollout.ts'
@@ -54,7 +54,7 @@ export function isUnfinished({ phase }: Pick<NodeProgress, 'phase'>): boolean {
   return ['pending', 'fetching', 'ready', 'restarting', 'on-trial'].includes(phase)
 }
 
-/** Whether nodes may still be told to fetch the release and to switch to it. */
+/** Whether nodes may still be asked to fetch the release and to switch to it. */
 export function isActive({ state }: Rollout): boolean {
   return state === 'running' || state === 'succeeded'
 }

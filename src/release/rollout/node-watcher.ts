@@ -46,7 +46,7 @@ interface Entry {
   nextAskMs: number
   knockedMs: number
   silentSinceMs?: number | undefined
-  /** What the node is busy with, and since when. */
+  /** The node's current activity, and when it began. */
   activity: string
   busySinceMs: number
   /** The furthest that the fetch has come, and when. */
@@ -92,7 +92,7 @@ export class NodeWatcher {
 
   /**
    * Calls a node that seems to be offline. It may be up, but refuse links from a leader that joined
-   * while it was away, and the call makes the other managers introduce this one.
+   * while it was offline, and the call makes the other managers introduce this one.
    */
   knock(nodeId: string, intervalMs: number): void {
     const entry = this.#entry(nodeId)
@@ -188,7 +188,7 @@ export class NodeWatcher {
       entry.progressMs = nowMs
     }
     const slowMs = activity === 'fetching' ? (nowMs - entry.busySinceMs) / 10 : 0
-    // The first answer may call for another request at once.
+    // The first answer may require another request immediately.
     const pauseMs = entry.status === undefined ? 0 : Math.max(POLL_MIN_MS, slowMs)
     entry.nextAskMs = nowMs + Math.min(POLL_MAX_MS, pauseMs)
     entry.activity = activity

@@ -1,6 +1,6 @@
 /**
  * Drives a rollout on the leader: it asks the nodes for their state, lets the planner choose a step
- * and carries that out. Every write is conditional on the record's version, and a node is told to
+ * and carries that out. Every write is conditional on the record's version, and a node is asked to
  * switch only after its turn is committed, so two leaders cannot start two trials. The loop has no
  * timer while it has nothing to do.
  */
