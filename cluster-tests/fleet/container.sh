@@ -41,6 +41,9 @@ mkdir dev/net dev/pts
 cp -a --parents /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/net/tun .
 mount -t devpts -o newinstance,ptmxmode=666,gid=5 pts dev/pts
 ln -s pts/ptmx dev/ptmx
+# The kernel's own boot ID would hide a reboot.
+cat /proc/sys/kernel/random/uuid >dev/.boot_id
+mount --bind dev/.boot_id proc/sys/kernel/random/boot_id
 
 mkdir -p old
 pivot_root . old

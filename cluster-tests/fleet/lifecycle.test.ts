@@ -100,10 +100,11 @@ step('three commands take bare machines to a running service', async (t) => {
     t.regex(await fleet.laptop.run('curl', '-sS', `http://${address}:8080/`), /^replica /)
   }
   t.regex(await skein('info'), KIND === 'guest' ? /Balancer: ipvs/ : /Balancer: (ipvs|nftables)/)
+  // The later steps sign their releases.
+  await skein('trust init')
 })
 
 step('an upgrade keeps the containers, and no request fails', async (t) => {
-  await skein('trust init')
   const { path, version } = await signedBuild('newer')
   const received = fleet.hosts.bytes(1, 'rx')
   t.is((await upgradeUnderLoad(t, path)).status, 0)
