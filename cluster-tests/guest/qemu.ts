@@ -116,9 +116,12 @@ async function hasKvm(): Promise<boolean> {
 
 /**
  * Returns a QEMU command for a long-lived guest, to which the caller adds its devices. The 9p share
- * `modules` has the kernel's modules.
+ * `modules` has the kernel's modules. Fetches the packages if necessary.
+ * @throws if QEMU is unavailable
  */
 export async function qemuCommand(ramDisk: RamDisk, parameters: string): Promise<string[]> {
+  const reason = qemuUnavailableReason()
+  if (reason !== undefined) throw new Error(reason)
   const release = kernelRelease()
   return [
     ...programArguments(await selectProcessor()),
