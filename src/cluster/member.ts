@@ -10,30 +10,22 @@
  * in the reverse order.
  */
 import type { SwarmContext } from '../api/ports.ts'
-import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import type { TaskUsage } from '../control/autoscaling/ports.ts'
 import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
 import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
-import { RaftTransport } from '../mesh/raft/raft-transport.ts'
-import { SiteRelay } from '../mesh/raft/site-relay.ts'
-import { Raft } from '../raft/index.ts'
-import { StoreStateMachine } from '../store/state-machine.ts'
 import type { Origin } from '../store/audit/audit-event.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Node, NodeDescription } from '../store/tables/nodes.ts'
-import type { Store } from '../store/store.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { publishedAddresses, inferAddressOrigin } from './discovery/advertise.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
-import { AuthorityGate } from './roles/authority-gate.ts'
 import { ClearTextEraser } from './upgrade/clear-text.ts'
 import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { DataKeyExchange } from './upgrade/data-key-exchange.ts'
@@ -46,13 +38,10 @@ import {
   decryptSecretContent,
 } from './keys/task-secrets.ts'
 import { SealedSpecs } from './keys/sealed-specs.ts'
-import { relayedSites } from './links/relayed-sites.ts'
-import { FormatGate } from './upgrade/format-gate.ts'
-import type { FormatLimit } from './upgrade/format-limit.ts'
-import { HistoryWatch } from './links/history-watch.ts'
-import { Introductions } from './links/introductions.ts'
+import type { HistoryWatch } from './links/history-watch.ts'
+import { Introducer } from './links/introducer.ts'
+import type { Introductions } from './links/introductions.ts'
 import { joinAuthority } from './join/join-authority.ts'
-import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './keys/key-lock.ts'
 import type { NodeKeyFileState } from './keys/key-lock.ts'
 import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
@@ -63,14 +52,15 @@ import { Leadership } from './leadership.ts'
 import { MeshLeases } from './mesh-leases.ts'
 import { SelfReport } from './self-report.ts'
 import type { OnHostChange } from './self-report.ts'
-import { ManagerProofs } from './roles/manager-proofs.ts'
-import { MemberFormats } from './upgrade/member-formats.ts'
+import type { ManagerProofs } from './roles/manager-proofs.ts'
+import type { MemberFormats } from './upgrade/member-formats.ts'
 import { MemberLinks } from './links/member-links.ts'
-import type { MembershipRecord } from './membership-file.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 import { DecryptedStore } from './keys/decrypted-store.ts'
 import { OutageNotices } from './links/outage-notices.ts'
-import { RaftMetrics } from './raft-metrics.ts'
+import { openReplica } from './open-replica.ts'
+import type { Replica, ReplicaComponents, ReplicaOptions } from './open-replica.ts'
+import type { RaftMetrics } from './raft-metrics.ts'
 import { RaftProposer } from './raft-proposer.ts'
 import { RaftSettings } from './raft-settings.ts'
 import { buildReachability } from './links/reachability.ts'
@@ -80,14 +70,9 @@ import { DuplicateNotices } from './links/duplicate-notices.ts'
 import { StepDownNotices } from './links/step-down-notices.ts'
 import type { TpmUnlock } from './tpm/tpm-unlock.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
-import { assertLogExists, assertUndamaged, raftStores, recordDamage } from './swarm-directory.ts'
+import { recordDamage } from './swarm-directory.ts'
 
-export interface MemberComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
-  /** Must already be listening. It is closed with the member. */
-  readonly mesh: MeshHost
+export interface MemberComponents extends ReplicaComponents {
   readonly keys: ClusterKeys
   readonly keyFile: NodeKeyFileState
   readonly tpm?: TpmUnlock | undefined
@@ -96,30 +81,10 @@ export interface MemberComponents {
   readonly onHostChange?: OnHostChange
   /** If this is omitted, the member only dials known addresses and does not search for others. */
   readonly search?: SearchSettings | undefined
-  /** Set while this node's release is on trial. */
-  readonly formatLimit?: FormatLimit | undefined
-  /** Returns the Raft stores. Defaults to those on disk, which simulations replace. */
-  readonly raftStores?: typeof raftStores
 }
 
-interface MemberOptions {
-  readonly record: MembershipRecord
-  /** `<data>/swarm` */
-  readonly directory: string
+interface MemberOptions extends ReplicaOptions {
   readonly addresses: NodeAddresses
-  /** True for the first member, which bootstraps the Raft group. */
-  readonly bootstrap: boolean
-}
-
-/** The components that `open` builds before it calls the constructor. */
-interface OpenedComponents {
-  readonly raft: SwarmRaft
-  readonly store: Store
-  readonly formats: MemberFormats
-  readonly proofs: ManagerProofs
-  readonly introductions: Introductions
-  readonly histories: HistoryWatch
-  readonly metrics: RaftMetrics
 }
 
 /** A running member. */
@@ -152,6 +117,7 @@ export class SwarmMember {
   readonly #replicaWatchers: readonly { stop(): Promise<void> }[]
   readonly #keyLock: KeyLock
   readonly #removalWatch: RemovalWatch
+  readonly #introducer: Introducer
   readonly #historyWatch: HistoryWatch
   #onRemoved: ((manager: string) => void) | undefined
   readonly #connect: () => Connections
@@ -160,7 +126,7 @@ export class SwarmMember {
   private constructor(
     components: MemberComponents,
     options: MemberOptions,
-    { raft, store, formats, proofs, introductions, histories, metrics }: OpenedComponents,
+    { raft, store, formats, proofs, introductions, histories, metrics }: Replica,
   ) {
     const { mesh, keys, clock, random, log, describe, onHostChange } = components
     const { nodeId } = options.record
@@ -197,9 +163,11 @@ export class SwarmMember {
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
     const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
     this.#removalWatch = new RemovalWatch({ ...shared, proofs, introductions }, nodeId, onRemoved)
+    this.#introducer = new Introducer({ ...shared, proofs }, nodeId)
     this.#keyLock = new KeyLock({ ...shared, tpm: components.tpm }, components.keyFile, nodeId)
     this.#replicaWatchers = [
       this.#removalWatch,
+      this.#introducer,
       new DataKeyExchange(shared, nodeId),
       new ClearTextEraser(shared, options.directory),
       this.#keyLock,
@@ -218,63 +186,14 @@ export class SwarmMember {
 
   /** Opens the stores and starts Raft. @throws STORAGE_CORRUPT, STORAGE_FULL */
   static async open(components: MemberComponents, options: MemberOptions): Promise<SwarmMember> {
-    const { clock, random, log, mesh } = components
-    const { nodeId, hasLog } = options.record
-    await assertUndamaged(options.directory)
-    if (hasLog === true) await assertLogExists(options.directory)
-    const stores = (components.raftStores ?? raftStores)(options.directory, log)
-    const stateMachine = new StoreStateMachine()
-    const address = mesh.self.peerId
-    if (options.bootstrap) {
-      const servers = [{ id: nodeId, address, suffrage: 'voter' } as const]
-      await Raft.bootstrap(stores, servers)
-    }
-    const { store } = stateMachine
-    const formats = new MemberFormats({ mesh, store }, nodeId)
-    const proofs = new ManagerProofs({ store, mesh, clock, log }, options.record)
-    const siteOf = relayedSites({ store, formats }, nodeId)
-    const mayLead = (id: string) => !proofs.isRequired || proofs.isManager(id)
-    const siteRelay = new SiteRelay({ mesh, clock, log, siteOf, mayLead })
-    const term = (): number => raft.term
-    const histories = new HistoryWatch({ store, formats, clock, term })
-    const overMesh = new RaftTransport({ mesh, log, relay: siteRelay })
-    const transport = new AuthorityGate({
-      transport: new FormatGate(overMesh, formats, components.formatLimit),
-      proofs,
-      formats,
-      histories,
-      term,
-      clock,
-      log,
-    })
-    const metrics = new RaftMetrics()
-    const raft: SwarmRaft = await Raft.open(
-      { ...stores, transport, stateMachine, clock, random, log, metrics },
-      {
-        id: nodeId,
-        address,
-        heartbeatTicks: HEARTBEAT_TICKS,
-        learnerHeartbeatTicks: WORKER_HEARTBEAT_TICKS,
-      },
-    )
-    try {
-      // Wait for the log replay without a timeout, because no decision may be based on a replica
-      // that is still replaying its log.
-      await raft.waitApplied(raft.commitIndex, { timeoutMs: Number.POSITIVE_INFINITY })
-      assertSameSwarm(store, options.record)
-    } catch (error) {
-      await raft.shutdown()
-      throw error
-    }
-    const introductions = new Introductions({ store, mesh, proofs, log }, nodeId)
-    const opened = { raft, store, formats, proofs, introductions, histories, metrics }
-    return new SwarmMember(components, options, opened)
+    return new SwarmMember(components, options, await openReplica(components, options))
   }
 
   /** Opens the links to the other members. Call it once all request handlers are registered. */
   connect(): void {
     this.#connections ??= this.#connect()
     this.#removalWatch.start()
+    this.#introducer.start()
   }
 
   /**
@@ -463,12 +382,4 @@ function connectMember(components: ConnectionComponents, options: MemberOptions)
   const { nodeId, clusterId, hasLog = false } = options.record
   const settings = { nodeId, clusterId, listen: options.addresses.listen, search, isNew: !hasLog }
   return { links, discovery: new Discovery({ ...components, links }, settings) }
-}
-
-/** Rejects a replica that was restored from a different swarm. @throws STORAGE_CORRUPT */
-function assertSameSwarm(store: StoreView, { clusterId }: MembershipRecord): void {
-  const found = store.cluster()?.id
-  if (found === undefined || found === clusterId) return
-  const message = `the raft log belongs to swarm ${found}, but this node is in ${clusterId}`
-  throw new SwarmError('STORAGE_CORRUPT', message)
 }

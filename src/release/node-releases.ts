@@ -1,6 +1,4 @@
 /** Answers the managers' requests about releases, and sends them if this node is a manager. */
-import { BoundedMap } from '../base/bounded-map.ts'
-import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { SwarmMember } from '../cluster/member.ts'
 import { isDigest } from '../image/oci/digest.ts'
@@ -14,27 +12,21 @@ import type { NodeStatus, SwitchRequest } from './protocol.ts'
 
 /** A slow board needs this long to copy the new executable. */
 const WORK_TIMEOUT_MS = 120_000
-const INTRODUCTION_INTERVAL_MS = 10_000
-const INTRODUCED_NODES_MAX = 1_024
 
 export type TrialOptions = Pick<SwitchRequest, 'attemptId' | 'timeoutMs' | 'stableMs'>
 
-type Member = Pick<SwarmMember, 'nodeId' | 'store' | 'mesh' | 'proofs' | 'introductions'>
+type Member = Pick<SwarmMember, 'nodeId' | 'store' | 'mesh' | 'proofs'>
 
 interface Components {
-  readonly clock: Clock
   readonly upgrade: NodeUpgrade
   /** @throws NOT_SWARM_MEMBER */
   readonly member: () => Member
-  /** Aborts when the daemon stops. */
-  readonly signal: AbortSignal
 }
 
 /** Each request also works for this node. It throws UNAVAILABLE or TIMED_OUT for an offline one. */
 export class NodeReleases {
   readonly upgrade: NodeUpgrade
   readonly #components: Components
-  readonly #introducedAtMs = new BoundedMap<string, number>(INTRODUCED_NODES_MAX)
 
   constructor(components: Components) {
     this.#components = components
@@ -104,20 +96,11 @@ export class NodeReleases {
   ): Promise<NodeStatus> {
     const member = this.#components.member()
     if (nodeId === member.nodeId) return await this.#run(method, body)
-    if (member.mesh.peer(nodeId)?.reachable === false) this.#maybeIntroduce(member, nodeId)
     const options = {
       ...(signal && { signal }),
       ...(method !== 'release.status' && { timeoutMs: WORK_TIMEOUT_MS }),
     }
     return decodeReleaseBody('status', await member.mesh.request(nodeId, method, body, options))
-  }
-
-  /** The node may be up, but refuse links from this manager because it missed its join. */
-  #maybeIntroduce({ introductions }: Member, nodeId: string): void {
-    const nowMs = this.#components.clock.monotonicMs()
-    if (nowMs - (this.#introducedAtMs.get(nodeId) ?? -Infinity) < INTRODUCTION_INTERVAL_MS) return
-    this.#introducedAtMs.set(nodeId, nowMs)
-    void introductions.introduceTo(nodeId, this.#components.signal)
   }
 
   #run(method: ReleaseMethod, body: unknown): Promise<NodeStatus> {

@@ -1,13 +1,12 @@
 /**
  * Lets a manager reach a node that missed the manager's join. Such a node refuses its links, and so
- * cannot learn of it from the log. The manager sends its address and certificate in an inquiry. The
- * node accepts a certificate that is newer than its replica, until the replica has caught up.
+ * cannot learn of it from the log. The manager sends its address and certificate in an inquiry
+ * (`introducer.ts`). The node accepts a certificate that is newer than its replica, until the
+ * replica has caught up.
  */
-import { SwarmError, errorText } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { isRecord } from '../../identity/fields.ts'
 import { nodeIdOf, publicKeyOf } from '../../identity/peer-id.ts'
-import type { MeshHost } from '../../mesh/mesh.ts'
 import type { Member } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
@@ -18,20 +17,16 @@ const ADDRESSES_MAX = 16
 
 interface Components {
   readonly store: StoreView
-  readonly mesh: Pick<MeshHost, 'inquire'>
-  readonly proofs: Pick<ManagerProofs, 'ownProof' | 'isProvenBy' | 'isManager'>
-  readonly log: Logger
+  readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'isManager'>
 }
 
 export class Introductions {
   readonly #components: Components
-  readonly #nodeId: string
   readonly #introduced = new Map<string, Member>()
   #onChange: (() => void) | undefined
 
-  constructor(components: Components, nodeId: string) {
+  constructor(components: Components) {
     this.#components = components
-    this.#nodeId = nodeId
   }
 
   /** Sets the single listener that is called after an introduction. */
@@ -47,24 +42,6 @@ export class Introductions {
       if (isKnown || !proofs.isManager(nodeId)) this.#introduced.delete(nodeId)
     }
     return [...this.#introduced.values()]
-  }
-
-  /** Never rejects, because the node is usually just offline. */
-  async introduceTo(nodeId: string, signal: AbortSignal): Promise<void> {
-    const { store, mesh, proofs, log } = this.#components
-    const [self, node] = [store.get('nodes', this.#nodeId), store.get('nodes', nodeId)]
-    if (self === undefined || node === undefined) return
-    const introduction = {
-      peerId: self.peerId,
-      addresses: self.addresses,
-      proof: proofs.ownProof(),
-    }
-    try {
-      const member = { nodeId, peerId: node.peerId, addresses: node.addresses }
-      await mesh.inquire(member, { body: { introduction }, signal })
-    } catch (error) {
-      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not accept an introduction')
-    }
   }
 
   /** @throws PERMISSION_DENIED, RESOURCE_EXHAUSTED */

@@ -81,6 +81,15 @@ export class LiveNode {
     this.#swarm = undefined
   }
 
+  /** Starts the node, and joins it to the manager's swarm. */
+  async join(manager: LiveNode, role: 'manager' | 'worker'): Promise<void> {
+    const tokens = await manager.swarm.management.joinTokens()
+    await this.start()
+    const token = tokens[role]
+    await this.swarm.join({ ...COMMON_OPTIONS, remoteAddresses: [manager.address], token })
+    this.id = this.member.nodeId
+  }
+
   async forceNewCluster(): Promise<void> {
     await this.swarm.init({ ...INIT, forceNewCluster: true })
   }
@@ -132,13 +141,9 @@ export async function liveSwarm(managers: number, workers = 0): Promise<LiveSwar
   const { a, b, c, d } = nodes
   await a.start()
   a.id = await a.swarm.init(INIT)
-  const tokens = await a.swarm.management.joinTokens()
   const others = [b, c, d].slice(0, managers + workers - 1)
   for (const [position, node] of others.entries()) {
-    const token = position + 1 < managers ? tokens.manager : tokens.worker
-    await node.start()
-    await node.swarm.join({ ...COMMON_OPTIONS, remoteAddresses: [a.address], token })
-    node.id = node.member.nodeId
+    await node.join(a, position + 1 < managers ? 'manager' : 'worker')
   }
   const all = [a, ...others]
   const isFormed = ({ member }: LiveNode): boolean =>
@@ -148,7 +153,7 @@ export async function liveSwarm(managers: number, workers = 0): Promise<LiveSwar
   return {
     ...nodes,
     async [Symbol.asyncDispose](): Promise<void> {
-      await Promise.all(all.map((node) => node.stop()))
+      await Promise.all(Object.values(nodes).map((node) => node.stop()))
       await rm(directory, { recursive: true, force: true })
     },
   }

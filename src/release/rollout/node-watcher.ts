@@ -44,7 +44,6 @@ interface Entry {
   generation: number
   isAsking: boolean
   nextAskMs: number
-  knockedMs: number
   silentSinceMs?: number | undefined
   /** The node's current activity, and when it began. */
   activity: string
@@ -88,19 +87,6 @@ export class NodeWatcher {
     const isNeeded = needsStatus(rollout, node)
     if (isNeeded && this.#isDue(id)) this.#ask(id, (signal) => releases.status(id, signal))
     return isNeeded
-  }
-
-  /**
-   * Calls a node that seems to be offline. It may be up, but refuse links from a leader that joined
-   * while it was offline, and the call makes the other managers introduce this one.
-   */
-  knock(nodeId: string, intervalMs: number): void {
-    const entry = this.#entry(nodeId)
-    const nowMs = this.#components.clock.monotonicMs()
-    if (entry.isAsking || nowMs < entry.knockedMs + intervalMs) return
-    entry.knockedMs = nowMs
-    entry.silentSinceMs = undefined
-    this.#ask(nodeId, (signal) => this.#components.releases.status(nodeId, signal))
   }
 
   /** Tells the node to begin its trial. The request is idempotent. */
@@ -215,7 +201,6 @@ export class NodeWatcher {
       generation: 0,
       isAsking: false,
       nextAskMs: -Infinity,
-      knockedMs: -Infinity,
       activity: '',
       busySinceMs: nowMs,
       fraction: 0,

@@ -15,7 +15,6 @@ import type { ReleaseRollout } from '../../store/tables/release-rollout.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { releaseProblem } from '../../trust/tuf/releases.ts'
 import { readRepository } from '../../trust/tuf/repository.ts'
-import { isActive } from './node-phase.ts'
 import type { Rollout } from './node-phase.ts'
 import { NodeWatcher } from './node-watcher.ts'
 import { afterStep, nextStep } from './planner.ts'
@@ -26,10 +25,6 @@ import { rolloutJson, sortedByName, viewNodes } from './swarm-view.ts'
 /** The longest and the shortest time between passes while there is work. */
 const PASS_INTERVAL_MS = 500
 const PASS_PAUSE_MS = 50
-
-/** How often a node without a link is called, normally and during its turn. */
-const KNOCK_INTERVAL_MS = 30_000
-const TURN_KNOCK_INTERVAL_MS = 5_000
 
 const HANDOVER_TIMEOUT_MS = 10_000
 
@@ -123,14 +118,8 @@ export class RolloutLoop {
     const step = nextStep(situation)
     if (step.type === 'switch') await this.#switch(stored, step)
     const followed = situation.nodes.filter((node) => this.#watcher.follow(stored, node))
-    const absent = situation.nodes.filter(({ phase, isLinked }) => {
-      return !isLinked && (phase === 'restarting' || (phase === 'offline' && isActive(stored)))
-    })
-    for (const { id, phase } of absent)
-      this.#watcher.knock(id, phase === 'offline' ? KNOCK_INTERVAL_MS : TURN_KNOCK_INTERVAL_MS)
     await this.#decide(stored, step)
-    if (step.type !== 'idle' || followed.length > 0) return PASS_INTERVAL_MS
-    return absent.length > 0 ? KNOCK_INTERVAL_MS : undefined
+    return step.type !== 'idle' || followed.length > 0 ? PASS_INTERVAL_MS : undefined
   }
 
   async #switch(rollout: Rollout, { nodeId, attemptId }: Step & { type: 'switch' }): Promise<void> {

@@ -50,5 +50,5 @@ export function openNodeReleases(
     },
     { directory, version: packageVersion(), architecture: process.arch },
   )
-  return new NodeReleases({ clock: base.clock, upgrade, member, signal })
+  return new NodeReleases({ upgrade, member })
 }
