@@ -52,11 +52,12 @@ export interface VolumeCopier {
   ): Promise<CopyResult>
   /**
    * Returns, for each volume, whether the node has an unchanged copy, other data or nothing.
+   * If `sourceNodeIds` is given, a copy from any other node counts as other data.
    * @throws UNAVAILABLE, ABORTED
    */
   inspect(
     nodeId: string,
     volumes: readonly string[],
-    options: { readonly signal: AbortSignal },
+    options: { readonly signal: AbortSignal; readonly sourceNodeIds?: readonly string[] },
   ): Promise<readonly ('copy' | 'other' | 'missing')[]>
 }

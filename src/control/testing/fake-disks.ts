@@ -24,7 +24,8 @@ await import('../volumes/transfers/volume-loop.ts')
 interface Volume {
   /** Task ID → the number of its writes that the volume holds. */
   readonly writes: Map<string, number>
-  isCopy: boolean
+  /** Set for an unchanged copy: the node that it came from, or that its data was moved to. */
+  copyOf?: string
 }
 
 export class FakeDisks implements VolumeTransfers {
@@ -94,9 +95,9 @@ export class FakeDisks implements VolumeTransfers {
     this.#assertPossible(request)
     const keptAs = snapshots.flatMap(({ name, source, writes }) => {
       const old = this.volumes.get(`${to}/${name}`)
-      this.volumes.set(`${to}/${name}`, { writes, isCopy: true })
-      if (request.markSource) source.isCopy = true
-      if (old?.isCopy !== false) return []
+      this.volumes.set(`${to}/${name}`, { writes, copyOf: from })
+      if (request.markSource) source.copyOf = to
+      if (old === undefined || old.copyOf !== undefined) return []
       const kept = `${name}-kept-${this.requests.length}`
       this.volumes.set(`${to}/${kept}`, old)
       return kept
@@ -104,13 +105,18 @@ export class FakeDisks implements VolumeTransfers {
     return { ageMs: this.durationMs, sentBytes: 0, keptAs }
   }
 
-  async inspect(nodeId: string, names: readonly string[]): ReturnType<VolumeTransfers['inspect']> {
+  async inspect(
+    nodeId: string,
+    names: readonly string[],
+    { sourceNodeIds }: Parameters<VolumeTransfers['inspect']>[2],
+  ): ReturnType<VolumeTransfers['inspect']> {
     await Promise.resolve()
     this.#assertReachable(nodeId)
     return names.map((name) => {
       const volume = this.volumes.get(`${nodeId}/${name}`)
       if (volume === undefined) return 'missing'
-      return volume.isCopy ? 'copy' : 'other'
+      const { copyOf } = volume
+      return copyOf !== undefined && sourceNodeIds?.includes(copyOf) !== false ? 'copy' : 'other'
     })
   }
 
@@ -121,9 +127,10 @@ export class FakeDisks implements VolumeTransfers {
     const users = tasksMounting(this.#swarm.store, toNodeId, volumes)
     if (users.some(({ status }) => !isTerminal(status.state)))
       throw new SwarmError('FAILED_PRECONDITION', 'the volume is in use')
-    const hasData = volumes.some(
-      (name) => this.volumes.get(`${toNodeId}/${name}`)?.isCopy === false,
-    )
+    const hasData = volumes.some((name) => {
+      const volume = this.volumes.get(`${toNodeId}/${name}`)
+      return volume !== undefined && volume.copyOf === undefined
+    })
     if (hasData && existing === 'refuse')
       throw new SwarmError('ALREADY_EXISTS', 'the volume exists')
   }
@@ -136,7 +143,7 @@ export class FakeDisks implements VolumeTransfers {
     for (const path of this.#pathsOf(task)) {
       const { writes = new Map<string, number>() } = this.volumes.get(path) ?? {}
       writes.set(task.id, (writes.get(task.id) ?? 0) + 1)
-      this.volumes.set(path, { writes, isCopy: false })
+      this.volumes.set(path, { writes })
       this.writes.set(task.id, writes.get(task.id) ?? 0)
     }
   }

@@ -120,6 +120,7 @@ function withCopy(store: StoreView, record: SlotVolumes, copy: FinishedCopy): Sl
   const { toNodeId: nodeId, takenMs, keptAs } = copy
   const entry = {
     nodeId,
+    sourceNodeId: copy.fromNodeId,
     takenMs,
     index: store.index,
     ...(copy.isLeftover && { isLeftover: true as const }),

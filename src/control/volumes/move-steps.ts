@@ -69,7 +69,7 @@ export function recordsAfterStep(
     if (!step.records.some(({ id }) => id === record.id)) return record
     if (phase === 'first-copy') return { ...record, move: { phase: 'final-copy', toNodeId } }
     const { nodeId, volumes } = record.current
-    const leftover = { nodeId, takenMs: result.takenMs, index: store.index }
+    const leftover = { nodeId, sourceNodeId: toNodeId, takenMs: result.takenMs, index: store.index }
     const hostname = store.get('nodes', toNodeId)?.description.hostname ?? toNodeId
     const copies = [
       ...(withoutCopies(record, toNodeId, volumes).copies ?? []),

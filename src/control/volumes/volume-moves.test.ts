@@ -120,7 +120,7 @@ class Fixture {
   }
 
   putOtherData(nodeId: string): void {
-    this.disks.volumes.set(`${nodeId}/db`, { writes: new Map([['other', 1]]), isCopy: false })
+    this.disks.volumes.set(`${nodeId}/db`, { writes: new Map([['other', 1]]) })
   }
 }
 
@@ -411,7 +411,7 @@ test('a pinned task waits for its node although there is a copy', async (t) => {
 test('manual copies count, and a deleted one is passed over', async (t) => {
   const f = await Fixture.start([database({})], 4)
   for (const toNodeId of ['n2', 'n3', 'n0']) {
-    f.disks.volumes.set(`${toNodeId}/db`, { writes: new Map(), isCopy: true })
+    f.disks.volumes.set(`${toNodeId}/db`, { writes: new Map(), copyOf: 'n1' })
     const { store, clock } = f.swarm
     const route = { volumes: ['db'], fromNodeId: 'n1', toNodeId }
     await recordCopy({ store, clock, proposer: f.swarm }, route, { ageMs: 0, keptAs: [] })
@@ -420,6 +420,14 @@ test('manual copies count, and a deleted one is passed over', async (t) => {
   f.disks.volumes.delete('n0/db')
   await f.lose('n1')
   t.deepEqual([f.nodes, f.copies], [['n3'], ['n2']])
+})
+
+test('a failover passes over a copy that was replaced with the data of another node', async (t) => {
+  const f = await Fixture.start([database({ ...HOURLY, 'skein.volumes': 'move' })])
+  await f.wait(0)
+  f.disks.volumes.set('n0/db', { writes: new Map([['other', 1]]), copyOf: 'n2' })
+  await f.lose('n1')
+  t.deepEqual([f.nodes, f.copies], [[], []])
 })
 
 test('a copy that was used on its node is kept there, and made again elsewhere', async (t) => {

@@ -28,6 +28,8 @@ export interface AbandonedLocation extends VolumeLocation {
 export interface VolumeCopy {
   readonly nodeId: string
   readonly volume: string
+  /** The node that had the slot's data when the copy was recorded. The copy's marker names it too. */
+  readonly sourceNodeId: string
   /** When the snapshot was taken, by the wall clock of the manager that recorded it. */
   readonly takenMs: number
   /** The store's index when the copy was recorded. It orders copies without any clock. */
@@ -71,7 +73,13 @@ export interface SlotVolumes extends StoredObject {
 
 const location = fields({ nodeId: identifier, hostname: text, volumes: listOf(text) })
 
-const copy = fields({ nodeId: identifier, volume: text, takenMs: natural, index: natural })
+const copy = fields({
+  nodeId: identifier,
+  volume: text,
+  sourceNodeId: identifier,
+  takenMs: natural,
+  index: natural,
+})
 
 export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId' | 'copyNodeId'> = {
   since: requiredFormat('slotVolumes'),

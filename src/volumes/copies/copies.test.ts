@@ -72,6 +72,9 @@ testRequiring('root', 'mounts')('a copy has the same files, metadata and labels'
     copy: { nodeId: 'a' },
   })
   t.deepEqual(await nodes.inspect('b', 'db', 'empty', 'other'), ['copy', 'copy', 'missing'])
+  const inspectFrom = (...sourceNodeIds: string[]) =>
+    nodes.copier.inspect('b', ['db'], { signal: new AbortController().signal, sourceNodeIds })
+  t.deepEqual([await inspectFrom('c', 'a'), await inspectFrom('c')], [['copy'], ['other']])
 })
 
 test('only changes are sent, and a large file is patched in place', async (t) => {

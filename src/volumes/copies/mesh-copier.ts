@@ -72,10 +72,10 @@ export class MeshCopier implements VolumeCopier {
   async inspect(
     nodeId: string,
     names: readonly string[],
-    { signal }: { readonly signal: AbortSignal },
+    { signal, sourceNodeIds }: Parameters<VolumeCopier['inspect']>[2],
   ): Promise<Message<'inspectResult'>> {
     if (names.length === 0) return []
-    const request = { type: 'inspect', volumes: checkedNames(names) } as const
+    const request = { type: 'inspect', volumes: checkedNames(names), sourceNodeIds } as const
     const options = { signal, timeoutMs: INSPECT_TIMEOUT_MS }
     const response = await send(this.#components, nodeId, request, options)
     const states = decodeMessage('inspectResult', response)

@@ -57,7 +57,11 @@ const schemas = {
     /** Waits briefly for the current step, and keeps the session alive. */
     z.object({ type: z.literal('poll'), id }),
     z.object({ type: z.literal('close'), id }),
-    z.object({ type: z.literal('inspect'), volumes }),
+    z.object({
+      type: z.literal('inspect'),
+      volumes,
+      sourceNodeIds: z.array(id).readonly().optional(),
+    }),
   ]),
   status: z.object({ isDone: z.boolean(), progress, result: z.unknown() }),
   scanResult: z.object({ manifests, sizeBytes: count, pausedMs: count, skippedFiles: count }),

@@ -57,7 +57,7 @@ export class NodeCopies implements AsyncDisposable {
     if (!this.#components.isManager(from))
       throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
     const request = decodeMessage('request', body)
-    if (request.type === 'inspect') return await this.#inspect(request.volumes)
+    if (request.type === 'inspect') return await this.#inspect(request)
     const { id } = request
     if (request.type === 'start' && !this.#sessions.has(id)) this.#open(id, request.step, from)
     const open = this.#sessions.get(id)
@@ -144,18 +144,21 @@ export class NodeCopies implements AsyncDisposable {
     })
   }
 
-  async #inspect(names: readonly string[]): Promise<Message<'inspectResult'>> {
+  async #inspect(
+    request: Message<'request'> & { type: 'inspect' },
+  ): Promise<Message<'inspectResult'>> {
     const { volumes } = this.#components
     const states: Message<'inspectResult'> = []
-    for (const name of names) {
+    for (const name of request.volumes) {
       await volumes.copies.beforeRead(name)
       const [volume, marker] = [await volumes.find(name), await volumes.copies.marker(name)]
+      const isCopy =
+        volume !== undefined &&
+        marker !== undefined &&
+        request.sourceNodeIds?.includes(marker.nodeId) !== false &&
+        marker.fingerprint === (await treeFingerprint(volume.mountpoint))
       if (volume === undefined) states.push('missing')
-      else if (marker === undefined) states.push('other')
-      else
-        states.push(
-          marker.fingerprint === (await treeFingerprint(volume.mountpoint)) ? 'copy' : 'other',
-        )
+      else states.push(isCopy ? 'copy' : 'other')
     }
     return states
   }

@@ -152,13 +152,18 @@ export class JobRunner {
   /** Forgets the copies that their node has lost or changed. Returns whether all are intact. */
   async #verify(): Promise<boolean> {
     const { store, log } = this.#components
-    const { toNodeId: nodeId, volumes } = this.#job
+    const { toNodeId: nodeId, volumes, records } = this.#job
     const exists = store.get('nodes', nodeId) !== undefined
-    const options = { signal: this.#signal }
+    // An interrupted command may have replaced a copy without recording that.
+    const sources = records.flatMap(({ current, copies = [] }) => [
+      current.nodeId,
+      ...copies.filter((copy) => copy.nodeId === nodeId).map(({ sourceNodeId }) => sourceNodeId),
+    ])
+    const options = { signal: this.#signal, sourceNodeIds: [...new Set(sources)] }
     const states = exists ? await this.#transfers().inspect(nodeId, volumes, options) : []
     const lost = volumes.filter((_, position) => states[position] !== 'copy')
     if (lost.length === 0) return true
-    log.warn({ nodeId, volumes: lost }, 'copies of volumes have been removed or used')
+    log.warn({ nodeId, volumes: lost }, 'copies of volumes have been removed, used or replaced')
     await this.#changeRecords((record) => withoutCopies(record, nodeId, lost))
     return false
   }

@@ -23,7 +23,7 @@ export interface VolumeTransfers {
   inspect(
     nodeId: string,
     volumes: readonly string[],
-    options: { readonly signal: AbortSignal },
+    options: { readonly signal: AbortSignal; readonly sourceNodeIds?: readonly string[] },
   ): Promise<readonly ('copy' | 'other' | 'missing')[]>
 }
 
