@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { testRequiring } from '../base/testing/needs.ts'
-import { removeDataDirectory } from './purge.ts'
+import { assertDataDirectory, removeDataDirectory } from './purge.ts'
 
 async function createBaseDirectory(t: ExecutionContext): Promise<string> {
   const base = await mkdtemp(join(tmpdir(), 'skein-purge-'))
@@ -31,6 +31,25 @@ test('purge removes a data directory, but only empties it when given a symlink',
   await addSampleFiles(data)
   await removeDataDirectory(data)
   t.false(existsSync(data))
+})
+
+test('purge refuses a directory that no daemon has used, unless it is empty', async (t) => {
+  const base = await createBaseDirectory(t)
+  const data = join(base, 'data')
+  await mkdir(join(data, 'lost+found'))
+  for (const path of [data, join(base, 'missing')]) await assertDataDirectory(path)
+  await addSampleFiles(data)
+  for (const path of [data, base])
+    await t.throwsAsync(assertDataDirectory(path), {
+      message: /nothing was deleted; check --data-dir/,
+    })
+
+  // An interrupted purge leaves its lock.
+  await symlink('1.0', join(data, 'daemon.lock'))
+  await assertDataDirectory(data)
+  await rm(join(data, 'daemon.lock'))
+  await mkdir(join(data, 'images/blobs'))
+  await assertDataDirectory(data)
 })
 
 testRequiring('root', 'mounts')(

@@ -3,6 +3,7 @@
  * everything it left on this machine: containers, mounts, interfaces, the firewall table and the
  * directory itself. Use it after trying Skein out, or on a node whose stored data is beyond repair.
  */
+import { existsSync } from 'node:fs'
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
@@ -20,7 +21,7 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { loadNative } from '../host/addon.ts'
 import { readMembership } from '../cluster/membership-file.ts'
-import { lockDataDirectory, lockHolder } from './data-directory/data-lock.ts'
+import { LOCK_FILE, lockDataDirectory, lockHolder } from './data-directory/data-lock.ts'
 import { unlinkDockerSocket } from './system/docker-socket.ts'
 import { HostKernel } from './adapters/network/host-kernel.ts'
 import { stopKeeper } from '../host/keeper/keeper.ts'
@@ -32,6 +33,9 @@ import { createOptionsCipher } from '../volumes/option-encryption.ts'
 const KILL_TIMEOUT_MS = 30_000
 
 const POLL_MS = 20
+
+/** Every release creates one of these when it starts. The Debian package creates the last one. */
+const DATA_DIRECTORY_SIGNS = ['images/blobs', 'images/layers', 'swarm/membership.json', 'for-purge']
 
 interface Components {
   readonly clock: Clock
@@ -49,48 +53,61 @@ interface PurgeOptions {
 /** Removes the daemon's state and all its traces. @throws FAILED_PRECONDITION, RUNTIME_FAILED */
 export async function purgeNode(components: Components, options: PurgeOptions): Promise<void> {
   const { dataDirectory } = options
+  await assertDataDirectory(dataDirectory)
   await killDaemon(components.clock, dataDirectory)
   await stopKeeper(dataDirectory)
-  const lock = await lockDataDirectory(dataDirectory)
-  try {
-    let nodeId = await readNodeId(join(dataDirectory, 'swarm'))
-    const swarm = { nodeId: () => nodeId, addressPools: () => [] }
-    // No executor works on a full disk, so first delete the data that no container depends on.
-    for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
-    await using kernel = await HostKernel.probe({ ...components, swarm }, options)
-    // Fall back to the node ID recorded with the host settings if the membership file is damaged,
-    // or an earlier purge was interrupted.
-    if (nodeId === '') nodeId = (await kernel.claimedNodeId()) ?? ''
-    const executorComponents = { ...components, networks: kernel.taskNetworks, copyLayers }
-    const choice = { dataDirectory, swarm, isolation: 'chroot' } as const
-    const executor = await chooseExecutor(executorComponents, choice)
-    await using runtimes = withBuiltin(executorComponents, choice, () => executor)
-    await runtimes.removeProbes()
-    // Detach the tasks' networks directly instead of relying on the executor, because the container
-    // runtime may have been uninstalled.
-    for (const directory of await directoriesIn(dataDirectory, 'tasks')) {
-      await kernel.taskNetworks.detach(basename(directory))
-    }
-    await removeTasks(runtimes, dataDirectory, ['containers', 'tasks'])
-    // No volume is in use any more, so opening the volume store unmounts them all.
-    const seal = createOptionsCipher(components, dataDirectory)
-    await VolumeStore.open({ ...components, seal }, dataDirectory)
-    const membership = new LatestMembership()
-    const native = loadNative()
-    await purgeLocalNetworks({ ...components, native, kernel, membership }, dataDirectory)
-    await kernel.leave()
-    await removeBuildCgroup(buildDirectory(dataDirectory))
-    await assertNothingMounted(dataDirectory)
-  } finally {
-    await lock.release()
-  }
+  // The lock is deleted last, so that the directory is recognised if the purge has to be repeated.
+  await lockDataDirectory(dataDirectory)
+  await removeHostResources(components, options)
+  await assertNothingMounted(dataDirectory)
   await removeDataDirectory(dataDirectory)
   await unlinkDockerSocket(options.socketPath)
 }
 
+/** Keeps a mistyped `--data-dir` from deleting other files. @throws FAILED_PRECONDITION */
+export async function assertDataDirectory(path: string): Promise<void> {
+  if (DATA_DIRECTORY_SIGNS.some((sign) => existsSync(join(path, sign)))) return
+  const names = existsSync(path) ? await readdir(path) : []
+  if (names.includes(LOCK_FILE) || names.every((name) => name === 'lost+found')) return
+  const problem = `${path} does not look like a Skein data directory, so nothing was deleted`
+  throw new SwarmError('FAILED_PRECONDITION', `${problem}; check --data-dir`)
+}
+
+async function removeHostResources(components: Components, options: PurgeOptions): Promise<void> {
+  const { dataDirectory } = options
+  let nodeId = await readNodeId(join(dataDirectory, 'swarm'))
+  const swarm = { nodeId: () => nodeId, addressPools: () => [] }
+  // No executor works on a full disk, so first delete the data that no container depends on.
+  for (const name of ['swarm', 'images/blobs']) await remove(join(dataDirectory, name))
+  await using kernel = await HostKernel.probe({ ...components, swarm }, options)
+  // Fall back to the node ID recorded with the host settings if the membership file is damaged,
+  // or an earlier purge was interrupted.
+  if (nodeId === '') nodeId = (await kernel.claimedNodeId()) ?? ''
+  const executorComponents = { ...components, networks: kernel.taskNetworks, copyLayers }
+  const choice = { dataDirectory, swarm, isolation: 'chroot' } as const
+  const executor = await chooseExecutor(executorComponents, choice)
+  await using runtimes = withBuiltin(executorComponents, choice, () => executor)
+  await runtimes.removeProbes()
+  // Detach the tasks' networks directly instead of relying on the executor, because the container
+  // runtime may have been uninstalled.
+  for (const directory of await directoriesIn(dataDirectory, 'tasks')) {
+    await kernel.taskNetworks.detach(basename(directory))
+  }
+  await removeTasks(runtimes, dataDirectory, ['containers', 'tasks'])
+  // No volume is in use any more, so opening the volume store unmounts them all.
+  const seal = createOptionsCipher(components, dataDirectory)
+  await VolumeStore.open({ ...components, seal }, dataDirectory)
+  const membership = new LatestMembership()
+  const native = loadNative()
+  await purgeLocalNetworks({ ...components, native, kernel, membership }, dataDirectory)
+  await kernel.leave()
+  await removeBuildCgroup(buildDirectory(dataDirectory))
+}
+
 /** Removes the directory. A mount point or symlink is only emptied, as its owner may reuse it. */
 export async function removeDataDirectory(path: string): Promise<void> {
-  for (const name of await readdir(path)) await remove(join(path, name))
+  const names = (await readdir(path)).filter((name) => name !== LOCK_FILE)
+  for (const name of [...names, LOCK_FILE]) await remove(join(path, name))
   try {
     await rmdir(path)
   } catch (error) {

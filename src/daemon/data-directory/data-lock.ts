@@ -13,8 +13,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 
-const FILE = 'daemon.lock'
-const CLAIM_PREFIX = `${FILE}.`
+export const LOCK_FILE = 'daemon.lock'
+const CLAIM_PREFIX = `${LOCK_FILE}.`
 
 /** Polling interval while waiting for other processes to withdraw their claims. */
 const POLL_MS = 5
@@ -32,7 +32,7 @@ export interface DataLock {
 
 /** Returns the daemon that currently holds `directory`, if any. */
 export function lockHolder(directory: string): Promise<LockHolder | undefined> {
-  return readHolder(join(directory, FILE))
+  return readHolder(join(directory, LOCK_FILE))
 }
 
 async function readHolder(path: string): Promise<LockHolder | undefined> {
@@ -73,7 +73,7 @@ async function lock(directory: string): Promise<DataLock> {
       const message = `data directory ${directory} is in use by process ${competitor.pid}`
       throw new SwarmError('FAILED_PRECONDITION', `${message}; choose another with --data-dir`)
     }
-    const path = join(directory, FILE)
+    const path = join(directory, LOCK_FILE)
     await rm(path, { force: true })
     await symlink(identity, path)
     return { release: () => rm(path, { force: true }) }
