@@ -255,7 +255,7 @@ export class ApiClient {
       return new ConnectionError(text, options)
     }
     const advice = this.host.startsWith('ssh:')
-      ? '. Check that `skein system dial-stdio` works on that host; see the ssh output above'
+      ? '. Check that `skein system dial-stdio` works on that host; see any ssh output above'
       : ''
     return new ConnectionError(
       `error during connect to ${this.host}: ${error.message}${advice}`,

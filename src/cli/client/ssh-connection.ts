@@ -22,6 +22,14 @@ export interface SshTunnel extends LocalSocket {
   readonly login: SshLogin
 }
 
+interface Forwarding {
+  /** The arguments for `ssh`. */
+  readonly args: readonly string[]
+  readonly mayPrompt: boolean
+  /** Whether to hide the messages of `ssh` and of the remote command. */
+  readonly isQuiet: boolean
+}
+
 /** @param host `ssh://[USER@]HOST[:PORT][/SOCKET]` */
 export async function openSshTunnel(
   host: string,
@@ -34,10 +42,12 @@ export async function openSshTunnel(
   // Later connections wait for the first to log in, so that the user is prompted for a password
   // only once.
   let loggedIn: Promise<boolean> | undefined
+  // A long-lived command reconnects while the daemon restarts, and reports any failure that lasts.
+  const later: Forwarding = { args, mayPrompt: false, isQuiet: options.isLongLived }
   const socket = await listenLocally(join(login.directory, 'api.sock'), (client) => {
     loggedIn =
-      loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, args, isLoggedIn)) ??
-      forward(client, args, { mayPrompt: true })
+      loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, later, isLoggedIn)) ??
+      forward(client, { args, mayPrompt: true, isQuiet: false })
   })
   return {
     login,
@@ -92,25 +102,22 @@ export function skipToResponse(): Transform {
  * Forwards any connection after the first. If the first login failed, closes the connection instead
  * of trying to log in again.
  */
-function forwardAfterLogin(client: Socket, args: readonly string[], isLoggedIn: boolean): boolean {
-  if (isLoggedIn && !client.destroyed) void forward(client, args, { mayPrompt: false })
+function forwardAfterLogin(client: Socket, forwarding: Forwarding, isLoggedIn: boolean): boolean {
+  if (isLoggedIn && !client.destroyed) void forward(client, forwarding)
   else client.destroy()
   return isLoggedIn
 }
 
 /**
- * Forwards one connection through `ssh`, whose messages go to the user's terminal. Resolves as soon
- * as the first response arrives or `ssh` exits. The result is false if `ssh` failed.
+ * Forwards one connection through `ssh`. Resolves as soon as the first response arrives or `ssh`
+ * exits. The result is false if `ssh` failed.
  *
  * Only the `ssh` that logs in needs the terminal. The others run in their own sessions, so that a
  * Ctrl-C that is meant for a container does not end them.
  */
-function forward(
-  client: Socket,
-  args: readonly string[],
-  { mayPrompt }: { readonly mayPrompt: boolean },
-): Promise<boolean> {
-  const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', 'inherit'], detached: !mayPrompt })
+function forward(client: Socket, { args, mayPrompt, isQuiet }: Forwarding): Promise<boolean> {
+  const errors = isQuiet ? 'ignore' : 'inherit'
+  const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', errors], detached: !mayPrompt })
   remote.once('error', (error) => {
     process.stderr.write(`ssh: ${error.message}\n`)
     client.destroy()
