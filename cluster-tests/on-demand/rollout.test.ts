@@ -172,9 +172,9 @@ testUnless('need' in oldRelease ? oldRelease : undefined).serial(
     const operator = new Operator(swarm)
     t.regex(await operator.expect(1, upgrade(release.path)), /too old.*skein machine upgrade/)
     await swarm.node(0).restart(launchedProgram(current.path))
-    const refusal = /n2 \(runs Skein 0\.2\.0\).*skein machine upgrade/
+    const message = /n2 \(runs Skein 0\.2\.0\).*skein machine upgrade/
     await until('n2 to be named', async () =>
-      refusal.test(await operator.expect(1, upgrade(release.path))),
+      message.test(await operator.expect(1, upgrade(release.path))),
     )
     await until('a leader', async () => (await operator.run('swarm upgrade --force')).code === 0)
     await sign(operator, release)

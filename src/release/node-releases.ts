@@ -3,7 +3,7 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { SwarmMember } from '../cluster/member.ts'
 import { isDigest } from '../image/oci/digest.ts'
 import { TRUST_REPOSITORY_ID } from '../store/tables/trust.ts'
-import { refusal } from '../trust/tuf/releases.ts'
+import { releaseError } from '../trust/tuf/releases.ts'
 import type { Release } from '../trust/tuf/releases.ts'
 import type { ReleaseMethod } from './methods.ts'
 import type { NodeUpgrade } from './node-upgrade.ts'
@@ -85,7 +85,9 @@ export class NodeReleases {
   #withMetadata({ version, digests }: Release): object {
     const metadata = this.#components.member().store.get('trust', TRUST_REPOSITORY_ID)?.files
     if (metadata !== undefined) return { version, digests, metadata }
-    throw refusal(`release ${version} is not signed, because the swarm has no trust repository`)
+    throw releaseError(
+      `release ${version} is not signed, because the swarm has no trust repository`,
+    )
   }
 
   async #request(

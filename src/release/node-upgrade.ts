@@ -6,7 +6,7 @@ import { SerialQueue } from '../base/serial-queue.ts'
 import { compareVersions } from '../formats/semver.ts'
 import type { Digest } from '../image/oci/digest.ts'
 import { LATEST_FORMAT } from '../store/format.ts'
-import { refusal } from '../trust/tuf/releases.ts'
+import { releaseError } from '../trust/tuf/releases.ts'
 import type { Installation } from './installation.ts'
 import { STORED_DIGESTS_MAX } from './protocol.ts'
 import type { NodeStatus, PrepareRequest, SwitchRequest } from './protocol.ts'
@@ -85,7 +85,8 @@ export class NodeUpgrade {
     return this.#switches.run(async () => {
       const trial = await this.#components.installation.trial()
       if (trial?.attemptId === request.attemptId) return await this.status()
-      if (trial?.state === 'running') throw refusal(`release ${trial.version} is still on trial`)
+      if (trial?.state === 'running')
+        throw releaseError(`release ${trial.version} is still on trial`)
       await this.#begin(request)
       this.#components.exit()
       return await this.status()
@@ -106,7 +107,7 @@ export class NodeUpgrade {
     const digest = await this.#verify(request)
     const { files } = await this.store()
     if (!files.stored().includes(digest)) {
-      throw refusal(`release ${version} has not arrived on this node yet`)
+      throw releaseError(`release ${version} has not arrived on this node yet`)
     }
     const path = files.pathOf(digest)
     const staged = relative(directory, path)
@@ -120,15 +121,16 @@ export class NodeUpgrade {
   async #verify({ version, digests, metadata }: PrepareRequest): Promise<Digest> {
     const { version: running, architecture } = this.#options
     const order = compareVersions(version, running)
-    if (order < 0) throw refusal(`release ${version} is older than ${running}, which the node runs`)
-    if (order === 0) throw refusal(`the node already runs release ${running}`)
+    if (order < 0)
+      throw releaseError(`release ${version} is older than ${running}, which the node runs`)
+    if (order === 0) throw releaseError(`the node already runs release ${running}`)
     const digest = digests[architecture]
     if (digest === undefined) {
-      throw refusal(`release ${version} has no executable for linux-${architecture}`)
+      throw releaseError(`release ${version} has no executable for linux-${architecture}`)
     }
     assertSigned(this.#components.replica(), metadata, { version, architecture, digest })
     const obstacle = await this.#obstacle()
-    if (obstacle !== undefined) throw refusal(obstacle)
+    if (obstacle !== undefined) throw releaseError(obstacle)
     return digest
   }
 

@@ -117,7 +117,7 @@ test('a release is recognised by its content, and other files get advice', async
   await write('mixed/b', sampleExecutable('1.2.0'))
   await write('damaged/a', sampleExecutable('1.1.0'))
   await write('damaged/skein-1.1.0-linux-arm64', executable.subarray(0, 1_000))
-  const refusals: readonly (readonly [string, RegExp])[] = [
+  const cases: readonly (readonly [string, RegExp])[] = [
     [debian, /is a Debian package/],
     [tarball, /is a compressed archive/],
     [await write('empty', ''), /is not a Linux executable/],
@@ -128,7 +128,7 @@ test('a release is recognised by its content, and other files get advice', async
     [join(directory, 'mixed'), /several releases \(1.1.0, 1.2.0\)/],
     [join(directory, 'damaged'), /linux-arm64 is not an executable of Skein, or it is incomplete/],
   ]
-  for (const [path, message] of refusals) await t.throwsAsync(readRelease(path), { message })
+  for (const [path, message] of cases) await t.throwsAsync(readRelease(path), { message })
 })
 
 test('a release can be signed, listed, verified, removed and revoked', async (t) => {

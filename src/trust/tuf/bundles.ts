@@ -109,12 +109,12 @@ function chooseRepository(
   current: Repository | undefined,
 ): Pick<BundleAcceptance, 'repository' | 'warnings'> {
   if (!isBundleSigned(verifyRepository(offer.files).catalogue, bundle)) {
-    throw refusal(bundle, 'does not match its signature, so it was changed after it was signed')
+    throw bundleError(bundle, 'does not match its signature, so it was changed after it was signed')
   }
   const offered = verifyAgainst(trustedRoots(bundle, offer, current), offer.files)
   if (current === undefined) {
     if (offered !== undefined) return { repository: offered, warnings: [] }
-    throw refusal(bundle, 'is not signed with a key that the given root trusts')
+    throw bundleError(bundle, 'is not signed with a key that the given root trusts')
   }
   const isNewer = offered !== undefined && offered.version > current.version
   const conflicts = offered === undefined ? [] : conflictsBetween(current, offered)
@@ -124,11 +124,11 @@ function chooseRepository(
     return { repository: current, warnings: isNewer ? [warning] : [] }
   }
   if (offered === undefined) {
-    throw refusal(bundle, "is not signed with a key that this swarm's root trusts")
+    throw bundleError(bundle, "is not signed with a key that this swarm's root trusts")
   }
   if (isNewer || !hasLaterChange(current.catalogue, bundle))
-    throw refusal(bundle, divergence(conflicts))
-  throw refusal(bundle, "is not signed in the swarm's trust repository; use a newer bundle")
+    throw bundleError(bundle, divergence(conflicts))
+  throw bundleError(bundle, "is not signed in the swarm's trust repository; use a newer bundle")
 }
 
 function divergence(conflicts: readonly string[]): string {
@@ -153,7 +153,7 @@ function trustedRoots(
 ): readonly string[] {
   if (current === undefined) {
     if (root !== undefined) return [root]
-    throw refusal(
+    throw bundleError(
       bundle,
       'cannot be verified, because the swarm has no trust repository. Get root.json from the ' +
         "bundle's signer, and add: --root root.json",
@@ -163,7 +163,7 @@ function trustedRoots(
   if (root === undefined || unlessRefused(() => extendRoots([root], extendRoots(roots, [root])))) {
     return roots
   }
-  throw refusal(bundle, 'was not applied, because the swarm already trusts a different root')
+  throw bundleError(bundle, 'was not applied, because the swarm already trusts a different root')
 }
 
 function verifyAgainst(roots: readonly string[], files: RepositoryFiles): Repository | undefined {
@@ -193,17 +193,17 @@ function conflictsBetween(current: Repository, offered: Repository): string[] {
 
 function assertNotRevoked(bundle: Header, catalogue: Catalogue): void {
   const own = revocationReason(catalogue, bundle.digest)
-  if (own !== undefined) throw refusal(bundle, `is refused: ${own}`)
+  if (own !== undefined) throw bundleError(bundle, `is refused: ${own}`)
   for (const { reference, digest } of bundle.content.images) {
     const reason = revocationReason(catalogue, digest)
-    if (reason !== undefined) throw refusal(bundle, `is refused: image ${reference}: ${reason}`)
+    if (reason !== undefined) throw bundleError(bundle, `is refused: image ${reference}: ${reason}`)
   }
 }
 
 function assertNewer(bundle: Header, applied: AppliedBundle): void {
   if (bundle.version > applied.version) return
   const relation = bundle.version < applied.version ? 'is older than' : 'is not newer than'
-  throw refusal(
+  throw bundleError(
     bundle,
     `${relation} version ${applied.version}, which was applied here. To go back on purpose, add ` +
       '--allow-older',
@@ -218,7 +218,7 @@ function assertNotExpired(bundle: Header, { expires, root }: Repository, nowMs: 
   ] as const
   const passed = limits.find(([, time]) => Date.parse(time) <= nowMs)
   if (passed === undefined) return
-  throw refusal(
+  throw bundleError(
     bundle,
     `${passed[0]} at ${passed[1]}, and this node's clock says that it is ${timeText(nowMs)}. ` +
       'If the clock is wrong, set it; otherwise ask for a new bundle',
@@ -243,6 +243,6 @@ function recordAction(bundle: Header, applied: AppliedBundle | undefined): Actio
     : { type: 'update', table: 'bundles', object, version: applied.meta.version }
 }
 
-function refusal({ name, version }: Header, problem: string): SwarmError {
+function bundleError({ name, version }: Header, problem: string): SwarmError {
   return new SwarmError('FAILED_PRECONDITION', `bundle ${name} version ${version} ${problem}`)
 }

@@ -71,11 +71,13 @@ export function assertReleaseAccepted(
   { nowMs, runningVersion }: { readonly nowMs: number; readonly runningVersion: string },
 ): void {
   if (compareVersions(version, runningVersion) < 0) {
-    throw refusal(`release ${version} is older than ${runningVersion}, which this manager runs`)
+    throw releaseError(
+      `release ${version} is older than ${runningVersion}, which this manager runs`,
+    )
   }
   const repository = readRepository(store)
   if (repository === undefined) {
-    throw refusal(
+    throw releaseError(
       `release ${version} is not signed, because the swarm has no trust repository; run ` +
         'skein trust init, and then skein trust sign --release PATH',
     )
@@ -83,11 +85,11 @@ export function assertReleaseAccepted(
   const problems = Object.entries(digests).map(([architecture, digest = '']) =>
     releaseProblem(repository.catalogue, { version, architecture, digest }),
   )
-  if (problems.length === 0) throw refusal(`release ${version} has no executables`)
+  if (problems.length === 0) throw releaseError(`release ${version} has no executables`)
   const problem = problems.find((text) => text !== undefined) ?? expiryProblem(repository, nowMs)
-  if (problem !== undefined) throw refusal(problem)
+  if (problem !== undefined) throw releaseError(problem)
 }
 
-export function refusal(problem: string): SwarmError {
+export function releaseError(problem: string): SwarmError {
   return new SwarmError('FAILED_PRECONDITION', problem)
 }

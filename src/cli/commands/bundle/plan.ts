@@ -117,7 +117,7 @@ async function verify(
   return { offer, check }
 }
 
-/** Returns the result of `action`, or adds the reasons for its refusal to `problems`. */
+/** Returns the result of `action`, or adds the reasons why it failed to `problems`. */
 async function collect<T>(problems: string[], action: () => Promise<T>): Promise<T | undefined> {
   try {
     return await action()
