@@ -63,6 +63,7 @@ export class ApiClient {
   /** The CLI command, such as `service update`, which the daemon records in the audit log. */
   readonly command: string
   readonly #agent: Agent | undefined
+  #hasResponded = false
 
   /**
    * @param endpoint required if the host is not a local socket
@@ -204,6 +205,7 @@ export class ApiClient {
       })
       sendBody(request)
     })
+    this.#hasResponded = true
     if (!isErrorResponse(message)) return message
     const status = message.statusCode ?? 0
     const error = apiError(status, await readAll(message))
@@ -248,14 +250,17 @@ export class ApiClient {
         options,
       )
     }
-    if (error.code === 'ECONNRESET' && !this.host.startsWith('ssh:')) {
+    const isSsh = this.host.startsWith('ssh:')
+    // A failed SSH login also resets the connection.
+    if (isSsh ? this.#hasResponded : error.code === 'ECONNRESET') {
+      const otherCause = isSsh ? 'the link failed' : 'it lost contact with another node'
       const text =
         `lost the connection to ${this.host} before the command finished: ` +
-        'the daemon stopped, or it lost contact with another node'
+        `the daemon stopped, or ${otherCause}`
       return new ConnectionError(text, options)
     }
-    const advice = this.host.startsWith('ssh:')
-      ? '. Check that `skein system dial-stdio` works on that host; see any ssh output above'
+    const advice = isSsh
+      ? '. Check that `skein system dial-stdio` works on that host; see the ssh output above'
       : ''
     return new ConnectionError(
       `error during connect to ${this.host}: ${error.message}${advice}`,

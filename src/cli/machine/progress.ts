@@ -42,7 +42,9 @@ export class Progress {
       warn: (text) => print('writeError', `WARNING: ${text}`),
       fail: (error) => {
         if (!isExpected(error)) throw error
-        print('writeError', error.message.replaceAll('\n', '\n  '))
+        const advice =
+          error instanceof ConnectionError ? '\nRun the command again to continue.' : ''
+        print('writeError', (error.message + advice).replaceAll('\n', '\n  '))
       },
       status: (text) => {
         const { isTerminal } = this.#console

@@ -15,7 +15,7 @@ import { unlessUnavailable } from './machine.ts'
 import type { Machine, MachineState } from './machine.ts'
 import { installPackages } from './packages.ts'
 import { installCommand, setUnitAside } from './units.ts'
-import { UPLOAD_DIRECTORY, uploadExecutable } from './upload.ts'
+import { deleteUpload, uploadExecutable } from './upload.ts'
 import { waitUntilClear } from './waiting.ts'
 
 export interface Provisioning {
@@ -66,7 +66,7 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
     throw new CommandError('the daemon does not answer; see "journalctl -u skein" on the machine')
   }
   // An interrupted run may have left one too. On a member, it would belong to an upgrade.
-  if (!isMember) await shell.run('delete the upload', `rm -rf ${UPLOAD_DIRECTORY}`)
+  if (!isMember) await deleteUpload(shell)
   await grantAccess(machine)
   return { ...state, info }
 }

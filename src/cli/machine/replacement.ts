@@ -48,8 +48,7 @@ printf %s ${shellWord(replacementScript(state, replacement))} >script
 systemd-run --quiet --collect --unit ${UNIT} sh ${DIRECTORY}/script
 ${WAIT_FOR_UNIT}
 cat result 2>/dev/null || echo stopped
-tail -n 12 log
-! grep -qsx upgraded result || rm -rf ${UPLOAD_DIRECTORY}`,
+tail -n 12 log`,
   )
   const [result = '', ...log] = output.trimEnd().split('\n')
   if (result === 'upgraded') return

@@ -50,6 +50,11 @@ matches() { [ -f "$1" ] && [ "$(sha256sum <"$1")" = '${hash}  -' ]; }`
   return target
 }
 
+/** Also deletes what an upgrade has saved of the earlier installation. */
+export async function deleteUpload(shell: RemoteShell): Promise<void> {
+  await shell.run('delete the upload', `rm -rf ${UPLOAD_DIRECTORY}`)
+}
+
 /** Prints `complete`, or the size of the partial upload. Uploads of other files are deleted. */
 const FIND_COPY = `for old in "\${target%-*}"-*; do
   case $old in "$target" | "$partial") ;; *) rm -f "$old" ;; esac

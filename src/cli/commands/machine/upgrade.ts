@@ -15,7 +15,7 @@ import type { Inventory, Target } from '../../machine/nodes.ts'
 import { installPackages } from '../../machine/packages.ts'
 import { Progress } from '../../machine/progress.ts'
 import { awaitEarlierReplacement, replaceInstallation } from '../../machine/replacement.ts'
-import { uploadExecutable } from '../../machine/upload.ts'
+import { deleteUpload, uploadExecutable } from '../../machine/upload.ts'
 import { exitOnInterrupt, timeoutFlagMs, waitUntilClear } from '../../machine/waiting.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
@@ -173,10 +173,13 @@ async function switchOver(plan: Upgrade, machine: Machine, prepared: Prepared): 
   }
   const advice = 'See "skein status", and "journalctl -u skein" on the machine.'
   await waitUntilClear(reporter, () => rejoinObstacle(plan, node.ID), { advice })
+  await deleteUpload(machine.shell)
+  const before = state.info?.ServerVersion ?? versionOf(node)
+  const verb = compareVersions(before, executables.version) > 0 ? 'Downgraded' : 'Upgraded'
   reporter.step(
     program === undefined
       ? `Already runs Skein ${executables.version}`
-      : `Upgraded from ${state.info?.ServerVersion ?? versionOf(node)} to ${executables.version}`,
+      : `${verb} from ${before} to ${executables.version}`,
   )
 }
 
