@@ -1,15 +1,16 @@
 /** `skein daemon --install` and the launcher under systemd. The tests share one machine. */
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { ROOT, until } from '../../scripts/daemon-process.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { makeDebianPackage } from '../../scripts/debian.ts'
+import { defined } from '../../src/base/assert.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { demoImage } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
 import { Fleet } from './machines.ts'
 import type { Machine } from './machines.ts'
+import { uploadNpmPackage } from './operator.ts'
 
 const missing = firstMissing('root', 'mounts', 'namespaces', 'busybox')
 const { serial } = testUnless(missing)
@@ -170,13 +171,7 @@ serial('--uninstall keeps the containers, and an npm package can take over', asy
   t.regex(await machine.run('skein daemon --uninstall'), /is not installed/)
   await assertContainerKept(t)
 
-  execFileSync(process.execPath, [join(ROOT, 'scripts/compile.ts')])
-  const modules =
-    'classic-level abstract-level level-* maybe-combine-errors module-error is-buffer node-gyp-build koffi @koromix'
-  const files = `skein package.json dist build/native ${modules.replaceAll(/\S+/g, 'node_modules/$&')}`
-  const send = `cd "$0" && tar -c ${files} | ssh root@m1 'mkdir /srv/npm && tar -x -C /srv/npm'`
-  await fleet?.laptop.run('sh', '-c', send, ROOT)
-  await machine.upload(process.execPath, '/srv/node')
+  await uploadNpmPackage(defined(fleet, 'the fleet'), machine)
   await machine.run('PATH=/srv:$PATH /srv/npm/skein daemon --install')
   t.regex((await machine.try('skein doctor')).stdout, /upgrades: .*installed with npm/)
   await machine.run('/srv/current daemon --install')

@@ -10,34 +10,13 @@ import { readGuide } from '../guides/guide.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { demoImage } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
-import { Fleet } from './machines.ts'
-import type { Machine, Result } from './machines.ts'
+import { containerPids, startFleet, uploadNpmPackage } from './operator.ts'
 
 const test = testRequiring('root', 'mounts', 'namespaces', 'busybox').serial
 
-/** A fleet whose laptop has the single executable as `skein`. */
-async function startFleet(count: number) {
-  const { path } = await testBuild('current')
-  const fleet = await Fleet.start(count)
-  symlinkSync(path, join(fleet.laptop.home, 'bin/skein'))
-  return Object.assign(fleet, {
-    skein: (line: string): Promise<string> => fleet.laptop.run('skein', ...line.split(' ')),
-    /** Returns the error output of a command that must fail. */
-    refusal: async (line: string): Promise<string> => {
-      const { status, stdout, stderr }: Result = await fleet.laptop.try('skein', ...line.split(' '))
-      if (status === 0) throw new Error(`${line} succeeded:\n${stdout}${stderr}`)
-      return stderr
-    },
-  })
-}
-
-function containerPids(machine: Machine): Promise<string> {
-  return machine.run("find /var/lib/skein /srv -path '*/tasks/*' -name pid | xargs -r cat")
-}
-
 test('the first guide works as typed, and the machines can be removed again', async (t) => {
   await using fleet = await startFleet(3)
-  const { laptop, skein, refusal } = fleet
+  const { laptop, skein, errorOf } = fleet
   for (const name of ['node_modules', 'scripts'])
     symlinkSync(join(ROOT, name), join(laptop.home, name))
   mkdirSync(join(laptop.home, 'build'))
@@ -64,11 +43,11 @@ test('the first guide works as typed, and the machines can be removed again', as
   )
   await skein('service create --name web --replicas 3 hello:1')
   t.regex(
-    await refusal('machine rm node1'),
+    await errorOf('machine rm node1'),
     /db\.1 will start on another node without the data in db[^]*--yes/,
   )
   t.regex(
-    await refusal('machine rm -y --timeout 5s node1'),
+    await errorOf('machine rm -y --timeout 5s node1'),
     /timed out waiting for .*stays drained/,
   )
   await skein('service rm db')
@@ -84,8 +63,8 @@ test('the first guide works as typed, and the machines can be removed again', as
   await fleet.machine(0).run('test ! -e /var/lib/skein && test ! -e /var/cache/skein')
 
   await skein('node demote node3')
-  t.regex(await refusal('machine rm node2'), /the only manager/)
-  t.regex(await refusal('machine rm --gone node3'), /not down/)
+  t.regex(await errorOf('machine rm node2'), /the only manager/)
+  t.regex(await errorOf('machine rm --gone node3'), /not down/)
   await until(async () => !(await skein('node ls')).includes('Reachable'), 'the demotion')
   await fleet.machine(2).cutPower()
   await until(async () => (await skein('machine ls')).includes('Down'), 'node3 to be down')
@@ -105,7 +84,7 @@ test('awkward machines are added, and a failure affects only its own machine', a
     sed -i '1i printf "Welcome, admin"' /home/admin/.bashrc
     systemd-run --quiet perl -e 'open F, ">>/var/lib/dpkg/lock-frontend"; fcntl F, 7, $_ = pack "sx30", 1; sleep 4'`)
   t.regex(
-    await fleet.refusal('machine init admin@m1'),
+    await fleet.errorOf('machine init admin@m1'),
     /password is required\); run this command on a terminal/,
   )
 
@@ -150,14 +129,14 @@ test('awkward machines are added, and a failure affects only its own machine', a
   )
   t.regex(await second.run('cat /etc/default/skein'), /^SKEIN_OFFLINE=true$/m)
   t.notRegex(await third.run('cat /etc/default/skein'), /^SKEIN_OFFLINE/m)
-  t.regex(await fleet.refusal('machine init admin@m2'), /already a worker/)
-  t.regex(await fleet.refusal('-c m1 machine rm root@m3'), /not a node of the selected swarm/)
+  t.regex(await fleet.errorOf('machine init admin@m2'), /already a worker/)
+  t.regex(await fleet.errorOf('-c m1 machine rm root@m3'), /not a node of the selected swarm/)
   t.regex(await skein('-c m1 machine add --manager admin@m2'), /Node m2 is a manager/)
 })
 
 test('a locked Debian package is upgraded, and a broken or older release changes nothing', async (t) => {
   await using fleet = await startFleet(2)
-  const { laptop, skein, refusal } = fleet
+  const { laptop, skein, errorOf } = fleet
   const [current, newer] = [await testBuild('current'), await testBuild('relabelled')]
   const target = join(laptop.home, 'skein.deb')
   const architecture = process.arch === 'x64' ? 'amd64' : 'arm64'
@@ -178,13 +157,13 @@ test('a locked Debian package is upgraded, and a broken or older release changes
   await fleet.machine(0).run(`mkdir /etc/systemd/system/skein.service.d
     printf '[Service]\\nExecStartPre=/bin/sh -c "! skein --version | grep -F ${newer.version}"\\n' >/etc/systemd/system/skein.service.d/break.conf`)
   t.regex(
-    await refusal(`machine upgrade --release ${newer.path}`),
+    await errorOf(`machine upgrade --release ${newer.path}`),
     /old version was put back and is running[^]*Not upgraded: m1, m2/,
   )
   t.is(await skein('machine ls --format {{.Version}}'), `${current.version}\n`.repeat(2))
   await fleet.machine(0).run('rm -r /etc/systemd/system/skein.service.d')
   t.regex(
-    await refusal(`machine upgrade --release ${(await testBuild('exits')).path} m2`),
+    await errorOf(`machine upgrade --release ${(await testBuild('exits')).path} m2`),
     /cannot run Skein/,
   )
 
@@ -193,7 +172,7 @@ test('a locked Debian package is upgraded, and a broken or older release changes
     /m1: Unlocked[^]*m1: Upgraded[^]*m2: Upgraded/,
   )
   t.regex(await skein(`machine upgrade --release ${newer.path} m2`), /^m2: Already runs/)
-  t.regex(await refusal('machine upgrade m2'), /which is newer than/)
+  t.regex(await errorOf('machine upgrade m2'), /which is newer than/)
   t.is(await skein('machine ls --format {{.Version}}'), `${newer.version}\n`.repeat(2))
   t.deepEqual(await Promise.all(fleet.machines.map(containerPids)), pids)
 })
@@ -233,4 +212,40 @@ ExecStart=/opt/node /opt/skein/src/cli/main.ts daemon --data-dir /srv/skein --so
   for (const name of ['SKEIN_DATA_DIR=/srv/skein', 'SKEIN_HOSTNAME=shop', 'NO_PROXY=example.org'])
     t.true(variables.includes(name), name)
   t.regex(await machine.run('skein doctor'), /^ok +upgrades/m)
+})
+
+test('a node that was installed with npm is named by a rollout, and upgraded over SSH', async (t) => {
+  await using fleet = await startFleet(2)
+  const { laptop, skein } = fleet
+  const worker = fleet.machine(1)
+  const { path, version } = await testBuild('relabelled')
+  await uploadNpmPackage(fleet, worker)
+  await worker.run(`apt-get -qq update && apt-get -qq install crun conmon iproute2 nftables libatomic1
+    ln -s /srv/node /srv/npm/skein /usr/local/bin; skein daemon --install`)
+  await skein('machine init root@m1')
+  t.regex(await skein('machine add root@m2'), /already installed[^]*installed with npm/)
+  await skein(`image load --input ${await demoImage()}`)
+  await skein('service create --name web --mode global hello:1')
+  const pids = await containerPids(worker)
+  t.regex(pids, /^\d+\n$/)
+
+  await skein('trust init')
+  await skein(`trust sign --release ${path}`)
+  const { status, stdout, stderr } = await laptop.try(
+    'skein',
+    'swarm',
+    'upgrade',
+    '--release',
+    path,
+  )
+  t.log(stdout, stderr)
+  t.is(status, 2)
+  t.regex(stdout, /m2.*npm.*skein machine upgrade/)
+  t.notRegex(stderr, /connect/)
+
+  t.regex(await skein(`machine upgrade --release ${path} m2`), /m2: Upgraded/)
+  t.is(await skein('machine ls --format {{.Version}}'), `${version}\n`.repeat(2))
+  t.is(await containerPids(worker), pids)
+  t.regex(await worker.run('skein doctor'), /^ok +upgrades/m)
+  await worker.run('test -x /srv/npm/skein && ! cmp -s /srv/npm/skein /usr/local/bin/skein')
 })
