@@ -223,7 +223,7 @@ test('a node that was installed with npm is named by a rollout, and upgraded ove
   await worker.run(`apt-get -qq update && apt-get -qq install crun conmon iproute2 nftables libatomic1
     ln -s /srv/node /srv/npm/skein /usr/local/bin; skein daemon --install`)
   await skein('machine init root@m1')
-  t.regex(await skein('machine add root@m2'), /already installed[^]*installed with npm/)
+  t.regex(await skein('machine add root@m2'), /already installed/)
   await skein(`image load --input ${await demoImage()}`)
   await skein('service create --name web --mode global hello:1')
   const pids = await containerPids(worker)

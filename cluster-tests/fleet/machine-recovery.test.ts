@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { until } from '../../src/base/testing/until.ts'
+import { WAIT_TIMEOUT_MS, until } from '../../src/base/testing/until.ts'
 import { demoImage } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
 import type { Machine } from './machines.ts'
@@ -13,8 +13,10 @@ const test = testRequiring('root', 'mounts', 'namespaces', 'busybox').serial
 const KILL_DAEMON = 'systemctl kill --kill-who main --signal KILL skein'
 
 /** Polls on the machine itself, which is fast enough to catch a short step. */
-const waitOn = (machine: Machine, condition: string): Promise<string> =>
-  machine.run(`until { ${condition}; } >/dev/null 2>&1; do sleep 0.02; done`)
+function waitOn(machine: Machine, condition: string): Promise<string> {
+  const loop = `until { ${condition}; } >/dev/null 2>&1; do sleep 0.02; done`
+  return machine.run(`timeout ${WAIT_TIMEOUT_MS / 1000} sh -c '${loop}'`)
+}
 
 async function untilOutput(read: () => Promise<string>, pattern: RegExp): Promise<void> {
   await until(async () => {

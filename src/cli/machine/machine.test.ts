@@ -1,5 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -162,6 +163,7 @@ test.serial('an upload is verified, resumes, and is skipped when it is complete'
     writeFileSync(path, local)
     writeFileSync(`${target}.partial`, partial)
     writeFileSync(join(uploads, 'skein-older'), '')
+    await using _abandonedReceiver = await open(`${target}.partial`, 'r+')
     t.is(await uploadExecutable(login, file, uploads), target)
     t.true(readFileSync(target).equals(bytes))
     t.deepEqual(readdirSync(uploads), [`skein-${hash}`])

@@ -55,20 +55,21 @@ export async function deleteUpload(shell: RemoteShell): Promise<void> {
   await shell.run('delete the upload', `rm -rf ${UPLOAD_DIRECTORY}`)
 }
 
-/** Prints `complete`, or the size of the partial upload. Uploads of other files are deleted. */
+/**
+ * Prints `complete`, or the size of the partial upload. Uploads of other files are deleted. The
+ * partial file is replaced with a copy, because the receiver of a cut connection may keep it open
+ * for hours, and a file that is open for writing cannot be executed.
+ */
 const FIND_COPY = `for old in "\${target%-*}"-*; do
   case $old in "$target" | "$partial") ;; *) rm -f "$old" ;; esac
 done
 installed=$(command -v skein || :)
 if matches $target; then echo complete
-elif matches "$installed"; then cp "$installed" $partial; mv $partial $target; echo complete
-else touch $partial; wc -c <$partial
+elif matches "$installed"; then cp "$installed" $target.new; mv $target.new $target; echo complete
+else touch $partial; cp $partial $target.new; mv $target.new $partial; wc -c <$partial
 fi`
 
-/**
- * dd writes at fixed offsets, so a receiver that is left over from a cut connection can only write
- * the same bytes again. If the input ends early, the partial file is kept.
- */
+/** If the input ends early, the partial file is kept. */
 function receiveScript(firstBlock: number, sizeBytes: number): string {
   return `gzip -d | dd of=$partial bs=${BLOCK_BYTES} seek=${firstBlock} conv=notrunc,fsync status=none
 [ "$(wc -c <$partial)" -ge ${sizeBytes} ]
