@@ -65,9 +65,9 @@ hostTest(
       hosts.bytes(1, 'rx') + hosts.bytes(1, 'tx'),
       ...[n1, n2].map((daemon) => processFigure(daemon, 'io', 'write_bytes')),
     ]
-    const copy = async (title: string, ...options: readonly string[]): Promise<number> => {
+    const copy = async (title: string): Promise<number> => {
       const [before, startMs] = [counters(), performance.now()]
-      const { stdout: summary, stderr } = await copyVolume(n1, '--from=n1', '--to=n2', ...options)
+      const { stdout: summary, stderr } = await copyVolume(n1, '--from=n1', '--to=n2')
       t.is(stderr, '')
       const seconds = Math.round(performance.now() - startMs) / 1000
       const [wireBytes = NaN, ...writtenBytes] = counters().map((now, i) => now - (before[i] ?? 0))
@@ -76,10 +76,7 @@ hostTest(
       t.true(await hasSameTable(n1, n2))
       return wireBytes
     }
-    // Seeding the destination on disk saves the time of a full transfer.
-    await skeinOk(n2, 'volume', 'create', 'db')
-    fs.copyFileSync(tablePath(n1), tablePath(n2))
-    await copy('onto the seed', '--overwrite')
+    await copy('first copy')
     await copy('unchanged')
 
     const old = join(swarm.directory, 'old-table')
