@@ -174,6 +174,34 @@ test('a new leader waits for the remaining nodes while others keep connecting', 
   t.deepEqual(down(), ['n5', 'n6'])
 })
 
+test('a dead node stays down under a new leader, and gets no tasks', async (t) => {
+  const { swarm } = await swarmWithDeadNode(2 * NODE_DOWN_GRACE_MS)
+  await swarm.depose()
+  swarm.control.start()
+  const id = swarm.createService(serviceSpec('late', 3))
+  await swarm.settle(1_000)
+  t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
+  t.is(swarm.running(id).length, 3)
+})
+
+test('a node gets new tasks during its turn in a rollout only if no other node can', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(2)
+  const object = rolloutDraft({ turn: { nodeId: 'n1', attemptId: 'a' } })
+  swarm.write([{ type: 'create', table: 'releaseRollouts', object }])
+  const spread = withTemplate(serviceSpec('spread', 2), { Placement: { MaxReplicas: 1 } })
+  const ids = [serviceSpec('web', 2), spread].map((spec) => swarm.createService(spec))
+  await swarm.settle()
+  const nodesOf = (id: string) => swarm.running(id).map(({ nodeId }) => nodeId)
+  t.deepEqual(
+    ids.map((id) => nodesOf(id).toSorted()),
+    [
+      ['n0', 'n0'],
+      ['n0', 'n1'],
+    ],
+  )
+})
+
 test('a node keeps its tasks during its turn in a rollout, but not for longer', async (t) => {
   const { swarm, id } = await swarmWithDeadNode(100, new FakeSwarm(1, 24, LATEST_FORMAT))
   const object = rolloutDraft({ turn: { nodeId: 'n2', attemptId: 'a' } })

@@ -30,7 +30,7 @@ const NS_PER_MS = 1_000_000
  */
 export const NODE_RESTART_GRACE_MS = 30_000
 
-/** A node becomes ready again if it was reachable this recently. */
+/** Contact counts as recent for this long. */
 const RECENT_CONTACT_MS = 2_000
 
 /**
@@ -142,7 +142,7 @@ export class NodePlanner {
       this.#awaited.delete(id)
       return false
     }
-    const isReachable = (this.#reachability.lastReachableMs(id) ?? -Infinity) >= nowMs
+    const isReachable = this.#isReachable(id, nowMs)
     if (isFirstCheck && !isReachable) this.#awaited.add(id)
     if (isReachable && this.#awaited.delete(id)) this.#lastArrivalMs = nowMs
     return isReachable
@@ -193,6 +193,8 @@ export class NodePlanner {
     const down = existing ?? { sinceMs: nowMs, silent: node.status.message !== LEFT_MESSAGE }
     if (!hasRecentContact) down.silent = true
     this.#downNodes.set(node.id, down)
+    // A new leader counts from zero, so to it even a dead node seems to have had recent contact.
+    if (!this.#isReachable(node.id, nowMs)) return false
     return down.silent || nowMs - down.sinceMs >= NODE_RETURN_HOLD_MS
   }
 
@@ -202,6 +204,10 @@ export class NodePlanner {
     if (rollout?.turn?.nodeId === nodeId) return Math.max(turnLimitMs(rollout), graceMs)
     const isRestarting = this.#reachability.isRestarting?.(nodeId) === true
     return isRestarting ? Math.max(NODE_RESTART_GRACE_MS, graceMs) : graceMs
+  }
+
+  #isReachable(nodeId: string, nowMs: number): boolean {
+    return (this.#reachability.lastReachableMs(nodeId) ?? -Infinity) >= nowMs
   }
 
   #wasReachable(nodeId: string): boolean {

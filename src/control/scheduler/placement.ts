@@ -1,5 +1,6 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
 import { formatIpv4 } from '../../base/ipv4.ts'
+import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
@@ -139,11 +140,20 @@ export class Placement {
     for (const task of tasks) if (!this.#markPending(task, reason)) return
   }
 
-  /** Avoids the nodes on which the slot has abandoned data, unless no other node has capacity. */
+  /**
+   * Avoids the nodes on which the slot has abandoned data, and the node that is restarting for a
+   * rollout, unless no other node has capacity.
+   */
   #choose(task: Task, ranking: Ranking, takenIds: readonly string[]): NodeUsage | undefined {
     const abandoned = findSlotData(this.plan, task)?.abandoned.map(({ nodeId }) => nodeId)
-    const best = abandoned && ranking.bestExcept([...new Set([...abandoned, ...takenIds])])
-    return best ?? (takenIds.length === 0 ? ranking.best() : ranking.bestExcept(takenIds))
+    const turn = this.plan.store.get('releaseRollouts', ROLLOUT_ID)?.turn
+    const bestExcept = (nodeIds: readonly string[]): NodeUsage | undefined =>
+      ranking.bestExcept([...new Set([...nodeIds, ...takenIds])])
+    return (
+      (turn && bestExcept([turn.nodeId, ...(abandoned ?? [])])) ??
+      (abandoned && bestExcept(abandoned)) ??
+      (takenIds.length === 0 ? ranking.best() : ranking.bestExcept(takenIds))
+    )
   }
 
   /** Records the reason if it has changed. Returns false if the plan is full. */
