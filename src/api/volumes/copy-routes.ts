@@ -38,7 +38,10 @@ export function volumeCopyRoutes(components: ApiComponents): readonly Route[] {
           write,
         })
         const { sizeBytes: SizeBytes, sentBytes: SentBytes, pausedMs: PausedMs } = result
-        const Warnings = [...skippedWarning(result), ...(await record(components, copy, result))]
+        const Warnings = [
+          ...skippedWarning(result),
+          ...(await record(components, copy, result, request.signal)),
+        ]
         write({ Summary: { SizeBytes, SentBytes, PausedMs, KeptAs: result.keptAs[0], Warnings } })
       })
     }),
@@ -101,14 +104,19 @@ async function record(
   components: ApiComponents,
   request: CopyRequest,
   result: CopyResult,
+  signal: AbortSignal,
 ): Promise<string[]> {
   const { volumes, fromNodeId, toNodeId } = request
   const context = components.context()
   if (context === undefined) return []
   try {
+    const hasCopies = context.store.find('slotVolumes', 'copyNodeId', fromNodeId).length > 0
+    const states = hasCopies
+      ? await components.volumeCopier?.inspect(fromNodeId, volumes, { signal })
+      : undefined
     await recordCopy(
       { ...context, clock: components.clock },
-      { volumes, fromNodeId, toNodeId },
+      { volumes, fromNodeId, toNodeId, isFromCopy: states?.[0] === 'copy' },
       result,
     )
     return []

@@ -21,7 +21,10 @@ export function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]
       const [task] = bySlot.get(record.slot) ?? []
       if (task === undefined) return []
       const origin = record.usedCopy && moveNotice(store, task)
-      const copies = completeCopies(record).map(({ nodeId, takenMs }) => {
+      const existing = completeCopies(record).filter(
+        ({ nodeId }) => store.get('nodes', nodeId) !== undefined,
+      )
+      const copies = existing.map(({ nodeId, takenMs }) => {
         const age = ageText(Date.parse(plan.context.at) - takenMs)
         return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
       })

@@ -25,6 +25,8 @@ export interface FinishedCopy extends Route {
   /** The new names of the volumes that the destination had before. */
   readonly keptAs: readonly string[]
   readonly isLeftover: boolean
+  /** Set if the source is itself an unchanged copy. */
+  readonly isFromCopy?: boolean
 }
 
 /** A node that has a copy of every volume of a slot. It is as old as the oldest of them. */
@@ -100,36 +102,52 @@ export function withoutCopies(
 
 /**
  * Returns the records that a finished copy affects, as they are afterwards: those of the slots that
- * own the volumes, and those of other slots whose copies it has replaced.
+ * own the volumes or keep a copy on the source, and those of other slots whose copies it has
+ * replaced.
  */
 export function recordsAfterCopy(store: StoreView, copy: FinishedCopy): SlotVolumes[] {
   const { volumes, fromNodeId, toNodeId } = copy
   const owners = store
     .find('slotVolumes', 'nodeId', fromNodeId)
     .filter(({ current }) => current.volumes.some((name) => volumes.includes(name)))
+  const candidates = copy.isFromCopy ? store.find('slotVolumes', 'copyNodeId', fromNodeId) : []
+  const updated = [
+    ...owners.map((record) => withCopy(store, record, { ...copy, index: store.index })),
+    ...candidates.flatMap((record) => {
+      // A copy of a copy is as old as the original.
+      const original = record.copies?.find(({ nodeId, volume }) => {
+        return nodeId === fromNodeId && volumes.includes(volume)
+      })
+      if (original === undefined || record.current.nodeId === toNodeId) return []
+      return withCopy(store, record, { ...copy, takenMs: original.takenMs, index: original.index })
+    }),
+  ]
   const others = store
     .find('slotVolumes', 'copyNodeId', toNodeId)
-    .filter((record) => !owners.some(({ id }) => id === record.id))
-  return [
-    ...owners.map((record) => withCopy(store, record, copy)),
-    ...others.map((record) => withoutCopies(record, toNodeId, volumes)),
-  ]
+    .filter((record) => !updated.some(({ id }) => id === record.id))
+  return [...updated, ...others.map((record) => withoutCopies(record, toNodeId, volumes))]
 }
 
-function withCopy(store: StoreView, record: SlotVolumes, copy: FinishedCopy): SlotVolumes {
-  const { toNodeId: nodeId, takenMs, keptAs } = copy
+function withCopy(
+  store: StoreView,
+  record: SlotVolumes,
+  copy: FinishedCopy & Pick<VolumeCopy, 'index'>,
+): SlotVolumes {
+  const { toNodeId: nodeId, takenMs, index, keptAs } = copy
   const entry = {
     nodeId,
     sourceNodeId: copy.fromNodeId,
     takenMs,
-    index: store.index,
+    index,
     ...(copy.isLeftover && { isLeftover: true as const }),
   }
   const own = record.current.volumes.filter((name) => copy.volumes.includes(name))
   const all = [
     ...(withoutCopies(record, nodeId, own).copies ?? []),
     ...own.map((volume) => ({ ...entry, volume })),
-  ].filter((other) => store.get('nodes', other.nodeId) !== undefined)
+  ]
+    .filter((other) => store.get('nodes', other.nodeId) !== undefined)
+    .toSorted((a, b) => a.index - b.index)
   const nodeIds = [...new Set(all.toReversed().map((other) => other.nodeId))]
   const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
   const renamed = keptAs.length === 0 ? [] : [{ nodeId, hostname, volumes: keptAs }]
@@ -165,7 +183,7 @@ export async function recordCopy(
     readonly proposer: Proposer
     readonly clock: Pick<Clock, 'wallMs'>
   },
-  route: Route,
+  route: Route & Pick<FinishedCopy, 'isFromCopy'>,
   { ageMs, keptAs }: { readonly ageMs: number; readonly keptAs: readonly string[] },
 ): Promise<void> {
   const { store, proposer, clock } = components

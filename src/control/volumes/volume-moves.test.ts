@@ -422,6 +422,32 @@ test('manual copies count, and a deleted one is passed over', async (t) => {
   t.deepEqual([f.nodes, f.copies], [['n3'], ['n2']])
 })
 
+test('a copy of a copy counts, with the age of the original, unless that was changed', async (t) => {
+  const f = await Fixture.start([database(HOURLY)])
+  await f.wait(0)
+  const { store, clock } = f.swarm
+  const takenMs = f.record.copies?.[0]?.takenMs
+  await f.wait(60_000)
+  f.disks.volumes.set('n2/db', { writes: new Map(), copyOf: 'n0' })
+  for (const isFromCopy of [false, true]) {
+    const route = { volumes: ['db'], fromNodeId: 'n0', toNodeId: 'n2', isFromCopy }
+    await recordCopy({ store, clock, proposer: f.swarm }, route, { ageMs: 0, keptAs: [] })
+    t.deepEqual(f.copies, isFromCopy ? ['n0', 'n2'] : ['n0'])
+  }
+  f.disks.volumes.delete('n0/db')
+  await f.lose('n1')
+  t.deepEqual([f.nodes, f.record.usedCopy?.takenMs], [['n2'], takenMs])
+})
+
+test('a copy on a node that the constraints exclude is made again elsewhere', async (t) => {
+  const Placement = { Constraints: ['node.labels.retired!=yes'] }
+  const f = await Fixture.start([withTemplate(database(HOURLY), { Placement })])
+  await f.wait(0)
+  f.label('n0', { retired: 'yes' })
+  await f.wait(1_000)
+  t.deepEqual(f.copies, ['n0', 'n2'])
+})
+
 test('a failover passes over a copy that was replaced with the data of another node', async (t) => {
   const f = await Fixture.start([database({ ...HOURLY, 'skein.volumes': 'move' })])
   await f.wait(0)

@@ -28,7 +28,7 @@ export interface AbandonedLocation extends VolumeLocation {
 export interface VolumeCopy {
   readonly nodeId: string
   readonly volume: string
-  /** The node that had the slot's data when the copy was recorded. The copy's marker names it too. */
+  /** The node that the copy's marker names: where the data came from, or where it was moved to. */
   readonly sourceNodeId: string
   /** When the snapshot was taken, by the wall clock of the manager that recorded it. */
   readonly takenMs: number

@@ -5,6 +5,7 @@ import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isUsable } from '../../orchestrator/slots.ts'
+import { meetsConstraintExpressions } from '../../scheduler/constraints.ts'
 import { parseCron, type NextTime } from '../../schedules/cron.ts'
 import { isUnassigned, shouldRun } from '../../task-state.ts'
 import { completeCopies, watchedCopies } from '../copy-records.ts'
@@ -83,15 +84,19 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
 /**
  * A copy is due at the first scheduled time after the newest one, so missed times count as one. A
  * copy on a node that is down still counts, so that a reboot does not cause a full copy elsewhere.
+ * One on a node that is drained or does not meet the constraints could not be used, and does not.
  * A copy that has failed stays due, because only a successful one clears the error.
  */
 function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
-  const expression = copySchedule(store.get('services', record.serviceId)?.spec.Labels) ?? ''
+  const spec = store.get('services', record.serviceId)?.spec
+  const expression = copySchedule(spec?.Labels) ?? ''
   const parsed = parseCron({ expression, timezone: 'UTC' })
   // The API refuses an invalid expression, and the first copy is worth making even without one.
   const next: NextTime = typeof parsed === 'string' ? () => Infinity : parsed
   const newest = completeCopies(record).find(({ nodeId }) => {
-    return (store.get('nodes', nodeId)?.spec.Availability ?? 'drain') !== 'drain'
+    const node = store.get('nodes', nodeId)
+    if (node === undefined || node.spec.Availability === 'drain') return false
+    return meetsConstraintExpressions(spec?.TaskTemplate.Placement?.Constraints, node)
   })
   const isValid = newest !== undefined && newest.takenMs <= wallMs + CLOCK_SKEW_MS
   const upcomingMs = next(wallMs)
