@@ -249,3 +249,17 @@ test('a node that was installed with npm is named by a rollout, and upgraded ove
   t.regex(await worker.run('skein doctor'), /^ok +upgrades/m)
   await worker.run('test -x /srv/npm/skein && ! cmp -s /srv/npm/skein /usr/local/bin/skein')
 })
+
+test('"machine rm" waits for a rollout', async (t) => {
+  await using fleet = await startFleet(2)
+  const { skein } = fleet
+  const { path, version } = await testBuild('relabelled')
+  await skein('machine init root@m1')
+  await skein('machine add root@m2')
+  await skein('trust init')
+  await skein(`trust sign --release ${path}`)
+  await skein(`swarm upgrade --detach --release ${path}`)
+  t.regex(await fleet.errorOf('machine rm --timeout 1s m2'), /timed out waiting for the upgrade/)
+  t.regex(await skein('machine rm m2'), /The upgrade has ended\n.*Draining[^]*Uninstalled/)
+  t.is(await skein('machine ls --format {{.Version}}'), `${version}\n`)
+})

@@ -1,4 +1,4 @@
-/** What the tests do from a fleet's laptop. */
+/** Helpers that run commands on a fleet's laptop. */
 import { execFileSync } from 'node:child_process'
 import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'

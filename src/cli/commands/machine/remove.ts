@@ -23,6 +23,7 @@ import { identifyNode, readInventory, resolveTarget } from '../../machine/nodes.
 import type { Inventory, Target } from '../../machine/nodes.ts'
 import { Progress } from '../../machine/progress.ts'
 import type { Reporter } from '../../machine/progress.ts'
+import { waitForRollout } from '../../machine/rollout-wait.ts'
 import { standaloneContainers, uninstall } from '../../machine/uninstall.ts'
 import { exitOnInterrupt, timeoutFlagMs } from '../../machine/waiting.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -71,9 +72,13 @@ export const remove: Command = {
     const timeoutMs = timeoutFlagMs(args, DRAIN_TIMEOUT_MS)
     exitOnInterrupt(context)
     const [text = ''] = args.positionals
+    const progress = new Progress(context.console)
+    if (!args.flag('gone') && !args.flag('force')) {
+      await waitForRollout(context.client, { reporter: progress.reporter('swarm'), timeoutMs })
+    }
     const inventory = await readInventoryFor(context, text)
     const target = findTarget(context, inventory, text)
-    const reporter = new Progress(context.console).reporter(target.label)
+    const reporter = progress.reporter(target.label)
     const removal = { context, args, inventory, target, reporter, timeoutMs }
     try {
       await (args.flag('gone') ? removeGone(removal) : removeMachine(removal))

@@ -105,7 +105,8 @@ class Display {
 
   show(rollout: RolloutJson, status: string): void {
     if (this.#console.isTerminal) return this.#draw(rollout, status)
-    for (const node of rollout.Nodes) {
+    // One node's turn ends before the next begins, even if both are reported at once.
+    for (const node of rollout.Nodes.toSorted(upgradedFirst)) {
       // A new leader reports every node as pending until it has asked it.
       if (node.Phase !== 'pending') this.#print(node.ID, node.Phase, nodeLine(node))
     }
@@ -133,6 +134,10 @@ class Display {
 
 function nodeLine(node: NodeProgressJson, width = 0): string {
   return `${`${node.Name}:`.padEnd(width + 1)} ${phaseText(node)}`
+}
+
+function upgradedFirst(a: NodeProgressJson, b: NodeProgressJson): number {
+  return Number(b.Phase === 'upgraded') - Number(a.Phase === 'upgraded')
 }
 
 function byUrgency(a: NodeProgressJson, b: NodeProgressJson): number {

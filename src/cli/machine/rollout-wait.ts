@@ -1,0 +1,30 @@
+/** Lets a command wait while nodes restart for an upgrade over the mesh. */
+import type { RolloutJson } from '../../api/rollout/rollout-json.ts'
+import { ApiError, ConnectionError } from '../../client/connection.ts'
+import type { ApiClient } from '../../client/connection.ts'
+import type { Reporter } from './progress.ts'
+import { waitUntilClear } from './waiting.ts'
+
+/** Returns immediately if the daemon knows of no rollout, or cannot say. @throws CommandError */
+export async function waitForRollout(
+  client: ApiClient,
+  { reporter, timeoutMs }: { readonly reporter: Reporter; readonly timeoutMs: number },
+): Promise<void> {
+  let obstacle: string | undefined
+  const check = async (): Promise<string | undefined> => {
+    try {
+      const { Rollout: rollout } = (await client.get('/skein/rollout')) as {
+        readonly Rollout: RolloutJson | null
+      }
+      obstacle = rollout?.Settled === false ? `the upgrade to ${rollout.Version} to end` : undefined
+    } catch (error) {
+      // The manager may be restarting for its turn. Any other cause fails the command's next step.
+      if (!(error instanceof ApiError || error instanceof ConnectionError)) throw error
+    }
+    return obstacle
+  }
+  const advice = 'See "skein swarm upgrade --status", and add --cancel to end it.'
+  if ((await check()) === undefined) return
+  await waitUntilClear(reporter, check, { timeoutMs, advice })
+  reporter.step('The upgrade has ended')
+}
