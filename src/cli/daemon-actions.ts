@@ -69,6 +69,9 @@ async function runUninstall(invocation: Invocation): Promise<void> {
     (await readTextFile(SETTINGS_PATH)) ?? '',
   )
   const options = serviceOptions(invocation, { SKEIN_DATA_DIR, SKEIN_SOCKET, SKEIN_LISTEN_ADDR })
+  if (args.flag('purge')) {
+    await (await import('../daemon/purge.ts')).assertDataDirectory(options.dataDirectory)
+  }
   const { uninstall } = await import('../daemon/install/uninstall.ts')
   await uninstall(
     { ...options, purge: args.flag('purge') ? () => purge(options) : undefined },

@@ -39,7 +39,8 @@ test('purge refuses a directory that no daemon has used, unless it is empty', as
   await mkdir(join(data, 'lost+found'))
   for (const path of [data, join(base, 'missing')]) await assertDataDirectory(path)
   await addSampleFiles(data)
-  for (const path of [data, base])
+  await mkdir(join(data, 'images/layers'))
+  for (const path of [data, base, join(data, 'images/blob')])
     await t.throwsAsync(assertDataDirectory(path), {
       message: /nothing was deleted; check --data-dir/,
     })
@@ -48,7 +49,7 @@ test('purge refuses a directory that no daemon has used, unless it is empty', as
   await symlink('1.0', join(data, 'daemon.lock'))
   await assertDataDirectory(data)
   await rm(join(data, 'daemon.lock'))
-  await mkdir(join(data, 'images/blobs'))
+  await mkdir(join(data, 'images/ingest'))
   await assertDataDirectory(data)
 })
 

@@ -3,7 +3,7 @@
  * everything it left on this machine: containers, mounts, interfaces, the firewall table and the
  * directory itself. Use it after trying Skein out, or on a node whose stored data is beyond repair.
  */
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
@@ -34,8 +34,13 @@ const KILL_TIMEOUT_MS = 30_000
 
 const POLL_MS = 20
 
-/** Every release creates one of these when it starts. The Debian package creates the last one. */
-const DATA_DIRECTORY_SIGNS = ['images/blobs', 'images/layers', 'swarm/membership.json', 'for-purge']
+/** Every release creates `images/ingest`. Removing the Debian package creates `for-purge`. */
+const DATA_DIRECTORY_SIGNS = [
+  'images/ingest',
+  'networks/containers',
+  'swarm/membership.json',
+  'for-purge',
+]
 
 interface Components {
   readonly clock: Clock
@@ -67,10 +72,14 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
 /** Keeps a mistyped `--data-dir` from deleting other files. @throws FAILED_PRECONDITION */
 export async function assertDataDirectory(path: string): Promise<void> {
   if (DATA_DIRECTORY_SIGNS.some((sign) => existsSync(join(path, sign)))) return
-  const names = existsSync(path) ? await readdir(path) : []
-  if (names.includes(LOCK_FILE) || names.every((name) => name === 'lost+found')) return
+  const stats = statSync(path, { throwIfNoEntry: false })
+  if (stats === undefined) return
+  if (stats.isDirectory()) {
+    const names = await readdir(path)
+    if (names.includes(LOCK_FILE) || names.every((name) => name === 'lost+found')) return
+  }
   const problem = `${path} does not look like a Skein data directory, so nothing was deleted`
-  throw new SwarmError('FAILED_PRECONDITION', `${problem}; check --data-dir`)
+  throw new SwarmError('FAILED_PRECONDITION', `${problem}; check --data-dir or SKEIN_DATA_DIR`)
 }
 
 async function removeHostResources(components: Components, options: PurgeOptions): Promise<void> {
