@@ -104,13 +104,13 @@ test('service update changes only the settings that its flags specify', async (t
   t.is(spec()?.TaskTemplate.ForceUpdate, 1)
   await service('update', '-d', '--no-healthcheck', 'web')
   t.deepEqual(container()?.Healthcheck, { Test: ['NONE'] })
-  await service('update', '-d', '--health-timeout', '1s', '--args', 'sleep 9', 'web')
+  await service('update', '-d', '--health-timeout', '1s', '--args', "sh -c 'sleep 9'", 'web')
   t.deepEqual(
     container()?.Healthcheck,
     { Timeout: 1e9 },
     'the image’s health check command should apply again',
   )
-  t.deepEqual(container()?.Args, ['sleep', '9'])
+  t.deepEqual(container()?.Args, ['sh', '-c', 'sleep 9'])
   t.regex((await service('update', '-d', 'nosuch')).err, /no such service|not found/)
 })
 

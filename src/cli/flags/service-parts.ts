@@ -29,7 +29,7 @@ export function parseContainerSettings(args: Arguments): Partial<ContainerSpec> 
     User: args.text('user'),
     Dir: args.text('workdir'),
     StopSignal: args.text('stop-signal'),
-    Command: entrypoint === undefined ? undefined : parseEntrypoint(entrypoint),
+    Command: entrypoint === undefined ? undefined : parseCommand('entrypoint', entrypoint),
     StopGracePeriod: args.number('stop-grace-period', 'duration'),
     Init: flag('init'),
     ReadOnly: flag('read-only'),
@@ -125,10 +125,10 @@ export function parsePairs(values: readonly string[]): Record<string, string> {
 }
 
 /** @throws CommandError if a quote is not closed */
-function parseEntrypoint(text: string): string[] {
+export function parseCommand(flag: string, text: string): string[] {
   const found = shellWords(text)
   if (found !== undefined) return found
-  throw new CommandError(`invalid argument "${text}" for "--entrypoint" flag: unterminated quote`)
+  throw new CommandError(`invalid argument "${text}" for "--${flag}" flag: unterminated quote`)
 }
 
 /** Returns an object with one list field, or an empty object if the list is empty. */

@@ -28,6 +28,7 @@ import { maxConcurrent } from './service-spec.ts'
 import { applyPublishFlags } from './publish-update.ts'
 import { withRunOptionFlags } from './run-option-flags.ts'
 import {
+  parseCommand,
   parseContainerSettings,
   parseEndpointMode,
   resolveEnvEntry,
@@ -104,13 +105,13 @@ function updateContainer(
   container: ContainerSpec,
   environment: Environment,
 ): ContainerSpec {
-  const containerArgs = args.text('args')?.split(/\s+/)
+  const containerArgs = args.text('args')
   const { Healthcheck: previous, ...rest } = container
   return {
     ...rest,
     ...withoutUndefined({
       Image: args.text('image'),
-      Args: containerArgs?.filter((word) => word !== ''),
+      Args: containerArgs === undefined ? undefined : parseCommand('args', containerArgs),
     }),
     ...parseContainerSettings(args),
     ...applyContainerFlags(args, container),
