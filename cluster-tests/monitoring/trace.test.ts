@@ -69,7 +69,7 @@ traceTest(
             .flatMap(({ Args, Node }) => (Args.join(' ') === command ? [Node] : [])),
         )
       await trace.until('health checks', () => nodesThatRan('/bin/sleep 0').size === 2)
-      t.deepEqual(nodesThatRan('/bin/sleep 1000'), new Set(['n1', 'n2']))
+      t.deepEqual([...nodesThatRan('/bin/sleep 1000')].toSorted(), ['n1', 'n2'])
       t.regex(
         trace.stderr,
         /^Waiting for a task to start.*\n(Tracing web\.[12]\.\w{12}@n[12]\n){2}$/,

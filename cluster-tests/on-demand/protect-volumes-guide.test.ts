@@ -16,7 +16,7 @@ guideTest('the commands of the volume guide work as typed', async (t) => {
   t.regex(cluster.outputs('--dry-run')[0] ?? '', /journal\.1 from node\d to node\d, with volume/)
   const [log = ''] = cluster.outputs('cat /data/log')
   const [first, second = ''] = log.match(/node\d/g) ?? []
-  t.deepEqual(new Set([first, second]), new Set(['node2', 'node3']))
+  t.regex(`${first} ${second}`, /^(node2 node3|node3 node2)$/)
 
   await cluster.cutPower(cluster.daemon(second))
   await cluster.follow(GUIDE, 'Lose a node')
