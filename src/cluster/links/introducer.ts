@@ -1,7 +1,7 @@
 /**
- * Sends this manager's introduction (`introductions.ts`) to unreachable nodes that joined before it,
- * because they may have missed its join. The leader needs a link to every node. Other managers need
- * one only to each other, for elections.
+ * Sends this manager's introduction (`introductions.ts`) to unreachable nodes that joined before
+ * it, because they may have missed its join. The leader needs a link to every node. Other managers
+ * need one only to each other, for elections.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
