@@ -105,14 +105,14 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'fleet',
-    minutes: 10,
+    minutes: 20,
     summary:
       'machines are installed over SSH, upgraded over the mesh and rolled back under systemd',
     command: `${USE_EXECUTABLE} && ava --config cluster-tests/fleet.config.js`,
   },
   {
     name: 'fleet-guests',
-    minutes: 35,
+    minutes: 25,
     summary: 'the same in QEMU guests with disks, which lose power during an upgrade (amd64 only)',
     command:
       `${USE_EXECUTABLE} && SKEIN_FLEET=guest ` +
