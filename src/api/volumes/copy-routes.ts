@@ -110,8 +110,11 @@ async function record(
   const context = components.context()
   if (context === undefined) return []
   try {
-    const hasCopies = context.store.find('slotVolumes', 'copyNodeId', fromNodeId).length > 0
-    const states = hasCopies
+    const isRecordedCopy = context.store
+      .find('slotVolumes', 'copyNodeId', fromNodeId)
+      .flatMap(({ copies = [] }) => copies)
+      .some(({ nodeId, volume }) => nodeId === fromNodeId && volumes.includes(volume))
+    const states = isRecordedCopy
       ? await components.volumeCopier?.inspect(fromNodeId, volumes, { signal })
       : undefined
     await recordCopy(

@@ -23,7 +23,8 @@ export async function waitForRollout(
     }
     return obstacle
   }
-  const advice = 'See "skein swarm upgrade --status", and add --cancel to end it.'
+  const advice =
+    'Follow it with "skein swarm upgrade --watch", or end it with "skein swarm upgrade --cancel".'
   if ((await check()) === undefined) return
   await waitUntilClear(reporter, check, { timeoutMs, advice })
   reporter.step('The upgrade has ended')
