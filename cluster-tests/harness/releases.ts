@@ -11,7 +11,11 @@ import type { MissingPrerequisite } from '../../src/base/testing/needs.ts'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import type { Program } from '../../scripts/daemon-process.ts'
 
-export const RELEASE_COMMITS = { '0.1.0': '3e7b31b', '0.2.0': '4849041' } as const
+export const RELEASE_COMMITS = {
+  '0.1.0': '3e7b31b',
+  '0.2.0': '4849041',
+  '0.3.0': 'b59345c3',
+} as const
 
 export type Release = keyof typeof RELEASE_COMMITS
 

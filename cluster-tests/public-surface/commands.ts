@@ -2,7 +2,7 @@
 import type { CliSession } from '../../scripts/docs/cli-session.ts'
 
 /** Help pages do not list aliases, so each of these names is tried in every command group. */
-const ALIASES = ['list', 'remove', 'up', 'down']
+const ALIASES = ['list', 'remove', 'up', 'down', 'cp', 'create', 'inspect']
 
 const FLAG_LINE = /^(?: {2}(-\w), | {6})(--[\w-]+)( \S)?/gm
 

@@ -27,6 +27,7 @@ const TABLE_COMMANDS = [
   ...['config', 'context', 'image', 'network', 'node', 'secret', 'service', 'stack', 'volume'].map(
     (group) => `${group} ls`,
   ),
+  ...['alert ls', 'bundle ls'],
   ...['audit', 'ps', 'node ps', 'service ps web', 'stack services app', `image history ${IMAGE}`],
 ]
 
@@ -44,11 +45,16 @@ const JSON_ROUTES = [
   ...['/containers/json', '/skein/links', '/services/{id} web', '/networks/{id} net'],
   ...['/secrets/{id} token', '/configs/{id} settings', '/volumes/{name} data'],
   ...[`/images/{name*}/json ${IMAGE}`, `/images/{name*}/history ${IMAGE}`],
+  ...['/skein/alerts', '/skein/bundles', '/skein/images', '/skein/mesh', '/skein/policy'],
+  ...['/skein/ports', '/skein/status', '/skein/ui/tokens', '/skein/services/{id}/last-update web'],
   '/containers/{name}/json CONTAINER',
 ]
 
 /** Fields whose contents depend on the host or on timing. Only their names are recorded. */
 const VARIABLE_FIELDS = /\.(?:Warnings|SecurityOptions|DriverStatus|Runtimes|Problems)$/
+
+/** Labels that a node has only if optional programs are installed. */
+const OPTIONAL_LABELS = /^skein\.runtimes/
 
 /** Matches keys that are generated IDs. */
 const ID = /^[\da-z]{25,}$/
@@ -138,6 +144,7 @@ function* listFields(path: string, value: unknown): Generator<string> {
     for (const item of value) yield* listFields(`${path}[]`, item)
   } else if (typeof value === 'object' && value !== null) {
     for (const [key, member] of Object.entries(value)) {
+      if (OPTIONAL_LABELS.test(key)) continue
       const field = `${path}.${ID.test(key) ? '<id>' : key}`
       yield field
       yield* listFields(field, member)

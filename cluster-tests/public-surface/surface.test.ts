@@ -25,6 +25,7 @@ const EXCEPTIONS: Readonly<Record<string, readonly RegExp[]>> = {
     METRIC_DESCRIPTIONS,
   ],
   '0.2.0': [METRIC_DESCRIPTIONS],
+  '0.3.0': [METRIC_DESCRIPTIONS],
 }
 
 const records = readdirSync(RECORDS_DIRECTORY).map((file) => ({

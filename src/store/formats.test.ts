@@ -60,8 +60,8 @@ test('each feature is available in its own format and all later ones, even unkno
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])
 })
 
-// The samples were recorded by commits 3e7b31b (0.1.0) and 4849041 (0.2.0); see `record-sample.ts`.
-for (const format of [1, 2]) {
+// `record-sample.ts` recorded the samples at 3e7b31b (0.1.0), 4849041 (0.2.0) and b59345c3 (0.3.0).
+for (const format of [1, 2, 3]) {
   const sample = JSON.parse(
     readFileSync(new URL(`testing/format-${format}.json`, import.meta.url), 'utf8'),
   ) as Sample
