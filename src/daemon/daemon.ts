@@ -12,7 +12,9 @@ import { systemRandom } from '../base/random.ts'
 import { EventLog } from '../base/event-log.ts'
 import { keepReleasingMemory } from '../host/release-memory.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
+import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { DaemonOptions } from './options.ts'
+import { NodeLimitations } from './system/limitations.ts'
 import { openLog } from './system/open-log.ts'
 import { reportReady } from './system/report-ready.ts'
 import { openApi } from './wiring/api.ts'
@@ -60,7 +62,9 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
  */
 async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisposableStack> {
   await using started = new AsyncDisposableStack()
-  const base = { clock: systemClock, random: systemRandom, log, events: new EventLog(systemClock) }
+  const events = new EventLog(systemClock)
+  const limitations = new NodeLimitations(readCgroupInfo())
+  const base = { clock: systemClock, random: systemRandom, log, events, limitations }
   const startup = { options, base, started, refs: new ForwardRefs() }
 
   // The data directory lock, the kernel's network features and the keeper.

@@ -4,6 +4,7 @@
  * memory that it cannot read back after the daemon is killed with SIGKILL. Only code in `runtime/`
  * knows which files that directory holds.
  */
+import type { Limitation } from '../store/tables/node-limitations.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { TaskStatus } from '../store/tables/tasks.ts'
 import type { Capabilities } from './capabilities.ts'
@@ -86,6 +87,8 @@ export interface Executor extends TaskLifecycle {
   readonly supportsLeases: boolean
   /** The kinds of resource limit that are enforced. Absent if there are none. */
   readonly enforcedLimits?: ReadonlySet<LimitKind> | undefined
+  /** What else the executor cannot do for tasks. It is read often, so it must be cheap. */
+  readonly limitations?: readonly Limitation[] | undefined
   /**
    * The isolation level that the operator would have to allow for new services to run on this node.
    * See `NodeDescription`.

@@ -3,12 +3,14 @@ import test from 'ava'
 import { wallTimeText } from '../../base/clock.ts'
 import { defined } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
+import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { CopyLoop } from '../../control/image-copies/copy-loop.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { imageCopyId } from '../../store/tables/image-copies.ts'
 import type { CopyState } from '../../store/tables/image-copies.ts'
+import type { Limitation } from '../../store/tables/node-limitations.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { HIDDEN } from '../access/callers.ts'
@@ -285,6 +287,79 @@ test("invalid identities come from a node's report, and from this node's own sta
   t.like(problems(), [expected])
   Object.assign(sources, { identityDefects: () => identityProblem })
   t.like(problems(), [{ ...expected, SubjectID: 'n0' }, expected])
+})
+
+const NO_MEMORY_LIMITS: Limitation = {
+  affects: ['memory-limit'],
+  message: 'memory limits are not enforced',
+  advice: 'enable them',
+}
+
+/** Starts two nodes, of which `n1` reports `limitations`. */
+async function startLimited(...limitations: readonly Limitation[]) {
+  const started = await start(2)
+  started.swarm.updateNode('n1', ({ description }) => ({
+    description: { ...description, limitations },
+  }))
+  return started
+}
+
+function cappedSpec(name: string, nodeId: string): ServiceSpec {
+  const Placement = { Constraints: [`node.id==${nodeId}`] }
+  const TaskTemplate = { ...taskSpec(), Placement, Resources: { Limits: { MemoryBytes: 1e7 } } }
+  return { ...serviceSpec(name), TaskTemplate }
+}
+
+test('a limitation is a problem only while a task on its node needs the feature', async (t) => {
+  const { swarm, sources, problems, create } = await startLimited(NO_MEMORY_LIMITS)
+  const [elsewhere, capped] = [cappedSpec('elsewhere', 'n0'), cappedSpec('db', 'n1')]
+  for (const spec of [{ ...serviceSpec('plain'), Mode: { Global: {} } }, elsewhere]) {
+    t.deepEqual(limitationWarnings(swarm.store, spec), [])
+    await create(spec)
+  }
+  t.deepEqual(problems(), [])
+
+  t.deepEqual(limitationWarnings(swarm.store, capped), [
+    'node host-n1: memory limits are not enforced; enable them',
+  ])
+  await create(capped)
+  const Reason = 'memory limits are not enforced (affects db)'
+  const expected = [{ Kind: 'node-limited', SubjectID: 'n1', Reason, Advice: 'enable them' }]
+  t.like(problems(), expected)
+  const status = { ...sources.swarm.status(), nodeId: 'n1', controlAvailable: false }
+  const worker = { ...sources, swarm: { ...sources.swarm, status: () => status } }
+  t.like(statusReport(worker).Problems, expected)
+
+  swarm.updateNode('n1', ({ spec }) => ({ spec: { ...spec, Availability: 'drain' } }))
+  await swarm.settle(1_000)
+  t.false(problems().some(({ Kind }) => Kind === 'node-limited'))
+  t.deepEqual(limitationWarnings(swarm.store, capped), [])
+})
+
+test('a limitation of published ports counts on a node without a task', async (t) => {
+  const { kinds, create } = await startLimited({
+    ...NO_MEMORY_LIMITS,
+    affects: ['published-ports'],
+  })
+  const port = { Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080 } as const
+  const Ports = [{ ...port, PublishedPort: 8081, PublishMode: 'host' } as const]
+  await create({ ...cappedSpec('direct', 'n0'), EndpointSpec: { Ports } })
+  t.is(kinds(), '')
+  await create({ ...cappedSpec('web', 'n0'), EndpointSpec: { Ports: [port] } })
+  t.is(kinds(), 'node-limited')
+})
+
+test('an expected limitation causes a warning and an intended problem', async (t) => {
+  const { swarm, sources, create } = await startLimited({ ...NO_MEMORY_LIMITS, isExpected: true })
+  t.is(limitationWarnings(swarm.store, cappedSpec('db', 'n1')).length, 1)
+  await create(cappedSpec('db', 'n1'))
+  t.like(statusReport(sources).Problems.at(-1), { Kind: 'node-limited', Intended: true })
+})
+
+test("a node's malformed limitations are ignored", async (t) => {
+  const { kinds, create } = await startLimited(JSON.parse('{"affects":7}') as Limitation)
+  await create(cappedSpec('db', 'n1'))
+  t.is(kinds(), '')
 })
 
 const DIGEST = `sha256:${'a'.repeat(64)}`

@@ -1,6 +1,7 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
 import type { StoreView } from '../../store/view.ts'
 import { imageProblems } from './image-problems.ts'
+import { limitationProblems } from './limitation-problems.ts'
 import { loadPolicyChecks, policyProblems } from './policy-problems.ts'
 import type { Problem } from './problem.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
@@ -25,8 +26,14 @@ export async function listProblems(components: ProblemSources): Promise<readonly
 export function statusReport(components: ProblemSources): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
-  if (store === undefined || !components.swarm.status().controlAvailable) return localReport(local)
-  return swarmReport(local, swarmFacts(components, store), components.clock.wallMs())
+  const { controlAvailable, nodeId } = components.swarm.status()
+  if (store !== undefined && controlAvailable) {
+    return swarmReport(local, swarmFacts(components, store), components.clock.wallMs())
+  }
+  const report = localReport(local)
+  const self = store?.get('nodes', nodeId)
+  if (store === undefined || self === undefined) return report
+  return { ...report, Problems: [...report.Problems, ...limitationProblems(store, [self])] }
 }
 
 /** Like {@link statusReport}, but a worker also reports the problems that its replica shows. */
@@ -55,6 +62,7 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
   return {
     nodes,
     services,
+    limitationProblems: limitationProblems(store, store.list('nodes')),
     imageProblems: [
       ...images,
       ...trustProblems(store, clock.wallMs()),

@@ -9,6 +9,7 @@ export const PROBLEM_KINDS = [
   'node-down',
   'node-refuses-tasks',
   'node-unavailable',
+  'node-limited',
   'disk-nearly-full',
   'tpm-unlock-failing',
   'identity-invalid',

@@ -48,6 +48,7 @@ export function localReport(local: LocalFacts): StatusReport {
 export interface SwarmFacts {
   readonly nodes: readonly NodeFacts[]
   readonly services: readonly ServiceHealth[]
+  readonly limitationProblems?: readonly Problem[]
   readonly imageProblems: readonly Problem[]
   readonly policyProblems?: readonly Problem[]
 }
@@ -103,6 +104,7 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
     Services: describeCount(`${converged.length}/${services.length} converged`),
     Problems: [
       ...nodes.flatMap((node) => nodeProblems(node, context)).toSorted(bySubject),
+      ...(facts.limitationProblems ?? []).toSorted(bySubject),
       ...imageProblems.toSorted(bySubject),
       ...serviceProblems.filter(({ Kind }) => Kind === 'volume-moved'),
       ...serviceProblems.filter(({ Kind }) => Kind !== 'volume-moved'),

@@ -2,6 +2,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
+import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { explain, type Subject } from '../../control/explain/explain.ts'
 import { Observations } from '../../control/observations.ts'
@@ -43,6 +44,7 @@ export async function explainRequest(
   const warning = swarm.leaderId() === undefined ? NO_LEADER_WARNING : NO_FAILURES_WARNING
   const Warnings = [
     ...(failures === undefined ? [warning] : []),
+    ...limitationWarnings(store, subject.service.spec),
     ...portAddressWarnings(store, subject.service.spec),
   ]
   const Autoscaling =

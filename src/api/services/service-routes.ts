@@ -12,6 +12,7 @@ import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-labels.ts'
 import { acceptMoves } from '../../control/volumes/volume-notices.ts'
+import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
@@ -119,6 +120,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const warnings = [
     ...pinned.warnings,
     ...specWarnings(store, spec),
+    ...limitationWarnings(store, spec),
     ...portAddressWarnings(store, spec),
     ...pinAdvice(store, spec),
     ...autoscaleWarnings(store, { next: spec }),
@@ -169,6 +171,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...admitted.warnings,
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
+    ...limitationWarnings(store, resulting),
     ...portAddressWarnings(store, resulting, service.spec),
     ...(rollback ? [] : autoscaleWarnings(store, specs)),
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),

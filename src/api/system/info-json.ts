@@ -7,6 +7,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { wallTimeText } from '../../base/clock.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
+import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
 import { stateOf } from '../containers/container-filters.ts'
@@ -343,6 +344,9 @@ function warnings(components: ApiComponents): string[] | null {
     ...(usesPlainProcesses
       ? [`tasks run as plain processes on this host: ${executor.reason}`]
       : []),
+    ...limitationsOf(description)
+      .filter(({ isExpected }) => isExpected !== true)
+      .map(({ message, advice }) => `${message}; ${advice}`),
     ...linkWarnings(components),
     ...tpmWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),

@@ -5,6 +5,8 @@
  */
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
+import type { Network } from '../../store/tables/networks.ts'
+import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { StoreView } from '../../store/view.ts'
 import { maybeParseConstraints, meetsConstraints } from '../scheduler/constraints.ts'
 import { resolveAttachments, findNetwork, isOverlay } from '../allocator/networks.ts'
@@ -12,21 +14,31 @@ import { resolveAttachments, findNetwork, isOverlay } from '../allocator/network
 /** Maximum number of nodes named in a warning. The rest are only counted. */
 const NAMES_MAX = 5
 
-/** Returns the network warnings for a new service. */
-export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
+/** Returns the overlay networks that a service's tasks join. */
+export function overlaysOf(store: StoreView, spec: ServiceSpec): readonly Network[] {
   const attachments = resolveAttachments(store, spec)
   if (typeof attachments === 'string') return []
-  const networks = attachments.flatMap(({ networkId }) => {
+  return attachments.flatMap(({ networkId }) => {
     const network = findNetwork(store, networkId)
     return network !== undefined && isOverlay(network) ? [network] : []
   })
+}
+
+/** Returns the network warnings for a new service. */
+export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
+  const networks = overlaysOf(store, spec)
   if (networks.length === 0) return []
   const encrypted = networks.filter(isEncrypted)
   const names = (encrypted.length > 0 ? encrypted : networks).map(({ spec: { Name } }) => Name)
   const constraints = maybeParseConstraints(spec.TaskTemplate.Placement?.Constraints ?? []) ?? []
   const unsupported = store.list('nodes').filter((node) => {
     const { balancer, encrypts } = node.description
-    const isUnsupported = encrypted.length > 0 ? encrypts !== true : balancer.name === 'userspace'
+    // A node that did not choose this balancer reports a limitation, which has its own warning.
+    const isReported = limitationsOf(node.description).some(({ affects }) =>
+      affects.includes('overlay-networks'),
+    )
+    const isUnsupported =
+      encrypted.length > 0 ? encrypts !== true : balancer.name === 'userspace' && !isReported
     return isUnsupported && meetsConstraints(constraints, node)
   })
   if (unsupported.length === 0) return []

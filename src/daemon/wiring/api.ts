@@ -101,9 +101,10 @@ async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Pro
 }
 
 function buildApiComponents(
-  { options, base }: Startup,
+  startup: Startup,
   node: NodeComponents,
 ): ApiComponents & LocalOperations {
+  const { options, base } = startup
   const { host, engine, swarm } = node
   const { images, volumes, localNetworks } = engine
   const networkProblems = (): readonly string[] => [
@@ -124,7 +125,7 @@ function buildApiComponents(
     imagePacks: () => images.packs.get(),
     rollouts: openRollouts(base, node),
     dataDirectory: options.dataDirectory,
-    describe: nodeDescriber(options, host, engine),
+    describe: nodeDescriber(startup, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },
     tracer: { trace: (...request) => memberTracer(node).trace(...request) },
     refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },

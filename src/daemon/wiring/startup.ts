@@ -3,6 +3,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { EventLog } from '../../base/event-log.ts'
 import type { DaemonOptions } from '../options.ts'
+import type { NodeLimitations } from '../system/limitations.ts'
 import type { ForwardRefs } from './forward-refs.ts'
 
 /** The context shared by all start-up steps. */
@@ -14,6 +15,7 @@ export interface Startup {
     readonly random: Random
     readonly log: Logger
     readonly events: EventLog
+    readonly limitations: NodeLimitations
   }
   /**
    * Each step registers the resources that it starts here. They are disposed of in reverse order at

@@ -15,7 +15,6 @@ import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
 import { MemberHooks } from '../member-hooks.ts'
 import { MemberServices } from '../member-services.ts'
-import type { DaemonOptions } from '../options.ts'
 import { removeTasks } from '../purge.ts'
 import { describeNode, hostAddresses } from '../system/describe.ts'
 import { isHostStopping } from '../system/host-stopping.ts'
@@ -53,7 +52,7 @@ export async function openSwarm(
     hooks,
   }
   const tpm = await openTpm(startup)
-  const describe = nodeDescriber(options, host, engine, tpm)
+  const describe = nodeDescriber(startup, host, engine, tpm)
   // `describe` is first called before `swarm` is assigned.
   let getIdentityProblem: (() => string | undefined) | undefined = undefined
   const swarm = await Swarm.open<MemberServices>(
@@ -65,7 +64,7 @@ export async function openSwarm(
         const identityProblem = getIdentityProblem?.()
         return identityProblem ? { ...describe(stored), identityProblem } : describe(stored)
       },
-      onHostChange: (listener) => onHostChange(host, engine, tpm, listener),
+      onHostChange: (listener) => onHostChange({ ...base, ...host, ...engine, tpm }, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
       attach: (member, addresses) => {
         membership.onAttach(member)
@@ -102,16 +101,16 @@ async function openTpm({ base, options }: Startup): Promise<TpmUnlock | undefine
 
 /** Subscribes to the changes that affect the node's description. The result unsubscribes. */
 function onHostChange(
-  { addressWatch, keeper }: Host,
-  { runtimes, devices }: Engine,
-  tpm: TpmUnlock | undefined,
+  sources: Startup['base'] & Host & Engine & { readonly tpm: TpmUnlock | undefined },
   listener: () => void,
 ): () => void {
+  const { addressWatch, keeper, runtimes, devices, limitations, tpm } = sources
   const subscriptions = [
     addressWatch.onChange(listener),
     keeper?.onDeadlineProblem(listener),
     runtimes.onChange(listener),
     devices.onChange(listener),
+    limitations.onChange(listener),
     tpm?.onChange(listener),
   ]
   return () => {
@@ -135,16 +134,19 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
  * addresses and the disk's condition can change at run time.
  */
 export function nodeDescriber(
-  { hostname, genericResources, dataDirectory }: DaemonOptions,
+  { options: { hostname, genericResources, dataDirectory }, base }: Startup,
   { kernel, deadlines }: Host,
   { runtimes, devices }: Engine,
   tpm?: TpmUnlock,
 ): (stored?: NodeDescription) => NodeDescription {
-  const { driver, reason } = kernel.choice
-  const balancer = { name: driver, reason }
-  const description = describeNode({ hostname, balancer }, genericResources)
+  const balancer = (): NodeDescription['balancer'] => {
+    const { driver, reason } = kernel.choice
+    return { name: driver, reason }
+  }
+  const description = describeNode({ hostname, balancer: balancer() }, genericResources)
   return (stored) => ({
     ...description,
+    balancer: balancer(),
     ...(isLowOnDisk(dataDirectory, stored?.isLowOnDisk === true) ? { isLowOnDisk: true } : {}),
     ...(kernel.encrypts && runtimes.builtin.hasNetwork ? { encrypts: true } : {}),
     ...(enforcesNetworkRules(kernel, runtimes.builtin) ? { enforcesNetworkRules: true } : {}),
@@ -152,6 +154,7 @@ export function nodeDescriber(
     executor: describeExecutor(runtimes.builtin),
     ...runtimes.describe(),
     ...devices.describe(stored),
+    ...base.limitations.describe(runtimes),
     ...describeTpm(tpm),
     // Listing the interfaces is slow on a host with many containers, and few callers need them.
     get addresses() {

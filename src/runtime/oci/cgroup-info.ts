@@ -13,6 +13,8 @@ export interface CgroupInfo {
   readonly limits: ReadonlySet<LimitKind>
   /** Whether cgroups are mounted read-only, as they are inside a container. */
   readonly isReadOnly: boolean
+  /** The controllers that the kernel command line disables. */
+  readonly disabled?: readonly string[]
 }
 
 /** Files at the root of the version 1 tree, and the limit that each one shows to be available. */
@@ -44,7 +46,14 @@ const V2_CONTROLLERS: Readonly<Record<string, Partial<Record<LimitKind, readonly
 export function readCgroupInfo(
   mounts: string = readFileSync('/proc/self/mounts', 'utf8'),
   root = '/sys/fs/cgroup',
+  commandLine: string = readFileSync('/proc/cmdline', 'utf8'),
 ): CgroupInfo {
+  const options = [...commandLine.matchAll(/(?:^|\s)cgroup_disable=(\S+)/g)]
+  const disabled = options.flatMap(([, names = '']) => names.split(','))
+  return { ...readLayout(mounts, root), disabled }
+}
+
+function readLayout(mounts: string, root: string): CgroupInfo {
   const rows = mounts.split('\n').map((line) => line.split(' '))
   const unified = rows.some((row) => row[1] === root && row[2] === 'cgroup2')
   const legacy = rows.some((row) => row[2] === 'cgroup' && row[1]?.startsWith(`${root}/`) === true)

@@ -9,6 +9,7 @@ import { readCgroupInfo } from './cgroup-info.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { resolveDevices } from './devices.ts'
 import { cgroupResources } from './resources.ts'
+import { kernelLimitations } from './unenforced-limits.ts'
 
 const MIB = 2 ** 20
 const V1 = 'tmpfs ROOT tmpfs rw 0 0\ncgroup ROOT/cpu cgroup rw,cpu 0 0\n'
@@ -30,7 +31,7 @@ function hostWith(...limits: readonly LimitKind[]): CgroupInfo {
 
 test('the cgroup layout is recognised: version 2, version 1, hybrid, none', async (t) => {
   const empty = { 'cgroup.controllers': '' }
-  t.deepEqual(await readTree(V2, empty), hostWith())
+  t.like(await readTree(V2, empty), hostWith())
   t.is((await readTree(V1)).mode, 'v1')
   t.is((await readTree(`${V1}cgroup2 ROOT/unified cgroup2 rw 0 0\n`)).mode, 'hybrid')
   t.is((await readTree('')).mode, 'none')
@@ -49,6 +50,23 @@ test('the available limits follow from the controllers and their files', async (
     'system.slice/io.max': '',
   })
   t.deepEqual([...withoutSwapAccounting.limits], ['ioRate', 'memory'])
+})
+
+test('a missing limit is explained by its cause', (t) => {
+  const explain = (cgroups: CgroupInfo): string[] =>
+    kernelLimitations(cgroups).map(({ message, advice }) => `${message}; ${advice}`)
+  const complete = hostWith('memory', 'swap', 'swappiness', 'cpuQuota', 'pids')
+  t.deepEqual(explain(complete), [])
+  const { disabled = [] } = readCgroupInfo('', '/', 'quiet cgroup_disable=hugetlb,memory rw\n')
+  const [raspberryPi, ...others] = explain({ ...hostWith('cpuQuota', 'pids'), disabled })
+  t.regex(raspberryPi ?? '', /^memory limits .* cgroup_disable=memory; .*firmware\/cmdline\.txt/)
+  t.deepEqual(others, [])
+  t.regex(explain(hostWith('memory', 'swap', 'swappiness')).join(), /CFS_BANDWIDTH.*CGROUP_PIDS/)
+  t.like(kernelLimitations(hostWith('memory', 'cpuQuota', 'pids')), [
+    { affects: ['swap-limit'], isExpected: undefined },
+    { affects: ['swappiness'], isExpected: true },
+  ])
+  t.regex(explain({ ...hostWith(), mode: 'none' }).join(), /^resource limits .* no cgroups/)
 })
 
 test('a task gets the limits that the kernel has; CPU reservations are ignored', (t) => {

@@ -15,6 +15,7 @@ import {
 import type { NodeSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
+import type { Limitation } from './node-limitations.ts'
 
 /** The status message of a node that is down because it announced that it is leaving. */
 export const LEFT_MESSAGE = 'left the swarm'
@@ -96,6 +97,8 @@ export interface NodeDescription {
   readonly unlockProblem?: string
   /** Lists the SPIFFE identities of the node's tasks that peers will not accept. */
   readonly identityProblem?: string
+  /** What the node cannot do for its tasks. Read it with `limitationsOf`. */
+  readonly limitations?: readonly Limitation[]
 }
 
 /** A member of the swarm. Its `id` is derived from its key and never changes. */

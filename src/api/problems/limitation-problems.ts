@@ -1,0 +1,69 @@
+/** Reports the limitations of nodes, for as long as they affect a service. */
+import { byName, nameList } from '../../base/wording.ts'
+import { affectsAny, serviceNeeds } from '../../control/commands/limitations.ts'
+import type { ServiceNeeds } from '../../control/commands/limitations.ts'
+import { isUnassigned, shouldRun } from '../../control/task-state.ts'
+import { limitationsOf } from '../../store/tables/node-limitations.ts'
+import type { Limitation } from '../../store/tables/node-limitations.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Problem } from './problem.ts'
+
+interface Workload extends ServiceNeeds {
+  readonly id: string
+  readonly name: string
+}
+
+/** Returns at most one problem for each of `nodes`. */
+export function limitationProblems(store: StoreView, nodes: readonly Node[]): Problem[] {
+  const limited = nodes.filter(
+    ({ status, description }) => status.state === 'ready' && limitationsOf(description).length > 0,
+  )
+  if (limited.length === 0) return []
+  const workloads = store
+    .list('services')
+    .map(({ id, spec }) => ({ id, name: spec.Name, ...serviceNeeds(store, spec) }))
+  return limited.flatMap((node) => nodeProblem(store, node, workloads) ?? [])
+}
+
+function nodeProblem(
+  store: StoreView,
+  node: Node,
+  workloads: readonly Workload[],
+): Problem | undefined {
+  const all = limitationsOf(node.description)
+    .map((limitation) => ({ ...limitation, names: affected(store, node, limitation, workloads) }))
+    .filter(({ names }) => names.length > 0)
+  if (all.length === 0) return undefined
+  const unexpected = all.filter(({ isExpected }) => isExpected !== true)
+  const shown = unexpected.length > 0 ? unexpected : all
+  return {
+    Kind: 'node-limited',
+    SubjectID: node.id,
+    Subject: node.description.hostname,
+    State: 'at risk',
+    Reason: shown.map(({ message, names }) => `${message} (affects ${nameList(names)})`).join('; '),
+    Advice: [...new Set(shown.map(({ advice }) => advice))].join('; '),
+    ...(unexpected.length === 0 && { Intended: true }),
+  }
+}
+
+/** Returns the names of the services that a limitation affects. */
+function affected(
+  store: StoreView,
+  node: Node,
+  limitation: Limitation,
+  workloads: readonly Workload[],
+): string[] {
+  const candidates = workloads.filter(({ ofOwnNodes }) => affectsAny(limitation, ofOwnNodes))
+  if (candidates.length === 0) return []
+  const tasks = store
+    .find('tasks', 'nodeId', node.id)
+    .filter((task) => shouldRun(task) && !isUnassigned(task) && !isTerminal(task.status.state))
+  const present = new Set(tasks.map(({ serviceId }) => serviceId))
+  return candidates
+    .filter(({ id, ofAllNodes }) => present.has(id) || affectsAny(limitation, ofAllNodes))
+    .map(({ name }) => name)
+    .toSorted(byName)
+}

@@ -1,0 +1,50 @@
+/** Collects this node's limitations for its description, from which the swarm learns of them. */
+import { isDeepStrictEqual } from 'node:util'
+import { truncate } from '../../base/wording.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import type { CgroupInfo } from '../../runtime/oci/cgroup-info.ts'
+import { unenforcedLimits } from '../../runtime/oci/unenforced-limits.ts'
+import type { Limitation, LimitationReporter } from '../../store/tables/node-limitations.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
+
+/** A message may quote a host program, and the whole description has a size limit. */
+const TEXT_LENGTH_MAX = 600
+
+export class NodeLimitations implements LimitationReporter {
+  readonly #byTopic = new Map<string, Limitation>()
+  readonly #listeners = new Set<() => void>()
+  readonly #cgroups: CgroupInfo
+
+  constructor(cgroups: CgroupInfo) {
+    this.#cgroups = cgroups
+  }
+
+  set(topic: string, limitation: Limitation | undefined): void {
+    if (isDeepStrictEqual(this.#byTopic.get(topic), limitation)) return
+    if (limitation === undefined) this.#byTopic.delete(topic)
+    else this.#byTopic.set(topic, limitation)
+    for (const listener of this.#listeners) listener()
+  }
+
+  /** Returns a function that unsubscribes `listener`. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
+  }
+
+  /** Lists the reported limitations, followed by those of the runtimes. */
+  describe(
+    runtimes: Pick<Runtimes, 'builtin' | 'defaultName'>,
+  ): Pick<NodeDescription, 'limitations'> {
+    const limitations = [
+      ...[...this.#byTopic.keys()].toSorted().flatMap((topic) => this.#byTopic.get(topic) ?? []),
+      ...(runtimes.builtin.limitations ?? []),
+      ...unenforcedLimits(runtimes, this.#cgroups),
+    ].map((limitation) => ({
+      ...limitation,
+      message: truncate(limitation.message, TEXT_LENGTH_MAX),
+      advice: truncate(limitation.advice, TEXT_LENGTH_MAX),
+    }))
+    return limitations.length === 0 ? {} : { limitations }
+  }
+}
