@@ -12,6 +12,7 @@ const others = [
   ...emulated.files,
   ...fleet.files,
   ...short.files,
+  'cluster-tests/platforms/**',
   'cluster-tests/software/software.test.ts',
 ]
 

@@ -16,6 +16,8 @@ interface MachineOptions {
   readonly environment: Readonly<Record<string, string>>
   readonly pipes: number
   readonly timeoutMs: number
+  /** Kills the machine. */
+  readonly signal?: AbortSignal
 }
 
 /** The outcome and output of the process. */
@@ -62,6 +64,7 @@ export async function runMachine(options: MachineOptions): Promise<MachineResult
     isTimedOut = true
     killGroup(child)
   }, options.timeoutMs)
+  options.signal?.addEventListener('abort', () => killGroup(child))
   try {
     await untilExit(child)
     return { isTimedOut, output: (await output).join(''), pipes: await Promise.all(pipes) }

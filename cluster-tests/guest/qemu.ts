@@ -10,36 +10,26 @@ import {
   constants,
   copyFileSync,
   existsSync,
-  mkdirSync,
-  mkdtempSync,
   readFileSync,
   renameSync,
-  rmSync,
   writeFileSync,
 } from 'node:fs'
 import { basename, join } from 'node:path'
 import { ControlFolder, GuestError, MEMORY_MIB, TIMEOUT_MS } from './guest-run.ts'
 import type { GuestResult, GuestRun } from './guest-run.ts'
 import { runMachine } from './machine.ts'
+import { BUSYBOX, packRamDisk } from './ram-disk.ts'
+import type { RamDisk } from './ram-disk.ts'
 
 const PROJECT = join(import.meta.dirname, '../..')
 const CACHE = join(PROJECT, 'node_modules/.cache/skein-guest')
 const ROOT = join(CACHE, 'root')
-const BUSYBOX = '/bin/busybox'
 const FETCH_TIMEOUT_MS = 240_000
 const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 export const QEMU_ENVIRONMENT = {
   PATH: SYSTEM_PATH,
   LD_LIBRARY_PATH: `${ROOT}/usr/lib/x86_64-linux-gnu:${ROOT}/lib/x86_64-linux-gnu`,
-}
-
-/** The content of an initial RAM disk. */
-export interface RamDisk {
-  /** The path of the script that runs as PID 1. */
-  readonly script: string
-  /** Kernel modules to load. Dependencies are added automatically. */
-  readonly modules: readonly string[]
 }
 
 /** Reaches the host's files. */
@@ -120,14 +110,23 @@ async function hasKvm(): Promise<boolean> {
  * @throws if QEMU is unavailable
  */
 export async function qemuCommand(ramDisk: RamDisk, parameters: string): Promise<string[]> {
-  const reason = qemuUnavailableReason()
-  if (reason !== undefined) throw new Error(reason)
+  const program = await qemuProgram()
   const release = kernelRelease()
   return [
-    ...programArguments(await selectProcessor()),
+    ...program,
     ...kernelArguments(release, ramDisk, parameters),
     ...shareArguments('modules', moduleFolder(release), ',readonly=on'),
   ]
+}
+
+/**
+ * Returns a QEMU command without a kernel or devices. Fetches the packages if necessary.
+ * @throws if QEMU is unavailable
+ */
+export async function qemuProgram(): Promise<string[]> {
+  const reason = qemuUnavailableReason()
+  if (reason !== undefined) throw new Error(reason)
+  return programArguments(await selectProcessor())
 }
 
 function kernelRelease(): string {
@@ -186,7 +185,7 @@ function outputPortArguments(name: string, control: ControlFolder): string[] {
   return ['-chardev', backend, '-device', `virtserialport,chardev=${name},name=${name}`]
 }
 
-function shareArguments(tag: string, path: string, extraOptions = ''): string[] {
+export function shareArguments(tag: string, path: string, extraOptions = ''): string[] {
   const backend = `local,id=${tag},path=${path},security_model=none${extraOptions}`
   return ['-fsdev', backend, '-device', `virtio-9p-pci,fsdev=${tag},mount_tag=${tag}`]
 }
@@ -212,7 +211,8 @@ function moduleFolder(release: string): string {
  * Builds a RAM disk with busybox, a few modules and the init script. It is cached per kernel and
  * script.
  */
-function buildInitialRamDisk(release: string, { script, modules }: RamDisk): string {
+function buildInitialRamDisk(release: string, ramDisk: RamDisk): string {
+  const { script } = ramDisk
   const path = join(CACHE, `${basename(script, '.sh')}-${release}.gz`)
   const cachePath = join(CACHE, basename(script))
   if (
@@ -222,42 +222,10 @@ function buildInitialRamDisk(release: string, { script, modules }: RamDisk): str
   ) {
     return path
   }
-  const folder = mkdtempSync(join(CACHE, 'initrd-'))
-  try {
-    for (const name of ['bin', 'modules']) mkdirSync(join(folder, name))
-    copyFileSync(BUSYBOX, join(folder, 'bin/busybox'))
-    copyFileSync(script, join(folder, 'init'))
-    for (const [index, module] of bootModules(release, modules).entries()) {
-      const name = `${String(index).padStart(2, '0')}-${basename(module)}`
-      copyFileSync(module, join(folder, 'modules', name))
-    }
-    const pack = 'chmod 755 init bin/busybox && find . | busybox cpio -o -H newc | gzip -1'
-    const bytes = execFileSync('sh', ['-c', pack], {
-      cwd: folder,
-      maxBuffer: 64 << 20,
-      stdio: ['ignore', 'pipe', 'ignore'],
-    })
-    // Write to a temporary name first, because another process may be reading the file.
-    writeFileSync(`${path}.${process.pid}`, bytes)
-    renameSync(`${path}.${process.pid}`, path)
-    copyFileSync(script, cachePath)
-    return path
-  } finally {
-    rmSync(folder, { recursive: true })
-  }
-}
-
-/** Returns the module paths in dependency order. */
-function bootModules(release: string, modules: readonly string[]): string[] {
   const base = moduleFolder(release).replace(/\/lib\/modules\/.*$/, '')
-  const paths = modules.flatMap((module) =>
-    execFileSync('modprobe', ['-d', base, '-S', release, '--show-depends', module], {
-      encoding: 'utf8',
-      env: { PATH: SYSTEM_PATH },
-    })
-      .split('\n')
-      .filter((line) => line.startsWith('insmod '))
-      .map((line) => line.split(' ')[1] ?? ''),
-  )
-  return [...new Set(paths)]
+  // Write to a temporary name first, because another process may be reading the file.
+  writeFileSync(`${path}.${process.pid}`, packRamDisk(ramDisk, { base, release }))
+  renameSync(`${path}.${process.pid}`, path)
+  copyFileSync(script, cachePath)
+  return path
 }
