@@ -22,6 +22,7 @@ export function parseCron({
       ...zone,
       mode: '5-or-6-parts',
       sloppyRanges: true,
+      domAndDow: needsBothDays(expression),
       // As in Vixie cron, a fixed time of day occurs once when daylight saving time changes.
       fixedTimeRule: 'no-wildcard',
     })
@@ -30,6 +31,15 @@ export function parseCron({
   } catch (error) {
     return errorText(error).replace(/^.*?Cron\w+: /, '')
   }
+}
+
+/**
+ * In Vixie cron, a day must match both day fields if one of them starts with `*`, even with a step
+ * after it. Otherwise either field is enough. Croner applies this rule only to a bare `*`.
+ */
+function needsBothDays(expression: string): boolean {
+  const [dayOfMonth = '', , dayOfWeek = ''] = expression.trim().split(/\s+/).slice(-3)
+  return dayOfMonth.startsWith('*') || dayOfWeek.startsWith('*')
 }
 
 /** Returns the last scheduled time up to `untilMs`. `firstMs` is one that is not after it. */

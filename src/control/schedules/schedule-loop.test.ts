@@ -282,6 +282,21 @@ test('fixed times run once when daylight saving time changes, and intervals cont
   t.deepEqual(times('30 * * * *', '2026-03-29T00:00Z'), ['29T00:30', '29T01:30', '29T02:30'])
 })
 
+test('a day must match both day fields if one of them starts with *, as in Vixie cron', (t) => {
+  const days = (expression: string): string => {
+    const next = parseCron({ expression, timezone: 'UTC' })
+    if (typeof next === 'string') return next
+    let timeMs = Date.parse('2026-01-01T12:00Z')
+    return [1, 2, 3].map(() => wallTimeText((timeMs = next(timeMs))).slice(2, 10)).join(' ')
+  }
+  t.is(days('0 0 1-7 * */7'), '26-01-04 26-02-01 26-03-01')
+  t.is(days('0 0 0 */2 * mon'), '26-01-05 26-01-19 26-02-09')
+  t.is(days('0 0 29 2 */7'), '32-02-29 60-02-29 88-02-29')
+  t.is(days('0 0 1-31/2 * fri'), '26-01-02 26-01-03 26-01-05')
+  t.is(days('0 0 */10 * *'), '26-01-11 26-01-21 26-01-31')
+  t.is(days('@weekly'), '26-01-04 26-01-11 26-01-18')
+})
+
 test('labels are accepted with any case, spacing or quotes, and bad values are refused', (t) => {
   const valid = {
     'skein.schedule': ' "0  3 * * Mon-FRI" ',
