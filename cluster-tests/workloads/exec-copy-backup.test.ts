@@ -1,5 +1,12 @@
 /** A short test of exec, `docker cp` and backups against one real daemon, for `npm test`. */
-import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import {
+  mkdirSync,
+  readFileSync,
+  readlinkSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
@@ -52,6 +59,22 @@ testRequiring(...NEEDS, 'docker').serial(
     t.is(statSync(join(copy, 'file')).mode & 0o777, 0o700)
   },
 )
+
+containerTest('cp works in both directions on a client without /proc', async (t) => {
+  const withoutProc = ['--mount', 'sh', '-c', 'mount -t tmpfs none /proc && exec "$@"', 'sh']
+  const cp = (from: string, to: string) =>
+    run('unshare', [...withoutProc, SKEIN, '--host', `unix://${node.socket}`, 'cp', from, to])
+  const [source, copy] = [join(swarm.directory, 'tree'), join(swarm.directory, 'tree-copy')]
+  mkdirSync(join(source, 'größe'), { recursive: true, mode: 0o750 })
+  writeFileSync(join(source, 'größe/file'), 'text')
+  symlinkSync('/etc', join(source, 'link'))
+  t.like(await cp(source, 'db.1:/tree'), { code: 0, stderr: '' })
+  t.is(await shell('cat /tree/größe/file; readlink /tree/link'), 'text/etc')
+  t.like(await cp('db.1:/tree', copy), { code: 0, stderr: '' })
+  t.is(readFileSync(join(copy, 'größe/file'), 'utf8'), 'text')
+  t.is(statSync(join(copy, 'größe')).mode & 0o777, 0o750)
+  t.is(readlinkSync(join(copy, 'link')), '/etc')
+})
 
 containerTest('a volume is backed up while in use and restored into another volume', async (t) => {
   const archive = join(swarm.directory, 'data.tar')

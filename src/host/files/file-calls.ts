@@ -12,8 +12,11 @@ type Result<T = void> = T | Promise<T>
 
 /** The `node:fs` functions of the same names. File names are returned as byte strings. */
 export interface FileCalls {
-  /** The path at which this process can reach `/proc/self/fd`. */
-  readonly descriptors: string
+  /**
+   * The path at which this process can reach `/proc/self/fd`. If it is undefined, an open file is
+   * reached by the path that it was opened with.
+   */
+  readonly descriptors: string | undefined
   /** Returns undefined if the file does not exist. */
   lstat(path: PathLike): Result<Stats | undefined>
   open(path: PathLike, flags: number, mode: number): Result<number>
@@ -66,6 +69,14 @@ export const pooledCalls: FileCalls = {
   fchown: promisify(fs.fchown),
   fchmod: promisify(fs.fchmod),
   futimes: promisify(fs.futimes),
+}
+
+/**
+ * Returns the calls for a client's own files. Without `/proc`, links still cannot lead out of the
+ * root, unless another local program replaces a directory meanwhile. The daemon must not use this.
+ */
+export function clientCalls(): FileCalls {
+  return fs.existsSync('/proc/self/fd') ? pooledCalls : { ...pooledCalls, descriptors: undefined }
 }
 
 /** Calls that block the process. */

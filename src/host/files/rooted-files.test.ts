@@ -1,7 +1,8 @@
 import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { execFileSync } from 'node:child_process'
 import test from 'ava'
-import { findInRoot, openFile, openInRoot, readTextInRoot } from './rooted-files.ts'
+import { pooledCalls } from './file-calls.ts'
+import { Directory, findInRoot, openFile, openInRoot, readTextInRoot } from './rooted-files.ts'
 import { RaceFixture, atEveryStep } from '../../base/testing/file-races.ts'
 
 function makeFiles({ root, host }: RaceFixture): void {
@@ -17,6 +18,17 @@ function makeFiles({ root, host }: RaceFixture): void {
   }
   for (const [name, target] of Object.entries(links)) symlinkSync(target, `${root}/${name}`)
 }
+
+test.serial('a root whose files are reached by name still confines links', async (t) => {
+  await using fixture = new RaceFixture()
+  makeFiles(fixture)
+  const calls = { ...pooledCalls, descriptors: undefined }
+  await using root = await Directory.openRoot(fixture.root, calls)
+  await using location = await root.find('up/absolute/passwd', { followsLast: true })
+  await using file = await openFile(location)
+  t.is(await file?.readFile('utf8'), 'own')
+  await t.throwsAsync(root.find('beside', { followsLast: true }), { code: 'NOT_FOUND' })
+})
 
 test.serial('links and .. are resolved inside the root', async (t) => {
   await using fixture = new RaceFixture()

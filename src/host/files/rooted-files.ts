@@ -60,8 +60,11 @@ export class Directory implements AsyncDisposable {
   readonly descriptor: number
   /** The path from the root, as in {@link FileLocation}. */
   readonly path: string
+  /** The path by which system calls reach this directory. */
+  readonly #address: Buffer
 
-  private constructor(calls: FileCalls, descriptor: number, path: string) {
+  private constructor(calls: FileCalls, descriptor: number, path: string, openedAs: Buffer) {
+    this.#address = addressOf(calls, descriptor, openedAs)
     this.calls = calls
     this.descriptor = descriptor
     this.path = path
@@ -69,13 +72,19 @@ export class Directory implements AsyncDisposable {
 
   /** Opens a root by a path that can be trusted, such as `/proc/PID/root`. */
   static async openRoot(root: string, calls = pooledCalls): Promise<Directory> {
-    return new Directory(calls, await calls.open(root, DIRECTORY_FLAGS, 0), '')
+    return new Directory(calls, await calls.open(root, DIRECTORY_FLAGS, 0), '', Buffer.from(root))
+  }
+
+  /** Opens this directory again, as a root of its own. */
+  async reopenAsRoot(): Promise<Directory> {
+    const descriptor = await this.calls.open(this.#address, DIRECTORY_FLAGS, 0)
+    return new Directory(this.calls, descriptor, '', this.#address)
   }
 
   /** Returns a path to an entry. Use it only with calls that do not follow a final link. */
   at(name: string): Buffer {
     assert(name !== '..' && !name.includes('/'), 'a name must be a single path component')
-    return Buffer.from(`${this.calls.descriptors}/${this.descriptor}/${name}`, 'latin1')
+    return Buffer.concat([this.#address, Buffer.from(`/${name}`, 'latin1')])
   }
 
   /** Looks up an entry. The location is valid while this directory is open. */
@@ -93,8 +102,9 @@ export class Directory implements AsyncDisposable {
   async open(name: string): Promise<Directory | undefined> {
     try {
       const flags = DIRECTORY_FLAGS | constants.O_NOFOLLOW
-      const descriptor = await this.calls.open(this.at(name), flags, 0)
-      return new Directory(this.calls, descriptor, this.#pathOf(name))
+      const entry = this.at(name)
+      const descriptor = await this.calls.open(entry, flags, 0)
+      return new Directory(this.calls, descriptor, this.#pathOf(name), entry)
     } catch (error) {
       if (hasErrno(error, 'ENOENT', 'ENOTDIR')) return undefined
       throw error
@@ -110,7 +120,7 @@ export class Directory implements AsyncDisposable {
     const descriptor = await calls.open(this.at(name), O_PATH | constants.O_NOFOLLOW, 0)
     try {
       if ((await calls.fstat(descriptor)).isSymbolicLink()) return
-      await calls.chmod(`${calls.descriptors}/${descriptor}`, mode)
+      await calls.chmod(addressOf(calls, descriptor, this.at(name)), mode)
     } finally {
       await calls.close(descriptor)
     }
@@ -151,6 +161,11 @@ export class Directory implements AsyncDisposable {
     if (name === '.') return this.path
     return this.path === '' ? name : `${this.path}/${name}`
   }
+}
+
+/** Returns a path that leads to an open file. */
+function addressOf({ descriptors }: FileCalls, descriptor: number, openedAs: Buffer): Buffer {
+  return descriptors === undefined ? openedAs : Buffer.from(`${descriptors}/${descriptor}`)
 }
 
 /**
@@ -291,7 +306,9 @@ export async function pinEntry({ directory, name }: FileLocation): Promise<FileH
 export async function openFile(location: FileLocation, flags = 0): Promise<FileHandle | undefined> {
   await using found = await pinEntry(location)
   if (found === undefined || !(await found.stat()).isFile()) return undefined
-  return await open(`/proc/self/fd/${found.fd}`, constants.O_RDONLY | flags)
+  const { directory, name } = location
+  const address = addressOf(directory.calls, found.fd, directory.at(name))
+  return await open(address, constants.O_RDONLY | flags)
 }
 
 /** Converts a string to a byte string. */

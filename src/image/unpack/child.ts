@@ -48,7 +48,7 @@ async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
   // The new root has no /proc, so change into the descriptor directory now and refer to descriptors
   // by relative paths. Each of these paths leads straight into a directory of the layer, so it is
   // still confined by the chroot.
-  process.chdir(blockingCalls.descriptors)
+  process.chdir('/proc/self/fd')
   const calls = { ...blockingCalls, descriptors: '.' }
   if (request.mode === 'overlay') changeRoot(request.directory)
   const root = request.mode === 'overlay' ? '' : request.directory

@@ -9,6 +9,7 @@ import { rename } from 'node:fs/promises'
 import { SwarmError } from '../../../base/errors.ts'
 import type { TarEntry } from '../../../formats/tar/tar-header.ts'
 import { TarReader } from '../../../formats/tar/tar-reader.ts'
+import { clientCalls } from '../../../host/files/file-calls.ts'
 import { Directory, fromByteString, toByteString } from '../../../host/files/rooted-files.ts'
 import { TreeWriter } from '../../../host/files/tree-writer.ts'
 import type { WriteRules } from '../../../host/files/tree-writer.ts'
@@ -99,7 +100,7 @@ class Extraction implements AsyncDisposable {
       throw unexpected(entry.path)
     }
     const name = toByteString(entry.type === 'file' ? this.#stage(target) : target.name)
-    const parent = await Directory.openRoot(target.directory)
+    const parent = await Directory.openRoot(target.directory, clientCalls())
     const writer = this.#addWriter(parent)
     // An existing destination keeps its own mode and owner.
     if (name !== CONTENTS) await this.#create(writer, { ...entry, path: name })
@@ -107,7 +108,7 @@ class Extraction implements AsyncDisposable {
     await using copy = await parent.open(name)
     if (copy === undefined) throw new CommandError(`${target.name} was replaced during the copy`)
     // Reopen it as a root, so that the writer's paths are relative to the copy.
-    this.#addWriter(await Directory.openRoot(`${copy.calls.descriptors}/${copy.descriptor}`))
+    this.#addWriter(await copy.reopenAsRoot())
     this.#prefix = entry.path.replace(/\/*$/, '/')
   }
 

@@ -4,6 +4,7 @@ import { lstat, readlink, realpath } from 'node:fs/promises'
 import { basename, dirname, resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { getSystemErrorMessage } from 'node:util'
+import { clientCalls } from '../../../host/files/file-calls.ts'
 import { Directory, toByteString } from '../../../host/files/rooted-files.ts'
 import { archiveTree } from '../../../host/files/tree-archive.ts'
 import { TreeReader } from '../../../host/files/tree-reader.ts'
@@ -140,7 +141,10 @@ async function copyIn({ container, source, destination, args }: Copy): Promise<v
 /** @yields the files at `path`, renamed to `name` */
 async function* readLocalTree(path: string, name: string): AsyncGenerator<TreeItem> {
   // Without an entry for the source directory, the destination keeps its own mode and owner.
-  await using parent = await Directory.openRoot(name === CONTENTS ? path : dirname(path))
+  await using parent = await Directory.openRoot(
+    name === CONTENTS ? path : dirname(path),
+    clientCalls(),
+  )
   const reader = new TreeReader()
   if (name === CONTENTS) yield* reader.readAll(parent, '')
   else
