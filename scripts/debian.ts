@@ -8,6 +8,8 @@ import { completionScript } from '../src/cli/parser/completion.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from '../src/daemon/install/paths.ts'
 import { settingsTemplate } from '../src/daemon/install/settings-file.ts'
 import { GROUPS, UNIT_MARKER, systemdUnit } from '../src/daemon/install/unit.ts'
+import { ALL_PROGRAMS } from '../src/host/requirements/programs.ts'
+import type { HostProgram } from '../src/host/requirements/programs.ts'
 import { LAUNCHER } from '../src/release/installation/launcher.ts'
 import { trialFiles } from '../src/release/installation/trial-files.ts'
 import { allPages, manPage } from './manual.ts'
@@ -86,6 +88,25 @@ fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 `
 
+const FIELDS: Readonly<Record<HostProgram['need'], string>> = {
+  containers: 'Depends',
+  required: 'Depends',
+  recommended: 'Recommends',
+  optional: 'Suggests',
+}
+
+/** Returns the lines of the control file that name other packages. */
+function dependencyFields(): string {
+  const fields = new Map([['Depends', ['libc6 (>= 2.28)', 'libstdc++6']]])
+  for (const { need, debianField, packages, minimum } of ALL_PROGRAMS) {
+    if (packages.apt === undefined) continue
+    const field = debianField ?? FIELDS[need]
+    const entry = minimum === undefined ? packages.apt : `${packages.apt} (>= ${minimum})`
+    fields.set(field, [...(fields.get(field) ?? []), entry])
+  }
+  return [...fields].map(([field, entries]) => `${field}: ${entries.join(', ')}`).join('\n')
+}
+
 /** Packages `program` for the Debian `architecture` and writes the result to `target`. */
 export async function makeDebianPackage(
   program: string,
@@ -127,9 +148,7 @@ Architecture: ${architecture}
 Maintainer: Skein maintainers <maintainers@localhost>
 Section: admin
 Priority: optional
-Depends: libc6 (>= 2.28), libstdc++6, passwd, crun, conmon, iproute2, nftables, mount
-Recommends: apparmor
-Suggests: buildah (>= 1.28), libbpf1, qemu-user-static, tpm2-tools (>= 5.4)
+${dependencyFields()}
 Description: container orchestrator for unattended machines
  Skein runs containers as replicated services on a cluster of Linux machines,
  such as those at edge sites or on offline networks. Every machine runs the

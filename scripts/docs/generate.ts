@@ -1,4 +1,4 @@
-/** `npm run docs`: regenerates the CLI and daemon reference pages. */
+/** `npm run docs`: regenerates the reference pages that are derived from the code. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { HELP, parseCommandLine } from '../usage.ts'
@@ -6,7 +6,8 @@ import { ROOT, buildReferencePages } from './reference-pages.ts'
 
 const USAGE = `Usage: npm run docs
 
-Generates docs/reference/cli.md and docs/reference/daemon.md from the output of --help.
+Generates docs/reference/cli.md and docs/reference/daemon.md from the output of --help, and the
+tables in docs/reference/host-requirements.md from src/host/requirements/.
 
   -h, --help  Show this help
 `

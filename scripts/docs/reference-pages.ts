@@ -1,13 +1,17 @@
-/** Builds the reference pages that are generated from `--help`. */
+/** Builds the reference pages that are generated, from `--help` and the host's requirements. */
+import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { ACTION_FLAGS } from '../../src/cli/flags/daemon-actions.ts'
 import { CliSession } from './cli-session.ts'
+import { withRequirementTables } from './requirement-tables.ts'
 
 export const ROOT = resolve(import.meta.dirname, '../..')
 
 const NOTICE = '<!-- Generated from `--help` by `npm run docs`. Do not edit. -->'
 
 const DAEMON = 'skein daemon'
+
+const REQUIREMENTS = 'docs/reference/host-requirements.md'
 
 /** The text of each page, keyed by its path in the repository. */
 export async function buildReferencePages(): Promise<Map<string, string>> {
@@ -18,6 +22,7 @@ export async function buildReferencePages(): Promise<Map<string, string>> {
   return new Map([
     ['docs/reference/cli.md', buildCliPage(help)],
     ['docs/reference/daemon.md', buildDaemonPage(daemonHelp)],
+    [REQUIREMENTS, withRequirementTables(readFileSync(resolve(ROOT, REQUIREMENTS), 'utf8'))],
   ])
 }
 

@@ -2,10 +2,8 @@
 import { stat } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { runTool } from '../../host/run-command.ts'
-
-/** The oldest release that Skein is tested with, which is the one in Debian 12. */
-const MINOR_VERSION_MIN = 28
+import { installCommandFor, isOlder, readVersion } from '../../host/requirements/installed.ts'
+import { PROGRAMS } from '../../host/requirements/programs.ts'
 
 export interface Installation {
   readonly path: string
@@ -22,7 +20,8 @@ export interface Installation {
 export async function findBuildah(known?: Installation): Promise<Installation> {
   const path = findTool('buildah')
   if (path === undefined) {
-    throw cannotBuild('Buildah is not installed on this node', 'install it (apt install buildah)')
+    const advice = `install it (${installCommandFor(PROGRAMS.buildah)})`
+    throw cannotBuild('Buildah is not installed on this node', advice)
   }
   if (process.geteuid?.() !== 0) {
     throw cannotBuild('the daemon on this node is not running as root', 'run it as root')
@@ -33,11 +32,11 @@ export async function findBuildah(known?: Installation): Promise<Installation> {
   }
   const { ctimeMs: changedMs } = await stat(path)
   if (known?.path === path && known.changedMs === changedMs) return known
-  const output = await runTool([path, '--version'])
-  const [version = 'of unknown version', major, minor] = /(\d+)\.(\d+)\.\d+/.exec(output) ?? []
-  if (Number(major) > 1 || Number(minor) >= MINOR_VERSION_MIN) return { path, version, changedMs }
-  const advice = `install Buildah 1.${MINOR_VERSION_MIN} or later`
-  throw cannotBuild(`Buildah ${version} is too old`, advice)
+  const version = await readVersion(path)
+  const { minimum } = PROGRAMS.buildah
+  if (version !== undefined && !isOlder(version, minimum)) return { path, version, changedMs }
+  const reason = `Buildah ${version ?? 'of unknown version'} is too old`
+  throw cannotBuild(reason, `install Buildah ${minimum} or later`)
 }
 
 function cannotBuild(reason: string, advice: string): SwarmError {

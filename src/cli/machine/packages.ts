@@ -1,25 +1,16 @@
 /** Installs the system packages that the daemon needs. */
 import { nameList } from '../../base/wording.ts'
+import {
+  ALL_PROGRAMS,
+  PACKAGE_MANAGERS,
+  missingPrograms,
+  packageManagerOf,
+  packageNames,
+} from '../../host/requirements/programs.ts'
+import type { HasFile, PackageManager } from '../../host/requirements/programs.ts'
 import { CommandError } from '../parser/command.ts'
 import type { Reporter } from './progress.ts'
 import type { RemoteShell } from './remote-shell.ts'
-
-/** The Debian package for each required program. runc can replace crun. */
-const PACKAGES = {
-  crun: 'crun',
-  conmon: 'conmon',
-  nft: 'nftables',
-  ip: 'iproute2',
-  mount: 'mount',
-  groupadd: 'passwd',
-  gzip: 'gzip',
-} as const
-
-const FEDORA_NAMES: Readonly<Record<string, string>> = {
-  iproute2: 'iproute',
-  mount: 'util-linux',
-  passwd: 'shadow-utils',
-}
 
 /** A new machine often runs unattended upgrades, which hold the package manager's lock. */
 const LOCK_TIMEOUT_SECONDS = 600
@@ -46,33 +37,54 @@ export function aptScript(command: string): string {
   return `${APT_PROLOGUE}\nunlocked apt-get -qq ${command}`
 }
 
-/** The command that installs packages, by package manager, in order of preference. */
-const INSTALL_COMMANDS: Readonly<Record<string, string>> = {
+const INSTALL_COMMANDS: Readonly<Record<PackageManager, string>> = {
   // One broken repository need not matter, so only `install` decides whether this fails.
-  'apt-get': `${aptScript('update')} || :
+  apt: `${aptScript('update')} || :
 unlocked apt-get -qq install --no-install-recommends --no-remove`,
   dnf: 'dnf --quiet --assumeyes install',
   zypper: `ZYPP_LOCK_TIMEOUT=${LOCK_TIMEOUT_SECONDS} zypper --quiet --non-interactive install`,
 }
 
-/** @throws CommandError */
-export async function installPackages(shell: RemoteShell, reporter: Reporter): Promise<void> {
-  const programs = [...Object.keys(PACKAGES), 'runc', ...Object.keys(INSTALL_COMMANDS)]
-  const script = `for p in ${programs.join(' ')}; do ! command -v $p >/dev/null || echo $p; done`
-  const found = new Set((await shell.run('look for programs', script)).split('\n'))
-  if (found.has('runc')) found.add('crun')
-  const manager = Object.keys(INSTALL_COMMANDS).find((name) => found.has(name))
-  const missing = Object.entries(PACKAGES)
-    .filter(([program]) => !found.has(program))
-    .map(([, name]) => (manager === 'dnf' ? (FEDORA_NAMES[name] ?? name) : name))
-  if (missing.length === 0) return
-  const names = nameList(missing, Infinity)
+type Shell = Pick<RemoteShell, 'run' | 'attempt'>
+
+/** @throws CommandError if a required package cannot be installed */
+export async function installPackages(shell: Shell, reporter: Reporter): Promise<void> {
+  const has = await findFiles(shell)
+  const manager = packageManagerOf(has)
+  const required = packageNames(missingPrograms(has, 'containers', 'required'), manager)
   if (manager === undefined) {
+    if (required.length === 0) return
     throw new CommandError(
-      `found neither apt, dnf nor zypper; install ${names} on the machine, and run the command again`,
+      `found neither apt, dnf nor zypper; install ${nameList(required, Infinity)} on the machine, ` +
+        'and run the command again',
     )
   }
-  reporter.step(`Installing ${names}`)
-  reporter.status(`Waiting for ${manager}`)
-  await shell.run(`install ${names}`, `${INSTALL_COMMANDS[manager]} ${missing.join(' ')}`)
+  const begin = (names: readonly string[]): string => {
+    reporter.step(`Installing ${nameList(names, Infinity)}`)
+    reporter.status(`Waiting for ${manager}`)
+    return `${INSTALL_COMMANDS[manager]} ${names.join(' ')}`
+  }
+  if (required.length > 0) {
+    await shell.run(`install ${nameList(required, Infinity)}`, begin(required))
+  }
+  // A machine without access to its repositories can do without these.
+  for (const program of missingPrograms(has, 'recommended')) {
+    const names = packageNames([program], manager)
+    const { exitCode, errors } = await shell.attempt(begin(names))
+    if (exitCode === 0) continue
+    reporter.warn(`cannot install ${nameList(names)}, needed for ${program.purpose}: ${errors}`)
+  }
+}
+
+/** Looks for every file that the table of programs mentions, in one round trip. */
+async function findFiles(shell: Shell): Promise<HasFile> {
+  const files = [
+    ...ALL_PROGRAMS.flatMap((program) => program.files.concat(program.onlyIf ?? [])),
+    ...PACKAGE_MANAGERS.map(([, command]) => command),
+  ]
+  const script = `for file in ${files.join(' ')}; do
+  case $file in /*) [ -e $file ] ;; *) command -v $file >/dev/null ;; esac && echo $file || :
+done`
+  const found = new Set((await shell.run('look for programs', script)).split('\n'))
+  return (file) => found.has(file)
 }

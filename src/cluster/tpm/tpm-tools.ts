@@ -12,6 +12,8 @@ import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
+import { installCommandFor } from '../../host/requirements/installed.ts'
+import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
 import type { CommandResult } from '../../host/run-command.ts'
 
@@ -25,7 +27,10 @@ const SESSION_FILE = 'session.ctx'
 const EXPLANATIONS: readonly (readonly [RegExp, string])[] = [
   [/Could not load tcti|tcti:/i, 'it is missing, in use, or not accessible to this user'],
   [/Esys_CreatePrimary\(0x9A2\)/, 'its owner hierarchy has a password, which is not supported'],
-  [/(?:unrecognized|invalid) option/, 'tpm2-tools is too old; install version 5.4 or later'],
+  [
+    /(?:unrecognized|invalid) option/,
+    `tpm2-tools is too old; install version ${PROGRAMS.tpm.minimum} or later`,
+  ],
 ]
 
 export class TpmTools implements AsyncDisposable {
@@ -101,7 +106,10 @@ export class TpmTools implements AsyncDisposable {
   async #spawn(command: string, args: readonly string[], input = ''): Promise<CommandResult> {
     const program = findTool(`tpm2_${command}`)
     if (program === undefined)
-      throw new SwarmError('UNAVAILABLE', 'tpm2-tools is not installed; run apt install tpm2-tools')
+      throw new SwarmError(
+        'UNAVAILABLE',
+        `tpm2-tools is not installed; run ${installCommandFor(PROGRAMS.tpm)}`,
+      )
     // A command that is blocked in the TPM's driver outlives SIGKILL, so it has a deadline as well.
     using limit = deadline(this.#clock, COMMAND_TIMEOUT_MS, `TPM at ${this.#tcti}`)
     const options = { cwd: this.#directory, input, timeoutMs: COMMAND_TIMEOUT_MS + KILL_DELAY_MS }

@@ -3,6 +3,8 @@ import { existsSync, readFileSync } from 'node:fs'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { findBuildah } from '../../builder/buildah/installation.ts'
 import { findTool } from '../../host/find-tool.ts'
+import { installCommandFor } from '../../host/requirements/installed.ts'
+import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 
@@ -16,7 +18,8 @@ export const buildCheck: Check = { name: NAME, run: checkBuilds }
 async function checkBuilds(): Promise<Finding> {
   // Most nodes never build, so a missing Buildah is not worth a warning.
   if (findTool('buildah') === undefined) {
-    return pass(NAME, 'Buildah is not installed; to build images here, run apt install buildah')
+    const command = installCommandFor(PROGRAMS.buildah)
+    return pass(NAME, `Buildah is not installed; to build images here, run ${command}`)
   }
   try {
     const { version } = await findBuildah()

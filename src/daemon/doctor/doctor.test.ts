@@ -4,23 +4,46 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { KERNEL_FEATURES, moduleName } from '../../host/requirements/kernel-options.ts'
 import { kernelTest } from '../../network/netlink/testing/sandbox.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { runDoctorChecks, worstLevel } from './doctor.ts'
 import type { Check, Finding } from './finding.ts'
 import { hostChecks } from './host-checks.ts'
+import { kernelOptionsCheck } from './kernel-options-check.ts'
 import { networkChecks } from './network-checks.ts'
+import { programChecks } from './program-checks.ts'
 import { storageChecks } from './storage-checks.ts'
 
+async function findingsOf(checks: readonly Check[], name: string): Promise<Finding[]> {
+  return [(await checks.find((candidate) => candidate.name === name)?.run()) ?? []].flat()
+}
+
 async function run(checks: readonly Check[], name: string): Promise<Finding> {
-  const check = checks.find((candidate) => candidate.name === name)
-  const found = await check?.run()
-  if (found === undefined || Array.isArray(found))
+  const [found, ...others] = await findingsOf(checks, name)
+  if (found === undefined || others.length > 0)
     throw new Error(`${name}: expected exactly one finding`)
-  return found as Finding
+  return found
+}
+
+/** Returns a line for each finding, without the part of its message that `omitted` matches. */
+async function report(checks: readonly Check[], name: string, omitted = /^/): Promise<string[]> {
+  const findings = await findingsOf(checks, name)
+  return findings.map(({ level, message }) => `${level}: ${message.replace(omitted, '')}`)
+}
+
+type Files = Readonly<Record<string, string | Uint8Array>>
+
+async function writeFiles(root: string, files: Files): Promise<void> {
+  for (const [path, content] of Object.entries(files)) {
+    await mkdir(dirname(join(root, path)), { recursive: true })
+    await writeFile(join(root, path), content)
+  }
 }
 
 async function createTempDirectory(t: {
@@ -54,21 +77,106 @@ test('an implausible clock produces a warning', async (t) => {
 
 test('missing features are reported on a bare host', async (t) => {
   const root = await createTempDirectory(t)
-  const paths = { proc: '/proc', sys: root, etc: root, path: root }
-  const bare = hostChecks({ clock: systemClock }, paths)
-  t.regex(
-    (await run(bare, 'control groups')).message,
-    /not available: resource limits are not enforced/,
-  )
-  t.regex((await run(bare, 'container runtime')).message, /neither crun nor runc/)
+  const bare = hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root })
+  await writeFiles(root, { 'self/mounts': '', cmdline: 'cgroup_disable=memory\n' })
+  t.regex((await run(bare, 'control groups')).message, /limits are not enforced, .* no cgroups/)
   t.regex((await run(bare, 'name servers')).message, /not external names/)
-  await mkdir(join(root, 'fs/cgroup'), { recursive: true })
-  await writeFile(join(root, 'fs/cgroup/cgroup.controllers'), 'cpuset cpu pids\n')
-  await writeFile(join(root, 'runc'), '')
-  await writeFile(join(root, 'resolv.conf'), 'nameserver 192.0.2.1\n')
-  t.regex((await run(bare, 'control groups')).message, /without memory/)
-  t.regex((await run(bare, 'container runtime')).message, /runc without conmon/)
+  await writeFiles(root, {
+    'self/mounts': `cgroup2 ${root}/fs/cgroup cgroup2 rw 0 0\n`,
+    'fs/cgroup/cgroup.controllers': 'cpuset cpu pids\n',
+    'resolv.conf': 'nameserver 192.0.2.1\n',
+  })
+  t.regex((await run(bare, 'control groups')).message, /^memory limits .* cgroup_disable=memory$/)
   t.like(await run(bare, 'name servers'), { level: 'pass', message: '192.0.2.1' })
+})
+
+/** Returns the checks of a host whose only programs are scripts that print the given texts. */
+async function checksWith(t: ExecutionContext, outputs: Readonly<Record<string, string>>) {
+  const root = await createTempDirectory(t)
+  for (const [name, text] of Object.entries(outputs)) {
+    await writeFile(join(root, name), `#!/bin/sh\necho '${text}'\n`, { mode: 0o755 })
+  }
+  return programChecks((file) => (file in outputs ? join(root, file) : undefined))
+}
+
+test('a missing runtime or monitor is reported', async (t) => {
+  t.regex((await run(await checksWith(t, {}), 'container runtime')).message, /neither crun nor/)
+  const checks = await checksWith(t, { runc: '' })
+  t.regex((await run(checks, 'container runtime')).message, /runc without conmon/)
+})
+
+test("old programs are reported, unless their distribution's package has the fix", async (t) => {
+  const ubuntu = {
+    ip: '',
+    mount: '',
+    groupadd: '',
+    gzip: '',
+    crun: 'crun version 0.17',
+    conmon: 'conmon version 2.0.25',
+    nft: 'nftables v1.0.2 (Lester Gooch)',
+    tpm2_unseal: 'tool="tpm2_unseal" version="5.2"',
+    'dpkg-query': '2.0.25+ds1-1.1',
+  }
+  t.deepEqual(await report(await checksWith(t, ubuntu), 'programs', /: (?:it|cata).*/), [
+    'pass: crun 0.17',
+    'warn: not installed',
+    'warn: conmon 2.0.25 has a known bug',
+    'warn: nftables 1.0.2 has a known bug',
+    'warn: tpm2-tools 5.2 is too old for unlocking a manager with a TPM',
+  ])
+  const newer = { catatonit: '', nft: 'nftables v1.0.10', tpm2_unseal: 'version="5.4"' }
+  const patched = await checksWith(t, {
+    ...ubuntu,
+    ...newer,
+    'dpkg-query': '2.0.25+ds1-1.1+deb11u1',
+  })
+  t.deepEqual(await report(patched, 'programs'), [
+    'pass: crun 0.17, conmon 2.0.25, nftables 1.0.10, tpm2-tools 5.4',
+  ])
+})
+
+const MODULES = KERNEL_FEATURES.flatMap(({ modules }) => modules)
+
+function kernelConfig(...without: readonly string[]): string {
+  const flags = KERNEL_FEATURES.flatMap((feature) => feature.flags)
+  const line = (option: string): string =>
+    without.includes(option)
+      ? `# CONFIG_${option} is not set`
+      : `CONFIG_${option}=${MODULES.includes(option) ? 'm' : 'y'}`
+  return [...flags, ...MODULES].map(line).join('\n')
+}
+
+async function kernelReport(t: ExecutionContext, files: Files): Promise<string[]> {
+  const root = await createTempDirectory(t)
+  await writeFiles(root, files)
+  return await report([kernelOptionsCheck(root, '5.15')], 'kernel options')
+}
+
+test("the options that a Jetson's kernel lacks are named, and so is missing BTF", async (t) => {
+  const jetson = ['NFT_CT', 'NFT_NAT', 'NFT_MASQ', 'NF_CONNTRACK_ZONES', 'IP_MULTIPLE_TABLES']
+  t.deepEqual(await kernelReport(t, { 'proc/config.gz': gzipSync(kernelConfig(...jetson)) }), [
+    'warn: the kernel lacks CONFIG_NFT_CT, CONFIG_NFT_NAT and CONFIG_NFT_MASQ, needed for ' +
+      'container networks and outside access',
+    'warn: the kernel lacks CONFIG_IP_MULTIPLE_TABLES and CONFIG_NF_CONNTRACK_ZONES, needed for ' +
+      'overlay networks and load balancing',
+  ])
+  t.deepEqual(await kernelReport(t, { 'boot/config-5.15': kernelConfig('DEBUG_INFO_BTF') }), [
+    'pass: the required options are enabled; unavailable: skein trace (lacks CONFIG_DEBUG_INFO_BTF)',
+  ])
+  t.regex((await kernelReport(t, {})).join(), /^pass: not checked/)
+})
+
+test('a module that is not installed is named, with or without a configuration', async (t) => {
+  const installed = MODULES.map(moduleName).filter((name) => !['vxlan', 'veth'].includes(name))
+  const files = {
+    'lib/modules/5.15/modules.dep': installed.map((name) => `kernel/${name}.ko.xz:\n`).join(''),
+    'lib/modules/5.15/modules.builtin': 'kernel/drivers/net/veth.ko\n',
+  }
+  const expected = [
+    'warn: the kernel lacks the module vxlan, needed for overlay networks and load balancing',
+  ]
+  t.deepEqual(await kernelReport(t, files), expected)
+  t.deepEqual(await kernelReport(t, { ...files, 'boot/config-5.15': kernelConfig() }), expected)
 })
 
 kernelTest(
@@ -150,16 +258,9 @@ test('a single disk stall is a warning even if the median is good', async (t) =>
 test('the memory check uses the limit of the control group or of an ancestor', async (t) => {
   const root = await createTempDirectory(t)
   const runCheck = (): Promise<Finding> =>
-    run(
-      hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root, path: '' }),
-      'memory',
-    )
-  const write = async (group: string, files: Readonly<Record<string, string>>): Promise<void> => {
-    await mkdir(join(root, 'fs/cgroup', group), { recursive: true })
-    for (const [name, text] of Object.entries(files)) {
-      await writeFile(join(root, 'fs/cgroup', group, name), text)
-    }
-  }
+    run(hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root }), 'memory')
+  const write = (group: string, files: Files): Promise<void> =>
+    writeFiles(join(root, 'fs/cgroup', group), files)
   await mkdir(join(root, 'self'))
   t.notRegex((await runCheck()).message, /control group/)
 
@@ -196,10 +297,7 @@ test('read-only sysctls and a small connection tracking table are reported', asy
     level: 'warn',
     message: 'the kernel tracks at most 1024 connections and drops any beyond that',
   })
-  const layers = hostChecks(
-    { clock: systemClock },
-    { proc: root, sys: root, etc: root, path: root },
-  )
+  const layers = hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root })
   t.is((await run(layers, 'layers')).level, 'warn')
   await writeFile(join(root, 'filesystems'), 'nodev\toverlay\n')
   t.is((await run(layers, 'layers')).level, 'pass')

@@ -11,8 +11,10 @@ import type { Check, Finding } from './finding.ts'
 import { fail, warn, worstLevel } from './finding.ts'
 import { hostChecks } from './host-checks.ts'
 import { keeperCheck } from './keeper-check.ts'
+import { kernelOptionsCheck } from './kernel-options-check.ts'
 import { networkChecks } from './network-checks.ts'
 import type { NetworkOptions } from './network-checks.ts'
+import { programChecks } from './program-checks.ts'
 import { storageChecks } from './storage-checks.ts'
 import { tpmCheck } from './tpm-check.ts'
 import type { TpmCheckOptions } from './tpm-check.ts'
@@ -33,6 +35,8 @@ export async function runDoctorChecks(
 ): Promise<readonly Finding[]> {
   const checks = [
     ...hostChecks({ clock }),
+    kernelOptionsCheck(),
+    ...programChecks(),
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
     keeperCheck(options.dataDirectory),

@@ -1,8 +1,10 @@
-/** Checks of the host: privileges, clock, limits, memory, control groups and required programs. */
-import { access, readFile, readdir, stat } from 'node:fs/promises'
+/** Checks of the host: privileges, clock, limits, memory and control groups. */
+import { readFile, stat } from 'node:fs/promises'
 import { freemem, release, totalmem } from 'node:os'
-import { delimiter, dirname, join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
+import { readCgroupInfo } from '../../runtime/oci/cgroup-info.ts'
+import { kernelLimitations } from '../../runtime/oci/unenforced-limits.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 import { NO_LEASES } from './keeper-check.ts'
@@ -19,23 +21,14 @@ const LOW_MEMORY_BYTES = 256 * 1024 ** 2
 /** The open file limit that a node with many connections needs. */
 const RECOMMENDED_OPEN_FILES = 4_096
 
-/** Container runtimes in order of preference. */
-const RUNTIMES = ['crun', 'runc'] as const
-
 /** Paths of the system directories. Tests override them. */
 export interface HostPaths {
   readonly proc: string
   readonly sys: string
   readonly etc: string
-  readonly path: string
 }
 
-export const HOST_PATHS: HostPaths = {
-  proc: '/proc',
-  sys: '/sys',
-  etc: '/etc',
-  path: process.env['PATH'] ?? '',
-}
+export const HOST_PATHS: HostPaths = { proc: '/proc', sys: '/sys', etc: '/etc' }
 
 export function hostChecks(
   components: { readonly clock: Clock },
@@ -48,7 +41,6 @@ export function hostChecks(
     { name: 'memory', run: () => checkMemory(paths) },
     { name: 'open files', run: () => checkOpenFiles(paths) },
     { name: 'control groups', run: () => checkCgroups(paths) },
-    { name: 'container runtime', run: () => checkRuntime(paths) },
     { name: 'layers', run: () => checkLayers(paths) },
     { name: 'name servers', run: () => checkNameServers(paths) },
   ]
@@ -145,48 +137,14 @@ async function checkOpenFiles(paths: HostPaths): Promise<Finding> {
   )
 }
 
-async function checkCgroups({ sys }: HostPaths): Promise<Finding> {
+async function checkCgroups({ proc, sys }: HostPaths): Promise<readonly Finding[]> {
   const check = 'control groups'
-  const root = join(sys, 'fs/cgroup')
-  const unified = await readOptional(join(root, 'cgroup.controllers'))
-  if (unified !== undefined) {
-    const missing = ['cpu', 'memory', 'pids'].filter((name) => !unified.split(/\s+/).includes(name))
-    if (missing.length === 0) return pass(check, 'version 2')
-    const line = 'cgroup_enable=memory on the kernel command line'
-    const advice = `enable the missing controllers; for memory, some boards need ${line}`
-    return warn(check, `version 2 without ${missing.join(', ')}`, advice)
-  }
-  const present = (await listOptional(root)).filter((name) =>
-    ['cpu', 'memory', 'pids'].includes(name),
-  )
-  if (present.length === 3) return pass(check, 'version 1')
-  const message =
-    present.length === 0
-      ? 'not available: resource limits are not enforced'
-      : `only ${present.join(', ')} available: other limits are not enforced`
-  return warn(
-    check,
-    message,
-    'mount cgroup2 on /sys/fs/cgroup to enforce the resource limits of services',
-  )
-}
-
-async function checkRuntime(paths: HostPaths): Promise<Finding> {
-  const check = 'container runtime'
-  const found: string[] = []
-  for (const name of RUNTIMES) if (await isOnPath(name, paths)) found.push(name)
-  const hasConmon = await isOnPath('conmon', paths)
-  const advice = 'install crun and conmon (apt install crun conmon)'
-  if (found.length === 0) {
-    const message = 'neither crun nor runc found: tasks run as plain processes'
-    return warn(check, `${message}; ${NO_LEASES}`, advice)
-  }
-  if (hasConmon) return pass(check, `${found.join(', ')} with conmon`)
-  return warn(
-    check,
-    `${found.join(', ')} without conmon: a shell script monitors the tasks; ${NO_LEASES}`,
-    advice,
-  )
+  const mounts = await readFile(join(proc, 'self/mounts'), 'utf8')
+  const commandLine = await readFile(join(proc, 'cmdline'), 'utf8')
+  const cgroups = readCgroupInfo(mounts, join(sys, 'fs/cgroup'), commandLine)
+  const missing = kernelLimitations(cgroups).filter(({ isExpected }) => isExpected !== true)
+  if (missing.length > 0) return missing.map(({ message, advice }) => warn(check, message, advice))
+  return [pass(check, cgroups.mode === 'v2' ? 'version 2' : 'version 1')]
 }
 
 /** Containers share image layers using overlayfs. */
@@ -206,32 +164,11 @@ async function checkNameServers({ etc }: HostPaths): Promise<Finding> {
   return warn('name servers', message, 'add one to /etc/resolv.conf if the site has a DNS server')
 }
 
-async function isOnPath(program: string, { path }: HostPaths): Promise<boolean> {
-  for (const directory of path.split(delimiter)) {
-    try {
-      await access(join(directory, program))
-      return true
-    } catch {
-      // Not in this directory; try the next one.
-    }
-  }
-  return false
-}
-
 async function readOptional(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw error
-  }
-}
-
-async function listOptional(path: string): Promise<readonly string[]> {
-  try {
-    return await readdir(path)
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []
     throw error
   }
 }

@@ -4,17 +4,14 @@ import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
+import { hasFile, installCommandFor } from '../../host/requirements/installed.ts'
+import { PROGRAMS, missingPrograms } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
-import { NFT_PROGRAM } from '../../host/run-nft.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT } from '../options.ts'
 import type { DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import { UNIT_NAME, findOptionsLine } from './unit.ts'
-
-/** Debian's packages, each with the programs of which one must be installed. */
-const CONTAINER_PACKAGES = { crun: 'crun runc', conmon: 'conmon' }
-const HOST_PACKAGES = { iproute2: 'ip', nftables: NFT_PROGRAM, mount: 'mount', passwd: 'groupadd' }
 
 export function preconditionError(message: string): SwarmError {
   return new SwarmError('FAILED_PRECONDITION', message)
@@ -32,14 +29,15 @@ export function assertRootWithSystemd(flag: string): void {
 }
 
 export function assertPackages({ isolation = 'container' }: DaemonOptions): void {
-  const packages = { ...(isolation === 'container' && CONTAINER_PACKAGES), ...HOST_PACKAGES }
-  const missing = Object.entries(packages)
-    .filter(([, programs]) => programs.split(' ').every((name) => findTool(name) === undefined))
-    .map(([name]) => name)
+  const missing = [
+    ...(isolation === 'container' ? missingPrograms(hasFile, 'containers') : []),
+    // Only uploads need gzip, and this executable is already here.
+    ...missingPrograms(hasFile, 'required').filter((program) => program !== PROGRAMS.gzip),
+  ]
   if (missing.length === 0) return
+  const names = missing.map(({ name }) => name).join(', ')
   throw preconditionError(
-    `required packages are missing: ${missing.join(', ')}; on Debian or Ubuntu, run: ` +
-      `apt install ${missing.join(' ')}`,
+    `required programs are missing: ${names}; run: ${installCommandFor(...missing)}`,
   )
 }
 

@@ -1,0 +1,50 @@
+/** Runs the scripts that install packages, with package managers that only record their calls. */
+import { spawnSync } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import { missingPrograms, packageNames } from '../../host/requirements/programs.ts'
+import { temporaryDirectory } from '../../image/testing/image-fixtures.ts'
+import { installPackages } from './packages.ts'
+
+/** Returns the calls of the package manager and the warnings. It fails to install `unavailable`. */
+async function install(programs: readonly string[], unavailable: string): Promise<string[]> {
+  await using directory = await temporaryDirectory()
+  const log = join(directory.path, 'log')
+  const body = `echo "\${0##*/} $*" >>${log}
+case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
+  for (const name of programs) {
+    writeFileSync(join(directory.path, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 })
+  }
+  const attempt = (script: string) => {
+    const options = { env: { PATH: directory.path }, encoding: 'utf8' } as const
+    const { status, stdout, stderr } = spawnSync('/bin/sh', ['-ec', script], options)
+    return Promise.resolve({ exitCode: status ?? 1, output: stdout, errors: stderr.trim() })
+  }
+  const run = async (_action: string, script: string) => (await attempt(script)).output
+  const warnings: string[] = []
+  const reporter = { step() {}, status() {}, warn: (text: string) => void warnings.push(text) }
+  await installPackages({ run, attempt }, reporter)
+  return [...readFileSync(log, 'utf8').trim().split('\n'), ...warnings]
+}
+
+test("zypper gets SUSE's names, and a recommended package may be unavailable", async (t) => {
+  const lines = await install(['zypper', 'runc', 'ip', 'gzip'], 'catatonit')
+  t.is(lines[0], 'zypper --quiet --non-interactive install conmon nftables util-linux shadow')
+  t.true(
+    lines.includes(
+      'cannot install catatonit, needed for containers and services with --init: no such package',
+    ),
+  )
+})
+
+test('container-selinux is installed only on a host with SELinux that has such a package', (t) => {
+  const recommended = (...files: readonly string[]): string[] => {
+    const programs = missingPrograms((file) => files.includes(file), 'recommended')
+    return packageNames(programs, 'dnf')
+  }
+  const selinux = '/sys/fs/selinux/enforce'
+  t.deepEqual(recommended('dnf', selinux), ['catatonit', 'container-selinux'])
+  t.deepEqual(recommended('dnf', 'catatonit'), [])
+  t.deepEqual(recommended('apt-get', 'tini-static', selinux), [])
+})

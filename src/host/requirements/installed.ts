@@ -1,0 +1,38 @@
+/** Looks up the programs of `programs.ts` on this host. */
+import { existsSync } from 'node:fs'
+import { isAbsolute } from 'node:path'
+import { findTool } from '../find-tool.ts'
+import { runTool } from '../run-command.ts'
+import { packageManagerOf, packageNames } from './programs.ts'
+import type { HostProgram } from './programs.ts'
+
+/** Returns the path of a command or of an absolute path, if it exists. */
+export function findFile(file: string): string | undefined {
+  if (!isAbsolute(file)) return findTool(file)
+  return existsSync(file) ? file : undefined
+}
+
+export function hasFile(file: string): boolean {
+  return findFile(file) !== undefined
+}
+
+/** Returns the command that installs `programs` on this host, such as `apt install crun`. */
+export function installCommandFor(...programs: readonly HostProgram[]): string {
+  const manager = packageManagerOf(hasFile) ?? 'apt'
+  return `${manager} install ${packageNames(programs, manager).join(' ')}`
+}
+
+/**
+ * Returns a version such as `1.28.2`, or undefined if the program does not print one.
+ * @throws RUNTIME_FAILED, UNAVAILABLE
+ */
+export async function readVersion(path: string): Promise<string | undefined> {
+  return /\d+(?:\.\d+)+/.exec(await runTool([path, '--version']))?.[0]
+}
+
+/** Compares versions that consist of numbers and dots. */
+export function isOlder(version: string, other: string): boolean {
+  const numbers = version.split('.').map(Number)
+  const differences = other.split('.').map((part, index) => (numbers[index] ?? 0) - Number(part))
+  return (differences.find((difference) => difference !== 0) ?? 0) < 0
+}
