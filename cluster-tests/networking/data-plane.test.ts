@@ -174,7 +174,7 @@ kernelTest('containers, hosts and external clients reach services and nothing el
   )
   t.notRegex(
     leftovers,
-    /\bs[kv][0-9a-z]{8}\b|skein_|proto 83/,
+    /\bs[kv][0-9a-z]{8}\b|skein_|proto 83|fwmark/,
     'a node that leaves must remove its network state',
   )
 })

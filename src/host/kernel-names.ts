@@ -10,8 +10,29 @@ const NODE_ID_DIGITS = 8
 const TASK_ID_DIGITS = 12
 const VXLAN_ID_BYTES = 3
 
-/** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
+/** The kernel protocol number that identifies our routes: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83
+
+/**
+ * The protocol of our routing rules: `kernel`. Whenever systemd-networkd configures a link, it
+ * deletes all rules of other protocols (`ManageForeignRoutingPolicyRules` in networkd.conf(5)).
+ * Releases up to 0.3.0 use {@link ROUTE_PROTOCOL}.
+ */
+export const RULE_PROTOCOL = 2
+
+/** The prefix of the chains, sets, maps and counters in our nftables tables. */
+export const NFT_PREFIX = 'sk_'
+
+/** The set of `skein_forward` that users add devices to. Its name is documented. */
+export const ROUTED_SET = 'routed'
+
+/**
+ * Returns the kernel's name for a chain, set, map or counter. nft cannot quote such names, and its
+ * releases turn more and more plain words into keywords, as 1.1.6 did with `tunnel`.
+ */
+export function nftName(name: string): string {
+  return name === ROUTED_SET ? name : `${NFT_PREFIX}${name}`
+}
 
 /** `ip netns` uses the same directory. */
 export const NAMESPACE_DIRECTORY = '/run/netns'

@@ -3,6 +3,7 @@
  * rarely change; set elements are updated over netlink (`network/nft/`).
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { loadNative } from './addon.ts'
 import { runCommand } from './run-command.ts'
 import type { CommandResult } from './run-command.ts'
 
@@ -20,7 +21,10 @@ const NOT_FOUND = 127
  * @throws UNAVAILABLE if `nft` is not installed; RUNTIME_FAILED with its first error
  */
 export async function runNft(script: string, netns?: string): Promise<void> {
-  await run(['-f', '-'], script, netns)
+  // Without the addon, a program's input is a socket, which nft 1.0.9 refuses to read. The few
+  // scripts of such a node are short enough to be an argument.
+  if (loadNative().type === 'absent') await run([script], '', netns)
+  else await run(['-f', '-'], script, netns)
 }
 
 /** Runs an `nft` command and returns its output. @throws the same errors as `runNft` */

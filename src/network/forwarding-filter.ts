@@ -7,8 +7,10 @@
  * devices that were already forwarding. Container engines and hypervisors that start later are
  * therefore unaffected.
  */
+import { ROUTED_SET } from '../host/kernel-names.ts'
 import { runNft } from '../host/run-nft.ts'
 import type { Native } from '../host/addon.ts'
+import { isNetlinkError } from './netlink/netlink-error.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { KernelRules } from './nft/kernel-rules.ts'
 import { removalScript, buildTypedRules } from './nft/table-rules.ts'
@@ -33,7 +35,7 @@ const CHAINS = `  chain forward {
     meta iifkind "bridge" accept
     meta oifkind "bridge" accept
     ct status dnat accept
-    iifname != @routed counter drop
+    iifname != @${ROUTED_SET} counter drop
   }`
 
 /**
@@ -44,11 +46,14 @@ export function forwardingFilter(native?: Native, netns?: string): ForwardingFil
   return {
     async install(family, routed) {
       const rules = buildRules(family)
+      const devices = new Set(routed)
       if (native !== undefined) {
         await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-        if (await new KernelRules({ socket, netns }, rules).areCurrent()) return
+        const kernel = new KernelRules({ socket, netns }, rules)
+        if (await kernel.areCurrent()) return
+        for (const device of await readRoutedDevices(kernel)) devices.add(device)
       }
-      const names = routed.map((name) => `"${name}"`).join(', ')
+      const names = [...devices].map((name) => `"${name}"`).join(', ')
       await runNft(
         rules.script(() => names),
         netns,
@@ -58,7 +63,18 @@ export function forwardingFilter(native?: Native, netns?: string): ForwardingFil
   }
 }
 
-function buildRules(family: AddressFamily): TypedRules<'routed'> {
-  const sets = { routed: { key: ['ifname'] } } as const
+/** Returns the devices in the table that is about to be replaced, which a user may have added. */
+async function readRoutedDevices(kernel: KernelRules): Promise<readonly string[]> {
+  try {
+    const elements = await kernel.read(ROUTED_SET)
+    return elements.map(({ key }) => Buffer.from(key).toString().replaceAll('\0', ''))
+  } catch (error) {
+    if (isNetlinkError(error, 'ENOENT')) return []
+    throw error
+  }
+}
+
+function buildRules(family: AddressFamily): TypedRules<typeof ROUTED_SET> {
+  const sets = { [ROUTED_SET]: { key: ['ifname'] } } as const
   return buildTypedRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
 }

@@ -17,6 +17,8 @@ import {
   kernelNames,
   taskMac,
   namespaceName,
+  nftName,
+  bridgeMac,
   probeBridgeName,
   vethName,
 } from '../host/kernel-names.ts'
@@ -155,7 +157,10 @@ export class BridgeTaskNetworks implements TaskNetworks {
   async #createBridge(bridge: string, gatewayCidr: string): Promise<void> {
     try {
       const { code } = await runCommand(['ip', 'link', 'show', 'dev', bridge])
-      const create = code === 0 ? [] : [`link add ${bridge} type bridge`]
+      const create =
+        code === 0
+          ? []
+          : [`link add ${bridge} address ${bridgeMac(this.#options.nodeId())} type bridge`]
       const address = `address replace ${gatewayCidr} dev ${bridge}`
       await ip([...create, address, `link set ${bridge} up`])
       await (this.#options.enableForwarding ?? enableForwarding)()
@@ -177,7 +182,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     const script = `add table ip ${table}
 delete table ip ${table}
 table ip ${table} {
-  chain postrouting {
+  chain ${nftName('leave')} {
     type nat hook postrouting priority srcnat; policy accept;
     ${rule}
   }

@@ -10,6 +10,7 @@
 import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Native } from '../../host/addon.ts'
+import { nftName } from '../../host/kernel-names.ts'
 import { NFNL_SUBSYS_NFTABLES } from '../netlink/netfilter/nfnetlink.ts'
 import { decodeBaseChain, dumpChains } from '../netlink/netfilter/nft-chain-reader.ts'
 import { newRedirect } from '../netlink/netfilter/nft-redirect.ts'
@@ -55,7 +56,7 @@ export async function routeLoopbackAddress(
 /** The chain's name includes the resolver's address, which shows whether the rule is current. */
 async function ensureRule(native: Native, { netns, resolver }: ResolverRoute): Promise<void> {
   await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-  const chain = `to_${resolver}`
+  const chain = nftName(`to_${resolver}`)
   const chains = (await socket.dump(dumpChains())).map(decodeBaseChain)
   const existing = chains.find((found) => found?.table.name === TABLE)
   if (existing?.name === chain) return

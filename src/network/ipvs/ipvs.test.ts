@@ -372,7 +372,7 @@ kernelTest('flushed rules are restored, and other tables are left alone', async 
   run('nft delete table inet skein_test_lb')
   const dns = { type: 'port', family: 'ipv6', protocol: 'udp', port: 53 } as const
   await marks.apply([...MARKS, { mark: 9, packets: dns }])
-  t.regex(run('nft list map inet skein_test_lb ports6'), /udp . 53 : 0x00000009/)
+  t.regex(run('nft list map inet skein_test_lb sk_ports6'), /udp . 53 : 0x00000009/)
   t.regex(run('nft list tables'), /table ip other/)
   run('nft flush ruleset')
   await marks.change({ added: [], removed: MARKS.slice(0, 1) })

@@ -166,7 +166,7 @@ kernelTest(
       await NodeLocalNetworks.purge(...openArguments)
       rmSync(directory, { recursive: true })
     }
-    t.notRegex(run('ip link; nft list ruleset; ip rule'), /skn|skc|skein|proto 83/)
+    t.notRegex(run('ip link; nft list ruleset; ip rule'), /skn|skc|skein|proto 83|fwmark/)
   },
 )
 
@@ -249,7 +249,7 @@ kernelTest('IPv6, several subnets and driver options take effect', async (t, san
     t.is(await request(routed, '10.1.0.2'), 'refused')
     t.deepEqual(networks.problems(), [])
   }
-  t.notRegex(run('ip link; nft list ruleset; ip rule; ip -6 rule'), /skn|skc|skein|proto 83/)
+  t.notRegex(run('ip link; nft list ruleset; ip rule; ip -6 rule'), /skn|skc|skein|proto 83|fwmark/)
 })
 
 function buildOpenArguments(

@@ -3,6 +3,7 @@
  * contains the empty set that marks their version, and no rules were added or removed. A table that
  * an older daemon created, or that another program modified, is replaced.
  */
+import { nftName } from '../../host/kernel-names.ts'
 import { runNft } from '../../host/run-nft.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
@@ -16,6 +17,7 @@ import {
   dumpRules,
   dumpTables,
 } from '../netlink/netfilter/nftables.ts'
+import type { NftSetRef } from '../netlink/netfilter/nftables.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { TableRules } from './table-rules.ts'
 
@@ -44,7 +46,7 @@ export class KernelRules {
     const { table, versionSet, ruleCount } = this.#rules
     const { socket } = this.#target
     try {
-      await socket.dump(dumpElements({ table, set: versionSet }))
+      await socket.dump(dumpElements(this.setRef(versionSet)))
       return (await socket.dump(dumpRules(table))).length === ruleCount
     } catch (error) {
       if (isNetlinkError(error, 'ENOENT')) return false
@@ -71,7 +73,12 @@ export class KernelRules {
 
   /** Reads a set's elements. @throws NetlinkError ENOENT if the table does not exist */
   read(set: string): Promise<KernelElement[]> {
-    return readElements(this.#target.socket, { table: this.#rules.table, set })
+    return readElements(this.#target.socket, this.setRef(set))
+  }
+
+  /** Identifies one of the table's sets in a netlink request. */
+  setRef(set: string): NftSetRef {
+    return { table: this.#rules.table, set: nftName(set) }
   }
 
   /** Executes the requests atomically. @throws NetlinkError */

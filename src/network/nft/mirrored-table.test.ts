@@ -51,11 +51,11 @@ kernelTest(
 
     const before = list()
     const tamperCommands = [
-      `nft 'delete element ip skein_test members { 7 . 10.0.0.2 }'`,
-      `nft 'add element ip skein_test members { 7 . 10.0.0.9 }'`,
-      'nft flush set ip skein_test ranges',
-      'nft flush chain ip skein_test filter',
-      'nft add rule ip skein_test filter drop',
+      `nft 'delete element ip skein_test sk_members { 7 . 10.0.0.2 }'`,
+      `nft 'add element ip skein_test sk_members { 7 . 10.0.0.9 }'`,
+      'nft flush set ip skein_test sk_ranges',
+      'nft flush chain ip skein_test sk_filter',
+      'nft add rule ip skein_test sk_filter drop',
       'nft delete table ip skein_test',
     ]
     for (const command of tamperCommands) {
@@ -64,7 +64,7 @@ kernelTest(
       t.deepEqual(sortedLines(list()), sortedLines(before), command)
     }
     // After an unnoticed external change, the next write fails, so the table is read again.
-    run('nft flush set ip skein_test members')
+    run('nft flush set ip skein_test sk_members')
     await table.change({ updates: [memberUpdate(2, false)] })
     t.is(await table.check(), 0)
     t.true(await table.remove())

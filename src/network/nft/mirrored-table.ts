@@ -169,7 +169,7 @@ export class MirroredTable<Name extends string> {
     const requests: NetlinkRequest[] = []
     for (const { set: name, removed, added } of differences) {
       if (removed.length + added.length === 0) continue
-      const set = { table: this.#rules.table, set: name }
+      const set = this.#kernel.setRef(name)
       if (this.#typeOf(name).isInterval === true) {
         // Rewrite the whole set, because both ends of a range must change together. Interval sets
         // are small.

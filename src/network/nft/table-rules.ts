@@ -2,8 +2,12 @@
  * Generates the text of an nftables table whose rules are static and whose set elements change. An
  * empty set, named after a digest of the text, identifies the version of the rules. This module is
  * pure.
+ *
+ * Rules are written with plain names, and {@link tableScript} gives all of them the prefix that
+ * keeps them apart from nft's keywords.
  */
 import { createHash } from 'node:crypto'
+import { nftName } from '../../host/kernel-names.ts'
 import type { NftTable } from '../netlink/netfilter/nftables.ts'
 import type { SetType } from './set-element.ts'
 
@@ -17,6 +21,13 @@ const FAMILY_KEYWORDS = {
   inet: 'inet',
   bridge: 'bridge',
 } as const satisfies Readonly<Partial<Record<NftTable['family'], string>>>
+
+/**
+ * Matches a name where it is declared or used, after the text that introduces it. Quoted strings
+ * match too, so that they can be skipped. A raw payload such as `@th,96,16` is not a name.
+ */
+const NAME =
+  /"[^"]*"|(@(?!\w+,)|\b(?:goto|jump|counter name) |\b(?:chain|set|map|counter) (?=\w+ \{))(\w+)/g
 
 /** A table in one of the families that we generate rules for. */
 export interface ManagedTable extends NftTable {
@@ -68,15 +79,22 @@ export function buildTypedRules<Name extends string>(
 
 /** Returns a script that atomically replaces the table with one that contains `body`. */
 export function tableScript({ table, versionSet }: TableRules, body: string): string {
-  return `${removalScript(table)}table ${FAMILY_KEYWORDS[table.family]} ${table.name} {
-  set ${versionSet} { type mark; }
-${body}}
-`
+  const contents = `  set ${versionSet} { type mark; }\n${body}`.replaceAll(
+    NAME,
+    (match, lead: string | undefined, name: string) =>
+      lead === undefined ? match : `${lead}${nftName(name)}`,
+  )
+  return `${removalScript(table)}table ${formatTable(table)} {\n${contents}}\n`
+}
+
+/** Formats a table as nft commands name it, as in `ip6 skein_forward`. */
+export function formatTable({ family, name }: ManagedTable): string {
+  return `${FAMILY_KEYWORDS[family]} ${name}`
 }
 
 /** Returns a script that removes a table, whether or not it exists. */
 export function removalScript(table: ManagedTable): string {
-  const name = `${FAMILY_KEYWORDS[table.family]} ${table.name}`
+  const name = formatTable(table)
   return `add table ${name}\ndelete table ${name}\n`
 }
 

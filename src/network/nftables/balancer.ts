@@ -11,6 +11,7 @@
  *   error, because a request that appeared to fail may still have been executed.
  * - Closing the driver leaves the table in place, so a daemon restart drops no connections, and the
  *   previous state is recovered from the table itself.
+ * - A table from another release stays in force until the desired state is known.
  * - Other programs' tables are never touched.
  * - Connections to a removed backend are flushed only after the table has stopped pointing at that
  *   backend, and a flush stays pending until it succeeds. The same applies to connections that a
@@ -107,7 +108,7 @@ export class NftablesBalancer implements LoadBalancer {
     const socket = await NetlinkSocket.open(components.native, { protocol: 'netfilter', netns })
     const balancer = new NftablesBalancer(components, socket, options)
     try {
-      await balancer.#tables.ipv4.ensureRules()
+      await balancer.#tables.ipv4.ensure()
       balancer.#hasSctp = await tracksSctp(components.native, netns)
     } catch (error) {
       socket.close()
@@ -188,7 +189,7 @@ export class NftablesBalancer implements LoadBalancer {
   async #ensureIpv6(): Promise<BalancerFailure[]> {
     if (this.#hasIpv6 || this.#desired.ipv6.size === 0) return []
     try {
-      await this.#tables.ipv6.ensureRules()
+      await this.#tables.ipv6.ensure()
       this.#hasIpv6 = true
       // The table may contain elements from an earlier daemon.
       this.#kernelPlacements = undefined
@@ -222,16 +223,26 @@ export class NftablesBalancer implements LoadBalancer {
 
   /** Reads the kernel's table and brings it to the desired state. */
   async #resynchronise(): Promise<number> {
-    const { ipv4, ipv6 } = this.#tables
-    this.#hasIpv6 ||= await ipv6.exists()
-    const tables = this.#hasIpv6 ? [ipv4, ipv6] : [ipv4]
-    for (const table of tables) {
-      if (await table.ensureRules()) this.#components.log.info({}, 'nft table created')
-    }
     if (!this.#hasDesiredState) return 0
+    this.#hasIpv6 ||= await this.#tables.ipv6.exists()
     const found = new Map<string, ReadPlacement>()
-    for (const table of tables) await table.readInto(found)
-    return this.#applyChanges(found, new Set([...found.keys(), ...this.#desired.placements.keys()]))
+    let restored = 0
+    for (const family of this.#hasIpv6 ? (['ipv4', 'ipv6'] as const) : (['ipv4'] as const)) {
+      const table = this.#tables[family]
+      if (!(await table.isCurrent())) restored += await this.#replaceTable(family)
+      await table.readInto(found)
+    }
+    const keys = new Set([...found.keys(), ...this.#desired.placements.keys()])
+    return restored + (await this.#applyChanges(found, keys))
+  }
+
+  /** Replaces a missing, damaged or outdated table. Returns the number of its frontends. */
+  async #replaceTable(family: AddressFamily): Promise<number> {
+    const all = await this.#computeChanges(new Map(), new Set(this.#desired.placements.keys()))
+    const changes = all.filter((change) => change.family === family)
+    await this.#tables[family].replace(changes.flatMap(({ added }) => added))
+    this.#components.log.info({ family }, 'nft table replaced')
+    return changes.length
   }
 
   /**

@@ -10,6 +10,7 @@
  * A slot number has 32 bits. Fields are padded to 4 bytes, and an IPv6 address takes 16 bytes. The
  * decoder accepts only elements that the encoder could write; any other bytes raise `EBADMSG`.
  */
+import { NFT_PREFIX, nftName } from '../../host/kernel-names.ts'
 import { AF_INET, AF_INET6, addressText } from '../netlink/rtnetlink/address.ts'
 import { hostOrder } from '../netlink/byte-order.ts'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
@@ -49,12 +50,24 @@ export function mapOf(element: Element): MapName {
 export function encodeElement(element: Element): NftElement {
   const key = keyFields(element.frontend)
   if (element.type === 'server') {
-    return { key, data: { verdict: 'goto', chain: element.chain } }
+    return { key, data: { verdict: 'goto', chain: nftName(element.chain) } }
   }
   key.push(numberField(element.slot))
   const { address, port } = element.target
   const isVip = element.frontend.kind === 'vip'
   return { key, data: isVip ? [addressField(address)] : [addressField(address), portField(port)] }
+}
+
+/** Formats an element in nft syntax. */
+export function formatMapElement(element: Element): string {
+  const { frontend } = element
+  const key = [
+    ...(frontend.kind === 'port' ? [] : [frontend.address]),
+    ...(frontend.kind === 'vip' ? [] : [PROTOCOL_NUMBER[frontend.protocol], frontend.port]),
+  ].join(' . ')
+  if (element.type === 'server') return `${key} : goto ${nftName(element.chain)}`
+  const { address, port } = element.target
+  return `${key} . ${element.slot} : ${frontend.kind === 'vip' ? address : `${address} . ${port}`}`
 }
 
 /** Encodes an element for deletion, which only needs the key. */
@@ -75,7 +88,7 @@ export function decodeElement(ref: MapRef, { key, data, verdict }: KernelElement
   if (isServer) {
     // A verdict without a chain was written by another program. The empty name matches none of our
     // chains.
-    return { type: 'server', frontend, chain: verdict?.chain ?? '' }
+    return { type: 'server', frontend, chain: verdict?.chain?.slice(NFT_PREFIX.length) ?? '' }
   }
   const slot = hostOrder.u32(viewOf(key), key.length - FIELD_BYTES)
   const target = decodeTarget(kind, family, data ?? new Uint8Array())

@@ -5,15 +5,22 @@
  * at any table size. Each transaction is atomic. A large change is split into several transactions,
  * so that none blocks the event loop for long.
  */
+import { nftName } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
-import type { NftSetRef } from '../netlink/netfilter/nftables.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
 import type { NftTarget } from '../nft/kernel-rules.ts'
+import { formatTable } from '../nft/table-rules.ts'
 import type { AddressFamily } from '../ports.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import type { Change, Element } from './difference.ts'
-import { decodeElement, encodeElement, encodeKey, mapOf } from './element-codec.ts'
+import {
+  decodeElement,
+  encodeElement,
+  encodeKey,
+  formatMapElement,
+  mapOf,
+} from './element-codec.ts'
 import { formatFrontend } from './placement.ts'
 import type { Frontend, Placement, Target } from './placement.ts'
 import { FRONTEND_KINDS, balancerRules } from './base-ruleset.ts'
@@ -54,11 +61,29 @@ export class KernelTable {
     this.#slices = target.slices
   }
 
-  /** Loads the rules, without elements, unless they are current. Returns whether it loaded them. */
-  async ensureRules(): Promise<boolean> {
-    if (await this.#kernel.areCurrent()) return false
-    await this.#kernel.load(this.#rules.script)
-    return true
+  /** Creates the table if it is missing. One from another release stays in force. */
+  async ensure(): Promise<void> {
+    if (!(await this.exists())) await this.#kernel.load(this.#rules.script)
+  }
+
+  /** Whether the table has this release's rules. @throws NetlinkError */
+  isCurrent(): Promise<boolean> {
+    return this.#kernel.areCurrent()
+  }
+
+  /**
+   * Replaces the rules and all elements in one transaction, so that no new connection finds the
+   * table empty. Established connections depend only on connection tracking.
+   */
+  async replace(elements: readonly Element[]): Promise<void> {
+    const table = formatTable(this.#rules.table)
+    const lines: string[] = []
+    for (const [map, mapElements] of groupByMap(elements)) {
+      const list = mapElements.map(formatMapElement).join(', ')
+      lines.push(`add element ${table} ${nftName(map)} { ${list} }\n`)
+      await this.#slices.maybeYield()
+    }
+    await this.#kernel.load(this.#rules.script + lines.join(''))
   }
 
   /** Whether any version of the table exists. @throws NetlinkError */
@@ -93,16 +118,12 @@ export class KernelTable {
     const added = groupByMap(changes.flatMap((change) => change.added))
     return [
       ...[...removed].flatMap(([map, elements]) =>
-        deleteElements(this.#setRef(map), elements.map(encodeKey)),
+        deleteElements(this.#kernel.setRef(map), elements.map(encodeKey)),
       ),
       ...[...added].flatMap(([map, elements]) =>
-        addElements(this.#setRef(map), elements.map(encodeElement)),
+        addElements(this.#kernel.setRef(map), elements.map(encodeElement)),
       ),
     ]
-  }
-
-  #setRef(map: MapName): NftSetRef {
-    return { table: this.#rules.table, set: map }
   }
 }
 

@@ -200,7 +200,7 @@ function buildChains(names: KernelNames, syntax: FamilySyntax): string {
     type filter hook prerouting priority ${LAST_PRIORITY}; policy accept;
     iifname { "${bridge}", "${vxlan}" } ct direction reply ct mark @returns meta mark set ct mark
   }
-  chain routed {
+  chain forwarded {
     type filter hook forward priority ${FIRST_PRIORITY}; policy accept;
     iifname { "${bridge}", "${vxlan}" } meta mark @returns meta mark set 0
     ${TO_TUNNEL} ${ip} daddr @nodes goto to_tunnel

@@ -6,12 +6,11 @@
  * another path (`base-ruleset.ts`).
  */
 import { formatCidr, ipv4Range } from '../../base/ipv4.ts'
-import { ROUTE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, RULE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { deleteRoute, setRoute } from '../netlink/rtnetlink/route.ts'
 import type { Route } from '../netlink/rtnetlink/route.ts'
 import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
-import { deleteRule, newRule } from '../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
@@ -26,6 +25,7 @@ import {
   isEncryptedRoute,
   isHostRoute,
   listDataPlaneRules,
+  replaceRules,
   routeKey,
   listRoutes,
   sendBatch,
@@ -141,16 +141,12 @@ export class EncryptedTasks {
     for (const family of enabledFamilies(desired)) {
       const rules = await listDataPlaneRules(this.#socket, family, [inDevice])
       current.push(...rules.filter(({ source }) => source !== undefined))
-      const common = { family, table, priority: PRIORITY, inDevice, protocol: ROUTE_PROTOCOL }
+      const common = { family, table, priority: PRIORITY, inDevice, protocol: RULE_PROTOCOL }
       expected.push(
         ...local.map((address) => ({ ...common, source: hostPrefix(desired, family, address) })),
       )
     }
-    const { missing, surplus } = difference(current, expected, {
-      current: ruleKey,
-      expected: ruleKey,
-    })
-    return [...surplus.map(deleteRule), ...missing.map(newRule)]
+    return replaceRules(current, expected, ruleKey)
   }
 }
 

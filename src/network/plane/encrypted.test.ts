@@ -109,7 +109,7 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
   t.is(await overlay.requestAsync(s1.netns, s2.address), 'lost')
   t.is(sentPackets(), '0')
   // Simulate a node that does not support encrypted networks.
-  overlay.run(n1.netns, `nft flush chain ip ${table} tunnel`)
+  overlay.run(n1.netns, `nft flush chain ip ${table} sk_tunnel`)
   t.is(await overlay.requestAsync(s1.netns, s2.address), 'lost')
   t.not(sentPackets(), '0')
 

@@ -221,7 +221,7 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
     'ip rule del table 0xa200200',
     'ip rule del to 10.32.2.0/24',
     `ip neigh del 10.32.2.0 dev ${kernelNames(n1.id).vxlan}`,
-    'nft flush set ip skein_node0001 members',
+    'nft flush set ip skein_node0001 sk_members',
   ]) {
     n1.plane.forget()
     t.is((await n1.plane.apply(overlay.desired(n1))).changes, 0)
@@ -240,7 +240,7 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
     return (await n1.plane.apply(overlay.desired(n1))).changes
   }
   t.is(await repair(), 0)
-  overlay.run(n1.netns, 'nft flush set ip skein_node0001 members')
+  overlay.run(n1.netns, 'nft flush set ip skein_node0001 sk_members')
   t.true((await repair()) >= 1, 'the periodic check notices a change')
 
   await overlay.removeTask(a1)

@@ -13,7 +13,7 @@
  * tunnel address keeps a route through the tunnel, so that the tunnel can still be probed.
  *
  * The data plane owns the routes on its devices. It also owns the local routes and rules that have
- * its protocol number and refer to its gateway or bridge. It never touches any others. Rules match
+ * its protocol numbers and refer to its gateway or bridge. It never touches any others. Rules match
  * on the input device as well as the mark, because the tunnel's outer packet inherits the mark and
  * would otherwise be routed back into the tunnel.
  */
@@ -32,7 +32,7 @@ import type { DataPlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
 import { addressInFamily, encryptedHop, enabledFamilies, rangeInFamily } from './families.ts'
 import { forwardingRequests, neighbourRequests } from './neighbours.ts'
-import { ROUTE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
+import { ROUTE_PROTOCOL, RULE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
 import type { IpFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
@@ -278,17 +278,27 @@ async function ruleRequests(
   )
   const buildRule = (mark: number, inDevice: string): Rule => {
     const priority = RULE_PRIORITY + inDevices.indexOf(inDevice)
-    return { family, table: mark, priority, inDevice, mark, protocol: ROUTE_PROTOCOL }
+    return { family, table: mark, priority, inDevice, mark, protocol: RULE_PROTOCOL }
   }
   const expected = desired.peers.flatMap((peer) => [
     ...inDevices.map((inDevice) => buildRule(peer.mark, inDevice)),
     ...(devices.encrypted === undefined ? [] : [buildRule(encryptedMark(peer), bridge)]),
   ])
-  const { missing, surplus } = difference(current, expected, {
-    current: ruleKey,
-    expected: ruleKey,
-  })
-  return [...surplus.map(deleteRule), ...missing.map(newRule)]
+  return replaceRules(current, expected, ruleKey)
+}
+
+/**
+ * Returns the requests that turn `current` into `expected`. Additions come first, so that no packet
+ * goes astray while an earlier release's rule is replaced by one with another protocol.
+ */
+export function replaceRules(
+  current: readonly Rule[],
+  expected: readonly Rule[],
+  keyOf: (rule: Rule) => string,
+): NetlinkRequest[] {
+  const key = (rule: Rule): string => `${rule.protocol} ${keyOf(rule)}`
+  const { missing, surplus } = difference(current, expected, { current: key, expected: key })
+  return [...missing.map(newRule), ...surplus.map(deleteRule)]
 }
 
 /** Returns the data plane's rules that match on these input devices. */
@@ -302,13 +312,13 @@ export async function listDataPlaneRules(
 }
 
 /**
- * Returns the rules created by any Skein daemon on this host, or none if the kernel does not
+ * Returns the rules that any Skein daemon may have created, or none if the kernel does not
  * support rules for the family.
  */
 export async function listRules(socket: RouteSocket, family: IpFamily): Promise<Rule[]> {
   const messages = await dumpIfSupported(socket, dumpRules(family))
   const rules = messages.flatMap((message) => decodeRule(message) ?? [])
-  return rules.filter(({ protocol }) => protocol === ROUTE_PROTOCOL)
+  return rules.filter(({ protocol }) => protocol === RULE_PROTOCOL || protocol === ROUTE_PROTOCOL)
 }
 
 async function localRoutes(

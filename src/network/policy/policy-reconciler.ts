@@ -6,7 +6,7 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
-import { kernelNames } from '../../host/kernel-names.ts'
+import { kernelNames, nftName } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
 import { networkRules } from '../../policy/network/restrictions.ts'
 import type { Direction } from '../../policy/network/restrictions.ts'
@@ -106,7 +106,8 @@ export class PolicyReconciler {
     )
     return toKernelRules(networkRules(store)).flatMap((rule) =>
       (['from', 'to'] as const).flatMap((direction) => {
-        const found = tables.flatMap((counters) => counters.get(counterName(rule, direction)) ?? [])
+        const counter = nftName(counterName(rule, direction))
+        const found = tables.flatMap((counters) => counters.get(counter) ?? [])
         const packets = found.reduce((sum, count) => sum + count, 0)
         return found.length === 0 ? [] : [{ rule: rule.name, mode: rule.mode, direction, packets }]
       }),

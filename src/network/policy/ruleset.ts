@@ -196,7 +196,7 @@ function destinationRule(family: IpFamily, { cidr, ports }: Destination): string
 
 function verdict(rule: KernelRule, direction: Direction): string {
   const action = rule.mode === 'enforce' ? 'goto refuse' : 'accept'
-  return `counter name "${counterName(rule, direction)}" ${action}`
+  return `counter name ${counterName(rule, direction)} ${action}`
 }
 
 function chain(name: string, lines: readonly string[]): string {

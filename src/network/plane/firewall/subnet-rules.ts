@@ -6,13 +6,11 @@
  * A rule for a destination subnet names no device, so its owner is recorded as a mark with an empty
  * mask. This lets several daemons on one host leave each other's rules alone.
  */
-import { ROUTE_PROTOCOL, ruleOwnerMark } from '../../../host/kernel-names.ts'
+import { RULE_PROTOCOL, ruleOwnerMark } from '../../../host/kernel-names.ts'
 import { isNetlinkError } from '../../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../../netlink/rtnetlink/route-layout.ts'
-import { deleteRule, newRule } from '../../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../../netlink/rtnetlink/rule.ts'
-import { difference } from '../difference.ts'
-import { RULE_PRIORITY, listRules } from '../routes.ts'
+import { RULE_PRIORITY, listRules, replaceRules } from '../routes.ts'
 import type { RouteChanges, RouteSocket } from '../routes.ts'
 
 /**
@@ -38,15 +36,11 @@ export async function ensureSubnetRules(
     destination,
     table: TABLE_MAIN,
     priority: PRIORITY,
-    protocol: ROUTE_PROTOCOL,
+    protocol: RULE_PROTOCOL,
     mark,
     mask: 0,
   }))
-  const { missing, surplus } = difference(current, expected, {
-    current: subnetOf,
-    expected: subnetOf,
-  })
-  const requests = [...surplus.map(deleteRule), ...missing.map(newRule)]
+  const requests = replaceRules(current, expected, subnetOf)
   // Ignore errors from a kernel without policy routing, which has no other table that could take
   // precedence.
   const failures = await socket.batch(requests)
