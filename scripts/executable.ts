@@ -12,6 +12,7 @@ import { packageVersion } from '../src/host/program-files.ts'
 import { bundle } from './bundle.ts'
 import type { SourceEdit } from './bundle.ts'
 import { makeDebianPackage } from './debian.ts'
+import { pageProblems, separateProgramHeaders } from './elf-segments.ts'
 import { PROCESSORS, isProcessor, modulesFor } from './processors.ts'
 import type { Processor } from './processors.ts'
 import { HELP, exitWithUsage, parseCommandLine, exitWithError } from './usage.ts'
@@ -92,10 +93,27 @@ export async function buildExecutable(
     })
     const elf = readFileSync(target)
     removeLibatomic(elf)
-    writeFileSync(target, elf)
+    writeFileSync(target, separateProgramHeaders(elf, PROCESSORS[processor].pageBytesMax))
+    checkSegments(processor, [
+      target,
+      addon,
+      keeper,
+      assets['koffi.node'],
+      assets['classic-level.node'],
+    ])
     return target
   } finally {
     rmSync(scratch, { recursive: true })
+  }
+}
+
+/** Throws unless the files can be loaded with every page size that the architecture has. */
+function checkSegments(processor: Processor, paths: readonly string[]): void {
+  const { pageBytesMax } = PROCESSORS[processor]
+  for (const path of paths) {
+    const problems = pageProblems(readFileSync(path), pageBytesMax)
+    if (problems.length === 0) continue
+    throw new Error(`${path} cannot run with ${pageBytesMax}-byte pages: ${problems.join('; ')}`)
   }
 }
 

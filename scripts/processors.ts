@@ -5,10 +5,13 @@ import { join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** Maps Node's name for an architecture to the kernel's (`uname -m`) and Debian's. */
+/**
+ * Maps Node's name for an architecture to the kernel's (`uname -m`) and Debian's, and to the largest
+ * page size that a kernel for it can have.
+ */
 export const PROCESSORS = {
-  x64: { machine: 'x86_64', debian: 'amd64' },
-  arm64: { machine: 'aarch64', debian: 'arm64' },
+  x64: { machine: 'x86_64', debian: 'amd64', pageBytesMax: 4096 },
+  arm64: { machine: 'aarch64', debian: 'arm64', pageBytesMax: 65_536 },
 } as const
 
 /** An architecture, named as in `process.arch`. */

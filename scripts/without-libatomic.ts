@@ -3,7 +3,9 @@
  * only one libatomic function, `__atomic_compare_exchange`, and always on 8-byte values. This
  * module patches an implementation into the unused end of the binary's last code page.
  */
-const [LOAD, DYNAMIC] = [1, 2]
+import { DYNAMIC, LOAD, readSegments, readU64 } from './elf-segments.ts'
+import type { Segment } from './elf-segments.ts'
+
 const EXECUTABLE = 1
 /** Tags of entries in the dynamic section. */
 const [NEEDED, STRTAB, SYMTAB, JMPREL, JMPREL_SIZE, VERNEED] = [1, 5, 6, 23, 2, 0x6ffffffe]
@@ -44,14 +46,6 @@ function bytes(...hexadecimal: readonly string[]): Buffer {
   return Buffer.from(hexadecimal.join('').replaceAll(' ', ''), 'hex')
 }
 
-interface Segment {
-  readonly type: number
-  readonly flags: number
-  readonly offset: number
-  readonly address: number
-  readonly size: number
-}
-
 /**
  * Patches the binary in `elf` in place.
  * @throws if it does not have the expected layout
@@ -61,18 +55,7 @@ export function removeLibatomic(elf: Buffer): void {
     ARCHITECTURES[elf.readUInt16LE(18)],
     'supported architecture',
   )
-  const readU64 = (at: number): number => Number(elf.readBigUInt64LE(at))
-  const segments = Array.from({ length: elf.readUInt16LE(56) }, (_, index): Segment => {
-    const at = readU64(32) + index * elf.readUInt16LE(54)
-    const [type, flags] = [elf.readUInt32LE(at), elf.readUInt32LE(at + 4)]
-    return {
-      type,
-      flags,
-      offset: readU64(at + 8),
-      address: readU64(at + 16),
-      size: readU64(at + 32),
-    }
-  })
+  const segments = readSegments(elf)
   const fileOffset = (address: number): number => {
     const segment = required(
       segments.find((item) => item.type === LOAD && isInSegment(address, item)),
@@ -86,7 +69,7 @@ export function removeLibatomic(elf: Buffer): void {
   )
   const entries = Array.from({ length: dynamic.size / 16 }, (_, index) => {
     const at = dynamic.offset + index * 16
-    return { at, tag: readU64(at), value: readU64(at + 8) }
+    return { at, tag: readU64(elf, at), value: readU64(elf, at + 8) }
   })
   const value = (tag: number): number =>
     required(

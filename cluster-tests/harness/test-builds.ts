@@ -123,7 +123,7 @@ function removeUnused(): void {
 function sourceDigest(): string {
   const patterns = [
     '{src,native}/**/*.*',
-    'scripts/{bundle,code-cache,executable}.ts',
+    'scripts/{bundle,code-cache,elf-segments,executable}.ts',
     'package*.json',
     'cluster-tests/harness/test-builds.ts',
   ]
