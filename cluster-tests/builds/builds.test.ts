@@ -173,7 +173,8 @@ test('--target, the options of RUN steps, and Dockerfiles from Windows or standa
 ARG TARGETPLATFORM
 RUN echo "for $TARGETPLATFORM"; cat /proc/self/oom_score_adj; \\
 # A comment.
-    ulimit -n; ip -o link | grep -c .; grep ' /dev/shm' /proc/mounts
+    ulimit -n; ip -o link | grep -c .; grep ' /dev/shm' /proc/mounts; \\
+    busybox unshare --user true || true
 FROM scratch
 COPY --from=base:1 /bin/busybox /
 `
@@ -196,6 +197,8 @@ COPY --from=base:1 /bin/busybox /
     ],
   )
   t.regex(log, /\nfor linux\/\w+\n1000\n99\n1\n.*size=1024k/)
+  // Buildah's own seccomp profile would allow this.
+  t.regex(log, /\nunshare: .*Operation not permitted/)
   t.regex(log, /--cache-from is ignored[^]*--rm=false is ignored/)
   t.notRegex(log, /FROM scratch|not consumed/)
   t.regex(await dockerOk(node, 'build', folder), /FROM scratch\n.*COPY --from=base:1 /)

@@ -64,8 +64,7 @@ export class BuildLog {
     const instruction = number === 1 ? stage.from : stage.steps[number - 2]?.instruction
     const text = this.#restore(line.slice(prefix.length))
     // Buildah inserts steps of its own, such as those of ONBUILD, which shift the numbers.
-    const isKnown =
-      instruction !== undefined && (number === 1 || text.trimEnd().endsWith(instruction.rest))
+    const isKnown = instruction !== undefined && (number === 1 || announces(text, instruction))
     this.#current = isKnown ? { stage, instruction } : undefined
     const hasImage = number === 1 && stage.base.type === 'image'
     return prefix + (isKnown && !hasImage ? `${formatInstruction(instruction)}\n` : text)
@@ -119,6 +118,11 @@ export class BuildLog {
     }
     return restored
   }
+}
+
+/** Buildah follows an instruction with the start of each here-document, in parentheses. */
+function announces(text: string, { rest, hereDocuments }: Instruction): boolean {
+  return text.trimEnd().endsWith(rest) || (hereDocuments.length > 0 && text.includes(`${rest} (`))
 }
 
 /** Removes the paths of the build's temporary files, which mean nothing to the user. */

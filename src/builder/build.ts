@@ -12,6 +12,7 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { PlainImage } from '../image/build-images.ts'
 import { choosePlatform, formatPlatform } from '../image/oci/platform.ts'
 import type { Platform } from '../image/oci/platform.ts'
+import type { Confinement } from '../runtime/capabilities.ts'
 import { BaseImages, copyToBuildah, warn } from './base-images.ts'
 import type { BaseImage, ImageSources } from './base-images.ts'
 import { runSteps } from './build-admission.ts'
@@ -21,6 +22,7 @@ import type { BuildContext } from './build-context.ts'
 import { BuildLog } from './build-log.ts'
 import { buildArguments } from './buildah/build-arguments.ts'
 import type { Buildah } from './buildah/buildah.ts'
+import { securityOptions } from './buildah/confinement.ts'
 import type { DiskGuard } from './disk-guard.ts'
 import { dockerfileError } from './dockerfile/instructions.ts'
 import type { Dockerfile } from './dockerfile/instructions.ts'
@@ -34,6 +36,7 @@ interface BuildComponents extends ImageSources {
   readonly buildah: Buildah
   readonly cache: BuildCache
   readonly guard: DiskGuard
+  readonly confinement: Confinement
   readonly context: BuildContext
   readonly dockerfile: Dockerfile
   /** A directory for temporary files, which the caller removes. */
@@ -159,7 +162,7 @@ export class Build {
   }
 
   async #runBuildah(plan: BuildPlan, bases: Bases, dockerfile: string): Promise<string> {
-    const { buildah, guard, context, workDirectory } = this.#components
+    const { buildah, guard, confinement, context, workDirectory } = this.#components
     const { signal, onOutput } = this.#request
     for (const image of bases.values()) {
       this.used.add(image.id)
@@ -179,9 +182,10 @@ export class Build {
     const args = [...plan.args].filter(
       ([name]) => this.#request.buildArgs.has(name) || dockerfile.includes(name),
     )
+    const security = await securityOptions(confinement, workDirectory)
     const log = new BuildLog({ plan, bases, onOutput, onCacheHit: (id) => this.used.add(id) })
     try {
-      await buildah.run(buildArguments(this.#request, new Map(args), files), {
+      await buildah.run(buildArguments(this.#request, new Map(args), files, security), {
         signal,
         onLine: (line) => log.write(line),
         fileBytesMax: await guard.availableBytes(),

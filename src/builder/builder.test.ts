@@ -6,8 +6,10 @@ import { SwarmError } from '../base/errors.ts'
 import { formatPlatform, parsePlatform } from '../image/oci/platform.ts'
 import { buildTar, stream, temporaryDirectory } from '../image/testing/image-fixtures.ts'
 import type { Member } from '../image/testing/image-fixtures.ts'
+import { readHostLimits } from '../runtime/oci/host-limits.ts'
 import { findFile, hashFiles, unpackContext } from './build-context.ts'
 import { BuildLog } from './build-log.ts'
+import { ulimitArguments } from './buildah/build-arguments.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
 import { assertSupported } from './dockerfile/features.ts'
 import { parseDockerfile } from './dockerfile/instructions.ts'
@@ -225,6 +227,33 @@ test("Buildah's errors name the step that failed, whatever a RUN step prints", (
     ),
     'Dockerfile line 3: ENV A="x: no quote',
   )
+})
+
+test('a failed here-document is reported with its line', (t) => {
+  const planned = plan('FROM a\n\nRUN <<END\nmake\nexit 3\nEND')
+  const log = new BuildLog({ plan: planned, bases: new Map(), onOutput() {}, onCacheHit() {} })
+  for (const line of ['STEP 1/2: FROM a', 'STEP 2/2: RUN <<END (make...)']) log.write(`${line}\n`)
+  const failure = 'building at STEP "RUN <<END": while running runtime: exit status 3'
+  t.is(
+    log.explain(new SwarmError('RUNTIME_FAILED', failure)).message,
+    'Dockerfile line 3: RUN <<END: exit code 3',
+  )
+})
+
+test('RUN steps get no higher resource limits than the daemon may grant', (t) => {
+  const hard = new Map(Object.entries({ RLIMIT_NOFILE: 8192, RLIMIT_NPROC: 500, RLIMIT_CORE: 0 }))
+  const host = { ...readHostLimits(), hard, capabilities: new Set<string>() }
+  const core = [{ Name: 'core', Soft: -1, Hard: -1 }]
+  t.deepEqual(ulimitArguments(core, host), [
+    '--ulimit=nofile=8192:8192',
+    '--ulimit=nproc=500:500',
+    '--ulimit=core=0:0',
+  ])
+  t.deepEqual(ulimitArguments(core, { ...host, capabilities: new Set(['CAP_SYS_RESOURCE']) }), [
+    '--ulimit=nofile=1048576:1048576',
+    '--ulimit=nproc=500:500',
+    '--ulimit=core=-1:-1',
+  ])
 })
 
 test('a mistake or a feature that Buildah lacks is reported with its line', (t) => {

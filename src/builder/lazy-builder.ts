@@ -5,6 +5,7 @@ import type { Clock } from '../base/clock.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { Logger } from '../base/log.ts'
 import type { ImageStore } from '../image/image-store.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { NodeBuilder } from './node-builder.ts'
 import type {
   BuildRequest,
@@ -18,7 +19,7 @@ interface LazyComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly store: ImageStore
-  readonly runtimes?: { readonly defaultSandbox: string | undefined }
+  readonly runtimes?: Pick<Runtimes, 'builtin' | 'defaultSandbox'>
 }
 
 /** Returns the directory of the build cache and of the builds in progress. */

@@ -16,6 +16,7 @@ import type { PlainImage } from '../image/build-images.ts'
 import { isWasmArchitecture } from '../formats/wasm-platform.ts'
 import { formatPlatform, hostPlatform, parsePlatform } from '../image/oci/platform.ts'
 import type { Platform } from '../image/oci/platform.ts'
+import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { ImageSources } from './base-images.ts'
 import { BuildCache } from './build-cache.ts'
 import { CONTEXT_BYTES_MAX, unpackContext } from './build-context.ts'
@@ -42,7 +43,7 @@ const BUILDS_MAX = 32
 interface BuilderComponents extends ImageSources {
   readonly clock: Clock
   readonly log: Logger
-  readonly runtimes?: { readonly defaultSandbox: string | undefined }
+  readonly runtimes?: Pick<Runtimes, 'builtin' | 'defaultSandbox'>
 }
 
 /** A build whose context has arrived. */
@@ -149,7 +150,8 @@ export class NodeBuilder implements Builder {
     const [buildah, cache] = [this.#buildah, this.#cache]
     await using guard = await DiskGuard.start(this.#components.clock, buildah.directory)
     const signal = AbortSignal.any([request.signal, guard.signal])
-    const components = { ...this.#components, ...job, buildah, cache, guard }
+    const { confinement = {} } = this.#components.runtimes?.builtin.capabilities.security ?? {}
+    const components = { ...this.#components, ...job, buildah, cache, guard, confinement }
     const build = new Build(components, { ...request, signal })
     this.#isStorageBusy = true
     try {

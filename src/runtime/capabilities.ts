@@ -117,7 +117,14 @@ export interface ReloadCapability {
   reload(directory: string, request: ReloadRequest): Promise<void>
 }
 
+/** The AppArmor profile and SELinux labels that a runtime's containers have by default. */
+export interface Confinement {
+  readonly appArmorProfile?: string | undefined
+  readonly labels?: { readonly process: string; readonly files: string } | undefined
+}
+
 export interface SecurityCapability {
+  readonly confinement: Confinement
   /** Describes how a task is confined, whether or not it runs. */
   securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity
 }

@@ -109,11 +109,10 @@ function decodeRunSettings(query: URLSearchParams): RunSettings {
     const message = `build: RUN steps cannot join the network "${network}"; use host or none`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
-  const ulimits = jsonParameter(query, 'ulimits', ulimitsSchema) ?? []
   return {
     network: network === 'none' ? 'none' : 'host',
     extraHosts: listParameter(query, 'extrahosts').map(decodeExtraHost),
-    ulimits: ulimits.map(({ Name, Soft, Hard }) => `${Name}=${Soft}:${Hard}`),
+    ulimits: jsonParameter(query, 'ulimits', ulimitsSchema) ?? [],
     memoryBytes: integerParameter(query, 'memory'),
     memorySwapBytes: integerParameter(query, 'memswap', -1),
     sharedMemoryBytes: integerParameter(query, 'shmsize'),

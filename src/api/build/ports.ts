@@ -1,14 +1,14 @@
 /** The interface through which the API builds images and manages the build cache. */
 import type { Requester } from '../../identity/requester.ts'
 import type { ProgressHandler, RegistryCredentials } from '../../image/ports.ts'
+import type { ContainerSpec } from '../../store/specs/spec.ts'
 
 /** Settings for the containers of RUN steps. A number that is 0 means no limit. */
 export interface RunSettings {
   readonly network: 'host' | 'none'
   /** Extra lines for `/etc/hosts`, as `host:address`. */
   readonly extraHosts: readonly string[]
-  /** As `name=soft:hard`. */
-  readonly ulimits: readonly string[]
+  readonly ulimits: NonNullable<ContainerSpec['Ulimits']>
   readonly memoryBytes: number
   /** Memory plus swap, or -1 for unlimited swap. */
   readonly memorySwapBytes: number

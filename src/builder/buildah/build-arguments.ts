@@ -1,6 +1,8 @@
 /** Converts the options of a build to the command line of `buildah build`. */
 import { join } from 'node:path'
 import { findTool } from '../../host/find-tool.ts'
+import { clampLimits, readHostLimits } from '../../runtime/oci/host-limits.ts'
+import type { HostLimits } from '../../runtime/oci/host-limits.ts'
 import type { Variables } from '../dockerfile/variables.ts'
 import type { BuildOptions, RunSettings } from '../../api/build/ports.ts'
 import { buildCgroup } from './cgroup.ts'
@@ -18,6 +20,7 @@ export function buildArguments(
   { usesCache, run }: BuildOptions,
   args: Variables,
   files: BuildFiles,
+  securityOptions: readonly string[],
 ): string[] {
   // runc comes first because it works with every cgroup layout.
   const runtime = findTool('runc') ?? findTool('crun')
@@ -39,6 +42,7 @@ export function buildArguments(
     ...(usesCache ? [] : ['--no-cache']),
     ...[...args].map(([name, value]) => `--build-arg=${name}=${value}`),
     ...runArguments(run),
+    ...securityOptions.map((option) => `--security-opt=${option}`),
     `--file=${files.dockerfile}`,
     `--iidfile=${files.imageId}`,
     files.context,
@@ -59,9 +63,27 @@ function runArguments(run: RunSettings): string[] {
   return [
     `--network=${run.network}`,
     ...run.extraHosts.map((host) => `--add-host=${host}`),
-    ...run.ulimits.map((ulimit) => `--ulimit=${ulimit}`),
+    ...ulimitArguments(run.ulimits, readHostLimits()),
     ...Object.entries(limits)
       .filter(([, value]) => value !== 0 && value !== '')
       .map(([name, value]) => `--${name}=${value}`),
   ]
+}
+
+/**
+ * Gives RUN steps the resource limits that a container would get. Newer releases of Buildah raise
+ * `nofile` and `nproc` unless both are set, and fail on a host where root may not do that.
+ */
+export function ulimitArguments(ulimits: RunSettings['ulimits'], host: HostLimits): string[] {
+  const processes = limitValue(host.hard.get('RLIMIT_NPROC') ?? Infinity)
+  const inherited = { Name: 'nproc', Soft: processes, Hard: processes }
+  return clampLimits([inherited, ...ulimits], host).map(({ type, soft, hard }) => {
+    const name = type.replace('RLIMIT_', '').toLowerCase()
+    return `--ulimit=${name}=${limitValue(soft)}:${limitValue(hard)}`
+  })
+}
+
+/** Docker and Buildah write "unlimited" as -1. */
+function limitValue(limit: number): number {
+  return Number.isSafeInteger(limit) ? limit : -1
 }

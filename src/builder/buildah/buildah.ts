@@ -15,6 +15,7 @@ import { openMounter } from '../../host/mount.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { canOverlayIn } from '../../runtime/oci/overlay.ts'
 import { removeBuildCgroup } from './cgroup.ts'
+import { CAPABILITIES } from './confinement.ts'
 import { findBuildah } from './installation.ts'
 import type { Installation } from './installation.ts'
 import { BuildahStorage } from './storage.ts'
@@ -42,10 +43,14 @@ const NAMESPACES = '--pid --fork --kill-child --mount --propagation slave --moun
 /** The arguments of setpriv(1), up to those of the script. */
 const CONFINED = ['--pdeathsig', 'KILL', 'unshare', ...NAMESPACES, 'sh', '-c', SETUP_SCRIPT, 'sh']
 
-/** Docker's defaults without NET_RAW, since RUN steps share the node's network, and MKNOD. */
-const CAPABILITIES =
-  'AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE SETFCAP SETGID SETPCAP ' +
-  'SETUID SYS_CHROOT'
+/**
+ * Buildah refuses to start without netavark, although it runs that program only to connect a step
+ * to a network of its own, which Skein never asks for. It gets this script instead.
+ */
+const UNUSED_NETAVARK = `#!/bin/sh
+echo '{"error": "a RUN step can only use the network of the node, or none"}'
+exit 1
+`
 
 /** The variables that `ADD URL` needs on a node behind a proxy. RUN steps do not get them. */
 const PROXY_VARIABLES = /^(?:https?|no)_proxy$/i
@@ -175,12 +180,17 @@ export class Buildah {
   async #prepareEnvironment(): Promise<Record<string, string>> {
     const [run, tmp] = [join(this.directory, 'run'), join(this.directory, 'tmp')]
     for (const path of [join(run, 'state'), tmp]) await mkdir(path, { recursive: true })
+    await writeFile(join(run, 'netavark'), UNUSED_NETAVARK, { mode: 0o700 })
     const files = {
       CONTAINERS_CONF: [
         '[containers]',
-        `default_capabilities = ${JSON.stringify(CAPABILITIES.split(' '))}`,
+        `default_capabilities = ${JSON.stringify(CAPABILITIES)}`,
         'default_sysctls = []',
+        '[engine]',
+        `helper_binaries_dir = ${JSON.stringify([run])}`,
         '[network]',
+        // If Buildah chose the backend itself, it would record its choice in the storage.
+        'network_backend = "netavark"',
         `network_config_dir = ${JSON.stringify(run)}`,
       ],
       CONTAINERS_STORAGE_CONF: ['[storage]', `driver = "${this.storage.driver}"`],

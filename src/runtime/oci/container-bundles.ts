@@ -8,7 +8,7 @@ import { isAbsolute, join } from 'node:path'
 import { writeJsonFile } from '../../base/json-file.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
-import type { SecurityCapability } from '../capabilities.ts'
+import type { Confinement, SecurityCapability } from '../capabilities.ts'
 import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 import { ID_MAPPING_FILE, networkNamespaceMaker } from '../shared/id-mapping.ts'
@@ -44,12 +44,6 @@ export interface BundleComponents {
   readonly cgroups: CgroupInfo
   readonly seccomp: (capabilities: readonly string[]) => SeccompFilter
   readonly confinement: Confinement
-}
-
-/** The AppArmor profile and SELinux labels that apply to every container. */
-export interface Confinement {
-  readonly appArmorProfile?: string | undefined
-  readonly labels?: Required<SelinuxLabels> | undefined
 }
 
 export interface BundleOptions {
@@ -124,6 +118,10 @@ export class ContainerBundles implements SecurityCapability {
     await this.#subpaths.release(id)
     await removeMemoryFiles(directory)
     await cleanUpAfterExit(directory)
+  }
+
+  get confinement(): Confinement {
+    return this.components.confinement
   }
 
   securityOf(plan: Pick<TaskPlan, 'task' | 'local'>): TaskSecurity {

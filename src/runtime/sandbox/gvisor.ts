@@ -49,7 +49,7 @@ export function gvisorSandbox(runtime: OciRuntime, log: Logger): Sandbox {
       attach,
       pause,
       stats: gvisorStats(runtime, stats, (directory) => pause.isFrozen(directory)),
-      security: { securityOf: () => NO_CONFINEMENT },
+      security: { confinement: {}, securityOf: () => NO_CONFINEMENT },
       ...(hasOverlay(runtime) ? {} : { diff, ...(isCoherent ? { copy } : {}) }),
     }),
     adapt: (spec, plan) => adaptSpec(runtime, spec, plan),
