@@ -31,7 +31,7 @@ import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Semaphore } from '../base/semaphore.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { classifyUnwatchedExit } from '../runtime/task-runs.ts'
+import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
 import type { LogRotation } from '../runtime/output/log-rotation.ts'
 import type { DeviceGuard, GuardedTask } from './devices/device-guard.ts'
 import { observe, observeExit } from './observations.ts'
@@ -391,9 +391,10 @@ export class TaskRunner {
     const status = { ...this.status, container: { id: this.id, pid } }
     this.#record = { ...this.#record, status: ports === undefined ? status : { ...status, ports } }
     if (plan !== undefined) this.observer?.onStart(plan.task)
+    const directory = this.#components.directories.path(this.id)
     const watched = watchTask(this.#components, {
       observer: this.observer,
-      directory: this.#components.directories.path(this.id),
+      directory,
       process,
       startedMs: this.#startedMs ?? this.#components.clock.monotonicMs(),
       stopping: this.#stopping.signal,
@@ -403,7 +404,8 @@ export class TaskRunner {
         return this.#until(() => this.task.reload?.specVersion !== known?.specVersion, signal)
       },
     })
-    return this.#exitStatus(await (this.#devices?.watchWhile(watched) ?? watched))
+    const exit = await (this.#devices?.watchWhile(watched) ?? watched)
+    return this.#exitStatus(classifyExit(directory, exit))
   }
 
   /**

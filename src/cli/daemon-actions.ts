@@ -16,6 +16,8 @@ import { Arguments } from './parser/arguments.ts'
 import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from './parser/command.ts'
 import type { CommandContext, Flag } from './parser/command.ts'
 
+const EXIT_TIMEOUT_MS = 1_000
+
 interface Invocation {
   readonly context: CommandContext
   readonly args: Arguments
@@ -31,6 +33,7 @@ const ACTIONS: Readonly<Record<string, (invocation: Invocation) => Promise<void>
   uninstall: runUninstall,
   'uninstall purge': runUninstall,
   purge: runPurge,
+  'stop-tasks': runStopTasks,
   'print-launcher': printLauncher,
 }
 
@@ -101,6 +104,23 @@ async function purge(options: DaemonOptions): Promise<void> {
   const { purgeNode } = await import('../daemon/purge.ts')
   const log = openLog(options)
   await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
+}
+
+async function runStopTasks({ context, args, parse }: Invocation): Promise<void> {
+  const selector = hostFlag(context.hostChoice ?? {})
+  if (selector !== undefined) {
+    throw usageError(`--stop-tasks cannot be used with ${selector}; run it on the node itself`)
+  }
+  const options = parse(args, context.environment)
+  const { openLog } = await import('../daemon/system/open-log.ts')
+  const { stopTasks } = await import('../daemon/stop-tasks.ts')
+  const components = { clock: systemClock, random: systemRandom, log: openLog(options) }
+  try {
+    await stopTasks(components, options.dataDirectory)
+  } finally {
+    // The wait for a task that cannot be killed must not hold up the shutdown.
+    setTimeout(() => process.exit(), EXIT_TIMEOUT_MS).unref()
+  }
 }
 
 async function printLauncher(invocation: Invocation): Promise<void> {

@@ -99,6 +99,21 @@ export async function chooseExecutor(
   return chooseProcessExecutor(components, { ...options, hasScopes }, rejections)
 }
 
+/** Returns an executor that starts nothing, but can stop any task of the built-in runtime. */
+export async function stoppingExecutor(
+  components: ExecutorComponents,
+  { dataDirectory }: Pick<ChooseOptions, 'dataDirectory'>,
+): Promise<Executor> {
+  const { ProcessExecutor } = await import('./process/process-executor.ts')
+  return new ProcessExecutor(components, {
+    mode: 'none',
+    tools: findTools(),
+    volumesDirectory: join(dataDirectory, 'volumes'),
+    hasScopes: false,
+    reason: 'the machine is shutting down',
+  })
+}
+
 async function chooseProcessExecutor(
   components: ExecutorComponents,
   options: ChooseOptions & { readonly hasScopes: boolean },

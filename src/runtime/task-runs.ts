@@ -6,12 +6,13 @@ import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasErrno } from '../base/json-file.ts'
+import { isAlive } from '../host/process-identity.ts'
 import type { Executor, TaskExit } from './executor.ts'
 import { readBundle } from './oci/bundle.ts'
 import { TaskFiles } from './shared/task-files.ts'
 
 export { replaceNameservers } from './oci/container-files.ts'
-export { classifyUnwatchedExit } from './shared/exit-watch.ts'
+export { classifyExit, classifyUnwatchedExit } from './shared/exit-watch.ts'
 
 export interface TaskRun {
   /** Whether the main process was created, even if it was never allowed to run. */
@@ -44,6 +45,17 @@ export async function readRun(directory: string): Promise<TaskRun> {
     files.readExit(),
   ])
   return { wasCreated: identity !== undefined, startedMs, exit }
+}
+
+/** Whether the main process exists, even if it has not been allowed to run yet. */
+export async function isRunAlive(directory: string): Promise<boolean> {
+  const identity = await new TaskFiles(directory).readProcess()
+  return identity !== undefined && isAlive(identity)
+}
+
+/** Records that the run is about to be stopped because the machine is shutting down. */
+export function markInterrupted(directory: string): Promise<void> {
+  return new TaskFiles(directory).markInterrupted()
 }
 
 /** Deletes the records of the last run, so that the directory can be used for another. */

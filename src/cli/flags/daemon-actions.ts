@@ -10,6 +10,9 @@ export const ACTION_FLAGS: readonly Flag[] = Object.entries({
     'Stop and remove the systemd service, then exit. Containers keep running and the data is ' +
     'kept, unless you add --purge, which also deletes the settings and the executable',
   purge: 'Stop the daemon for --data-dir, remove its tasks, interfaces and data, then exit',
+  'stop-tasks':
+    'Stop the containers of --data-dir because the machine is shutting down, then exit. The ' +
+    'systemd service does this by itself',
   'print-launcher':
     'Print the script through which another supervisor must start the daemon, so that a failed ' +
     'upgrade is rolled back, then exit',

@@ -28,7 +28,7 @@ interface UnitOptions {
  */
 export function systemdUnit(options: UnitOptions): string {
   const { launcher, dataDirectory = DATA_DIRECTORY_DEFAULT, searchPath } = options
-  const executable = quote(options.executable).replaceAll('$', '$$$$')
+  const executable = quoteArgument(options.executable)
   const path = searchPath === undefined ? '' : `Environment=${quote(`PATH=${searchPath}`)}\n`
   return `${UNIT_MARKER} Set options in ${SETTINGS_PATH}, and change the unit with "systemctl edit skein".
 [Unit]
@@ -58,8 +58,13 @@ WantedBy=multi-user.target
 }
 
 /** See systemd.syntax(7) for the quotes, and systemd.unit(5) for the percent sign. */
-function quote(word: string): string {
+export function quote(word: string): string {
   return /^[\w/.:=@+-]+$/.test(word) ? word : JSON.stringify(word).replaceAll('%', '%%')
+}
+
+/** Quotes a word of a command line, in which systemd would also expand variables. */
+export function quoteArgument(word: string): string {
+  return quote(word).replaceAll('$', '$$$$')
 }
 
 /** Returns a line of an existing unit that gives the daemon options, which would be lost. */

@@ -12,6 +12,7 @@ import { lockDataDirectory } from '../data-directory/data-lock.ts'
 import { adoptDataDirectory } from '../data-directory/data-version.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
 import { hostAddresses } from '../system/describe.ts'
+import { startShutdownUnit } from '../system/shutdown-unit.ts'
 import type { Startup } from './startup.ts'
 
 export interface Host {
@@ -34,6 +35,7 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   const lock = await lockDataDirectory(dataDirectory)
   started.defer(() => lock.release())
   await adoptDataDirectory(dataDirectory, { isOnTrial: wasStartedOnTrial() })
+  await startShutdownUnit(base.log, dataDirectory)
   await assertFreeSpace(dataDirectory)
 
   const membership = new LatestMembership()

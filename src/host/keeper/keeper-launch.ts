@@ -8,6 +8,7 @@ import { defined } from '../../base/assert.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { programBytes } from '../program-files.ts'
 import { toolEnvironment } from '../run-command.ts'
+import { SHUTDOWN_UNIT, TASK_SLICE } from '../unit-names.ts'
 import { KeeperConnection } from './keeper-connection.ts'
 
 const PROGRAM = `./build/native/skein-keeper-${machine()}`
@@ -17,8 +18,13 @@ const TIMEOUT_MS = 5_000
 
 /**
  * Under systemd the keeper gets its own scope, so that it survives when the daemon's unit stops.
+ * At shutdown it outlives the tasks, which need its DNS and its deadlines until they have ended.
  */
-const SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=skein.slice']
+const SCOPE = [
+  ...'systemd-run --scope --quiet --collect'.split(' '),
+  `--slice=${TASK_SLICE}`,
+  `--property=Before=${SHUTDOWN_UNIT}`,
+]
 
 /** Open sockets for the new keeper to hold: descriptors by name, such as `udp 10.0.0.1 53`. */
 type InheritedSockets = ReadonlyMap<string, number>

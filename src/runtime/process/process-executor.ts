@@ -47,6 +47,7 @@ import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { isSharedBind } from '../shared/propagation.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
+import { isFrozen, setFrozen } from '../operations/freezer.ts'
 import { buildTaskScope } from '../shared/task-scope.ts'
 import { writeProcessCheck } from './check-process.ts'
 import { assertEnvironmentSupported } from './guest-environment.ts'
@@ -224,7 +225,11 @@ export class ProcessExecutor implements Executor {
     const mainProcess = await files.readProcess()
     if (mainProcess === undefined) return
     const send = (signal: number): boolean => signalProcess(mainProcess, signal)
-    await stopTask(files, this.#components.clock, { ...options, send })
+    const { clock } = this.#components
+    // An earlier daemon may have run the task as a container, and paused it.
+    const wasResumed = isAlive(mainProcess) && (await isFrozen(mainProcess.pid, files.id))
+    if (wasResumed) await setFrozen(clock, { pid: mainProcess.pid, id: files.id }, false)
+    await stopTask(files, clock, { ...options, send, wasResumed })
     killOrphans(mainProcess)
   }
 

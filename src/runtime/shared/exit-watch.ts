@@ -83,20 +83,27 @@ export async function readExitIfDead(
   return (await files.readExit()) ?? { exitCode: undefined, outOfMemory: false }
 }
 
+/** Attributes the exit of a task that `--stop-tasks` has stopped to the node's shutdown. */
+export function classifyExit(directory: string, exit: TaskExit): TaskExit {
+  return new TaskFiles(directory).wasInterrupted() ? { ...exit, isNodeShutdown: true } : exit
+}
+
 /**
  * Classifies an exit that happened while the daemon was down. If the process predates the node's
  * last restart, the exit is attributed to the node's shutdown, whatever code the process returned
  * when it was stopped. The same applies to a task with neither an exit code nor a recorded process,
- * because it never got far enough to fail. A job that exited with 0 is the exception: it has
- * reported that its work is done, and doing that work again could be harmful.
+ * because it never got far enough to fail. A job that exited with 0 without being asked to stop is
+ * the exception: it has reported that its work is done, and doing it again could be harmful.
  */
 export async function classifyUnwatchedExit(
   directory: string,
   exit: TaskExit,
   { jobIteration }: Pick<Task, 'jobIteration'>,
 ): Promise<TaskExit> {
+  const files = new TaskFiles(directory)
+  if (files.wasInterrupted()) return { ...exit, isNodeShutdown: true }
   if (jobIteration !== undefined && exit.exitCode === 0) return exit
-  const identity = await new TaskFiles(directory).readProcess()
+  const identity = await files.readProcess()
   const isNodeShutdown =
     identity === undefined ? exit.exitCode === undefined : predatesNodeRestart(identity)
   return { ...exit, isNodeShutdown }

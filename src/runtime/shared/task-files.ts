@@ -10,6 +10,7 @@
  *     started        created just before the user's process is allowed to run
  *     exits/<id>     exit code in decimal, written atomically by the monitor
  *     exits/oom      exists if one of its processes was killed for running out of memory
+ *     exits/interrupted   exists if it was stopped because the machine was shutting down
  *     health.json    the last results of the health check (health/health-log.ts)
  *     log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
  *     logs/          rotated files (output/conmon-rotation.ts), or start offsets of raw logs
@@ -84,6 +85,10 @@ export class TaskFiles {
     return join(this.directory, 'started')
   }
 
+  get #interrupted(): string {
+    return join(this.exitDirectory, 'interrupted')
+  }
+
   async writeProcess(identity: ProcessIdentity): Promise<void> {
     await writeJsonFile(this.#process, identity)
   }
@@ -131,6 +136,15 @@ export class TaskFiles {
       exitCode: Number.isInteger(code) ? code & 0xff : undefined,
       outOfMemory: this.hasRunOutOfMemory(),
     }
+  }
+
+  /** Call this before the signal, so that the monitor's sync after the exit covers the mark. */
+  async markInterrupted(): Promise<void> {
+    await writeFile(this.#interrupted, '', { mode: 0o600 })
+  }
+
+  wasInterrupted(): boolean {
+    return existsSync(this.#interrupted)
   }
 
   /** Whether the kernel has killed one of the task's processes for lack of memory. */

@@ -6,7 +6,7 @@ import test from 'ava'
 import { temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { inScope } from './task-scope.ts'
 
-const SCOPE = { taskId: 't', serviceName: 'web', directory: '/', graceMs: 0 }
+const SCOPE = { taskId: 't', description: 'web', directory: '/', graceMs: 0 }
 const WORDS = ['$$', '$HOME', 'a${PATH}b', 'pa$$word']
 
 for (const [version, help, expected] of [

@@ -1,8 +1,8 @@
 /**
  * Runs tasks as systemd units. Each task has its own scope, which contains its monitor and its
  * container, so stopping or restarting the daemon's unit does not affect the task. At shutdown,
- * systemd stops the daemon first, so that it cannot start replacements, and then stops each task
- * within its service's grace period.
+ * systemd stops the daemon first, so that it cannot start replacements. The tasks are then stopped
+ * by `daemon/system/shutdown-unit.ts`, and systemd sends SIGTERM to whatever is left in a scope.
  *
  * Scopes are used only with cgroup v2, where a group holds either processes or other groups. The
  * scope's subtree is delegated to us (`Delegate=`, systemd.resource-control(5)), and the monitor
@@ -13,12 +13,14 @@ import { existsSync } from 'node:fs'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { runCommand, runTool, toolEnvironment } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
+import { TASK_SLICE } from '../../host/unit-names.ts'
 import type { TaskPlan } from '../task-plan.ts'
 import { stopGraceMs } from './stop-process.ts'
 
-/** The default parent slice of tasks. Limits on this unit apply to all of them together. */
-const SLICE = 'skein.slice'
 const CGROUPS = '/sys/fs/cgroup'
+
+/** A standalone container is described by the ID that `ps` shows, because its name may change. */
+const SHORT_ID_DIGITS = 12
 
 /** Creates and joins the cgroup $0, then executes the command. PID 0 means the writer itself. */
 const ENTER_CGROUP_SCRIPT = 'mkdir "$0" && echo 0 >"$0/cgroup.procs" && exec "$@"'
@@ -27,11 +29,10 @@ export interface TaskScope {
   readonly taskId: string
   /** The slice that contains the scope. Defaults to `skein.slice`. */
   readonly slice?: string
-  /** Shown in the unit's description. */
-  readonly serviceName: string
+  readonly description: string
   /** systemd keeps this directory's file system mounted until the scope has ended. */
   readonly directory: string
-  /** Time between SIGTERM and SIGKILL at shutdown. */
+  /** Time between SIGTERM and SIGKILL if systemd itself has to stop the task. */
   readonly graceMs: number
 }
 
@@ -50,7 +51,7 @@ export async function probeScopes(id: string): Promise<boolean | string> {
   if (!isPossible) return false
   try {
     await runTool(
-      inScope({ taskId: id, serviceName: 'trial', directory: '/', graceMs: 0 }, ['true']),
+      inScope({ taskId: id, description: 'Skein test', directory: '/', graceMs: 0 }, ['true']),
     )
     return true
   } catch (error) {
@@ -59,7 +60,7 @@ export async function probeScopes(id: string): Promise<boolean | string> {
 }
 
 /** Returns the cgroup path of a task's scope, as seen from systemd's cgroup namespace. */
-export function scopeCgroup(taskId: string, slice = SLICE): string {
+export function scopeCgroup(taskId: string, slice = TASK_SLICE): string {
   return `${sliceCgroup(slice)}/${unitName(taskId)}`
 }
 
@@ -76,7 +77,7 @@ export function sliceCgroup(slice: string): string {
 
 /** Returns the slice for a container's scope. */
 export function sliceOf({ cgroupParent: parent = '' }: TaskPlan['local'] = {}): string {
-  return isSlice(parent) ? parent : SLICE
+  return isSlice(parent) ? parent : TASK_SLICE
 }
 
 export function buildTaskScope({ task, directory, local }: TaskPlan): TaskScope {
@@ -84,7 +85,10 @@ export function buildTaskScope({ task, directory, local }: TaskPlan): TaskScope 
   return {
     taskId: task.id,
     slice: sliceOf(local),
-    serviceName: task.serviceName,
+    description:
+      local === undefined
+        ? `Skein task of ${task.serviceName}`
+        : `Skein container ${task.id.slice(0, SHORT_ID_DIGITS)}`,
     directory,
     graceMs,
   }
@@ -103,7 +107,7 @@ export function inScope(
   readHelp: () => string = systemdRunHelp,
 ): readonly string[] {
   if (scope === undefined) return argv
-  const { taskId, slice = SLICE, serviceName, directory, graceMs } = scope
+  const { taskId, slice = TASK_SLICE, description, directory, graceMs } = scope
   const properties = [
     'Delegate=yes',
     'TasksMax=infinity',
@@ -118,7 +122,7 @@ export function inScope(
     '--quiet',
     '--collect',
     ...(readHelp().includes('--expand-environment') ? ['--expand-environment=no'] : []),
-    `--description=Skein task of ${serviceName}`,
+    `--description=${description}`,
     `--slice=${slice}`,
     `--unit=${unitName(taskId)}`,
     ...properties.map((property) => `--property=${property}`),
