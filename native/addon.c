@@ -502,6 +502,7 @@ NAPI_MODULE_INIT() {
       {"openConsoleSocket", NULL, js_open_console_socket, NULL, NULL, NULL, napi_enumerable, NULL},
       {"receiveTerminal", NULL, js_receive_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openPipe", NULL, js_open_pipe, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"blockAttachSockets", NULL, js_block_attach_sockets, NULL, NULL, NULL, napi_enumerable, NULL},
       {"resizeTerminal", NULL, js_resize_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
       {"tcpSocket", NULL, js_tcp_socket, NULL, NULL, NULL, napi_enumerable, NULL},
       {"setTcpOption", NULL, js_set_tcp_option, NULL, NULL, NULL, napi_enumerable, NULL},

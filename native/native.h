@@ -112,6 +112,9 @@ napi_value js_receive_terminal(napi_env env, napi_callback_info info);
 napi_value js_open_pipe(napi_env env, napi_callback_info info);
 napi_value js_resize_terminal(napi_env env, napi_callback_info info);
 
+/* blocking.c */
+napi_value js_block_attach_sockets(napi_env env, napi_callback_info info);
+
 /* exchange.c */
 struct exchange {
   struct nl_socket *socket;

@@ -89,7 +89,11 @@ async function attach(
         throw error
       })
     }
-    const session = await attached
+    const session = await attached?.catch(async (error: Error) => {
+      // The container starts even if the client could not be attached.
+      if (!signal.aborted) await clients.track(container.id, Promise.reject(error), signal)
+      throw error
+    })
     if (session === undefined) {
       // Unread input would keep the connection from closing.
       connection.resume()
@@ -167,13 +171,13 @@ function wait(
     throw new SwarmError('INVALID_ARGUMENT', `invalid condition: ${JSON.stringify(text)}`)
   }
   const exitCode = operations.waitForExit(container, { condition, signal: request.signal })
+  const delivery = condition === 'not-running' ? undefined : clients.failure(container.id, exitCode)
   const body = async function* (): AsyncGenerator<string> {
-    const code = await exitCode
-    const failure = condition === 'not-running' ? undefined : await clients.failure(container.id)
+    const [code, failure] = await Promise.all([exitCode, delivery])
     const error = failure === undefined ? null : { Message: `the output is incomplete: ${failure}` }
     yield `${JSON.stringify({ StatusCode: code, Error: error })}\n`
   }
-  // If the client disconnects before the stream starts, nothing awaits `exitCode`.
-  exitCode.catch(() => {})
+  // If the client disconnects before the stream starts, nothing awaits these promises.
+  void Promise.allSettled([exitCode, delivery])
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: body() }
 }

@@ -2,7 +2,7 @@
  * Tracks the attach sessions that are still delivering output. Once `docker run` has a container's
  * exit code, it ignores errors in the output stream and would exit with 0 even if the stream
  * failed. So the wait response is delayed until the output is delivered, and includes the error if
- * delivery fails.
+ * delivery fails, however long before the exit that happened.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 
@@ -15,6 +15,8 @@ interface Session {
 /** The attach sessions of one API server. */
 export class AttachedClients {
   readonly #sessions = new Set<Session>()
+  /** The waits in progress, each with the first failure of a session that has ended meanwhile. */
+  readonly #waits = new Set<{ readonly containerId: string; failure?: string | undefined }>()
 
   /**
    * Tracks an attach session until `proxied` settles, and settles with it. `signal` is the
@@ -27,17 +29,27 @@ export class AttachedClients {
     )
     const session = { containerId, failure }
     this.#sessions.add(session)
-    try {
-      await proxied
-    } finally {
-      this.#sessions.delete(session)
-    }
+    const text = await failure
+    this.#sessions.delete(session)
+    for (const wait of this.#waits) if (wait.containerId === containerId) wait.failure ??= text
+    await proxied
   }
 
-  /** Waits for the container's current sessions, and returns why one of them failed, if any did. */
-  async failure(containerId: string): Promise<string | undefined> {
-    const sessions = [...this.#sessions].filter((session) => session.containerId === containerId)
-    const failures = await Promise.all(sessions.map((session) => session.failure))
-    return failures.find((failure) => failure !== undefined)
+  /**
+   * Waits for `exit` and then for the container's sessions. Returns why a session has failed since
+   * this call, if any has.
+   * @throws the error of `exit`
+   */
+  async failure(containerId: string, exit: Promise<unknown>): Promise<string | undefined> {
+    const wait = { containerId, failure: undefined }
+    this.#waits.add(wait)
+    try {
+      await exit
+      const sessions = [...this.#sessions].filter((session) => session.containerId === containerId)
+      const failures = await Promise.all(sessions.map((session) => session.failure))
+      return [wait.failure, ...failures].find((failure) => failure !== undefined)
+    } finally {
+      this.#waits.delete(wait)
+    }
   }
 }

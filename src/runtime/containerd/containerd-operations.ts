@@ -67,7 +67,8 @@ export class ContainerdOperations {
     this.access = access
     const { host, cgroups } = bundles.components
     const { runtime } = relay
-    const common = new OciOperations({ clock, runtime, host, cgroups, logs: builtin.logs, access })
+    const parts = { clock, runtime, host, cgroups, logs: builtin.logs, access }
+    const common = new OciOperations({ ...parts, isRelayed: true })
     this.#common = common
     const checking = { ...this.#components, sweep: (files: TaskFiles) => access.killChecks(files) }
     const everywhere: Partial<Capabilities> = {

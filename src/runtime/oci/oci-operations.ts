@@ -2,6 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
+import { Lazy } from '../../base/lazy.ts'
 import type {
   ContainerUsage,
   ExecProcess,
@@ -21,7 +22,7 @@ import type {
 import type { CheckResult, TaskLimits } from '../executor.ts'
 import type { TaskLogs } from '../output/task-logs.ts'
 import { isAlive } from '../../host/process-identity.ts'
-import { TaskFiles } from '../shared/task-files.ts'
+import { TaskFiles, readPidFile } from '../shared/task-files.ts'
 import { openAttachSocket } from '../operations/attach-socket.ts'
 import { PendingAttachments } from '../operations/pending-attachments.ts'
 import { ProcessFinder } from '../operations/processes.ts'
@@ -31,11 +32,14 @@ import type { CgroupInfo } from './cgroup-info.ts'
 import { checkContainer } from './check-container.ts'
 import { readProcessSection, runInContainer } from './oci-exec.ts'
 import type { ExecComponents } from './oci-exec.ts'
+import { dropsSlowClients, keepClientsAttached } from './old-conmon.ts'
 import { updateContainerLimits } from './update-limits.ts'
 
 interface OperationsComponents extends ExecComponents {
   readonly cgroups: CgroupInfo
   readonly logs: TaskLogs
+  /** Whether the monitor runs a relay of the output instead of the container. */
+  readonly isRelayed?: boolean
 }
 
 export class OciOperations
@@ -51,6 +55,7 @@ export class OciOperations
   readonly meter = new UsageMeter((pid, id) => this.#finder.inContainer(pid, id))
   readonly #components: OperationsComponents
   readonly #pendingAttachments = new PendingAttachments()
+  readonly #dropsSlowClients = new Lazy(dropsSlowClients)
 
   constructor(components: OperationsComponents) {
     this.#components = components
@@ -148,7 +153,18 @@ export class OciOperations
     const hasTerminal = (await readProcessSection(files))['terminal'] === true
     const identity = await files.readProcess()
     const hasExited = (): boolean => identity === undefined || !isAlive(identity)
-    return openAttachSocket(this.#components.clock, path, { hasTerminal, hasExited })
+    const { clock, isRelayed = false } = this.#components
+    const conmonPid = (await this.#dropsSlowClients.get())
+      ? await readPidFile(files.monitorPid)
+      : undefined
+    const session = await openAttachSocket(clock, path, { hasTerminal, hasExited, isRelayed })
+    try {
+      if (conmonPid !== undefined) await keepClientsAttached(clock, conmonPid)
+    } catch (error) {
+      session.hangUp()
+      throw error
+    }
+    return session
   }
 }
 

@@ -33,7 +33,10 @@ interface Sockets {
   close(socket: Socket): void
 }
 
-type AttachedProcess = Pick<OutputSource, 'hasTerminal' | 'hasExited'>
+interface AttachedProcess extends Pick<OutputSource, 'hasTerminal' | 'hasExited'> {
+  /** Whether conmon may finish before the process, because it only runs a relay of its output. */
+  readonly isRelayed: boolean
+}
 
 /**
  * Attaches to conmon's socket.
@@ -52,14 +55,20 @@ export async function openAttachSocket(
       setPaused: (isPaused) => sockets.setPaused(socket, isPaused),
       close: () => sockets.close(socket),
     })
-    return { ...createSession(sockets, socket, streams), attachedAtMs: clock.wallMs() }
+    const isComplete = (): boolean => attached.isRelayed || attached.hasExited()
+    return { ...createSession(sockets, socket, streams, isComplete), attachedAtMs: clock.wallMs() }
   } catch (cause) {
     const [reason] = errorText(cause).split('\n')
     throw new SwarmError('UNAVAILABLE', `cannot attach to the container: ${reason}`)
   }
 }
 
-function createSession(sockets: Sockets, socket: Socket, streams: ProcessOutput): ProcessSession {
+function createSession(
+  sockets: Sockets,
+  socket: Socket,
+  streams: ProcessOutput,
+  isComplete: () => boolean,
+): ProcessSession {
   sockets.receive(socket, (bytes, errno) => {
     // Write once per stream, because buffering many tiny packets separately would use far more
     // memory than the data itself.
@@ -69,11 +78,16 @@ function createSession(sockets: Sockets, socket: Socket, streams: ProcessOutput)
     }
     streams.write('stdout', Buffer.concat(parts.stdout))
     streams.write('stderr', Buffer.concat(parts.stderr))
-    if (errno === EPIPE) streams.end()
+    if (errno === EPIPE) streams.end(isComplete() ? undefined : droppedError())
     else if (errno !== 0) streams.end(new SwarmError('UNAVAILABLE', `attach: errno ${errno}`))
   })
   const { output, errors } = streams
   return { input: createInput(sockets, socket), output, errors, hangUp: () => streams.end() }
+}
+
+function droppedError(): SwarmError {
+  const problem = 'conmon closed the connection while the container was still running'
+  return new SwarmError('UNAVAILABLE', `attach: ${problem}; the rest may be in its logs`)
 }
 
 function* splitPackets(bytes: Buffer): Generator<Buffer> {
