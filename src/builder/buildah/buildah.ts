@@ -11,6 +11,7 @@ import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
+import { HIDE_UNIFIED_TREE } from '../../host/hybrid-cgroups.ts'
 import { openMounter } from '../../host/mount.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { canOverlayIn } from '../../runtime/oci/overlay.ts'
@@ -32,7 +33,7 @@ const SETUP_SCRIPT = `
   cache=/var/lib/containers/cache
   { { [ -d $cache ] || mkdir -p $cache; } && mount -t tmpfs tmpfs $cache; } 2> /dev/null
   if [ -d /sys/fs/cgroup/unified ] && ! command -v runc > /dev/null; then
-    umount /sys/fs/cgroup/unified
+    ${HIDE_UNIFIED_TREE}
   fi
   [ "$1" = none ] || ulimit -f "$1"
   shift

@@ -20,6 +20,7 @@ import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
+import { HIDE_UNIFIED_TREE } from '../../host/hybrid-cgroups.ts'
 import { findTool } from '../../host/find-tool.ts'
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
@@ -89,7 +90,7 @@ export function liveState(runtime: OciRuntime, id: string): 'created' | 'running
 }
 
 /**
- * Wraps the runtime command `argv` so that it can create containers on this host. The unmount must
+ * Wraps the runtime command `argv` so that it can create containers on this host. The mount must
  * not reach the host, so the new namespace is a slave. Shared binds need the host's propagation
  * instead, and then only the cgroup tree is made a slave, which takes one more program.
  */
@@ -100,8 +101,7 @@ export function wrapForCreate(
 ): readonly string[] {
   if (!runtime.hidesUnifiedTree) return argv
   const unshare = findTool('unshare') ?? 'unshare'
-  // These options keep umount from reading the mount table, which has entries for every container.
-  const hide = `umount -cil ${CGROUP_ROOT}/unified; exec "$@"`
+  const hide = `${HIDE_UNIFIED_TREE}; exec "$@"`
   const [propagation, script] = hasSharedBinds
     ? ['unchanged', `mount --make-rslave ${CGROUP_ROOT} && ${hide}`]
     : ['slave', hide]
