@@ -35,6 +35,9 @@ const POLL_MS = 5
  * Stands in for the OCI runtime, in the task's directory: conmon calls `create`, and the sh monitor
  * calls `run`. It ignores the signals of a shutdown, so that the task's last output is logged. If
  * the monitor is killed, the output is discarded instead of blocking the task.
+ *
+ * systemd removes the task's cgroup when the relay, as the last process of its scope, has ended.
+ * The relay therefore saves the counters that tell whether the task ran out of memory.
  */
 const SCRIPT = `#!/bin/sh
 trap '' HUP INT TERM
@@ -45,6 +48,10 @@ relay() {
   copy <stdout.fifo
   [ -z "$errors" ] || wait "$errors"
   [ -z "$input" ] || kill -KILL "$input" 2>/dev/null
+  read -r cgroup </proc/self/cgroup
+  case $cgroup in 0::*.scope/monitor)
+    cat "/sys/fs/cgroup\${cgroup#0::}/../memory.events" >relay/memory.events 2>/dev/null ;;
+  esac
 }
 exec 3<&0
 for word; do
@@ -69,6 +76,11 @@ class RelayFiles extends TaskFiles {
   get writer(): string {
     return join(this.exitDirectory, 'writer.json')
   }
+}
+
+/** Returns the path of the copy of `memory.events` that a relay in a scope leaves behind. */
+export function savedMemoryEvents(directory: string): string {
+  return join(new RelayFiles(directory).exitDirectory, 'memory.events')
 }
 
 export class OutputRelay {

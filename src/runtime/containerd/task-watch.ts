@@ -17,6 +17,7 @@ import type { TaskExit, WaitOptions } from '../executor.ts'
 import type { OciSpec } from '../oci/spec.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import type { ContainerdClient } from './client.ts'
+import { savedMemoryEvents } from './output-relay.ts'
 import type { OutputRelay } from './output-relay.ts'
 import { holdExecFifos } from './shim-process.ts'
 
@@ -74,8 +75,8 @@ export class TaskWatch {
       this.#watchMemory(signal),
     ])
     if (result.status === 'rejected') throw result.reason
-    if (await hasOomKills(files)) await this.#recordOutOfMemory()
     await this.#components.relay.drain(files.directory)
+    if (await hasOomKills(files)) await this.#recordOutOfMemory()
     this.#cancelled.signal.throwIfAborted()
     try {
       await writeFileDurably(files.exit, Buffer.from(String(result.value ?? '')))
@@ -127,7 +128,18 @@ async function hasOomKills({ directory }: TaskFiles): Promise<boolean> {
   const cgroup = spec?.linux['cgroupsPath']
   if (typeof cgroup !== 'string') return false
   const counters =
-    (await readTextFile(join(CGROUP_ROOT, cgroup, 'memory.events'))) ??
-    (await readTextFile(join(CGROUP_ROOT, 'memory', cgroup, 'memory.oom_control')))
+    (await readCounters(join(CGROUP_ROOT, cgroup, 'memory.events'))) ??
+    (await readCounters(join(CGROUP_ROOT, 'memory', cgroup, 'memory.oom_control'))) ??
+    (await readTextFile(savedMemoryEvents(directory)))
   return /^oom_kill [1-9]/m.test(counters ?? '')
+}
+
+/** Returns undefined if the cgroup is gone, even if it was removed after the file was opened. */
+async function readCounters(path: string): Promise<string | undefined> {
+  try {
+    return await readTextFile(path)
+  } catch (error) {
+    if (hasErrno(error, 'ENODEV')) return undefined
+    throw error
+  }
 }
