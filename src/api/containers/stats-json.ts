@@ -60,8 +60,11 @@ export function usageJson(
   }
 }
 
+const UNTHROTTLED = { periods: 0, throttledPeriods: 0, throttledNs: 0 }
+
 function cpuJson(sample: UsageSample | undefined): object {
   const { usage, hostCpuNs = 0, processors = 0 } = sample ?? {}
+  const { periods, throttledPeriods, throttledNs } = usage?.cpuLimit ?? UNTHROTTLED
   return {
     cpu_usage: {
       total_usage: usage?.cpuNs ?? 0,
@@ -69,7 +72,7 @@ function cpuJson(sample: UsageSample | undefined): object {
       usage_in_usermode: usage?.cpuUserNs ?? 0,
     },
     ...(usage === undefined ? {} : { system_cpu_usage: hostCpuNs, online_cpus: processors }),
-    throttling_data: { periods: 0, throttled_periods: 0, throttled_time: 0 },
+    throttling_data: { periods, throttled_periods: throttledPeriods, throttled_time: throttledNs },
   }
 }
 
