@@ -337,6 +337,7 @@ static void raise_file_limit(void) {
 }
 
 int main(int count, char **arguments) {
+  if (count > 2 && strcmp(arguments[1], "--") == 0) return init_run(arguments + 2);
   if (count < 2 || arguments[1][0] != '/') {
     fputs("usage: skein-keeper SOCKET [INHERITED...]\nThe Skein daemon starts it; see docs/guides/upgrading.md.\n", stderr);
     return 2;

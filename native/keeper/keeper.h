@@ -10,6 +10,7 @@
  *   forward.c    forwards queries for names outside the swarm
  *   reject.c     the error for API clients while the daemon is down
  *   deadlines.c  kills tasks whose deadline has passed
+ *   init.c       a second use of the same file: the init process of a container
  */
 #ifndef SKEIN_KEEPER_H
 #define SKEIN_KEEPER_H
@@ -155,5 +156,10 @@ void deadline_clear(const char *id);
 bool deadlines_pending(void);
 /* Kills every task that has a deadline. The keeper must call this before it exits. */
 void deadlines_expire(void);
+
+/* ---- init.c ---- */
+
+/* Runs a command as its init process, and returns the exit code. */
+int init_run(char **command);
 
 #endif

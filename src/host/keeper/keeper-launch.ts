@@ -45,16 +45,7 @@ export async function launchKeeper(
   path: string,
   sockets: InheritedSockets = new Map(),
 ): Promise<KeeperConnection> {
-  let bytes: Uint8Array
-  try {
-    bytes = programBytes(PROGRAM)
-  } catch (cause) {
-    throw new SwarmError(
-      'UNAVAILABLE',
-      'the keeper was not built because no C compiler was found',
-      { cause },
-    )
-  }
+  const bytes = keeperProgram()
   const errors: string[] = []
   const scopes = existsSync('/run/systemd/system') ? [SCOPE, []] : [[]]
   const parents = ['/dev/shm', tmpdir(), dirname(path)]
@@ -68,6 +59,16 @@ export async function launchKeeper(
     if (connection !== undefined) return connection
   }
   throw new SwarmError('UNAVAILABLE', `the keeper failed to start: ${errors.join('; ')}`)
+}
+
+/** Returns the keeper's executable. @throws UNAVAILABLE */
+export function keeperProgram(): Uint8Array {
+  try {
+    return programBytes(PROGRAM)
+  } catch (cause) {
+    const message = 'the keeper was not built because no C compiler was found'
+    throw new SwarmError('UNAVAILABLE', message, { cause })
+  }
 }
 
 /** Runs a copy of the program, because an upgrade replaces the original while the keeper runs. */

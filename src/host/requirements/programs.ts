@@ -70,7 +70,7 @@ export const PROGRAMS = {
     minimum: '2.0.25',
     bug: {
       fixedIn: '2.0.26',
-      effect: 'it disconnects an attached client that reads slowly',
+      effect: 'it drops slow clients, so attaching to a container needs Linux 5.6 or later',
       backport: { distribution: 'Debian 11', versionMark: '+deb11u' },
     },
   },
@@ -117,7 +117,15 @@ export const PROGRAMS = {
     name: 'catatonit, tini or docker-init',
     purpose: 'containers and services with --init',
     need: 'recommended',
-    files: ['tini-static', 'docker-init', 'catatonit'],
+    files: [
+      'tini-static',
+      'docker-init',
+      'catatonit',
+      '/usr/libexec/docker/docker-init',
+      '/usr/local/libexec/docker/docker-init',
+      '/usr/libexec/catatonit/catatonit',
+      '/usr/libexec/podman/catatonit',
+    ],
     packages: everywhere('catatonit'),
   },
   containerSelinux: {

@@ -175,7 +175,7 @@ export class ContainerBundles implements SecurityCapability {
     }
     const cwd = container.Dir || config.workingDirectory
     const usedDestinations = new Set([...mounts, ...injected].map((mount) => mount.destination))
-    const init = container.Init === true ? initMount() : undefined
+    const init = container.Init ? await initMount(plan.directory, labels?.files) : undefined
     const command = commandLine(config, container)
     return {
       plan,

@@ -37,7 +37,6 @@ import {
 } from './probe.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { initMount } from './init.ts'
 import type { RuntimeCandidate } from './probe.ts'
 import { containerState, liveState } from './runtime.ts'
 import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
@@ -307,7 +306,6 @@ testUnless(rootfsMissing ?? missingRuntime('crun+conmon')).serial(
   },
 )
 
-const hasInit = initMount() !== undefined
 const [, bestMonitor] = (bestRuntime ?? '').split('+')
 
 withContainers('TTY, Init and the log driver "none" take effect', async (t) => {
@@ -317,10 +315,21 @@ withContainers('TTY, Init and the log driver "none" take effect', async (t) => {
   const { output } = await runTask(t, fixture(), { script, container })
   const lines = output.map((line) => line.replace(/^stdout:/, '').trim())
   if (bestMonitor === 'conmon') t.deepEqual(lines.slice(0, 2), ['/dev/pts/0', 'xterm'])
-  t.is(lines.at(-1), hasInit ? 'docker-init' : 'sh')
+  t.is(lines.at(-1), 'docker-init')
   const silent = await runTask(t, fixture(), { script: 'echo heard', logDriver: 'none' })
   t.deepEqual(silent.output, bestMonitor === 'conmon' ? [] : ['stdout:heard'])
 })
+
+withContainers(
+  'the init process reaps orphans, and passes on signals and the exit code',
+  async (t) => {
+    const orphan =
+      'pid=$(sh -c "sleep 0.1 >&- & echo \\$!"); while [ -e /proc/$pid ]; do sleep 0.05; done'
+    const script = `trap "exit 9" USR1; ${orphan}; kill -USR1 1; sleep 600 & wait`
+    const { exitCode } = await runTask(t, fixture(), { script, container: { Init: true } })
+    t.is(exitCode, 9)
+  },
+)
 
 withContainers('an image’s volume is writable by the container’s user', async (t) => {
   const layer = join(dataDirectory, 'layers/home')

@@ -1,23 +1,58 @@
 /**
  * Implements `--init`, an init process for containers whose program does not reap orphans or handle
- * signals. The binary comes from the host and is statically linked, so it works in any image.
+ * signals. The binary is statically linked, so it works in any image. The host's is preferred, and
+ * otherwise the task gets a copy of the keeper, which can act as one (`native/keeper/init.c`).
  */
-import { findTool } from '../../host/find-tool.ts'
+import { chmod, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { SwarmError } from '../../base/errors.ts'
+import { keeperProgram } from '../../host/keeper/keeper-launch.ts'
+import { findFile, installCommandFor } from '../../host/requirements/installed.ts'
+import { PROGRAMS } from '../../host/requirements/programs.ts'
 import type { OciMount } from '../shared/mounts.ts'
-
-/** Provided by the Debian packages tini, docker.io and catatonit. */
-const INIT_BINARIES = ['tini-static', 'docker-init', 'catatonit'] as const
+import { relabel } from './security/selinux.ts'
 
 /** The path of the init binary in a container. */
 export const INIT_PATH = '/sbin/docker-init'
 
+/** The type of the ELF program header that names a dynamic linker. */
+const PT_INTERP = 3
+
 /**
- * Returns a mount that puts the init binary at the same path as Docker does, or undefined if the
- * host has no such binary.
+ * Returns a mount that puts an init binary at the same path as Docker does. `label` is the
+ * SELinux label of the container's files.
+ * @throws RUNTIME_FAILED if there is none
  */
-export function initMount(): OciMount | undefined {
-  const source = INIT_BINARIES.map((name) => findTool(name)).find((path) => path !== undefined)
-  if (source === undefined) return undefined
-  const options = ['bind', 'ro', 'rprivate']
-  return { destination: INIT_PATH, type: 'bind', source, options }
+export async function initMount(taskDirectory: string, label?: string): Promise<OciMount> {
+  const installed = PROGRAMS.init.files.map(findFile).find((path) => path !== undefined)
+  const source = installed ?? (await writeOwnInit(taskDirectory, label))
+  return { destination: INIT_PATH, type: 'bind', source, options: ['bind', 'ro', 'rprivate'] }
+}
+
+async function writeOwnInit(taskDirectory: string, label: string | undefined): Promise<string> {
+  let program: Buffer
+  try {
+    program = Buffer.from(keeperProgram())
+  } catch (cause) {
+    throw noInitError(cause)
+  }
+  if (!isStatic(program)) throw noInitError()
+  const path = join(taskDirectory, 'init')
+  await writeFile(path, program)
+  await chmod(path, 0o755)
+  if (label !== undefined) await relabel(label, [path])
+  return path
+}
+
+/** Reads the program headers of a 64-bit little-endian executable. Source: elf(5). */
+function isStatic(elf: Buffer): boolean {
+  const start = Number(elf.readBigUInt64LE(32))
+  const [size, length] = [elf.readUInt16LE(54), elf.readUInt16LE(56)]
+  const types = Array.from({ length }, (_, index) => elf.readUInt32LE(start + index * size))
+  return !types.includes(PT_INTERP)
+}
+
+function noInitError(cause?: unknown): SwarmError {
+  const message = `this node has no program for --init; run "${installCommandFor(PROGRAMS.init)}"`
+  return new SwarmError('RUNTIME_FAILED', message, { cause })
 }
