@@ -12,12 +12,7 @@ export const EXIT_CODE_NOT_FOUND = 127
 /** Rewrites crun's messages so that they contain the phrases that clients look for. */
 export function toDockerWording(reason: string): string {
   const program = /^executable file `(.*)` not found/.exec(reason)?.[1]
-  if (program !== undefined) {
-    const problem = program.includes('/')
-      ? `stat ${program}: no such file or directory`
-      : 'executable file not found in $PATH'
-    return `exec: "${program}": ${problem}`
-  }
+  if (program !== undefined) return notFoundText(program)
   // This is how crun reports a command that is a directory or another non-regular file.
   if (/open executable: operation not permitted/i.test(reason)) {
     return 'permission denied: the command is not a regular file'
@@ -26,6 +21,29 @@ export function toDockerWording(reason: string): string {
     /No such file or directory|Permission denied|Is a directory|Not a directory/g,
     (phrase) => phrase.toLowerCase(),
   )
+}
+
+/** Says in Docker's words that a program does not exist. */
+export function notFoundText(program: string): string {
+  const problem = program.includes('/')
+    ? `stat ${program}: no such file or directory`
+    : 'executable file not found in $PATH'
+  return `exec: "${program}": ${problem}`
+}
+
+/** Returns the message of the last entry in a runtime's JSON log. An entry may span lines. */
+export function lastLogMessage(log: string): string | undefined {
+  const entry = log
+    .trim()
+    .split(/\n(?=\{)/)
+    .at(-1)
+  if (!entry) return undefined
+  try {
+    return (JSON.parse(entry) as { readonly msg?: string }).msg
+  } catch {
+    // Old versions of crun do not escape every character of the message.
+    return entry
+  }
 }
 
 /** Returns the exit code for a message in Docker's wording, if it has a specific one. */

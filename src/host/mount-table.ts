@@ -9,6 +9,8 @@ export interface MountEntry {
   readonly fileSystem: string
   /** The device or other source that is mounted. */
   readonly source: string
+  /** The options of this mount, such as `ro` and `nosuid`, without those of its file system. */
+  readonly options: readonly string[]
   /** Whether mounts below this one propagate to and from its peers. */
   readonly isShared: boolean
   /** Whether this mount receives mounts from a master. A mount can be both shared and a slave. */
@@ -32,6 +34,7 @@ export function parseMountTable(text: string): readonly MountEntry[] {
         point: unescapeField(fields[4] ?? ''),
         fileSystem: fields[separator + 1] ?? '',
         source: unescapeField(fields[separator + 2] ?? ''),
+        options: (fields[5] ?? '').split(','),
         isShared: tags.some((tag) => tag.startsWith('shared:')),
         isSlave: tags.some((tag) => tag.startsWith('master:')),
       }

@@ -32,6 +32,7 @@ import {
   removeParents,
 } from '../oci/cgroup-parent.ts'
 import { monitorOptions } from '../oci/monitor.ts'
+import { withReadOnlySubmounts } from '../oci/read-only-binds.ts'
 import { notRunningError, runningProcess } from '../operations/running-process.ts'
 import { assertSupported, hostKernelRequests } from '../sandbox/unsupported.ts'
 import { cleanUpAttempt } from '../shared/task-cleanup.ts'
@@ -103,11 +104,8 @@ class ContainerdExecutor implements Executor {
     signal.throwIfAborted()
     const options = monitorOptions(plan, { hasScopes, supportsTerminal: relay.supportsInput })
     const cgroupsPath = containerCgroup(plan, hasScopes)
-    const spec = await bundles.build(
-      plan,
-      { hasTerminal: options.hasTerminal, cgroupsPath },
-      signal,
-    )
+    const settings = { hasTerminal: options.hasTerminal, cgroupsPath }
+    const spec = await withReadOnlySubmounts(await bundles.build(plan, settings, signal))
     await bundles.write(plan, spec)
     signal.throwIfAborted()
     if (ownsCgroupParent(plan, hasScopes)) recordParents(plan.directory, cgroupsPath)

@@ -9,7 +9,7 @@ import { stripVTControlCharacters } from 'node:util'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { toDockerWording } from '../../formats/start-failure.ts'
+import { lastLogMessage } from '../../formats/start-failure.ts'
 import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
@@ -20,6 +20,7 @@ import { connectTerminal, startExecProcess } from '../operations/exec-process.ts
 import { ConsoleSocket } from '../operations/terminal.ts'
 import type { Terminal } from '../operations/terminal.ts'
 import { containerCapabilities } from './security/capabilities.ts'
+import { explainStartFailure } from './command-problem.ts'
 import type { ContainerAccess } from './container-access.ts'
 import type { HostLimits } from './host-limits.ts'
 import { runtimeJson } from './host-limits.ts'
@@ -64,7 +65,10 @@ export async function runInContainer(
   try {
     await writeFile(processFile, runtimeJson(section), { mode: 0o600 })
     const args = ['--process', processFile, container.files.id]
-    return await runExec({ clock, runtime }, { stateDirectory, args }, request)
+    const exec = await runExec({ clock, runtime }, { stateDirectory, args }, request)
+    if (typeof exec !== 'string') return exec
+    const reason = await explainStartFailure(exec, section, { root })
+    throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${reason}`)
   } finally {
     // Do not wait for the process to exit: it may outlive the daemon.
     await rm(stateDirectory, { recursive: true, force: true })
@@ -75,12 +79,13 @@ export async function runInContainer(
  * Runs the runtime's `exec`. A terminal is taken from crun through a console socket, because crun's
  * own relay misses the last output of a process that exits quickly. runc relays all of it, and
  * accepts a console socket only with `--detach`, which loses the exit code.
+ * @returns the process, or the runtime's reason for not starting it
  */
 async function runExec(
   { clock, runtime }: Pick<ExecComponents, 'clock' | 'runtime'>,
   { stateDirectory, args }: { readonly stateDirectory: string; readonly args: readonly string[] },
   { streams, terminal: size }: ExecProcessRequest,
-): Promise<ExecProcess> {
+): Promise<ExecProcess | string> {
   const pidFile = join(stateDirectory, 'pid')
   const logFile = join(stateDirectory, 'log.json')
   const usesSocket = size !== undefined && runtime.name === 'crun'
@@ -100,8 +105,8 @@ async function runExec(
   if (isRunning && terminal !== undefined) return connectTerminal(clock, terminal, exec)
   exec.hangUp()
   const printed = terminal && readErrorAndClose(terminal)
-  const reason = printed || (await readLastError(logFile)) || `${runtime.name} gave no reason`
-  throw new SwarmError('RUNTIME_FAILED', `OCI runtime exec failed: ${toDockerWording(reason)}`)
+  const logged = lastLogMessage((await readTextFile(logFile)) ?? '')
+  return printed || logged || `${runtime.name} gave no reason`
 }
 
 /** Waits until the runtime has started the command, or has exited without starting it. */
@@ -118,18 +123,6 @@ function readErrorAndClose(terminal: Terminal): string {
   const printed = Buffer.concat([...terminal.readRemaining()]).toString()
   terminal.output.destroy()
   return stripVTControlCharacters(printed).trim()
-}
-
-/** Returns the message of the last entry in a runtime's log, which has one JSON object per line. */
-async function readLastError(logFile: string): Promise<string | undefined> {
-  const line = (await readTextFile(logFile))?.trim().split('\n').at(-1)
-  if (!line) return undefined
-  try {
-    return (JSON.parse(line) as { readonly msg?: string }).msg
-  } catch {
-    // Old versions of crun do not escape every character of the message.
-    return line
-  }
 }
 
 /**

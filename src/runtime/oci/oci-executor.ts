@@ -35,12 +35,14 @@ import { stopScope, buildTaskScope } from '../shared/task-scope.ts'
 import { writableLayer } from './bundle.ts'
 import { containerCgroup, ownsCgroupParent, recordParents, removeParents } from './cgroup-parent.ts'
 import { removeCheckFile } from './check-container.ts'
+import { explainFailure } from './command-problem.ts'
 import { hostAccess } from './container-access.ts'
 import type { ContainerAccess, Sandbox } from './container-access.ts'
 import type { ContainerBundles } from './container-bundles.ts'
 import { monitorOptions } from './monitor.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { OciOperations } from './oci-operations.ts'
+import { withReadOnlySubmounts } from './read-only-binds.ts'
 import { containerState, deleteContainer, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import { CompiledFilters } from './security/compiled-filters.ts'
@@ -125,11 +127,14 @@ export class OciExecutor implements Executor {
     const cgroupsPath = containerCgroup(plan, this.#options.hasScopes)
     const settings = { hasTerminal: options.hasTerminal, cgroupsPath }
     const built = await this.bundles.build(plan, settings, signal)
-    const spec = (await sandbox?.adapt(built, plan)) ?? this.#filters.annotate(built)
+    const adapted = (await sandbox?.adapt(built, plan)) ?? this.#filters.annotate(built)
+    const spec = await withReadOnlySubmounts(adapted, runtime.path)
     await this.bundles.write(plan, spec)
     signal.throwIfAborted()
     if (ownsCgroupParent(plan, this.#options.hasScopes)) recordParents(plan.directory, cgroupsPath)
-    const pid = await monitor.create(runtime, files, options)
+    const pid = await monitor.create(runtime, files, options).catch(async (error: unknown) => {
+      throw await explainFailure(files, error)
+    })
     if (pid === undefined) return
     await this.#recordProcess(files, pid)
     await this.#filters.remember(spec, files.id)
@@ -142,8 +147,8 @@ export class OciExecutor implements Executor {
     const { runtime, monitor, sandbox } = this.#components
     const pid = await monitor
       .start(runtime, files, this.#monitorOptions(plan))
-      .catch((error: unknown) => {
-        throw sandbox?.explain?.(error) ?? error
+      .catch(async (error: unknown) => {
+        throw sandbox?.explain?.(error) ?? (await explainFailure(files, error))
       })
     // conmon's containers were recorded when they were created, and replacing a file is slow.
     if ((await files.readProcess())?.pid !== pid) await this.#recordProcess(files, pid)

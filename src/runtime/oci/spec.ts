@@ -97,6 +97,7 @@ export interface SpecInputs {
 export interface OciSpec {
   /** Health checks also use this section, with their own arguments. */
   readonly process: { readonly env: readonly string[]; readonly [member: string]: unknown }
+  readonly mounts: readonly OciMount[]
   readonly annotations: Readonly<Record<string, string>>
   readonly linux: Readonly<Record<string, unknown>>
   readonly [section: string]: unknown

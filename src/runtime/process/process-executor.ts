@@ -47,6 +47,7 @@ import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { isSharedBind } from '../shared/propagation.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
+import { bindEachSubmount } from '../oci/read-only-binds.ts'
 import { isFrozen, setFrozen } from '../operations/freezer.ts'
 import { buildTaskScope } from '../shared/task-scope.ts'
 import { writeProcessCheck } from './check-process.ts'
@@ -312,12 +313,13 @@ export class ProcessExecutor implements Executor {
       const advice = 'use rslave, or install crun or runc on this node'
       throw new SwarmError('INVALID_ARGUMENT', `mounts: shared binds require containers; ${advice}`)
     }
-    return resolveSpecMounts(mounts, {
+    const resolved = await resolveSpecMounts(mounts, {
       volumesDirectory: this.#options.volumesDirectory,
       apiSocket: this.#options.apiSocket,
       queues: this.#volumeQueues,
       taskDirectory: plan.directory,
     })
+    return (await Promise.all(resolved.map(bindEachSubmount))).flat()
   }
 
   /** Determines the process's user, environment and working directory. */

@@ -160,18 +160,16 @@ function bindMount(
 }
 
 /**
- * Returns the options for a read-only bind mount. Submounts are read-only too if the kernel
- * supports that (mount_setattr(2), Linux 5.12). A file has no submounts, and crun rejects `rro` for
- * files.
+ * Returns the options for a read-only bind mount. Submounts are read-only too; for old kernels and
+ * runtimes, see `oci/read-only-binds.ts`. crun rejects `rro` for a file, which has no submounts.
  */
 function readOnly(mount: MountSpec, source: string): readonly string[] {
   const { ReadOnlyNonRecursive: isShallow, ReadOnlyForceRecursive: isForced } =
     mount.BindOptions ?? {}
-  const canRecurse = isKernelAtLeast(5, 12)
-  if (isForced === true && !canRecurse) {
+  if (isForced === true && !isKernelAtLeast(5, 12)) {
     throw invalidMount(mount, 'recursive read-only mounts require Linux 5.12 or later')
   }
-  return canRecurse && isShallow !== true && statSync(source).isDirectory() ? ['ro', 'rro'] : ['ro']
+  return isShallow !== true && statSync(source).isDirectory() ? ['ro', 'rro'] : ['ro']
 }
 
 async function resolveBindSource(mount: MountSpec, { apiSocket }: MountContext): Promise<string> {

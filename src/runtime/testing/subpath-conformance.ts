@@ -1,5 +1,5 @@
-/** Conformance tests for volume subpaths, for every executor that supports mounts. */
-import { mkdir, readFile, rename, symlink, writeFile } from 'node:fs/promises'
+/** Conformance tests for volume subpaths and submounts, for every executor that supports mounts. */
+import { mkdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
@@ -39,6 +39,20 @@ export function subpathConformance(
     const { output } = await runTask(t, fixture(), { program, container: { Mounts } })
     t.deepEqual(output, ['stdout:volume', 'stdout:more', 'stdout:cannot write'])
     t.is(await readFile(join(volume, 'part/word'), 'utf8'), 'volume\nmore\n')
+  })
+
+  test(`${name}: a mount below a read-only bind is read-only too`, async (t) => {
+    // Linux hosts have a writable file system at /dev/shm, which needs no privileges to set up.
+    const file = `shm/skein-${newIdentifier(systemRandom)}`
+    await writeFile(join('/dev', file), 'host\n')
+    t.teardown(() => rm(join('/dev', file)))
+    const Mounts = [{ Type: 'bind', Source: '/dev', Target: '/host', ReadOnly: true } as const]
+    const program: Program = [
+      ['print-file', `/host/${file}`],
+      ['append', `/host/${file}`, 'more'],
+    ]
+    const { output } = await runTask(t, fixture(), { program, container: { Mounts } })
+    t.deepEqual(output, ['stdout:host', 'stdout:cannot write'])
   })
 
   test(`${name}: replacing a subpath with a symlink cannot escape the volume`, async (t) => {
