@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { DebianGuest } from './debian/debian-guest.ts'
-import { KERNELS } from './debian/hardware.ts'
+import { KERNELS, SUITE } from './debian/hardware.ts'
 import { GuestNetwork } from './debian/network.ts'
 
 const USAGE = `Usage: node cluster-tests/platforms/run.ts [OPTION...] STEP...
@@ -23,7 +23,7 @@ swarm, and run the steps as root. A step is the path of a Bash script, a Bash co
 const { values, positionals: steps } = parseCommandLine(USAGE, {
   options: {
     kernel: { type: 'string', default: 'uml' },
-    suite: { type: 'string', default: 'trixie' },
+    suite: { type: 'string', default: SUITE },
     package: { type: 'string', multiple: true, default: [] },
     parameter: { type: 'string', multiple: true, default: [] },
     bare: { type: 'boolean', default: false },

@@ -124,6 +124,24 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     summary: 'complete daemons run under load on a kernel with IPVS and nftables, in QEMU',
     command: `${RUN_PARALLEL}/emulated.config.js`,
   },
+  {
+    name: 'platforms',
+    minutes: 6,
+    summary: 'the package works on Debian 13 with systemd, cgroup v2, AppArmor and IPVS',
+    command: `${RUN_PARALLEL}/platforms.config.js`,
+  },
+  {
+    name: 'testing',
+    minutes: 6,
+    summary: 'the platforms suite passes with the programs of Debian testing',
+    command: `SKEIN_TEST_SUITE=forky ${RUN_PARALLEL}/platforms.config.js`,
+  },
+  {
+    name: 'debian',
+    minutes: 5,
+    summary: 'the longer tests in Debian 13 guests',
+    command: 'ava --config cluster-tests/platforms-on-demand.config.js',
+  },
 ]
 
 const ALL_TESTS: readonly ExtendedTest[] = [...CI_TESTS, ...ON_DEMAND_TESTS]

@@ -1,6 +1,6 @@
 # Sourced by the scripts that fetch or build parts of a guest. The results are shared by all checkouts.
 . "$(dirname "$0")/../../guest/apt-proxy.sh"
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive LC_ALL=C
+export PATH=$PATH:/usr/sbin:/sbin DEBIAN_FRONTEND=noninteractive LC_ALL=C
 here=$(realpath "$(dirname "$0")")
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/skein-tests
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
@@ -28,7 +28,8 @@ cached() {
 
 # install_missing PACKAGE...: installs tools on this machine.
 install_missing() {
-  [ "$(dpkg-query --show --showformat '${Status}\n' "$@" | grep -c ' installed$')" != $# ] || return 0
+  mkdir -p "$cache"
+  [ "$(dpkg-query --show --showformat '${Status}\n' "$@" 2>&1 | grep -c ' installed$')" != $# ] || return 0
   flock "$cache/apt.lock" sh -c 'apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@"' apt "$@"
 }
 
@@ -57,7 +58,7 @@ SETTINGS
   apt-get update -qq
 }
 
-# unpack PACKAGE...: unpacks exactly these packages into ./root.
+# unpack PACKAGE...: unpacks these packages, and any that apt has downloaded before, into ./root.
 unpack() {
   (cd apt/archives && apt-get download -qq "$@")
   for package in apt/archives/*.deb; do dpkg -x "$package" root; done

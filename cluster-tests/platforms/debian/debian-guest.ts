@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { GuestError } from '../../guest/guest-run.ts'
 import { runMachine } from '../../guest/machine.ts'
 import { QEMU_ENVIRONMENT } from '../../guest/qemu.ts'
-import { machineCommand, prepare } from './hardware.ts'
+import { SUITE, machineCommand, prepare } from './hardware.ts'
 import type { Kernel } from './hardware.ts'
 import { GATEWAY } from './network.ts'
 import type { GuestNetwork, Port } from './network.ts'
@@ -26,7 +26,7 @@ const CONSOLE_LINES = 40
 
 export interface GuestOptions {
   readonly kernel: Kernel
-  /** Defaults to `trixie`, which is Debian 13. */
+  /** Defaults to {@link SUITE}. */
   readonly suite?: string
   /** More packages for the disk, which is cached for each list. */
   readonly packages?: readonly string[]
@@ -56,7 +56,7 @@ export class DebianGuest implements AsyncDisposable {
 
   /** Boots a guest. The first call on a machine downloads Debian, which takes about a minute. */
   static async start(network: GuestNetwork, options: GuestOptions): Promise<DebianGuest> {
-    const { kernel, suite = 'trixie', packages = [], parameters = [] } = options
+    const { kernel, suite = SUITE, packages = [], parameters = [] } = options
     const port = network.addPort()
     await using cleanup = new AsyncDisposableStack()
     const guest = cleanup.use(new DebianGuest(port))

@@ -8,9 +8,11 @@ shift
 
 build_base() {
   local packages=systemd,systemd-sysv,udev,dbus,apparmor,kmod,procps,curl,jq,busybox-static,ipvsadm
-  packages+=,crun,conmon,iproute2,nftables,buildah,netavark,passwd,libstdc++6
+  packages+=,crun,conmon,iproute2,nftables,catatonit,buildah,passwd,libstdc++6
   install_missing mmdebstrap debian-archive-keyring e2fsprogs
-  unshare --mount mmdebstrap --mode=root --variant=apt --include=$packages --keyring=$keyring \
+  # mmdebstrap does not read this machine's settings for its mirror and proxy.
+  apt-config dump | grep -E '^Acquire::(Check-|https?::)' >apt.conf || true
+  unshare --mount mmdebstrap --aptopt="$PWD/apt.conf" --mode=root --variant=apt --include=$packages --keyring=$keyring \
     --dpkgopt='path-exclude=/usr/share/'{doc,man,locale}'/*' --dpkgopt=force-unsafe-io \
     "$suite" root "deb $(mirror) $suite main"
   chroot root systemctl enable systemd-networkd

@@ -15,6 +15,9 @@ import type { Port } from './network.ts'
 export const KERNELS = ['uml', 'built-uml', 'stock'] as const
 export type Kernel = (typeof KERNELS)[number]
 
+/** The Debian suite under test. `trixie` is Debian 13, and `forky` is Debian testing. */
+export const SUITE = process.env['SKEIN_TEST_SUITE'] ?? 'trixie'
+
 interface Hardware {
   readonly kernel: Kernel
   readonly parameters: readonly string[]
