@@ -1,4 +1,5 @@
-// Unit tests, which live next to the sources. `cluster-tests/` has its own configuration.
+// All tests that live next to the sources. `cluster-tests/` has the configurations that split them
+// into tiers, and those of its own tests.
 import { withoutProxies } from './src/base/testing/proxy-variables.ts'
 import { countSkips } from './src/base/testing/skip-count.ts'
 import { withoutSsh } from './src/base/testing/without-ssh.ts'

@@ -7,8 +7,8 @@ import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { INTENTIONAL_DIFFERENCES } from './cluster-tests/docker-answers/differences.ts'
-import { CI_TESTS } from './cluster-tests/runner/extended.ts'
 import { RETRIED_FILES } from './cluster-tests/runner/retried-files.ts'
+import { groupName } from './cluster-tests/runner/test-groups.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
 
 /**
@@ -462,13 +462,24 @@ test('every intentional difference from dockerd is explained in docs/reference/d
 })
 
 test('every file on the retry list exists', (t) => {
-  const missing = RETRIED_FILES.filter((pattern) => globSync(pattern).length === 0)
+  const missing = Object.keys(RETRIED_FILES).filter((pattern) => globSync(pattern).length === 0)
   t.deepEqual(missing, [])
 })
 
-/** The time that `.ci/run` takes to install its tools and run `npm cit`. */
-const SETUP_MINUTES = 14
+test('every folder with integration tests also has tests that `npm test` runs', (t) => {
+  const paths = globSync('src/**/*.test.ts')
+  const folders = (isIntegration: boolean): Set<string | undefined> =>
+    new Set(
+      paths
+        .filter((path) => path.endsWith('.integration.test.ts') === isIntegration)
+        .map((path) => path.split('/')[1]),
+    )
+  t.deepEqual(folders(true).difference(folders(false)), new Set())
+})
 
-test('the estimated duration of a CI run is under an hour', (t) => {
-  t.true(CI_TESTS.reduce((sum, { minutes }) => sum + minutes, SETUP_MINUTES) < 60)
+test('the test files of a folder share a process, unless ava cannot combine them', (t) => {
+  const path = 'src/api/nodes/list.test.ts'
+  t.is(groupName(path, "test('a', async () => {\n  await list()\n})"), 'api')
+  t.is(groupName(path, 'const host = await probe()'), 'api/nodes/list')
+  t.is(groupName(path, 'test.beforeEach(reset)'), 'api/nodes/list')
 })

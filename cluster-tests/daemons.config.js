@@ -1,9 +1,10 @@
-// Tests that start daemons on this machine, except those that are already run by `npm test` or by
-// another extended test.
+// Tests that start daemons on this machine, except those that are already run by `npm test`, by
+// `npm run test:integration` or by another extended test.
 import all from './ava.config.js'
 import emulated from './emulated.config.js'
 import fleet from './fleet.config.js'
 import guests from './guests.config.js'
+import mainJob from './main-job.config.js'
 import { LONG_TAG } from './on-demand.config.js'
 import short from './short.config.js'
 
@@ -11,6 +12,7 @@ const others = [
   ...guests.files,
   ...emulated.files,
   ...fleet.files,
+  ...mainJob.files,
   ...short.files,
   'cluster-tests/platforms/**',
   'cluster-tests/software/software.test.ts',

@@ -1,9 +1,8 @@
-// The cluster tests that `npm test` runs: one short file per subsystem. The rest are extended tests
-// (see `runner/extended.ts`).
+// The cluster tests that `npm run test:integration` runs: one short file per subsystem. The rest are
+// extended tests (see `runner/extended.ts`).
 import all from './ava.config.js'
 
 const names = [
-  'clients/docker-cli',
   'limits/idle-modules',
   'membership/leave',
   'membership/single-node',

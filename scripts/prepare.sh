@@ -5,9 +5,10 @@
 # a C compiler for the netlink addon. Other users need proot if they cannot create namespaces. Without root, the
 # script installs nothing and prints the command to run instead.
 #
-#   --tests     also install the packages that the tests use
-#   --bench     also install the packages that the load balancer benchmarks use
-#   --extended  also install the packages that the extended tests use (--proofs is an alias)
+#   --tests        also install the packages that `npm test` uses
+#   --integration  also install those, and the packages that the integration tests use
+#   --bench        also install the packages that the load balancer benchmarks use
+#   --extended     also install the packages that the extended tests use (--proofs is an alias)
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -50,15 +51,17 @@ case $required in
   *) recommend busybox busybox-static ;;
 esac
 
+if [ "${1:-}" = --tests ] || [ "${1:-}" = --integration ] || [ "${1:-}" = --bench ]; then
+  recommend ps procps
+  recommend curl curl
+fi
 # The guest tests (cluster-tests/guest) need the User-mode Linux package. They download and unpack
 # QEMU and its kernel themselves.
-if [ "${1:-}" = --tests ] || [ "${1:-}" = --bench ]; then
+if [ "${1:-}" = --integration ] || [ "${1:-}" = --bench ]; then
   recommend linux.uml user-mode-linux
   recommend ipvsadm ipvsadm
-  recommend ps procps
   recommend iptables-legacy iptables
   recommend modprobe kmod
-  recommend curl curl
 fi
 if [ "${1:-}" = --bench ]; then
   require wrk wrk

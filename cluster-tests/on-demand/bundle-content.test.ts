@@ -1,4 +1,4 @@
-/** The slower cases of `src/bundle/file/content.test.ts`. */
+/** The slower cases of `src/bundle/file/content.integration.test.ts`. */
 import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { Readable } from 'node:stream'

@@ -1,6 +1,6 @@
 /**
- * Runs the extended tests, which take too long for `npm test`, one after another. Each has an
- * estimate of its duration on two slow (2 GHz) cores, and `tidy.test.ts` limits the total for CI.
+ * Runs the extended tests, which take too long for the other tiers, one after another. Each has an
+ * estimate of its duration on two slow (2 GHz) cores, which the summary shows beside the real one.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -26,8 +26,8 @@ const withDaemons = (config: string): string =>
 const USE_EXECUTABLE =
   'SKEIN_TEST_PROGRAM=${SKEIN_TEST_PROGRAM:-$(npm run -s executable)} && export SKEIN_TEST_PROGRAM'
 
-/** The extended tests that CI runs after `npm cit`. */
-export const CI_TESTS: readonly ExtendedTest[] = [
+/** The extended tests that CI runs. */
+const CI_TESTS: readonly ExtendedTest[] = [
   {
     name: 'container',
     minutes: 4,

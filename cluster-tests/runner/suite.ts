@@ -1,5 +1,5 @@
 /**
- * Runs ava once for `npm test`. If a test fails in a file listed in `retried-files.ts`, that file
+ * Runs an ava configuration. If a test fails in a file listed in `retried-files.ts`, that file
  * is retried once on its own. Anything else fails the run without a retry: a failure in an unlisted
  * file, a crash, an unhandled rejection, or a timeout of the whole run.
  */

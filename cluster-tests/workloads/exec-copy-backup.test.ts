@@ -1,4 +1,4 @@
-/** A short test of exec, `docker cp` and backups against one real daemon, for `npm test`. */
+/** A short test of exec, `docker cp` and backups against one real daemon. */
 import {
   mkdirSync,
   readFileSync,

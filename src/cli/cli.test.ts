@@ -384,16 +384,14 @@ test('info and version describe the client and the daemon', async (t) => {
   )
 })
 
-test.serial('reports the latency of a CLI request', async (t) => {
+test('the program prints what a command prints in process, and exits with its code', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
-  const timesMs: number[] = []
-  for (let round = 0; round < 5; round++) {
-    const start = performance.now()
-    await skein(fixture, 'node', 'ls')
-    timesMs.push(performance.now() - start)
+  const environment = { SKEIN_HOST: `unix://${fixture.socketPath}` }
+  for (const args of [
+    ['node', 'ls'],
+    ['node', 'rm', 'nowhere'],
+  ]) {
+    t.deepEqual(await runSkein({ args, environment }), await skein(fixture, ...args))
   }
-  const sorted = timesMs.toSorted((a, b) => a - b).map(Math.round)
-  t.log(`skein node ls: best ${sorted[0]} ms, median ${sorted[2]} ms, worst ${sorted[4]} ms`)
-  t.pass()
 })

@@ -1,8 +1,8 @@
 /** What read-only users can see. The ps options are tried against the real ps(1). */
-import { spawn } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import test from 'ava'
-import { runCommand } from '../../host/run-command.ts'
+import { toolEnvironment } from '../../host/run-command.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { json } from '../http/reply.ts'
@@ -15,9 +15,12 @@ const REVEALS_ENVIRONMENT = ['axeww', 'e -A ww', '-exww', 'axwwo pid,args e']
 
 const check = (args: string): void => assertSafePsArguments(new URLSearchParams({ ps_args: args }))
 
-/** The output of ps, which is empty when it rejects the arguments. */
-async function ps(args: string): Promise<string> {
-  return (await runCommand(['ps', ...args.split(' ').filter(Boolean)])).stdout
+/** The lines that ps prints about one process. There are none if it rejects the arguments. */
+function ps(args: string, pid: number | undefined): string {
+  const options = { env: toolEnvironment(), encoding: 'utf8', maxBuffer: Infinity } as const
+  const { stdout } = spawnSync('ps', args.split(' ').filter(Boolean), options)
+  const isAbout = (line: string): boolean => line.split(/ +/).includes(String(pid))
+  return stdout.split('\n').filter(isAbout).join('\n')
 }
 
 test('read-only users do not see the variables and arguments of cached build steps', (t) => {
@@ -62,8 +65,8 @@ testRequiring('ps')('only the rejected options make ps print environment variabl
   t.teardown(() => void child.kill())
   await once(child, 'spawn')
   for (const args of [...ALLOWED, ...WITH_COLUMNS, ...REVEALS_ENVIRONMENT]) {
-    const table = await ps(args)
-    t.regex(table, new RegExp(`\\b${child.pid}\\b`), args)
+    const table = ps(args, child.pid)
+    t.not(table, '', args)
     t.is(table.includes(marker), REVEALS_ENVIRONMENT.includes(args), args)
   }
 })

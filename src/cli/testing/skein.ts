@@ -1,4 +1,4 @@
-/** Test helpers that run `./skein` as a process against a real API server and store. */
+/** Test helpers that run `skein` commands against a real API server and store. */
 import { execFile } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { fileURLToPath } from 'node:url'
@@ -56,9 +56,9 @@ export async function runInProcess(
   return { exitCode, ...printed }
 }
 
-/** Runs `skein` against a fixture's socket. */
+/** Runs a command in this process, against a fixture's socket. */
 export function skein(fixture: ApiFixture, ...args: readonly string[]): Promise<Outcome> {
-  return runSkein({ args, environment: { SKEIN_HOST: `unix://${fixture.socketPath}` } })
+  return runInProcess(args, { HOME: tmpdir(), SKEIN_HOST: `unix://${fixture.socketPath}` })
 }
 
 /** Starts an API server on a swarm manager that has the image `web:1`. */

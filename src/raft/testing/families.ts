@@ -192,7 +192,7 @@ const DETECTED_BY: Readonly<Record<string, Readonly<Record<string, readonly stri
       'transfer-outlives-its-term',
     ],
   },
-  'storage/storage.test.ts': {
+  'storage/storage.integration.test.ts': {
     'any damaged batch is reported as corruption, because it was acknowledged': [
       'checksum-not-compared',
     ],

@@ -250,8 +250,9 @@ timedTest.serial(
       const { nodeId, peerId } = nodeKey(systemRandom.bytes(32))
       return { nodeId, peerId, addresses: [] }
     })
-    mesh.setMembers([peer.self, ...others])
+    // This comes first because a large swarm may send its pings further apart than one beat.
     await fixture.beat()
+    mesh.setMembers([peer.self, ...others])
     await suspend(fixture)
     const timeoutMs = livenessTimeoutMs(fixture)
     await clock.advance(timeoutMs + 10_000)

@@ -1,7 +1,7 @@
 /*
  * Breaks the link during and after each kind of mesh traffic, and checks that both ends fail and
  * release their resources. An unhandled error or rejection fails the whole file. Container requests
- * are tested in `containers/container-relay.test.ts`, and joins in `mesh/join/join.test.ts`.
+ * are tested in `containers/container-relay.integration.test.ts`, and joins in `mesh/join/join.integration.test.ts`.
  */
 import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'
