@@ -66,7 +66,7 @@ OOMScoreAdjust=-500
 /** Does nothing unless this process is `skein.service`. A failure is only logged. */
 export async function startShutdownUnit(log: Logger, dataDirectory: string): Promise<void> {
   const cgroups = (await readTextFile('/proc/self/cgroup')) ?? ''
-  if (!cgroups.includes(`:/system.slice/${UNIT_NAME}\n`) || !existsSync(UNITS)) return
+  if (!cgroups.includes(`.slice/${UNIT_NAME}\n`) || !existsSync(UNITS)) return
   try {
     await writeUnit(
       shutdownUnit({ ...(await thisProgram()), dataDirectory: resolve(dataDirectory) }),

@@ -3,8 +3,7 @@
  * mount_setattr(2) from Linux 5.12, and a runtime that is too old ignores it without a word. Each
  * submount then gets a read-only bind of its own.
  */
-import { existsSync } from 'node:fs'
-import { realpath } from 'node:fs/promises'
+import { access, realpath } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { isAtOrBelow, readMountTable } from '../../host/mount-table.ts'
@@ -21,11 +20,14 @@ const KEPT_OPTIONS = new Set(['nosuid', 'nodev', 'noexec'])
 /** `runtimePath` is omitted if another program chooses the runtime. */
 export async function withReadOnlySubmounts(spec: OciSpec, runtimePath?: string): Promise<OciSpec> {
   if (!spec.mounts.some(({ options }) => options.includes('rro'))) return spec
-  const mounts = (await Promise.all(spec.mounts.map(bindEachSubmount))).flat()
-  if (!isKernelAtLeast(5, 12)) return { ...spec, mounts }
-  if (mounts.length === spec.mounts.length || runtimePath === undefined) return spec
-  const { stdout } = await runCommand([runtimePath, '--version'])
-  return LACKS_RRO.test(stdout) ? { ...spec, mounts } : spec
+  if (await supportsRro(runtimePath)) return spec
+  return { ...spec, mounts: (await Promise.all(spec.mounts.map(bindEachSubmount))).flat() }
+}
+
+async function supportsRro(runtimePath: string | undefined): Promise<boolean> {
+  if (!isKernelAtLeast(5, 12)) return false
+  if (runtimePath === undefined) return true
+  return !LACKS_RRO.test((await runCommand([runtimePath, '--version'])).stdout)
 }
 
 /** Returns mounts that have the effect of `mount` without using `rro`, parents first. */
@@ -36,8 +38,11 @@ export async function bindEachSubmount(mount: TaskMount): Promise<TaskMount[]> {
   const source = await realpath(mount.source)
   // Of several mounts at one point, the last is the visible one.
   const points = new Map((await readMountTable()).map((entry) => [entry.point, entry.options]))
-  const submounts = [...points]
-    .filter(([point]) => point !== source && isAtOrBelow(point, source) && existsSync(point))
+  const below = [...points].filter(([point]) => point !== source && isAtOrBelow(point, source))
+  // A later mount may hide a mount point. The check must not block, because a server may be down.
+  const checks = await Promise.allSettled(below.map(([point]) => access(point)))
+  const submounts = below
+    .filter((_, index) => checks[index]?.status === 'fulfilled')
     .toSorted(([a], [b]) => a.length - b.length)
     .map(([point, own]) => ({
       ...mount,
