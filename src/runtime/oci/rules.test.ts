@@ -138,7 +138,7 @@ test('the namespaces match the cgroup version, and a given network is joined', a
   const unconfined = build('v2', '', await testPlan(context, { container: { Privileges } }))
   t.deepEqual(
     [unconfined.process.apparmorProfile, unconfined.linux.seccomp],
-    [undefined, undefined],
+    ['unconfined', undefined],
   )
   t.is(unconfined.process.oomScoreAdj, 0, "the daemon's score is not inherited")
   t.true(v2.linux.maskedPaths.includes('/hot'))

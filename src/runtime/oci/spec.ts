@@ -165,7 +165,10 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
   }
 }
 
-/** Returns the host's profile, unless the container is exempt from it. */
+/**
+ * Returns the host's profile, unless the container is exempt from it. An exempt container has to
+ * ask for `unconfined`, or it would inherit the runtime's own profile.
+ */
 export function appArmorProfileOf(
   plan: Pick<TaskPlan, 'task' | 'local'>,
   profile: string | undefined,
@@ -173,7 +176,7 @@ export function appArmorProfileOf(
   const isExempt =
     isDisabled(plan.task.spec.ContainerSpec.Privileges?.AppArmor) ||
     settingsOf(plan).isPrivileged === true
-  return isExempt ? undefined : profile
+  return isExempt && profile !== undefined ? 'unconfined' : profile
 }
 
 export function restrictedPathsOf(

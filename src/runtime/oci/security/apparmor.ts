@@ -33,6 +33,12 @@ const ABI = 'abi/3.0'
  */
 const HOST_PEERS = ['unconfined', 'crun', 'runc']
 
+/**
+ * Matches processes that have the profile, alone or stacked with others. With no-new-privileges,
+ * crun adds the container's profile to its own, which gives the label `crun//&docker-default`.
+ */
+const containerPeer = (name: string): string => `"{,**//&}${name}{,//&**}"`
+
 const profileRules = (name: string): readonly string[] => [
   'network',
   // seccomp cannot see the address family when a 32-bit program calls socketcall(2).
@@ -43,8 +49,8 @@ const profileRules = (name: string): readonly string[] => [
   'umount',
   ...HOST_PEERS.map((peer) => `signal (receive) peer=${peer}`),
   ...HOST_PEERS.map((peer) => `ptrace (readby, tracedby) peer=${peer}`),
-  `signal (send, receive) peer=${name}`,
-  `ptrace (trace, read, tracedby, readby) peer=${name}`,
+  `signal (send, receive) peer=${containerPeer(name)}`,
+  `ptrace (trace, read, tracedby, readby) peer=${containerPeer(name)}`,
   'deny mount',
   // In /proc, only process directories and shared memory settings are writable.
   'deny /proc/* w',
