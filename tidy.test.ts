@@ -73,7 +73,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   spiffe: ['base', 'formats', 'host', 'identity', 'store', 'mesh', 'runtime', 'agent', 'cluster'],
   release: ['base', 'formats', 'host', 'store', 'mesh', 'image', 'trust', 'api', 'cluster'],
   logs: ['base', 'store', 'mesh', 'runtime', 'agent', 'api/ports.ts', 'api/services/log-ports.ts'],
-  trace: ['base', 'store', 'mesh', 'agent', 'api/services/trace-ports.ts', 'logs'],
+  trace: ['base', 'host', 'store', 'mesh', 'agent', 'api/services/trace-ports.ts', 'logs'],
   containers: [
     'base',
     'formats',

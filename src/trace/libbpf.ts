@@ -6,6 +6,8 @@ import { closeSync } from 'node:fs'
 import { getSystemErrorName, promisify } from 'node:util'
 import koffi from 'koffi'
 import { SwarmError, errorText } from '../base/errors.ts'
+import { installCommandFor } from '../host/requirements/installed.ts'
+import { PROGRAMS } from '../host/requirements/programs.ts'
 
 const LIBRARY = 'libbpf.so.1'
 
@@ -54,7 +56,7 @@ function openLibrary(): Libbpf {
   try {
     cachedLibrary ??= bind(koffi.load(LIBRARY))
   } catch (cause) {
-    const advice = 'run apt install libbpf1, or dnf install libbpf'
+    const advice = `run ${installCommandFor(PROGRAMS.libbpf)}`
     throw new SwarmError(
       'FAILED_PRECONDITION',
       `cannot load libbpf (${errorText(cause)}); ${advice}`,
