@@ -87,6 +87,8 @@ kernelTest('clients that keep their socket recover from a firewall reload (long)
   const container = await startContainer(node, 'box')
   const firewall = 'add chain ip wall input { type filter hook input priority 0; }'
   const tracking = 'add rule ip wall input ct state established accept'
+  // The daemon would otherwise restore the tables before the first query.
+  node.signal('SIGSTOP')
   hosts.run(0, 'nft', `flush ruleset; add table ip wall; ${firewall}; ${tracking}`)
   using taskWatch = new NameWatch(task, { server: '127.0.0.11', name: 'web' })
   using containerWatch = new NameWatch(container, { server: '127.0.0.11', name: 'box' })
@@ -94,9 +96,7 @@ kernelTest('clients that keep their socket recover from a firewall reload (long)
   await until('queries to fail', () =>
     Promise.resolve(watches.every(({ results }) => results.includes('x'))),
   )
-  // These changes restore the tables sooner than the periodic check.
-  await command(node, `service create -d ${FAST_STOP} --name other --network wide ${IMAGE}`)
-  await command(node, `run -d --stop-signal KILL ${IMAGE}`)
+  node.signal('SIGCONT')
   await t.notThrowsAsync(Promise.all(watches.map((watch) => watch.untilAnswered())))
 })
 

@@ -216,7 +216,7 @@ kernelTest('the daemon warns about host conditions that break networking (long)'
   hosts.run(0, 'nft', `add chain ip filter FORWARD ${chain}`)
   await first.kill('SIGTERM')
   await first.start()
-  t.true(await untilWarning(/chain FORWARD of the host's table ip filter drops by default/))
+  t.true(await untilWarning(/chain FORWARD of the host's table ip filter blocks/))
 })
 
 kernelTest("a missing parent device is reported in the task's status (long)", async (t) => {

@@ -95,7 +95,10 @@ test('node-local networks are created alongside swarm networks, as Docker’s cl
   const directory = mkdtempSync(join(tmpdir(), 'skein-networks-'))
   const native = { type: 'absent', reason: 'a test' } as const
   const components = { clock: systemClock, random: seededRandom(1), log: silentLogger, native }
-  const host = { enableForwarding: () => Promise.resolve(), swarmRanges: () => ['172.17.0.0/16'] }
+  const host = {
+    enableForwarding: () => Promise.resolve(false),
+    swarmRanges: () => ['172.17.0.0/16'],
+  }
   const open = () =>
     NodeLocalNetworks.open({ ...components, ...host }, { dataDirectory: directory })
   const localNetworks = await open()

@@ -23,7 +23,10 @@ export const RULE_PROTOCOL = 2
 /** The prefix of the chains, sets, maps and counters in our nftables tables. */
 export const NFT_PREFIX = 'sk_'
 
-/** The set of `skein_forward` that users add devices to. Its name is documented. */
+/** The nftables table that keeps the host from routing between its other networks. */
+export const FORWARDING_TABLE = 'skein_forward'
+
+/** The set of that table that users add devices to. Its name is documented. */
 export const ROUTED_SET = 'routed'
 
 /**
@@ -36,6 +39,13 @@ export function nftName(name: string): string {
 
 /** `ip netns` uses the same directory. */
 export const NAMESPACE_DIRECTORY = '/run/netns'
+
+/** Shell patterns for the names of all devices, except for bridges that the user has named. */
+export const DEVICE_PATTERNS = [
+  `s[kv]${'?'.repeat(NODE_ID_DIGITS)}`,
+  `sk[ewx]${'?'.repeat(NODE_ID_DIGITS)}`,
+  `sk[bcnv]${'?'.repeat(TASK_ID_DIGITS)}`,
+] as const
 
 /** Names of the kernel objects that one node owns. */
 export interface KernelNames {

@@ -40,7 +40,10 @@ async function run(args: readonly string[], input: string, netns?: string): Prom
   if (code === NOT_FOUND) throw notInstalledError()
   const status = code === undefined ? 'was killed' : `exit code ${code}`
   // After one failure, nft repeats its error for every later statement, with the statement's text.
-  const [firstError] = stderr.trim().split('\n')
+  const [firstError] = stderr
+    .replace(/^\/dev\/stdin:[\d:-]+ /, '')
+    .trim()
+    .split('\n')
   throw new SwarmError('RUNTIME_FAILED', `nft: ${firstError || status}`)
 }
 

@@ -7,7 +7,7 @@
  * devices that were already forwarding. Container engines and hypervisors that start later are
  * therefore unaffected.
  */
-import { ROUTED_SET } from '../host/kernel-names.ts'
+import { FORWARDING_TABLE, ROUTED_SET } from '../host/kernel-names.ts'
 import { runNft } from '../host/run-nft.ts'
 import type { Native } from '../host/addon.ts'
 import { isNetlinkError } from './netlink/netlink-error.ts'
@@ -45,7 +45,7 @@ const CHAINS = `  chain forward {
 export function forwardingFilter(native?: Native, netns?: string): ForwardingFilter {
   return {
     async install(family, routed) {
-      const rules = buildRules(family)
+      const rules = forwardingRules(family)
       const devices = new Set(routed)
       if (native !== undefined) {
         await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
@@ -59,7 +59,7 @@ export function forwardingFilter(native?: Native, netns?: string): ForwardingFil
         netns,
       )
     },
-    remove: (family) => runNft(removalScript(buildRules(family).table), netns),
+    remove: (family) => runNft(removalScript(forwardingRules(family).table), netns),
   }
 }
 
@@ -74,7 +74,7 @@ async function readRoutedDevices(kernel: KernelRules): Promise<readonly string[]
   }
 }
 
-function buildRules(family: AddressFamily): TypedRules<typeof ROUTED_SET> {
+export function forwardingRules(family: AddressFamily): TypedRules<typeof ROUTED_SET> {
   const sets = { [ROUTED_SET]: { key: ['ifname'] } } as const
-  return buildTypedRules({ family, name: 'skein_forward' }, { sets, chains: CHAINS })
+  return buildTypedRules({ family, name: FORWARDING_TABLE }, { sets, chains: CHAINS })
 }

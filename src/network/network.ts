@@ -46,6 +46,8 @@ interface NetworkComponents {
   readonly links?: PeerLinks
   /** If omitted, the host has only loopback addresses. */
   readonly addressWatch?: HostAddresses
+  /** Called after the desired servers have changed. */
+  readonly onApplied?: () => void
 }
 
 /** {@link NetworkOptions} plus the kernel's capabilities. */
@@ -145,6 +147,7 @@ export class NetworkReconciler {
     const isEmpty = change.set.length + change.removed.length === 0
     if (isEmpty && this.#hasApplied && this.#failures.length === 0) return true
     this.#logFailureChanges(await this.#applyToBalancer(change))
+    if (!isEmpty) this.#components.onApplied?.()
     return this.#failures.length === 0
   }
 

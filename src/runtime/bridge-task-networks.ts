@@ -25,7 +25,7 @@ import {
 import type { NamespaceMaker } from '../host/kernel-names.ts'
 import type { Logger } from '../base/log.ts'
 import { runCommand, runTool } from '../host/run-command.ts'
-import { runNft } from '../host/run-nft.ts'
+import { readNft, runNft } from '../host/run-nft.ts'
 import { cannotEncryptError } from './encryption-error.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
 
@@ -127,6 +127,20 @@ export class BridgeTaskNetworks implements TaskNetworks {
     }
   }
 
+  /**
+   * Creates the firewall table again if another program has deleted it, and returns whether it was
+   * missing. @throws UNAVAILABLE, RUNTIME_FAILED
+   */
+  async restoreTable(): Promise<boolean> {
+    const bridge = this.#bridge
+    if (bridge === undefined) return false
+    const tables = (await readNft(['list', 'tables', 'ip'])).split('\n')
+    const exists = tables.includes(`table ip ${kernelNames(bridge.name).table}`)
+    if (exists || this.#bridge !== bridge) return false
+    await this.#createTable(bridge.name, bridge.gatewayCidr)
+    return true
+  }
+
   /** Removes the bridge and the firewall table. */
   async dispose(): Promise<void> {
     const bridge = this.#bridge?.name ?? bridgeName(this.#options.nodeId())
@@ -175,11 +189,25 @@ export class BridgeTaskNetworks implements TaskNetworks {
    * but cannot reach outside addresses, so a failure is logged and does not fail the task.
    */
   async #createTable(bridge: string, gatewayCidr: string): Promise<void> {
-    const { table } = kernelNames(bridge)
-    const internalRanges = [...new Set([subnetOf(gatewayCidr), ...this.#options.addressPools()])]
-    const conditions = internalRanges.map((pool) => `ip daddr != ${pool}`).join(' ')
-    const rule = `ip saddr ${subnetOf(gatewayCidr)} oifname != "${bridge}" ${conditions} masquerade`
-    const script = `add table ip ${table}
+    try {
+      await runNft(masqueradeScript(bridge, gatewayCidr, this.#options.addressPools()))
+    } catch (error) {
+      this.#log.warn({ err: error, bridge }, 'containers cannot reach outside addresses')
+    }
+  }
+}
+
+/** Returns the script that replaces the table. Traffic to `pools` is not masqueraded. */
+export function masqueradeScript(
+  bridge: string,
+  gatewayCidr: string,
+  pools: readonly string[],
+): string {
+  const { table } = kernelNames(bridge)
+  const internalRanges = [...new Set([subnetOf(gatewayCidr), ...pools])]
+  const conditions = internalRanges.map((pool) => `ip daddr != ${pool}`).join(' ')
+  const rule = `ip saddr ${subnetOf(gatewayCidr)} oifname != "${bridge}" ${conditions} masquerade`
+  return `add table ip ${table}
 delete table ip ${table}
 table ip ${table} {
   chain ${nftName('leave')} {
@@ -188,12 +216,6 @@ table ip ${table} {
   }
 }
 `
-    try {
-      await runNft(script)
-    } catch (error) {
-      this.#log.warn({ err: error, bridge }, 'containers cannot reach outside addresses')
-    }
-  }
 }
 
 async function ip(lines: readonly string[], namespace?: string): Promise<void> {

@@ -201,11 +201,11 @@ kernelTest(
     )
     const [finding, ...more] = await runCheck()
     t.is(finding?.level, 'warn')
-    t.regex(finding?.message ?? '', /chain FORWARD of the host's table ip filter drops by default/)
+    t.regex(finding?.message ?? '', /chain FORWARD of the host's table ip filter blocks/)
     t.regex(finding?.advice ?? '', /^accept forwarded traffic from and to/)
     t.deepEqual(more, [])
     sh(`nft 'table ip filter { chain INPUT { type filter hook input priority 0; policy drop; }; }'`)
-    t.regex((await runCheck()).at(-1)?.advice ?? '', /UDP 5000 and TCP 7000 from other nodes$/)
+    t.regex((await runCheck()).at(-1)?.advice ?? '', /^accept input to 5000\/udp, 7000\/tcp$/)
   },
 )
 

@@ -1,14 +1,16 @@
-/** Checks for host firewall rules that would block container traffic. */
-import { readFile } from 'node:fs/promises'
-import { join } from 'node:path'
+/** Checks for host firewall rules that would block the traffic of containers or other nodes. */
 import { loadNative } from '../../host/addon.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
+import { hasLegacyFilter } from '../../network/host-firewall/firewall-watch.ts'
+import { HostRules } from '../../network/host-firewall/host-rules.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
-import { findHostFirewallProblems } from '../../network/plane/firewall/host-firewall.ts'
-import type { SwarmPorts } from '../../network/plane/firewall/host-firewall.ts'
 import { pass, warn } from './finding.ts'
 import type { Finding } from './finding.ts'
 
 const CHECK = 'host firewall'
+
+/** Stands for a container's address, which depends on the node's subnet. */
+const EXAMPLE_ADDRESS = '10.32.0.2'
 
 export interface FirewallPaths {
   readonly proc: string
@@ -16,32 +18,39 @@ export interface FirewallPaths {
   readonly netns?: string
 }
 
-/** Returns one finding for each chain that would block traffic. @throws NetlinkError, SwarmError */
+interface SwarmMember {
+  /** Empty outside a swarm. */
+  readonly nodeId: string
+  readonly meshPort: number
+  readonly tunnelPort: number
+}
+
+/** Returns one finding for each kind of blocked traffic. @throws NetlinkError, SwarmError */
 export async function checkHostFirewall(
   { proc, netns }: FirewallPaths,
-  ports: SwarmPorts,
+  { nodeId, meshPort, tunnelPort }: SwarmMember,
 ): Promise<readonly Finding[]> {
   const load = loadNative()
   if (load.type === 'absent') {
-    return [
-      warn(
-        CHECK,
-        `could not check: ${load.reason}`,
-        'check the rules manually with nft list ruleset',
-      ),
-    ]
+    const advice = 'check the rules manually with nft list ruleset'
+    return [warn(CHECK, `could not check: ${load.reason}`, advice)]
   }
   await using socket = await NetlinkSocket.open(load.native, { protocol: 'netfilter', netns })
-  const problems = await findHostFirewallProblems(socket, { ...ports, hasIpv6: true, netns })
-  const findings = problems.map((problem) => {
-    const [message = problem, ...advice] = problem.split('; ')
-    return warn(CHECK, message, advice.join('; '))
-  })
-  const legacy = await readFile(join(proc, 'net/ip_tables_names'), 'utf8').catch(() => '')
-  if (legacy.split('\n').includes('filter')) {
+  const rules = await HostRules.read({ socket, netns })
+  const { bridge: name, vxlan: tunnel } = kernelNames(nodeId)
+  const bridge = { name, tunnel, address: EXAMPLE_ADDRESS, hasIpv6: true, usesInput: true }
+  const ports = [
+    { protocol: 'tcp', port: meshPort },
+    { protocol: 'udp', port: tunnelPort },
+  ] as const
+  // Until the node is in a swarm, the daemon has not exempted its devices from Docker's policy.
+  const containers = nodeId === '' ? rules.withoutDockerPolicy() : rules
+  const blocked = [...containers.blockedContainers([bridge]), ...rules.blockedPorts(ports, 'node')]
+  const findings = blocked.map(({ message, advice }) => warn(CHECK, message, advice))
+  if (await hasLegacyFilter(proc)) {
     const advice =
       'run iptables-legacy -S and check that FORWARD and INPUT accept interfaces sk+ and sv+'
     findings.push(warn(CHECK, 'iptables-legacy has rules that the doctor cannot check', advice))
   }
-  return findings.length > 0 ? findings : [pass(CHECK, 'no chain drops packets by default')]
+  return findings.length > 0 ? findings : [pass(CHECK, 'nothing blocks containers or other nodes')]
 }

@@ -50,7 +50,10 @@ export function networkChecks(
     { name: 'overlay port', run: () => checkOverlayPort(ports.tunnelPort, daemon) },
     { name: 'MTU', run: () => checkMtu() },
     { name: 'bridge filter', run: () => checkBridgeFilter() },
-    { name: 'host firewall', run: () => checkHostFirewall(paths, ports) },
+    {
+      name: 'host firewall',
+      run: () => checkHostFirewall(paths, { ...ports, nodeId: daemon?.nodeId ?? '' }),
+    },
     { name: SETTINGS_CHECK, run: () => checkSettings(paths) },
     { name: 'kernel balancing', run: () => checkKernel() },
   ]
@@ -59,12 +62,8 @@ export function networkChecks(
 /** Returns one finding for each prerequisite of kernel load balancing, plus a summary. */
 async function checkKernel(): Promise<readonly Finding[]> {
   const capabilities = await probeCapabilities(loadNative())
-  const { driver, reason } = chooseDriver(capabilities)
-  const advice = {
-    root: 'run the daemon as root; otherwise published ports are balanced in userspace',
-    addon: 'install a C compiler (apt install gcc libc6-dev), then run npm rebuild',
-    nftables:
-      'install nftables (apt install nftables); the kernel needs nf_tables with NAT support',
+  const { driver, reason, advice: fallbackAdvice } = chooseDriver(capabilities)
+  const advice: Partial<Record<keyof typeof capabilities, string>> = {
     vxlan: 'enable the vxlan kernel module; without it, containers cannot reach other nodes',
     ipvs: 'enable the ip_vs kernel module; without it, nftables is used instead',
     portGuard:
@@ -74,23 +73,26 @@ async function checkKernel(): Promise<readonly Finding[]> {
       'tasks on encrypted networks cannot run on this node',
     macvlan: 'enable the macvlan kernel module to use macvlan networks',
     ipvlan: 'enable the ipvlan kernel module to use ipvlan networks',
-  } as const
+  }
   const names = [
-    ...(['addon', 'nftables', 'vxlan', 'ipvs', 'portGuard', 'encryption'] as const),
+    ...(['addon', 'nftables', 'balancer', 'vxlan', 'ipvs', 'portGuard', 'encryption'] as const),
     ...(['macvlan', 'ipvlan'] as const),
   ]
   const findings = names.map((name) => {
-    const { isAvailable, text } = capabilities[name]
+    const { isAvailable, text, advice: remedy = advice[name] ?? '' } = capabilities[name]
     const check = CHECK_NAMES.get(name) ?? name
-    return isAvailable ? pass(check, text) : warn(check, text, advice[name])
+    return isAvailable ? pass(check, text) : warn(check, text, remedy)
   })
   const summary = `${driver} (${reason})`
   const overall =
-    driver === 'userspace' ? warn(KERNEL_CHECK, summary, advice.root) : pass(KERNEL_CHECK, summary)
+    fallbackAdvice === undefined
+      ? pass(KERNEL_CHECK, summary)
+      : warn(KERNEL_CHECK, summary, fallbackAdvice)
   return [...findings, overall]
 }
 
 const CHECK_NAMES: ReadonlyMap<string, string> = new Map([
+  ['balancer', 'nftables balancer'],
   ['portGuard', 'guard of tasks'],
   ['encryption', 'encrypted networks'],
 ])

@@ -4,6 +4,7 @@ import type { NativeLoad } from '../../host/addon.ts'
 import { bootClock } from '../../host/boot-clock.ts'
 import { Keeper, connectToKeeper, describeKeeper } from '../../host/keeper/keeper.ts'
 import { wasStartedOnTrial } from '../../host/launch-variables.ts'
+import { declareUnmanagedDevices } from '../../network/unmanaged-devices.ts'
 import { AddressWatch } from '../../network/address-watch.ts'
 import { TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import { LatestMembership } from '../adapters/latest-membership.ts'
@@ -38,8 +39,9 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   await startShutdownUnit(base.log, dataDirectory)
   await assertFreeSpace(dataDirectory)
 
+  if (process.geteuid?.() === 0) await declareUnmanagedDevices(base.log)
   const membership = new LatestMembership()
-  const onRestored = async (): Promise<void> => await refs.localNetworks.get()?.repair()
+  const onRestored = async (): Promise<void> => void (await refs.localNetworks.get()?.repair())
   const kernel = started.use(
     await HostKernel.probe({ ...base, swarm: membership, onRestored }, options),
   )

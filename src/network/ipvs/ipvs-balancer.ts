@@ -28,6 +28,7 @@ import type { FlushTarget } from '../nftables/difference.ts'
 import { flushFlows } from '../nftables/flows.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
 import type { Scheduler } from '../ports.ts'
+import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { nativeSettings } from '../setting-access.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
@@ -45,6 +46,9 @@ import { DesiredPlacements } from './desired-placements.ts'
 /** Interval between checks of the whole table. */
 const CHECK_INTERVAL_MS = 60_000
 
+/** IPVS sends no events, so one service is looked up this often to notice `ipvsadm --clear`. */
+const FLUSH_POLL_MS = 1_500
+
 /** The default ranges for virtual addresses: all private-use ranges. */
 const PRIVATE_RANGES: readonly string[] = [
   '10.0.0.0/8',
@@ -59,6 +63,8 @@ interface IpvsComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly marks: PacketMarks
+  /** If omitted, only the periodic check finds the changes of other programs. */
+  readonly repairs?: KernelRepairs | undefined
 }
 
 export interface IpvsOptions {
@@ -89,6 +95,8 @@ export class IpvsBalancer implements LoadBalancer {
   readonly #checkIntervalMs: number
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
+  #pollTimer: Timer | undefined
+  #watch: RepairWatch | undefined
   #isClosed = false
   /** Error messages for the servers that the kernel rejected, by server ID. */
   #rejections: Rejections = new Map()
@@ -112,7 +120,9 @@ export class IpvsBalancer implements LoadBalancer {
       if (missing.length > 0) log.warn({ settings: missing }, 'kernel lacks some ipvs settings')
       const desired = new DesiredPlacements(slices, options.missingSchedulers)
       const tracking = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-      return new IpvsBalancer(components, { table, desired, slices, tracking }, options)
+      const balancer = new IpvsBalancer(components, { table, desired, slices, tracking }, options)
+      await balancer.#startWatching()
+      return balancer
     } catch (error) {
       table.close()
       throw error
@@ -173,23 +183,25 @@ export class IpvsBalancer implements LoadBalancer {
   }
 
   /**
-   * Checks the kernel's table and repairs it. Does nothing before the first `apply`.
-   * @throws SwarmError
+   * Checks the kernel's table and repairs it, and returns whether that was necessary. Does nothing
+   * before the first `apply`. @throws SwarmError
    */
-  check(): Promise<void> {
+  check(): Promise<boolean> {
     return this.#enqueue(async () => {
-      if (!this.#hasApplied) return
+      if (!this.#hasApplied) return false
       const { repaired, rejected } = await this.#reconciler.check()
       this.#setRejected(rejected)
       await this.#marks.install()
       const areMarksRepaired = await this.#components.marks.check()
-      if (repaired === 0 && !areMarksRepaired) return
+      if (repaired === 0 && !areMarksRepaired) return false
       this.#components.log.warn({ operations: repaired, areMarksRepaired }, 'ipvs table repaired')
+      return true
     })
   }
 
   /** Removes all of our state from the kernel. Call `close` afterwards. @throws SwarmError */
   async remove(): Promise<void> {
+    this.#watch?.stop()
     await this.apply([])
     await this.#enqueue(() => this.#components.marks.remove())
   }
@@ -198,6 +210,8 @@ export class IpvsBalancer implements LoadBalancer {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
+    this.#pollTimer?.cancel()
+    this.#watch?.stop()
     await this.#queue.settled()
     this.#components.marks.close()
     this.#conntrack.close()
@@ -236,6 +250,31 @@ export class IpvsBalancer implements LoadBalancer {
     const ids = new Set(rejections.keys()).symmetricDifference(new Set(this.#rejections.keys()))
     this.#rejections = rejections
     this.#marks.markDirty([...ids].flatMap((id) => this.#desired.markOf(id) ?? []))
+  }
+
+  async #startWatching(): Promise<void> {
+    const { repairs, marks } = this.#components
+    if (repairs === undefined) return
+    const filter = marks.events ?? { sockets: {}, isAffectedBy: () => false }
+    const target = { subject: 'the IPVS services', repair: () => this.check() }
+    this.#watch = await repairs.watch(target, filter)
+    this.#schedulePoll()
+  }
+
+  #schedulePoll(): void {
+    if (this.#isClosed) return
+    this.#pollTimer = this.#components.clock.after(FLUSH_POLL_MS, () => void this.#poll())
+  }
+
+  async #poll(): Promise<void> {
+    try {
+      if (await this.#enqueue(() => this.#reconciler.wasFlushed())) this.#watch?.request()
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      // The check reports the error if it lasts.
+      this.#watch?.request()
+    }
+    this.#schedulePoll()
   }
 
   /** Runs periodic checks until closed. A failed check is logged, and later checks still run. */

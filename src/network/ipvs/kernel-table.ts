@@ -112,6 +112,17 @@ export class KernelTable implements AsyncDisposable {
     return table
   }
 
+  /** Whether a service exists. @throws NetlinkError */
+  async has(key: ServiceKey): Promise<boolean> {
+    try {
+      await this.#socket.request(getService(this.#family, key))
+      return true
+    } catch (error) {
+      if (isNetlinkError(error, 'ESRCH')) return false
+      throw error
+    }
+  }
+
   /** Reads one service and its destinations, or undefined if it is missing. @throws NetlinkError */
   async readService(key: ServiceKey): Promise<TableService | undefined> {
     try {

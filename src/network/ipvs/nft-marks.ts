@@ -6,6 +6,7 @@ import { NetlinkSocket } from '../netlink/socket.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'
 import type { SetElement } from '../nft/set-element.ts'
 import { removalScript } from '../nft/table-rules.ts'
+import type { EventFilter } from '../repair/kernel-repairs.ts'
 import { markElements, markRules } from './mark-rules.ts'
 import type { MarkMap } from './mark-rules.ts'
 import type { MarkChange, PacketMarks } from './packet-marks.ts'
@@ -21,6 +22,7 @@ interface NftMarksOptions {
 export class NftMarks implements PacketMarks {
   /** Why half-closed connections expire after 60 s, or undefined if they do not. */
   readonly halfCloseProblem: string | undefined
+  readonly events: EventFilter
   readonly #socket: NetlinkSocket
   readonly #table: MirroredTable<MarkMap>
 
@@ -30,6 +32,10 @@ export class NftMarks implements PacketMarks {
     halfCloseProblem: string | undefined,
   ) {
     this.halfCloseProblem = halfCloseProblem
+    this.events = {
+      sockets: { netfilter: socket },
+      isAffectedBy: (event) => event.type === 'table' && event.name === table,
+    }
     this.#socket = socket
     this.#table = new MirroredTable(
       { socket, netns },

@@ -2,6 +2,7 @@
  * The interface through which the driver marks packets for IPVS services. `NftMarks` implements it
  * with nftables, and a kernel without nftables could use another implementation.
  */
+import type { EventFilter } from '../repair/kernel-repairs.ts'
 import type { PacketMark } from './placement.ts'
 
 /** Marks to install and to remove. */
@@ -11,6 +12,8 @@ export interface MarkChange {
 }
 
 export interface PacketMarks {
+  /** Selects the events that show a change to the marks, if the kernel sends any. */
+  readonly events?: EventFilter
   /**
    * Replaces all marks.
    * @throws SwarmError if the outcome is unknown, in which case `apply` must be called again

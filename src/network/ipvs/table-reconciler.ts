@@ -83,6 +83,12 @@ export class TableReconciler {
     return this.reconcile()
   }
 
+  /** Whether the table has been flushed, judging by one of our services. @throws NetlinkError */
+  async wasFlushed(): Promise<boolean> {
+    const [sample] = this.#model?.values() ?? []
+    return sample !== undefined && !(await this.#components.table.has(sample.key))
+  }
+
   /** Lists our services with their counters. @throws NetlinkError */
   list(): AsyncIterable<ListedService> {
     return this.#components.table.list(this.#components.isOurs)

@@ -138,7 +138,7 @@ test('networks of release 0.2.0 open, and the default one follows the pools', as
     random: seededRandom(1),
     log: silentLogger,
     native: { type: 'absent', reason: 'a test' },
-    enableForwarding: () => Promise.resolve(),
+    enableForwarding: () => Promise.resolve(false),
     swarmRanges: () => [],
   } as const
   const options = { dataDirectory, addressPools: [{ base: '10.9.0.0/16', size: 24 }] }

@@ -10,7 +10,7 @@ import { PublishedPorts, type PublishedPortsComponents } from './published-ports
 export interface DriverComponents
   extends
     Omit<PublishedPortsComponents, 'native'>,
-    Pick<LocalKernelComponents, 'enableForwarding' | 'onRulesLoaded'> {
+    Pick<LocalKernelComponents, 'enableForwarding' | 'onRulesLoaded' | 'firewall'> {
   readonly native: NativeLoad
 }
 

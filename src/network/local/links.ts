@@ -145,6 +145,10 @@ export class LocalLinks implements AsyncDisposable {
       await this.#socket.request(setAddress({ link: link.index, prefix }))
   }
 
+  get socket(): Pick<NetlinkSocket, 'portId'> {
+    return this.#socket
+  }
+
   /** Removes a device if it exists. @throws NetlinkError */
   remove(name: string): Promise<void> {
     return deleteDevice(this.#socket, name)
@@ -156,10 +160,14 @@ export class LocalLinks implements AsyncDisposable {
     if (!(await this.#isForeign(name))) await this.remove(name)
   }
 
-  /** Routes these subnets to the bridge ahead of any VPN's routing rules. @throws UNAVAILABLE */
-  async setPriorityRoutes(bridge: string, subnets: readonly string[]): Promise<void> {
-    const { problems } = await ensureSubnetRules(this.#socket, bridge, subnets)
+  /**
+   * Routes these subnets to the bridge ahead of any VPN's routing rules. Returns the number of
+   * changes. @throws UNAVAILABLE
+   */
+  async setPriorityRoutes(bridge: string, subnets: readonly string[]): Promise<number> {
+    const { changes, problems } = await ensureSubnetRules(this.#socket, bridge, subnets)
     if (problems.length > 0) throw new SwarmError('UNAVAILABLE', problems.join('; '))
+    return changes
   }
 
   /** Returns the path of a container's namespace, whether or not it exists. */

@@ -3,7 +3,7 @@
  * per IP version (`rules.ts`), and IP forwarding. This state is created when the first container
  * needs it, and stays in place when the daemon exits.
  */
-import { localBridgeName } from '../../host/kernel-names.ts'
+import { FORWARDING_TABLE, localBridgeName } from '../../host/kernel-names.ts'
 import type { LocalKernelNames } from '../../host/kernel-names.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { ipBlock } from '../../base/ip-block.ts'
@@ -16,8 +16,10 @@ import type { Native } from '../../host/addon.ts'
 import { resetDirectFlows } from '../dns/port-redirect.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import { findHostFirewallProblems } from '../plane/firewall/host-firewall.ts'
+import type { FirewallNeeds, FirewallWatch } from '../host-firewall/firewall-watch.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
+import type { KernelEvent } from '../repair/kernel-events.ts'
+import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { subnetsOf } from './addresses.ts'
 import type { TakenRange } from './addresses.ts'
 import { LocalLinks } from './links.ts'
@@ -30,8 +32,10 @@ const UNSUPPORTED_ERRNOS = ['EPERM', 'EACCES', 'EOPNOTSUPP', 'EAFNOSUPPORT', 'EP
 export interface LocalKernelComponents {
   readonly native: Native
   readonly log: Logger
-  /** Enables IP forwarding on the host. */
-  readonly enableForwarding: (family: IpFamily) => Promise<void>
+  readonly repairs?: KernelRepairs | undefined
+  readonly firewall?: FirewallWatch | undefined
+  /** Enables IP forwarding on the host, and returns whether it was off. */
+  readonly enableForwarding: (family: IpFamily) => Promise<boolean>
   /** Applies the host settings that exist only once the rules have loaded connection tracking. */
   readonly onRulesLoaded?: () => Promise<void>
 }
@@ -50,10 +54,19 @@ export class LocalKernel {
   readonly #netfilter: NetlinkSocket
   /** The networks whose bridge has been set up, by ID. */
   readonly #configured = new Map<string, LocalNetwork>()
+  /** The number of tables, routing rules and settings that have been written. */
+  #changeCount = 0
   /** Why containers have no external connectivity, or undefined if they do. */
   #problem: string | undefined
-  /** Host firewall problems, as found when the most recent network was set up. */
-  #firewallProblems: readonly string[] = []
+  #watch: RepairWatch | undefined
+  readonly #firewallNeeds: FirewallNeeds = {
+    bridges: () =>
+      [...this.#configured.values()].map((network) => ({
+        name: this.bridgeOf(network),
+        address: network.gateway,
+        hasIpv6: network.hasIpv6 === true,
+      })),
+  }
 
   private constructor(
     components: LocalKernelComponents,
@@ -85,9 +98,20 @@ export class LocalKernel {
 
   /** Human-readable descriptions of the current problems. */
   get problems(): readonly string[] {
-    return this.#problem === undefined
-      ? this.#firewallProblems
-      : [this.#problem, ...this.#firewallProblems]
+    return this.#problem === undefined ? [] : [this.#problem]
+  }
+
+  /** Calls `repair` after each change by another program. Only the first call has an effect. */
+  async watch(repair: () => Promise<boolean>): Promise<void> {
+    const tables = [this.#options.names.table, FORWARDING_TABLE]
+    const isAffectedBy = (event: KernelEvent): boolean =>
+      event.type === 'deletion' ||
+      (event.type === 'setting' && event.link === 'all') ||
+      (event.type === 'table' && tables.includes(event.name))
+    this.#watch ??= await this.#components.repairs?.watch(
+      { subject: 'the rules of node-local networks', repair },
+      { sockets: { netfilter: this.#netfilter, route: this.links.socket }, isAffectedBy },
+    )
   }
 
   /** Returns the name of a network's bridge. */
@@ -114,7 +138,7 @@ export class LocalKernel {
     } finally {
       await this.#reconcile(added.filter(({ id }) => this.#configured.has(id)))
     }
-    await this.#checkFirewall()
+    await this.#components.firewall?.add(this.#firewallNeeds)
   }
 
   async #ensureBridge(network: LocalNetwork): Promise<void> {
@@ -135,28 +159,21 @@ export class LocalKernel {
     this.#configured.set(network.id, network)
   }
 
-  async #checkFirewall(): Promise<void> {
-    const { netns } = this.#options
-    try {
-      this.#firewallProblems = await findHostFirewallProblems(this.#netfilter, {
-        hasIpv6: [...this.#configured.values()].some(({ hasIpv6 }) => hasIpv6 === true),
-        netns,
-      })
-    } catch (error) {
-      // Without nftables, the firewall cannot be inspected.
-      if (!isSwarmError(error)) throw error
-    }
-  }
-
   /** Removes a network's bridge if it exists. */
   async drop(network: LocalNetwork): Promise<void> {
     await this.links.removeBridge(this.bridgeOf(network))
     if (this.#configured.delete(network.id)) await this.#reconcile([])
+    this.#components.firewall?.onNeedsChanged()
   }
 
-  /** Reconciles the rules and host settings. Does nothing until a network has been set up. */
-  repair(): Promise<void> {
-    return this.#reconcile([...this.#configured.values()])
+  /**
+   * Reconciles the rules and host settings, and returns whether anything had to change. Does
+   * nothing until a network has been set up.
+   */
+  async repair(): Promise<boolean> {
+    const before = this.#changeCount
+    await this.#reconcile([...this.#configured.values()])
+    return this.#changeCount > before
   }
 
   /** Reconciles the tables and host settings, and the routing rules of the networks in `routed`. */
@@ -168,7 +185,7 @@ export class LocalKernel {
       await this.#reconcileFamily('ipv6')
       for (const network of routed) {
         const subnets = network.subnets.map(({ subnet }) => subnet)
-        await this.links.setPriorityRoutes(this.bridgeOf(network), subnets)
+        this.#changeCount += await this.links.setPriorityRoutes(this.bridgeOf(network), subnets)
       }
       await this.#components.onRulesLoaded?.()
       this.#problem = undefined
@@ -193,10 +210,11 @@ export class LocalKernel {
       if (await kernel.tableExists()) await kernel.remove()
       return
     }
-    await this.#components.enableForwarding(family)
+    if (await this.#components.enableForwarding(family)) this.#changeCount += 1
     if (await kernel.areCurrent()) return
     const wasRedirecting = this.hasRules && (await kernel.tableExists())
     await kernel.load(rules.script)
+    this.#changeCount += 1
     if (family === 'ipv6' || wasRedirecting) return
     const gateways = networks.map(({ gateway }) => gateway)
     await resetDirectFlows(this.#components, gateways, netns)
@@ -221,6 +239,8 @@ export class LocalKernel {
   }
 
   async close(): Promise<void> {
+    this.#watch?.stop()
+    this.#components.firewall?.delete(this.#firewallNeeds)
     this.#netfilter.close()
     await this.links[Symbol.asyncDispose]()
   }

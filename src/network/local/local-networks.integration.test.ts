@@ -257,8 +257,9 @@ function buildOpenArguments(
   netns: string,
   native: Native,
 ): Parameters<typeof NodeLocalNetworks.open> {
-  const enableForwarding = async (family: IpFamily): Promise<void> => {
+  const enableForwarding = async (family: IpFamily): Promise<boolean> => {
     await native.writeFile(netns, `/proc/sys/${FORWARDING[family]}`, Buffer.from('1'))
+    return false
   }
   const components = {
     clock: systemClock,

@@ -258,12 +258,14 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   /**
-   * Checks and repairs the kernel state. Runs periodically and after host settings are restored.
+   * Checks and repairs the kernel state, and returns whether that was necessary. Runs periodically,
+   * after another program's change, and after host settings are restored.
    */
-  repair(): Promise<void> {
+  repair(): Promise<boolean> {
     return this.#enqueue(async () => {
-      if (typeof this.#drivers !== 'string') await this.#drivers.kernel.repair()
+      const wasRepaired = typeof this.#drivers !== 'string' && (await this.#drivers.kernel.repair())
       await this.#syncResolvers()
+      return wasRepaired
     })
   }
 
@@ -449,6 +451,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     const names = new LocalNames(this.list(), containers)
     this.#names = names
     const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
+    if (used.length > 0) await this.#drivers.kernel.watch(() => this.repair())
     await this.#resolvers.sync({ kernel: this.#drivers.kernel, networks: used, containers, names })
     if (used.length === 0 || this.#isClosed) return
     this.#repairTimer ??= this.#components.clock.after(REPAIR_INTERVAL_MS, () => {

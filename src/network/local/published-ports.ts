@@ -10,11 +10,14 @@ import { isIpv6Host } from '../../host/host-addresses.ts'
 import type { HostPortRequest } from './local-network.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { LayeredBalancer } from '../layered-balancer.ts'
 import type { Native } from '../../host/addon.ts'
 import { NftablesBalancer } from '../nftables/balancer.ts'
+import { nftAdvice } from '../plane/capabilities.ts'
 import { ANY_ADDRESS } from '../ports.ts'
 import type { LoadBalancer, VirtualServer } from '../ports.ts'
+import type { KernelRepairs } from '../repair/kernel-repairs.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 
 /** The range for automatically assigned host ports. It matches Linux's ephemeral range. */
@@ -44,6 +47,9 @@ export interface PublishedPortsComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+  readonly limitations?: LimitationReporter | undefined
+  /** If omitted, only the periodic check finds the changes of other programs. */
+  readonly repairs?: KernelRepairs | undefined
   /** Describes whatever is using a host port, if that is known. */
   readonly holderOf?: ((port: HostPort) => Promise<string | undefined>) | undefined
 }
@@ -211,17 +217,24 @@ export class PublishedPorts {
   }
 
   async #openDriver(): Promise<LoadBalancer> {
-    const { native, clock, random, log } = this.#components
+    const { native, clock, random, log, repairs } = this.#components
     const dialer = {
       dial: () => Promise.reject(new SwarmError('UNAVAILABLE', 'container: not on this node')),
     }
     const userspace = UserspaceBalancer.create({ clock, random, log, dialer })
     try {
-      const kernel = await NftablesBalancer.open({ native, clock, log }, this.#options)
+      const kernel = await NftablesBalancer.open({ native, clock, log, repairs }, this.#options)
       return new LayeredBalancer({ kernel, userspace, log })
     } catch (error) {
       if (!isSwarmError(error)) throw error
       log.warn({ error: errorText(error) }, 'serving container ports in userspace')
+      const effect =
+        "the ports of standalone containers hide clients' addresses and need the daemon"
+      this.#components.limitations?.set('container ports', {
+        affects: [],
+        message: `${effect}, because the nftables balancer cannot start: ${errorText(error)}`,
+        advice: `${nftAdvice(error)}, then restart the daemon`,
+      })
       return userspace
     }
   }

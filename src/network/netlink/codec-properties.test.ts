@@ -57,7 +57,7 @@ test('random bytes only cause typed errors', (t) => {
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(0xffff), (bytes, flags) => {
       if (!throwsOnlyTypedErrors(() => readMessages(bytes))) return false
       const payload = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-      const message = { type: 2, flags, sequence: 1, payload }
+      const message = { type: 2, flags, sequence: 1, portId: 0, payload }
       return decoders.every((decode) => throwsOnlyTypedErrors(() => decode(message)))
     }),
     { numRuns: 3000 },

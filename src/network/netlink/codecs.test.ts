@@ -369,7 +369,7 @@ test('a connection is deleted using the tuple bytes that were read', (t) => {
     '00500000'
   const hex = `02000000${tuple}${tuple.replace('34000180', '34000280')}08000c0000000009`
   const payload = new DataView(Uint8Array.from(Buffer.from(hex, 'hex')).buffer)
-  const connection = decodeConnection({ type: 0x100, flags: 0, sequence: 1, payload })
+  const connection = decodeConnection({ type: 0x100, flags: 0, sequence: 1, portId: 0, payload })
   t.like(connection, { protocol: 17, id: 9, zone: 0 })
   t.deepEqual(connection.original, {
     source: '10.0.0.1',

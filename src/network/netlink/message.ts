@@ -38,6 +38,8 @@ export interface NetlinkMessage {
   readonly type: number
   readonly flags: number
   readonly sequence: number
+  /** The socket that a reply is for, or whose request caused an event. 0 stands for the kernel. */
+  readonly portId: number
   readonly payload: DataView
 }
 
@@ -52,7 +54,7 @@ export function readMessages(bytes: Uint8Array): NetlinkMessage[] {
  * @yields each message in order
  * @throws NetlinkError EBADMSG
  */
-export function* eachMessage(bytes: Uint8Array): Generator<NetlinkMessage> {
+export function* eachMessage(bytes: Uint8Array): Generator<NetlinkMessage, undefined> {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   let offset = 0
   while (offset < bytes.length) {
@@ -65,6 +67,7 @@ export function* eachMessage(bytes: Uint8Array): Generator<NetlinkMessage> {
       type: view.getUint16(offset + 4, IS_LITTLE),
       flags: view.getUint16(offset + 6, IS_LITTLE),
       sequence: view.getUint32(offset + 8, IS_LITTLE),
+      portId: view.getUint32(offset + 12, IS_LITTLE),
       payload: new DataView(
         bytes.buffer,
         bytes.byteOffset + offset + HEADER_BYTES,

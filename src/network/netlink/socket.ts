@@ -115,6 +115,8 @@ interface Exchange {
 
 /** An open netlink socket. Call `close` or use `await using`. */
 export class NetlinkSocket implements AsyncDisposable {
+  /** The number by which the kernel knows this socket; undefined until the first reply. */
+  portId: number | undefined
   readonly #native: Native
   readonly #socket: NativeSocket
   readonly #timeoutMs: number
@@ -295,6 +297,7 @@ export class NetlinkSocket implements AsyncDisposable {
         head,
         this.#timeoutMs,
       )
+      this.portId ??= eachMessage(reply).next().value?.portId
       return await readReplies(reply, exchange, this.#slices)
     } catch (error) {
       throw fromNative(error, exchange.operation)

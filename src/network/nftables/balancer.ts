@@ -7,7 +7,7 @@
  * Invariants:
  * - Changes run one at a time.
  * - If the contents of the kernel's table are not known, the table is read before anything is
- *   written. It is read at start-up, within a minute of any change to the ruleset, and after any
+ *   written. It is read at start-up, after another program has changed it, and after any
  *   error, because a request that appeared to fail may still have been executed.
  * - Closing the driver leaves the table in place, so a daemon restart drops no connections, and the
  *   previous state is recovered from the table itself.
@@ -34,6 +34,7 @@ import type {
   ServerChange,
   VirtualServer,
 } from '../ports.ts'
+import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { diffPlacements, remainingFlush } from './difference.ts'
@@ -55,6 +56,8 @@ interface NftablesComponents {
   readonly native: Native
   readonly clock: Clock
   readonly log: Logger
+  /** If omitted, only the periodic check finds the changes of other programs. */
+  readonly repairs?: KernelRepairs | undefined
 }
 
 /** Options of {@link NftablesBalancer.open}. */
@@ -92,6 +95,7 @@ export class NftablesBalancer implements LoadBalancer {
   readonly #pendingFlushes = new Map<string, FlushTarget>()
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
+  #watch: RepairWatch | undefined
   #isClosed = false
 
   /**
@@ -114,6 +118,13 @@ export class NftablesBalancer implements LoadBalancer {
       socket.close()
       throw error
     }
+    balancer.#watch = await components.repairs?.watch(
+      { subject: `the table ${options.table}`, repair: async () => (await balancer.verify()) > 0 },
+      {
+        sockets: { netfilter: socket },
+        isAffectedBy: (event) => event.type === 'table' && event.name === options.table,
+      },
+    )
     balancer.#scheduleVerify()
     return balancer
   }
@@ -161,6 +172,7 @@ export class NftablesBalancer implements LoadBalancer {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
+    this.#watch?.stop()
     await this.#queue.settled()
     this.#socket.close()
   }
@@ -169,6 +181,7 @@ export class NftablesBalancer implements LoadBalancer {
    * Removes the table and closes the driver. Established connections last until they are closed.
    */
   async remove(): Promise<void> {
+    this.#watch?.stop()
     await this.#enqueue(async () => {
       for (const table of Object.values(this.#tables)) await table.remove()
     })

@@ -8,6 +8,8 @@
 import { nftName } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
+import { NetlinkSocket } from '../netlink/socket.ts'
+import type { Native } from '../../host/addon.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
 import type { NftTarget } from '../nft/kernel-rules.ts'
 import { formatTable } from '../nft/table-rules.ts'
@@ -124,6 +126,14 @@ export class KernelTable {
         addElements(this.#kernel.setRef(map), elements.map(encodeElement)),
       ),
     ]
+  }
+}
+
+/** Removes a balancer's tables in this process's namespace, if they exist. @throws NetlinkError */
+export async function removeBalancerTables(native: Native, name: string): Promise<void> {
+  await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter' })
+  for (const family of ['ipv4', 'ipv6'] as const) {
+    await new KernelRules({ socket }, balancerRules(name, family)).remove()
   }
 }
 

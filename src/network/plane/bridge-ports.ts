@@ -10,7 +10,9 @@
 import { vethName } from '../../host/kernel-names.ts'
 import type { HostSettings } from '../host-settings.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
-import { dumpLinks, setBridgePort } from '../netlink/rtnetlink/link.ts'
+import { dumpLinks, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
+import { setBridgeEntry } from '../netlink/rtnetlink/neighbour.ts'
+import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { RouteChanges } from './routes.ts'
@@ -44,6 +46,37 @@ export async function ensurePorts(
     const isCurrent = isolated === flags.isolated && hairpin === flags.hairpin
     return link.master !== master || isCurrent ? [] : [setBridgePort(link.index, flags)]
   })
+  return sendToPorts(socket, requests)
+}
+
+/**
+ * Puts back the ports that another program has taken off the bridge, or that lost it when it was
+ * deleted. They are isolated until {@link ensurePorts} runs. @throws NetlinkError
+ */
+export async function reattachPorts(
+  socket: NetlinkSocket,
+  master: number,
+  tasks: readonly DataPlaneTask[],
+): Promise<RouteChanges> {
+  const macs = new Map(tasks.map(({ id, macAddress }) => [vethName(id), macAddress]))
+  const links = (await socket.dump(dumpLinks())).map(decodeLink)
+  const requests = links.flatMap((link) => {
+    const macAddress = macs.get(link.name)
+    if (macAddress === undefined || link.master !== undefined || !link.isUp) return []
+    return [
+      setLink(link.index, { master, up: false }),
+      setBridgePort(link.index, { ...portFlags(false), learning: false }),
+      setBridgeEntry(link.index, macAddress),
+      setLink(link.index, { up: true }),
+    ]
+  })
+  return sendToPorts(socket, requests)
+}
+
+async function sendToPorts(
+  socket: NetlinkSocket,
+  requests: readonly NetlinkRequest[],
+): Promise<RouteChanges> {
   // A task may have exited in the meantime.
   const failures = (await socket.batch(requests)).filter(
     (failure) => !isNetlinkError(failure.error, 'ENODEV'),

@@ -6,8 +6,12 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { errorText } from '../../base/errors.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+import { installCommandFor } from '../../host/requirements/installed.ts'
+import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { runNft } from '../../host/run-nft.ts'
+import { markRules } from '../ipvs/mark-rules.ts'
+import { balancerRules } from '../nftables/base-ruleset.ts'
 import { missingSchedulers, schedulerFor } from '../ipvs/schedulers.ts'
 import { deleteLink, newLink } from '../netlink/rtnetlink/link.ts'
 import type { LinkKind } from '../netlink/rtnetlink/link.ts'
@@ -26,11 +30,16 @@ import { buildBaseRuleset } from './base-ruleset.ts'
 /** The ID from which the probe derives its kernel object names. */
 const PROBE_ID = 'probe000'
 
+const BUILD_ADDON = 'install a C compiler (apt install gcc libc6-dev), then run npm rebuild'
+const NEEDS_PRIVILEGES = 'give the daemon CAP_SYS_ADMIN and CAP_NET_ADMIN, and a writable /tmp'
+
 /** The result of one probe. */
 interface Capability {
   readonly isAvailable: boolean
   /** A human-readable description of the feature, or the reason why it is unavailable. */
   readonly text: string
+  /** How to make the feature available, if that depends on the cause. */
+  readonly advice?: string
 }
 
 interface NetworkCapabilities {
@@ -38,7 +47,10 @@ interface NetworkCapabilities {
   readonly addon: Capability
   /** Whether `nft` can load the data plane's rules, including a NAT chain. */
   readonly nftables: Capability
+  /** Whether `nft` can load the rules of the nftables balancer. */
+  readonly balancer: Capability
   readonly vxlan: Capability
+  /** Whether the kernel has IPVS, and `nft` can load the rules that mark its packets. */
   readonly ipvs: Capability
   /** The IPVS schedulers that the kernel lacks. */
   readonly missingSchedulers: readonly Scheduler[]
@@ -56,6 +68,8 @@ interface NetworkCapabilities {
 export interface DriverChoice {
   readonly driver: 'ipvs' | 'nftables' | 'userspace'
   readonly reason: string
+  /** Set if the host cannot use a kernel balancer: how to change that. */
+  readonly advice?: string
 }
 
 /**
@@ -63,17 +77,19 @@ export interface DriverChoice {
  */
 export async function probeCapabilities(load: NativeLoad): Promise<NetworkCapabilities> {
   const isRoot = process.geteuid?.() === 0
-  const root = isRoot ? available('this process is root') : missing('this process is not root')
+  const root = isRoot
+    ? available('this process is root')
+    : missing('this process is not root', 'run the daemon as root')
   if (load.type === 'absent' || !isRoot) {
-    const addon = load.type === 'absent' ? missing(load.reason) : available('loaded')
-    const untested = missing('not tested: needs root and the addon')
+    const addon = load.type === 'absent' ? missing(load.reason, BUILD_ADDON) : available('loaded')
+    const untested = missing('not tested: needs root and the addon', root.advice ?? BUILD_ADDON)
     return { root, addon, ...sameForAll(untested) }
   }
   const addon = available('loaded')
   try {
     return { root, addon, ...(await inTemporaryNetns(load.native, probeKernel)) }
   } catch (error) {
-    const unavailable = missing(errorText(error))
+    const unavailable = missing(errorText(error), NEEDS_PRIVILEGES)
     return { root, addon, ...sameForAll(unavailable) }
   }
 }
@@ -87,12 +103,15 @@ export function chooseDriver(
   best: DriverChoice['driver'] = 'ipvs',
 ): DriverChoice {
   if (best === 'userspace') return { driver: best, reason: 'set by a daemon option' }
-  for (const needed of [found.root, found.addon, found.nftables]) {
-    if (!needed.isAvailable) return { driver: 'userspace', reason: needed.text }
+  const usesIpvs = best === 'ipvs' && found.ipvs.isAvailable
+  const needs = [found.root, found.addon, found.nftables, usesIpvs ? found.ipvs : found.balancer]
+  const lacking = needs.find(({ isAvailable }) => !isAvailable)
+  if (lacking !== undefined) {
+    const { text: reason, advice = 'run "skein doctor"' } = lacking
+    return { driver: 'userspace', reason, advice }
   }
   if (best === 'nftables') return { driver: best, reason: 'set by a daemon option' }
-  if (!found.ipvs.isAvailable) return { driver: 'nftables', reason: found.ipvs.text }
-  return { driver: 'ipvs', reason: found.ipvs.text }
+  return { driver: usesIpvs ? 'ipvs' : 'nftables', reason: found.ipvs.text }
 }
 
 type KernelCapabilities = Omit<NetworkCapabilities, 'root' | 'addon'>
@@ -106,6 +125,7 @@ function sameForAll(capability: Capability): KernelCapabilities {
   }
   return {
     nftables: capability,
+    balancer: capability,
     ipvs: capability,
     missingSchedulers: [],
     portGuard: capability,
@@ -116,7 +136,10 @@ function sameForAll(capability: Capability): KernelCapabilities {
 async function probeKernel(native: Native, netns: string): Promise<KernelCapabilities> {
   const { ipvs, missingSchedulers: absent } = await probeIpvs(native, netns)
   return {
-    nftables: await runProbe('nftables with nat', () => probeNft(netns)),
+    nftables: await probeRules('nftables with nat', () => probeNft(netns)),
+    balancer: await probeRules('the nftables balancer', () =>
+      runNft(balancerRules(kernelNames(PROBE_ID).balancerTable, 'ipv4').script, netns),
+    ),
     vxlan: await runProbe('VXLAN devices', () =>
       withSocket(native, { protocol: 'route', netns }, (socket) =>
         socket.request(newLink({ name: 'probe0' }, { kind: 'vxlan', id: 1, port: 4789 })),
@@ -168,12 +191,17 @@ async function probeIpvs(
   netns: string,
 ): Promise<Pick<KernelCapabilities, 'ipvs' | 'missingSchedulers'>> {
   let absent: readonly Scheduler[] = []
-  const ipvs = await runProbe('IPVS', () =>
-    withSocket(native, { protocol: 'generic', netns }, async (socket) => {
+  const ipvs = await runProbe('IPVS', async () => {
+    await withSocket(native, { protocol: 'generic', netns }, async (socket) => {
       absent = await missingSchedulers(socket)
-    }),
-  )
-  if (absent.length === 0) return { ipvs, missingSchedulers: absent }
+    })
+    const marks = markRules(kernelNames(PROBE_ID).balancerTable, false)
+    await runNft(
+      marks.script(() => ''),
+      netns,
+    )
+  })
+  if (absent.length === 0 || !ipvs.isAvailable) return { ipvs, missingSchedulers: absent }
   if (schedulerFor('wrr', absent) === undefined) {
     return {
       ipvs: missing('cannot use IPVS: no scheduler is available'),
@@ -209,12 +237,31 @@ async function probeNft(netns: string): Promise<void> {
   await runNft(script, netns)
 }
 
-async function runProbe(subject: string, step: () => Promise<unknown>): Promise<Capability> {
+function probeRules(subject: string, load: () => Promise<void>): Promise<Capability> {
+  return runProbe(subject, load, nftAdvice)
+}
+
+/** Tells apart a missing `nft`, a kernel that refuses the rules, and an `nft` that does. */
+export function nftAdvice(error: unknown): string {
+  if (isSwarmError(error, 'UNAVAILABLE')) return `run: ${installCommandFor(PROGRAMS.nftables)}`
+  const text = errorText(error)
+  if (text.includes('not permitted')) return NEEDS_PRIVILEGES
+  if (/Could not process rule|not supported/i.test(text))
+    return 'use a kernel with the options that Skein needs, or reboot if it was just upgraded'
+  if (!text.includes('Error:')) return 'fix the cause of this error'
+  return `this nft rejects Skein's rules: use nftables ${PROGRAMS.nftables.bug.fixedIn} or later, and the newest Skein`
+}
+
+async function runProbe(
+  subject: string,
+  step: () => Promise<unknown>,
+  adviceFor?: (error: unknown) => string,
+): Promise<Capability> {
   try {
     await step()
     return available(`the kernel has ${subject}`)
   } catch (error) {
-    return missing(`cannot use ${subject}: ${errorText(error)}`)
+    return missing(`cannot use ${subject}: ${errorText(error)}`, adviceFor?.(error))
   }
 }
 
@@ -254,6 +301,6 @@ function available(text: string): Capability {
   return { isAvailable: true, text }
 }
 
-function missing(text: string): Capability {
-  return { isAvailable: false, text }
+function missing(text: string, advice?: string): Capability {
+  return { isAvailable: false, text, ...(advice === undefined ? {} : { advice }) }
 }

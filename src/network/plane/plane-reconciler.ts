@@ -1,7 +1,7 @@
 /**
- * Keeps the data plane in sync with the store (`plane-derivation.ts`). Once a minute, if the
- * kernel's state may have changed, all of it is compared with the desired state. This restores
- * anything that another program has deleted.
+ * Keeps the data plane in sync with the store (`plane-derivation.ts`). All of the kernel's state is
+ * compared with the desired state when `repair` is called, and once a minute if anything in the
+ * host's network may have changed.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
@@ -61,6 +61,8 @@ export class DataPlaneReconciler {
   #verifyTimer: Timer | undefined
   #problems: readonly string[] = []
   #desired: DesiredDataPlane | undefined
+  /** A repair that the next pass begins with, and the number of changes that it needed. */
+  #repair: { changes: number } | undefined
 
   constructor(components: DataPlaneComponents, { nodeId }: { readonly nodeId: string }) {
     this.#components = components
@@ -116,6 +118,14 @@ export class DataPlaneReconciler {
     return this.#follower.ensure()
   }
 
+  /** Undoes the changes of other programs, and returns whether there were any. */
+  async repair(): Promise<boolean> {
+    const repair = { changes: 0 }
+    this.#repair = repair
+    await this.#follower.ensure()
+    return repair.changes > 0
+  }
+
   /**
    * Stops following the store. The data plane stays in place, because tasks and other nodes use it.
    */
@@ -127,7 +137,14 @@ export class DataPlaneReconciler {
   /** Runs one pass and returns whether it ended without problems. */
   async #apply(): Promise<boolean> {
     const { plane } = this.#components
+    const repair = this.#repair
+    this.#repair = undefined
     try {
+      if (repair !== undefined && this.#desired !== undefined) {
+        // Applying the previous state again keeps changes in the store out of the count.
+        plane.forget()
+        repair.changes = (await plane.apply(this.#desired)).changes
+      }
       const derived = await this.#derivation.derive()
       this.#desired = derived?.desired
       if (derived !== undefined) {

@@ -322,12 +322,23 @@ kernelTest('probing finds the capabilities of this host', async (t, sandbox) => 
   t.true(found.vxlan.isAvailable, found.vxlan.text)
   t.is(chooseDriver(found).driver, found.ipvs.isAvailable ? 'ipvs' : 'nftables')
   const absent = await probeCapabilities({ type: 'absent', reason: 'not built' })
-  t.deepEqual(chooseDriver(absent), { driver: 'userspace', reason: 'not built' })
+  t.deepEqual(chooseDriver(absent), {
+    driver: 'userspace',
+    reason: 'not built',
+    advice: absent.addon.advice,
+  })
   const ipvs = { isAvailable: true, text: 'the kernel has IPVS' }
   t.deepEqual(chooseDriver({ ...found, ipvs }), { driver: 'ipvs', reason: ipvs.text })
   const byOption = { reason: 'set by a daemon option' }
   t.deepEqual(chooseDriver({ ...found, ipvs }, 'nftables'), { driver: 'nftables', ...byOption })
   t.deepEqual(chooseDriver({ ...found, ipvs }, 'userspace'), { driver: 'userspace', ...byOption })
+  const balancer = { isAvailable: false, text: 'nft: Error', advice: 'upgrade nft' }
+  t.is(chooseDriver({ ...found, ipvs, balancer }).driver, 'ipvs')
+  t.deepEqual(chooseDriver({ ...found, ipvs, balancer }, 'nftables'), {
+    driver: 'userspace',
+    reason: 'nft: Error',
+    advice: 'upgrade nft',
+  })
   t.is(chooseDriver(absent, 'nftables').driver, 'userspace')
 })
 

@@ -18,12 +18,18 @@ import type { Native } from '../../host/addon.ts'
 import { ChangeWatch } from '../netlink/change-watch.ts'
 import { decodeAddress, dumpAddresses } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
+import type { EventFilter } from '../repair/kernel-repairs.ts'
 import { nativeSettings } from '../setting-access.ts'
 import { KernelTunnels } from '../wireguard/kernel-tunnels.ts'
 import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
 import { wireguardPort } from '../wireguard/layout.ts'
 import { addedPeers, isSameBase } from './base-changes.ts'
-import { ensurePorts, findIsolationProblems, restoreBridgeFilter } from './bridge-ports.ts'
+import {
+  ensurePorts,
+  findIsolationProblems,
+  reattachPorts,
+  restoreBridgeFilter,
+} from './bridge-ports.ts'
 import { findConflicts, withoutRanges } from './conflicts.ts'
 import type { ForeignAddress } from './conflicts.ts'
 import {
@@ -35,9 +41,9 @@ import {
   removeDevices,
 } from './devices.ts'
 import type { DataPlaneDevices } from './devices.ts'
+import { DataPlaneEvents } from './plane-events.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
 import { Firewall } from './firewall/firewall.ts'
-import { findHostFirewallProblems } from './firewall/host-firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
@@ -84,9 +90,7 @@ interface HostFindings {
   readonly foreign: readonly ForeignAddress[]
   /** Cluster ranges that this host already uses. */
   readonly takenRanges: readonly string[]
-  /**
-   * Human-readable descriptions of those conflicts and of the traffic that host firewalls block.
-   */
+  /** Human-readable descriptions of those conflicts and of the host's harmful settings. */
   readonly problems: readonly string[]
 }
 
@@ -101,6 +105,7 @@ export class DataPlane implements AsyncDisposable {
   readonly policyTables: PolicyTables
   /** The last desired state, without the ranges that this host already uses. */
   effective: DesiredDataPlane | undefined
+  readonly #events: DataPlaneEvents
   readonly #settings: HostSettings
   readonly #options: DataPlaneOptions
   readonly #route: NetlinkSocket
@@ -136,6 +141,7 @@ export class DataPlane implements AsyncDisposable {
     this.#netfilter = sockets.netfilter
     this.#changes = new ChangeWatch(sockets.netfilter, { native, netns: options.netns })
     const names = kernelNames(options.nodeId)
+    this.#events = new DataPlaneEvents(sockets, options.nodeId)
     const nftTarget = { socket: sockets.netfilter, netns: options.netns }
     const createFirewall = (family: IpFamily): Firewall =>
       new Firewall(nftTarget, { names, family })
@@ -158,6 +164,11 @@ export class DataPlane implements AsyncDisposable {
       route.close()
       throw error
     }
+  }
+
+  /** Selects the events after which the data plane must be checked. */
+  get events(): EventFilter {
+    return this.#events
   }
 
   /** MTU for the tasks' devices; undefined until the data plane's devices have been created. */
@@ -282,7 +293,7 @@ export class DataPlane implements AsyncDisposable {
     const isGuarded = await this.#ensureFirewalls(desired, changed, steps)
     await this.#ensureTasks(desired, devices, steps)
     if (isBaseNew) {
-      await this.#ensurePorts(devices, steps)
+      await this.#ensurePorts(desired, devices, steps)
       this.#encryptedTasks.forget()
     }
     if (devices.encrypted !== undefined) {
@@ -304,13 +315,8 @@ export class DataPlane implements AsyncDisposable {
       foreign = await listForeignAddresses(this.#route, desired.nodeId)
     })
     const conflicts = findConflicts(desired, foreign)
-    const { bridge } = kernelNames(this.#options.nodeId)
-    const hasIpv6 = desired.ipv6Prefix !== undefined
-    await steps.run('host firewall', async () => {
-      const options = { bridge, hasIpv6, netns: this.#options.netns }
-      const isolated =
-        this.#options.guardsPorts === false ? await findIsolationProblems(this.#settings) : []
-      blocked = [...(await findHostFirewallProblems(this.#netfilter, options)), ...isolated]
+    await steps.run('bridge filter', async () => {
+      if (this.#options.guardsPorts === false) blocked = await findIsolationProblems(this.#settings)
     })
     const problems = [...conflicts.map(({ problem }) => problem), ...blocked]
     return { foreign, takenRanges: conflicts.map(({ range }) => range), problems }
@@ -330,6 +336,7 @@ export class DataPlane implements AsyncDisposable {
     const encrypted = await this.#ensureEncrypted(desired, devices, steps)
     const wireguard = await this.#ensureWireguard(desired, devices)
     const allDevices = { ...devices, encrypted, wireguard }
+    this.#events.follow(allDevices)
     const tunnels = [devices.vxlan, encrypted, wireguard?.inner].flatMap((link) => link?.name ?? [])
     await steps.run('settings', async () => {
       steps.changes += await ensureSettings(this.#settings, {
@@ -402,8 +409,13 @@ export class DataPlane implements AsyncDisposable {
     return tunnels
   }
 
-  async #ensurePorts({ bridge }: DataPlaneDevices, steps: StepRunner): Promise<void> {
+  async #ensurePorts(
+    { tasks }: DesiredDataPlane,
+    { bridge }: DataPlaneDevices,
+    steps: StepRunner,
+  ): Promise<void> {
     await steps.run('task ports', async () => {
+      steps.add(await reattachPorts(this.#route, bridge.index, tasks))
       steps.add(await ensurePorts(this.#route, bridge.index, this.#guard.tasks))
       if (this.#options.guardsPorts !== false) await restoreBridgeFilter(this.#settings)
     })

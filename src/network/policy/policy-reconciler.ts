@@ -22,8 +22,8 @@ import { PolicyDerivation } from './policy-derivation.ts'
 import { PolicyTable } from './policy-table.ts'
 import { counterName, toKernelRules } from './ruleset.ts'
 
-/** Interval between checks for changes by other programs. Traffic is unfiltered until a repair. */
-export const POLICY_VERIFY_MS = 5_000
+/** Interval between checks for changes by other programs, in case an event was missed. */
+export const POLICY_VERIFY_MS = 60_000
 
 /** This is normal at start-up. If it lasts, the data plane logs the cause. */
 const NO_OVERLAY = 'the overlay is not set up'
@@ -57,6 +57,8 @@ export class PolicyReconciler {
   readonly #changes: ChangeWatch
   #verifyTimer: Timer | undefined
   #isVerifyDue = false
+  /** The number of times that a table had been changed by another program. */
+  #repairCount = 0
   #problem: string | undefined
 
   constructor(components: PolicyComponents, { nodeId }: { readonly nodeId: string }) {
@@ -90,6 +92,14 @@ export class PolicyReconciler {
   /** Resolves after a pass that has seen the current state of the store and the tasks. */
   ensure(): Promise<void> {
     return this.#follower.ensure()
+  }
+
+  /** Undoes the changes of other programs, and returns whether there were any. */
+  async repair(): Promise<boolean> {
+    const before = this.#repairCount
+    this.#isVerifyDue = true
+    await this.#follower.ensure()
+    return this.#repairCount > before
   }
 
   stop(): Promise<void> {
@@ -139,10 +149,10 @@ export class PolicyReconciler {
       if (await this.#changes.mayHaveChanged()) for (const table of this.#tables) table.forget()
     }
     const [ipv4, ipv6] = this.#tables
-    await ipv4.apply(derived, layout)
+    if (await ipv4.apply(derived, layout)) this.#repairCount += 1
     // Without a prefix, the port guard drops all IPv6 packets of tasks.
     if (layout.ipv6Prefix === undefined) ipv6.reset()
-    else await ipv6.apply(derived, layout)
+    else if (await ipv6.apply(derived, layout)) this.#repairCount += 1
     return true
   }
 

@@ -40,8 +40,11 @@ export class PolicyTable {
     this.#applied = undefined
   }
 
-  /** Writes the differences in one transaction. @throws NetlinkError, SwarmError */
-  async apply({ rules, entries, changes }: DerivedPolicy, layout: Layout): Promise<void> {
+  /**
+   * Writes the differences in one transaction, and returns whether another program must have caused
+   * them. @throws NetlinkError, SwarmError
+   */
+  async apply({ rules, entries, changes }: DerivedPolicy, layout: Layout): Promise<boolean> {
     const prefix = this.#family === 'ipv6' ? layout.ipv6Prefix : undefined
     const inFamily = (address: string): string =>
       prefix === undefined ? address : toIpv6Address(prefix, address)
@@ -56,8 +59,9 @@ export class PolicyTable {
       isDesired: change.isDesired,
     }))
     const fullSets = isDeepStrictEqual(last?.layout, layout) ? {} : layoutElements(layout, inFamily)
-    await table.change({ fullSets, updates })
+    const requests = await table.change({ fullSets, updates })
     this.#applied = { table, rules, layout }
+    return requests > 0 && updates.length + Object.keys(fullSets).length === 0
   }
 }
 

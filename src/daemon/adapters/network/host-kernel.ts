@@ -24,7 +24,7 @@ import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { loadNative } from '../../../host/addon.ts'
 import type { ServerStatistics } from '../../../network/ipvs/statistics.ts'
 import { NftablesBalancer } from '../../../network/nftables/balancer.ts'
-import { chooseDriver, probeCapabilities } from '../../../network/plane/capabilities.ts'
+import { chooseDriver, nftAdvice, probeCapabilities } from '../../../network/plane/capabilities.ts'
 import type { DriverChoice } from '../../../network/plane/capabilities.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
 import { DataPlane } from '../../../network/plane/plane.ts'
@@ -37,12 +37,18 @@ import {
 } from '../../../network/setting-access.ts'
 import { openEchoSocket } from '../../../network/paths/echo-socket.ts'
 import type { EchoSocket, EchoReply } from '../../../network/paths/echo-socket.ts'
+import { FirewallWatch } from '../../../network/host-firewall/firewall-watch.ts'
+import { removeBalancerTables } from '../../../network/nftables/kernel-table.ts'
+import { KernelRepairs } from '../../../network/repair/kernel-repairs.ts'
+import type { LimitationReporter } from '../../../store/tables/node-limitations.ts'
+import { watchSimpleBridge } from './simple-bridge-watch.ts'
 import { hostRecordFile } from './host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 
 interface KernelComponents {
   readonly clock: Clock
   readonly log: Logger
+  readonly limitations?: LimitationReporter
   /** The current swarm settings. The node ID is empty outside a swarm. */
   readonly swarm: SwarmSettings
   /**
@@ -74,6 +80,10 @@ interface ProbedHost {
   readonly encrypts: boolean
   readonly missingSchedulers: readonly Scheduler[]
   readonly settings: HostSettings
+  readonly repairs: KernelRepairs | undefined
+  readonly firewall: FirewallWatch | undefined
+  /** Set if this host can have a data plane, which an earlier daemon may have left behind. */
+  readonly planeAccess: Native | undefined
   /** Connects tasks when there is no data plane. */
   readonly simple: BridgeTaskNetworks
   readonly kernel?: { readonly native: Native; readonly networks: PlaneTaskNetworks }
@@ -83,15 +93,33 @@ interface ProbedHost {
 export class HostKernel {
   readonly #components: KernelComponents
   readonly #host: ProbedHost
+  /** Replaces the probe's choice if the kernel balancer could not be opened after all. */
+  #fallback: DriverChoice | undefined
 
   private constructor(components: KernelComponents, dependencies: ProbedHost) {
     this.#components = components
     this.#host = dependencies
+    this.#reportChoice()
   }
 
   /** The chosen driver, and why no better one was available. */
   get choice(): DriverChoice {
-    return this.#host.choice
+    return this.#fallback ?? this.#host.choice
+  }
+
+  /** Records why the node cannot use its kernel balancer. Undefined means that it can. */
+  fallBack(error: SwarmError | undefined): void {
+    this.#fallback = error && {
+      driver: 'userspace',
+      reason: `cannot start the ${this.#host.choice.driver} balancer: ${errorText(error)}`,
+      advice: nftAdvice(error),
+    }
+    this.#reportChoice()
+  }
+
+  /** Undefined if this process cannot read the firewall's rules. */
+  get firewall(): FirewallWatch | undefined {
+    return this.#host.firewall
   }
 
   /** Human-readable warnings about the host's settings. */
@@ -99,14 +127,19 @@ export class HostKernel {
     return this.#host.settings.problems
   }
 
+  /** Watches for changes by other programs; undefined without root or the addon. */
+  get repairs(): KernelRepairs | undefined {
+    return this.#host.repairs
+  }
+
   /** Whether this host supports encrypted networks. */
   get encrypts(): boolean {
-    return this.#host.encrypts
+    return this.#host.encrypts && this.#fallback === undefined
   }
 
   /** Whether this host has a data plane in which tasks cannot forge their addresses. */
   get filtersTasks(): boolean {
-    return this.#host.kernel !== undefined && this.#host.guardsPorts
+    return this.choice.driver !== 'userspace' && this.#host.guardsPorts
   }
 
   /** Connects tasks through the data plane; undefined if there is none. */
@@ -119,10 +152,14 @@ export class HostKernel {
     return this.networks ?? this.#host.simple
   }
 
-  /** Enables IP forwarding until {@link leave}. @throws NetlinkError, STORAGE_FULL */
-  async enableForwarding(family: AddressFamily): Promise<void> {
+  /**
+   * Enables IP forwarding until {@link leave}, and returns whether any setting had to change.
+   * @throws NetlinkError, STORAGE_FULL
+   */
+  async enableForwarding(family: AddressFamily): Promise<boolean> {
     const { settings } = this.#host
-    await (family === 'ipv4' ? settings.forward('ipv4') : forwardIpv6(settings))
+    if (family === 'ipv4') return await settings.forward('ipv4')
+    return (await forwardIpv6(settings)).includes(true)
   }
 
   /** Raises the timeout of half-closed connections until {@link leave}. */
@@ -136,10 +173,13 @@ export class HostKernel {
     const load = loadNative()
     const access = load.type === 'absent' ? procSettings() : nativeSettings(load.native)
     const settings = new HostSettings(access, hostRecordFile(options.dataDirectory))
+    const { repairs, firewall } = createWatches(components, load)
+    let simpleWatch: Promise<void> | undefined
     const enableForwarding = async (): Promise<void> => {
       await settings.forward('ipv4')
+      await (simpleWatch ??= repairs && watchSimpleBridge({ repairs, simple, settings, swarm }))
     }
-    const simple = new BridgeTaskNetworks(
+    const simple: BridgeTaskNetworks = new BridgeTaskNetworks(
       { log },
       {
         nodeId: () => swarm.nodeId(),
@@ -147,7 +187,13 @@ export class HostKernel {
         enableForwarding,
       },
     )
-    const dependencies = { ...(await selectDriver(load, options)), settings, simple }
+    const dependencies = {
+      ...(await selectDriver(load, options)),
+      settings,
+      simple,
+      repairs,
+      firewall,
+    }
     const { choice } = dependencies
     if (choice.driver === 'userspace' || load.type === 'absent') {
       return new HostKernel(components, dependencies)
@@ -195,13 +241,16 @@ export class HostKernel {
 
   /** Opens a node's kernel balancer; undefined in userspace mode. @throws SwarmError */
   async openBalancer(nodeId: string): Promise<KernelBalancer | undefined> {
-    const { kernel, choice } = this.#host
+    const { kernel, choice, repairs } = this.#host
     if (kernel === undefined) return undefined
     const { native } = kernel
     const { clock, log } = this.#components
     const { balancerTable: table } = kernelNames(nodeId)
     if (choice.driver === 'ipvs') return await this.#openIpvs(native, nodeId)
-    return await NftablesBalancer.open({ native, clock, log }, { table, reason: choice.reason })
+    return await NftablesBalancer.open(
+      { native, clock, log, repairs },
+      { table, reason: choice.reason },
+    )
   }
 
   /**
@@ -223,7 +272,7 @@ export class HostKernel {
    * @throws RUNTIME_FAILED listing what could not be removed
    */
   async leave(): Promise<void> {
-    const { kernel, settings } = this.#host
+    const { planeAccess: native, settings } = this.#host
     const nodeId = this.#components.swarm.nodeId() || (await settings.claimedNodeId())
     const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
@@ -234,11 +283,12 @@ export class HostKernel {
         errors.push(errorText(error))
       }
     }
-    if (kernel !== undefined && nodeId !== undefined) {
-      await attempt(() => this.#removeBalancers(kernel.native, nodeId))
-      await using plane = await DataPlane.open(kernel.native, { nodeId, settings })
+    if (native !== undefined && nodeId !== undefined) {
+      await attempt(() => this.#removeBalancers(native, nodeId))
+      await using plane = await DataPlane.open(native, { nodeId, settings })
       errors.push(...(await plane.remove()))
     }
+    if (native !== undefined) await attempt(async () => await this.firewall?.cleanUp())
     await attempt(() => settings.restore())
     await attempt(async () => await this.#components.onRestored?.())
     if (errors.length === 0) return
@@ -262,32 +312,44 @@ export class HostKernel {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.repairs?.[Symbol.dispose]()
     await this.networks?.[Symbol.asyncDispose]()
   }
 
-  /** Removes the current balancer's state, and IPVS state if an earlier daemon used IPVS. */
-  async #removeBalancers(native: Native, nodeId: string): Promise<void> {
-    const { choice, settings } = this.#host
-    const hadIpvs = choice.driver !== 'ipvs' && (await settings.hasChanged(IPVS_TIMEOUTS_NAME))
-    const balancers = [
-      ...(hadIpvs ? [await this.#openIpvs(native, nodeId)] : []),
-      await this.openBalancer(nodeId),
-    ]
-    for (const balancer of balancers) {
-      await balancer?.remove()
-      await balancer?.close()
+  /** Whoever runs the daemon without root has chosen the userspace balancer. */
+  #reportChoice(): void {
+    const { reason, advice } = this.choice
+    const limitation = {
+      affects: ['overlay-networks', 'published-ports'] as const,
+      message: `this node uses the userspace balancer and has no overlay networks: ${reason}`,
+      advice: `${advice}, then restart the daemon; or accept this with --balancer userspace`,
     }
+    const isFallback = advice !== undefined && isRoot()
+    this.#components.limitations?.set('balancer', isFallback ? limitation : undefined)
+  }
+
+  /** Removes the state of either balancer. That of nftables needs no working `nft`. */
+  async #removeBalancers(native: Native, nodeId: string): Promise<void> {
+    if (
+      (await this.#host.settings.hasChanged(IPVS_TIMEOUTS_NAME)) ||
+      this.choice.driver === 'ipvs'
+    ) {
+      const balancer = await this.#openIpvs(native, nodeId)
+      await balancer.remove()
+      await balancer.close()
+    }
+    await removeBalancerTables(native, kernelNames(nodeId).balancerTable)
   }
 
   async #openIpvs(native: Native, nodeId: string): Promise<IpvsBalancer> {
     const { clock, log } = this.#components
-    const { choice, settings, missingSchedulers } = this.#host
+    const { choice, settings, missingSchedulers, repairs } = this.#host
     const marks = await NftMarks.open(native, { table: kernelNames(nodeId).balancerTable })
     if (marks.halfCloseProblem !== undefined) {
       log.warn({ error: marks.halfCloseProblem }, 'half-closed connections will expire after 60 s')
     }
     try {
-      const dependencies = { native, clock, log, marks }
+      const dependencies = { native, clock, log, marks, repairs }
       const { reason } = choice
       return await IpvsBalancer.open(dependencies, { reason, settings, missingSchedulers })
     } catch (error) {
@@ -297,6 +359,21 @@ export class HostKernel {
   }
 }
 
+/** The watches subscribe to the kernel only once something is watched. */
+function createWatches(
+  components: KernelComponents,
+  load: NativeLoad,
+): Pick<ProbedHost, 'repairs' | 'firewall'> {
+  if (load.type === 'absent' || !isRoot()) return { repairs: undefined, firewall: undefined }
+  const shared = { ...components, native: load.native }
+  const repairs = new KernelRepairs(shared)
+  return { repairs, firewall: new FirewallWatch({ ...shared, repairs }) }
+}
+
+function isRoot(): boolean {
+  return process.geteuid?.() === 0
+}
+
 /**
  * Chooses the best driver that the host and options allow, and reports which optional features are
  * available.
@@ -304,11 +381,19 @@ export class HostKernel {
 async function selectDriver(
   load: NativeLoad,
   options: KernelOptions,
-): Promise<Pick<ProbedHost, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers'>> {
+): Promise<
+  Pick<ProbedHost, 'choice' | 'guardsPorts' | 'encrypts' | 'missingSchedulers' | 'planeAccess'>
+> {
   if (isLoopback(options.listenAddress)) {
     const reason = 'the node listens on a loopback address, so other nodes may share this kernel'
     const choice = { driver: 'userspace', reason } as const
-    return { choice, guardsPorts: false, encrypts: false, missingSchedulers: [] }
+    return {
+      choice,
+      guardsPorts: false,
+      encrypts: false,
+      missingSchedulers: [],
+      planeAccess: undefined,
+    }
   }
   const probed = await probeCapabilities(load)
   const { balancer = 'auto' } = options
@@ -316,11 +401,12 @@ async function selectDriver(
   const guardsPorts = probed.portGuard.isAvailable
   const { missingSchedulers } = probed
   const encrypts = choice.driver !== 'userspace' && probed.encryption.isAvailable
-  if (guardsPorts || choice.driver === 'userspace') {
-    return { choice, guardsPorts, encrypts, missingSchedulers }
-  }
+  const planeAccess =
+    load.type === 'loaded' && probed.nftables.isAvailable ? load.native : undefined
+  const features = { guardsPorts, encrypts, missingSchedulers, planeAccess }
+  if (guardsPorts || choice.driver === 'userspace') return { choice, ...features }
   const reason = `${choice.reason}; packets sent by tasks are not checked: ${probed.portGuard.text}`
-  return { choice: { ...choice, reason }, guardsPorts, encrypts, missingSchedulers }
+  return { choice: { ...choice, reason }, ...features }
 }
 
 function isLoopback(listenAddress: string): boolean {

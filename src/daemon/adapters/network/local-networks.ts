@@ -59,6 +59,8 @@ function buildComponents({
   return {
     ...rest,
     native,
+    repairs: kernel.repairs,
+    firewall: kernel.firewall,
     keeper: () => keeper?.local(),
     enableForwarding: (family) => kernel.enableForwarding(family),
     onRulesLoaded: () => kernel.raiseHalfClosedTimeout(),

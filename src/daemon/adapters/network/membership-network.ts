@@ -22,13 +22,15 @@ import type { DrainResult } from '../../../network/servers/drain-connections.ts'
 import { LayeredBalancer } from '../../../network/layered-balancer.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
 import type { HostAddresses } from '../../../network/network.ts'
-import { matchAddresses, ownLoopback } from '../../../store/port-addresses.ts'
+import { isLoopbackAddress, matchAddresses, ownLoopback } from '../../../store/port-addresses.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { gatewayOf } from '../../../base/ipv4.ts'
 import type { DataPlane } from '../../../network/plane/plane.ts'
 import { DataPlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
 import type { ReconciledDataPlane } from '../../../network/plane/plane-reconciler.ts'
 import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../../network/ports.ts'
+import type { RepairWatch } from '../../../network/repair/kernel-repairs.ts'
+import { kernelNames } from '../../../host/kernel-names.ts'
 import { overlayPath, withWireguard } from '../../../network/underlay.ts'
 import type { OverlayPath } from '../../../network/underlay.ts'
 import { UserspaceBalancer } from '../../../network/userspace/balancer.ts'
@@ -40,6 +42,8 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { Keeper } from '../../../host/keeper/keeper.ts'
 import type { KernelBalancer, HostKernel } from './host-kernel.ts'
+import type { FirewallNeeds } from '../../../network/host-firewall/firewall-watch.ts'
+import { memberFirewallNeeds } from './firewall-needs.ts'
 import { NetworkPolicy } from './network-policy.ts'
 import type { TaskDataPlane } from './plane-task-networks.ts'
 
@@ -87,6 +91,7 @@ export class MembershipNetwork {
   readonly #kernel: KernelNetworking | undefined
   readonly #network: NetworkReconciler
   readonly #dns: DnsService | undefined
+  readonly #firewallNeeds: FirewallNeeds
   /**
    * The subnet whose gateway address the resolver was last told to listen on. `done` resolves once
    * it has switched to that address, and never rejects.
@@ -96,6 +101,7 @@ export class MembershipNetwork {
     done: Promise.resolve(),
   }
   #unsubscribe: (() => void) | undefined
+  #watches: readonly RepairWatch[] = []
 
   private constructor(
     components: MembershipNetworkComponents,
@@ -114,10 +120,13 @@ export class MembershipNetwork {
         ? userspace
         : new LayeredBalancer({ kernel: kernel.balancer, userspace, log })
     const routed = kernel !== undefined
+    const links = kernel?.paths ?? components.links
+    const onApplied = (): void => host.firewall?.onNeedsChanged()
     this.#network = new NetworkReconciler(
-      { ...shared, balancer: this.#balancer, links: kernel?.paths ?? components.links },
+      { ...shared, balancer: this.#balancer, links, onApplied },
       { ...options, routed },
     )
+    this.#firewallNeeds = memberFirewallNeeds(this.#network, () => kernel?.reconciler.desired)
     this.#dns = kernel === undefined ? undefined : this.#createDns(kernel)
   }
 
@@ -128,6 +137,11 @@ export class MembershipNetwork {
   ): Promise<MembershipNetwork> {
     const kernel = await openKernel(components, options)
     const network = new MembershipNetwork(components, options, kernel)
+    if (kernel !== undefined)
+      network.#watches = await watchKernel(components.kernel, kernel, options)
+    // Nothing on a loopback address is reachable from outside, with or without a firewall.
+    if (!isLoopbackAddress(options.listenAddress))
+      await components.kernel.firewall?.add(network.#firewallNeeds)
     const subnet = components.store.get('nodes', options.nodeId)?.subnet
     if (subnet !== undefined) await network.#dns?.prepare(gatewayOf(subnet))
     return network
@@ -251,6 +265,8 @@ export class MembershipNetwork {
     readonly drainMs: number
   }): Promise<DrainResult> {
     this.#unsubscribe?.()
+    for (const watch of this.#watches) watch.stop()
+    this.#components.kernel.firewall?.delete(this.#firewallNeeds)
     await this.#resolverMove.done
     await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])
     const drained = await this.#userspace.drain(options.drainMs)
@@ -319,7 +335,7 @@ async function openKernel(
     const reconciler = new DataPlaneReconciler(
       {
         store,
-        plane: withFollowers({ paths, wireguard, policy }, plane),
+        plane: withFollowers({ paths, wireguard, policy }, plane, kernel),
         clock,
         log,
         ownTasks,
@@ -328,25 +344,50 @@ async function openKernel(
       { nodeId },
     )
     const opened = { plane, carrier, balancer, reconciler, policy, paths, wireguard }
+    kernel.fallBack(undefined)
     if (kernel.networks !== undefined) kernel.networks.plane = toTaskDataPlane(opened)
     return opened
   } catch (error) {
     if (!isSwarmError(error)) throw error
     log.error({ error: errorText(error) }, 'cannot balance in the kernel; using userspace')
+    kernel.fallBack(error)
     await plane?.[Symbol.asyncDispose]()
     return undefined
   }
 }
 
-/** Wraps the data plane so that path selection and the policy learn of each applied state. */
+/** Has the data plane and the network rules repaired when another program changes them. */
+async function watchKernel(
+  { repairs }: HostKernel,
+  { plane, reconciler, policy }: KernelNetworking,
+  { nodeId }: MembershipNetworkOptions,
+): Promise<readonly RepairWatch[]> {
+  if (repairs === undefined) return []
+  const { policyTable } = kernelNames(nodeId)
+  const subject = "the overlay's devices, routes or nftables rules"
+  return [
+    await repairs.watch({ subject, repair: () => reconciler.repair() }, plane.events),
+    await repairs.watch(
+      { subject: `the table ${policyTable}`, repair: () => policy.repair() },
+      {
+        sockets: plane.events.sockets,
+        isAffectedBy: (event) => event.type === 'table' && event.name === policyTable,
+      },
+    ),
+  ]
+}
+
+/** Wraps the data plane so that the components that depend on it learn of each applied state. */
 function withFollowers(
   { paths, wireguard, policy }: Pick<KernelNetworking, 'paths' | 'wireguard' | 'policy'>,
   plane: DataPlane,
+  { firewall }: HostKernel,
 ): ReconciledDataPlane {
   return {
     apply: async (desired, touched) => {
       const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
       policy.onPlaneApplied()
+      firewall?.onNeedsChanged()
       if (plane.mtu !== undefined) paths.follow(desired, plane.mtu)
       await wireguard.follow(desired, plane.tunnels)
       return report

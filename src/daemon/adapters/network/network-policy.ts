@@ -77,6 +77,11 @@ export class NetworkPolicy {
     throw new SwarmError('UNAVAILABLE', problem)
   }
 
+  /** Undoes the changes of other programs, and returns whether there were any. */
+  async repair(): Promise<boolean> {
+    return (await this.#reconciler?.repair()) ?? false
+  }
+
   /** @throws NetlinkError */
   async counts(): Promise<readonly RuleCount[]> {
     return (await this.#reconciler?.counts()) ?? []

@@ -11,6 +11,7 @@ export const NFT_MSG = {
   newElement: 12,
   getElement: 13,
   deleteElement: 14,
+  newGeneration: 15,
   getGeneration: 16,
   getObject: 19,
 } as const

@@ -20,6 +20,7 @@ export const RTM = {
   newRule: 32,
   deleteRule: 33,
   getRule: 34,
+  newSettings: 80,
 } as const
 
 /** Multicast groups, for `NetlinkMonitor.open`. */

@@ -1,0 +1,97 @@
+/** Checks what a node does and reports if a firewall or the installed nft gets in its way. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { SKEIN, api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { at } from '../../src/base/assert.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { attempt } from '../harness/policy-swarm.ts'
+import { IMAGE } from '../harness/swarm.ts'
+
+const kernelTest = testRequiring('namespaces', 'nftables').serial
+const CREATE = 'service create -d --no-healthcheck --stop-signal KILL'
+
+/** Waits until the warnings of `info` satisfy `isExpected`. */
+async function untilWarnings(node: Daemon, isExpected: (text: string) => boolean): Promise<void> {
+  await until(isExpected.toString(), async () => {
+    const info = (await api(node.socket, 'GET', '/info')) as { Warnings: string[] | null }
+    return isExpected(info.Warnings?.join('\n') ?? '')
+  })
+}
+
+kernelTest('a blocking firewall is a problem until the advice is followed', async (t) => {
+  using hosts = new TestHosts('skthl', '172.31.158', 2)
+  await using swarm = await HostSwarm.formed(hosts, 1)
+  const node = swarm.node(0)
+  // The daemon itself serves a port with the PROXY protocol, whichever balancer the kernel has.
+  const flags = '--name web -p 8080:80 --label skein.proxy-protocol=v2'
+  await skeinOk(node, ...`${CREATE} ${flags} ${IMAGE}`.split(' '))
+  const chain = 'chain wall { type filter hook input priority 0; policy drop; iif lo accept; }'
+  hosts.run(0, 'nft', `table inet host { ${chain}; }`)
+  await untilWarnings(node, (text) => /resolve names.*accept input from sk\*/.test(text))
+  hosts.run(0, 'nft', 'add rule inet host wall iifname { "sk*", "sv*" } accept')
+  await untilWarnings(node, (text) => !text.includes('resolve names'))
+  await until('the problem', async () =>
+    (await skein(node, 'status')).stdout.includes('cannot reach published port 8080/tcp'),
+  )
+  hosts.run(0, 'nft', 'add rule inet host wall tcp dport 8080 accept')
+  await t.notThrowsAsync(untilWarnings(node, (text) => !text.includes('table inet host')))
+})
+
+testRequiring('namespaces', 'nftables', 'iptables').serial(
+  "published ports work despite Docker's FORWARD policy",
+  async (t) => {
+    using hosts = new TestHosts('skthl', '172.31.158', 2)
+    await using swarm = await HostSwarm.formed(hosts, 1)
+    const node = swarm.node(0)
+    await skeinOk(node, ...`${CREATE} --name web -p 8080:80 ${IMAGE}`.split(' '))
+    await swarm.untilRunning(node, 1)
+    const docker = ['-N DOCKER', '-A FORWARD -o docker0 -j DOCKER', '-P FORWARD DROP']
+    for (const line of docker) hosts.run(0, 'iptables-nft', ...line.split(' '))
+    const port = [at(hosts.names, 1), at(hosts.addresses, 0), 8080] as const
+    await until('the port to answer', async () => (await attempt(port)) === 'allowed')
+    await untilWarnings(node, (text) => !text.includes('FORWARD'))
+    t.regex(hosts.run(0, 'iptables-nft', '-S'), /-j DOCKER\n-A FORWARD -i sk\+ -j ACCEPT/)
+    await skeinOk(node, 'swarm', 'leave', '--force')
+    t.notRegex(hosts.run(0, 'iptables-nft', '-S'), /s[kv]\+/)
+  },
+)
+
+/** Behaves like nft 1.0.2, which cannot put a random number into the key of a map. */
+const OLD_NFT = `#!/bin/sh
+[ "$1" = -f ] || exec /usr/sbin/nft "$@"
+script=$(cat)
+case $script in *numgen*) echo '/dev/stdin:9:45-66: Error: no integers in keys' >&2; exit 1; esac
+echo "$script" | /usr/sbin/nft -f -
+`
+
+kernelTest("a node whose nft rejects the balancer's rules reports nft's error", async (t) => {
+  const tools = mkdtempSync(join(tmpdir(), 'skein-old-nft-'))
+  t.teardown(() => rmSync(tools, { recursive: true }))
+  writeFileSync(join(tools, 'nft'), OLD_NFT, { mode: 0o755 })
+  using hosts = new TestHosts('skthl', '172.31.158', 1)
+  const script = `mount --bind ${tools} /usr/local/sbin && exec "$@"`
+  const withOldNft = ['unshare', '--mount', '--propagation', 'slave', 'sh', '-c', script, 'sh']
+  const wrapper = [...TestHosts.inside(at(hosts.names, 0)), ...withOldNft]
+  const program = { command: [SKEIN], flags: ['--isolation', 'copy', '--balancer', 'nftables'] }
+  await using swarm = new HostSwarm(hosts, 1, [{ wrapper, program }])
+  const node = swarm.node(0)
+  await swarm.start()
+  await swarm.form(1)
+  const cause = /cannot use the nftables balancer: nft: Error: no integers in keys/
+  const inspected = await skeinOk(node, 'node', 'inspect', 'self')
+  t.regex(inspected, /"skein.balancer": "userspace"/)
+  t.regex(inspected, cause)
+  await untilWarnings(node, (text) => cause.test(text) && text.includes('1.0.3 or later'))
+
+  const onHost = (...args: string[]): ReturnType<typeof run> =>
+    run(at(wrapper, 0), [...wrapper.slice(1), SKEIN, ...args, '--data-dir', node.dataDirectory])
+  const { stdout } = await onHost('doctor')
+  t.regex(stdout, cause)
+  t.notRegex(stdout, /install nftables|as root/)
+  await node.kill('SIGTERM')
+  t.like(await onHost('daemon', '--purge'), { code: 0 })
+  t.is(hosts.run(0, 'nft', 'list', 'ruleset'), '')
+})

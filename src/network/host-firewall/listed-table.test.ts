@@ -1,0 +1,88 @@
+import test from 'ava'
+import { ListedTable } from './listed-table.ts'
+import { OUTSIDE } from './rule-match.ts'
+import type { Packet } from './rule-match.ts'
+
+const TO_PORT: Packet = {
+  hook: 'input',
+  family: 'ipv4',
+  inDevice: OUTSIDE,
+  protocol: 'tcp',
+  port: 8080,
+  source: 'client',
+}
+const QUERY: Packet = {
+  ...TO_PORT,
+  inDevice: 'sk12345678',
+  protocol: 'udp',
+  port: 305,
+  isRedirected: true,
+  source: { address: '10.32.1.2' },
+}
+
+/** Whether the first chain blocks the packet. Rules are separated by semicolons. */
+function blocks(chains: Record<string, string>, packet = TO_PORT, policy = 'drop'): boolean {
+  const listing = Object.entries(chains).map(
+    ([name, rules]) => `\tchain ${name} {\n\t\t${rules.replaceAll('; ', '\n\t\t')}\n\t}\n`,
+  )
+  return new ListedTable(listing.join('')).blocks({ name: 'base', policy }, packet)
+}
+
+test('a port is closed if no rule can admit a client to it', (t) => {
+  for (const rule of [
+    'iifname "lo" counter packets 1 bytes 60 accept',
+    'iifname { "sk*", "docker0", "tailscale0" } accept',
+    'ct state related,established accept',
+    'xt match "conntrack" counter packets 0 bytes 0 accept',
+    'ct state vmap { invalid : drop, established : accept }',
+    'ct status dnat accept',
+    'meta l4proto icmp icmp type echo-request accept',
+    'meta l4proto { icmp, ipv6-icmp } accept',
+    'icmpv6 type nd-redirect accept',
+    'udp dport 8080 accept',
+    'tcp dport { 22, 8081-8090 } accept',
+    'tcp dport != 8080 accept',
+    'ip saddr 198.51.100.2 accept',
+    'ip6 saddr fe80::/10 accept',
+    'ip daddr 224.0.0.0/4 accept',
+    'limit rate 3/minute log prefix "do not accept"',
+    'tcp dport 8080 reject with tcp reset; accept',
+  ]) {
+    t.true(blocks({ base: rule }), rule)
+  }
+})
+
+test('a port is open if any rule may admit a client to it', (t) => {
+  for (const rule of [
+    'tcp dport 8080 counter packets 0 bytes 0 accept comment "web"',
+    'meta l4proto tcp tcp dport { 80, 8000-8090 } accept',
+    'meta l4proto { tcp, udp } th dport 8080 ct state { new, untracked } accept',
+    'tcp dport vmap { 22 : drop, 8080 : accept }',
+    'tcp dport @open accept',
+    'iifname "eth0" accept',
+    'iifname != "eth1" accept',
+    'iifname "wg0" tcp dport 8080 accept',
+    'ip saddr 198.51.100.2 tcp dport 8080 accept',
+    'ip saddr 198.51.100.0/24 accept',
+    'meta mark 0x00000001 accept',
+    'ip saddr @banned drop; accept',
+    'jump unlisted',
+  ]) {
+    t.false(blocks({ base: rule }), rule)
+  }
+})
+
+test('a packet comes back from a jump, but not from a goto', (t) => {
+  const local = 'fib daddr type local return; drop'
+  t.false(blocks({ base: 'jump local; accept', local }))
+  t.true(blocks({ base: 'goto local; accept', local }))
+  t.false(blocks({ base: 'goto local; drop', local }, TO_PORT, 'accept'))
+  t.true(blocks({ base: 'jump zone', zone: 'reject with icmpx admin-prohibited' }, QUERY, 'accept'))
+})
+
+test("a container's packet is matched by its device, address and redirection", (t) => {
+  for (const rule of ['iifname "sk*"', 'ip saddr 10.0.0.0/8', 'ct status dnat', 'udp dport 305'])
+    t.false(blocks({ base: `${rule} accept` }, QUERY), rule)
+  for (const rule of ['iifname "sk87654321"', 'ip saddr 192.168.0.0/16', 'udp dport 53'])
+    t.true(blocks({ base: `${rule} accept` }, QUERY), rule)
+})

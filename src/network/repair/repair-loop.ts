@@ -1,0 +1,122 @@
+/**
+ * Decides when to check and repair one part of the kernel's state after an event.
+ *
+ * A check follows an event almost at once. If another program undoes one repair after another, the
+ * repairs are spaced further apart, so that the two programs do not keep a processor busy, and the
+ * node reports the conflict until the state has been left alone for {@link QUIET_MS}.
+ */
+import { backoffMs } from '../../base/backoff.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
+
+/** Delay between an event and the check. A program usually makes several changes in a row. */
+export const SETTLE_MS = 100
+
+/** Time from the end of one check to the start of the next. It grows only during a conflict. */
+export const SPACING = { minMs: 500, maxMs: 10_000 } as const
+
+/** This many repairs in a row are not a conflict yet. A firewall reload can cause several. */
+export const REPAIRS_TOLERATED = 8
+
+/** Repairs count as consecutive unless this much time passes between them. */
+export const QUIET_MS = 60_000
+
+export interface RepairComponents {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly limitations?: LimitationReporter | undefined
+}
+
+export interface Repairable {
+  /** What is repaired, for messages: `the load balancer`. */
+  readonly subject: string
+  /** Compares the kernel with the desired state, and returns whether anything had to change. */
+  repair(): Promise<boolean>
+}
+
+export class RepairLoop {
+  readonly #components: RepairComponents
+  readonly #target: Repairable
+  #status: 'idle' | 'scheduled' | 'checking' | 'stopped' = 'idle'
+  /** Whether an event arrived during the running check, which may have missed its change. */
+  #isRequested = false
+  #timer: Timer | undefined
+  #quietTimer: Timer | undefined
+  /** The number of consecutive repairs. */
+  #repairs = 0
+  /** The monotonic time before which no check starts. */
+  #earliestMs = 0
+
+  constructor(components: RepairComponents, target: Repairable) {
+    this.#components = components
+    this.#target = target
+  }
+
+  /** Schedules a check, because the state may have changed. */
+  request(): void {
+    if (this.#status === 'checking') this.#isRequested = true
+    if (this.#status !== 'idle') return
+    const { clock } = this.#components
+    const delayMs = Math.max(SETTLE_MS, this.#earliestMs - clock.monotonicMs())
+    this.#status = 'scheduled'
+    this.#timer = clock.after(delayMs, () => void this.#check())
+  }
+
+  stop(): void {
+    this.#status = 'stopped'
+    this.#timer?.cancel()
+    this.#quietTimer?.cancel()
+    this.#endConflict()
+  }
+
+  async #check(): Promise<void> {
+    this.#status = 'checking'
+    this.#isRequested = false
+    this.#onChecked(await this.#tryRepair())
+  }
+
+  #onChecked(wasRepaired: boolean): void {
+    if (this.#status !== 'checking') return
+    if (wasRepaired) this.#countRepair()
+    const spacingMs = backoffMs(Math.max(0, this.#repairs - REPAIRS_TOLERATED), SPACING)
+    this.#earliestMs = this.#components.clock.monotonicMs() + spacingMs
+    this.#status = 'idle'
+    if (this.#isRequested) this.request()
+  }
+
+  /** After a failure, the next event or the owner's periodic check tries again. */
+  async #tryRepair(): Promise<boolean> {
+    try {
+      return await this.#target.repair()
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      const fields = { subject: this.#target.subject, err: errorText(error) }
+      if (this.#status !== 'stopped') this.#components.log.warn(fields, 'cannot repair the network')
+      return false
+    }
+  }
+
+  #countRepair(): void {
+    const { clock, log, limitations } = this.#components
+    const { subject } = this.#target
+    this.#repairs += 1
+    this.#quietTimer?.cancel()
+    this.#quietTimer = clock.after(QUIET_MS, () => this.#endConflict())
+    if (this.#repairs <= REPAIRS_TOLERATED) log.info({ subject }, 'kernel state repaired')
+    if (this.#repairs !== REPAIRS_TOLERATED + 1) return
+    log.warn({ subject }, 'another program keeps undoing repairs; slowing down')
+    limitations?.set(`conflict: ${subject}`, {
+      affects: ['published-ports', 'overlay-networks'],
+      message: `connections fail at times, because another program keeps changing ${subject}`,
+      advice: 'find that program with "nft monitor" and "ip monitor", and reconfigure or stop it',
+    })
+  }
+
+  #endConflict(): void {
+    const topic = `conflict: ${this.#target.subject}`
+    if (this.#repairs > REPAIRS_TOLERATED) this.#components.limitations?.set(topic, undefined)
+    this.#repairs = 0
+  }
+}
