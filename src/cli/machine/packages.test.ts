@@ -29,11 +29,14 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
 }
 
 test("zypper gets SUSE's names, and a recommended package may be unavailable", async (t) => {
-  const lines = await install(['zypper', 'runc', 'ip', 'gzip'], 'catatonit')
+  const lines = await install(
+    ['zypper', 'runc', 'ip', 'gzip', '/sys/fs/selinux/enforce'],
+    'container-selinux',
+  )
   t.is(lines[0], 'zypper --quiet --non-interactive install conmon nftables util-linux shadow')
   t.true(
     lines.includes(
-      'cannot install catatonit, needed for containers and services with --init: no such package',
+      'cannot install container-selinux, needed for confining containers on hosts with SELinux: no such package',
     ),
   )
 })
@@ -44,7 +47,7 @@ test('container-selinux is installed only on a host with SELinux that has such a
     return packageNames(programs, 'dnf')
   }
   const selinux = '/sys/fs/selinux/enforce'
-  t.deepEqual(recommended('dnf', selinux), ['catatonit', 'container-selinux'])
-  t.deepEqual(recommended('dnf', 'catatonit'), [])
-  t.deepEqual(recommended('apt-get', 'tini-static', selinux), [])
+  t.deepEqual(recommended('dnf', selinux), ['container-selinux'])
+  t.deepEqual(recommended('dnf'), [])
+  t.deepEqual(recommended('apt-get', selinux), [])
 })

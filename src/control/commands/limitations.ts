@@ -19,14 +19,13 @@ export interface ServiceNeeds {
 }
 
 export function serviceNeeds(store: StoreView, spec: ServiceSpec): ServiceNeeds {
-  const { ContainerSpec: container, Resources: resources = {} } = spec.TaskTemplate
+  const { Resources: resources = {} } = spec.TaskTemplate
   const { MemoryBytes: memory = 0, NanoCPUs: cpus = 0, Pids: pids = 0 } = resources.Limits ?? {}
   const ports = spec.EndpointSpec?.Ports ?? []
   const uses: readonly (readonly [ServiceNeed, boolean])[] = [
     ['tasks', true],
     ['published-ports', ports.length > 0],
     ['overlay-networks', overlaysOf(store, spec).length > 0],
-    ['init', container.Init === true],
     ['memory-limit', memory > 0],
     ['swap-limit', (resources.SwapBytes ?? -1) >= 0],
     ['swappiness', (resources.MemorySwappiness ?? -1) >= 0],

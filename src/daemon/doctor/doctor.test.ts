@@ -117,14 +117,13 @@ test("old programs are reported, unless their distribution's package has the fix
     tpm2_unseal: 'tool="tpm2_unseal" version="5.2"',
     'dpkg-query': '2.0.25+ds1-1.1',
   }
-  t.deepEqual(await report(await checksWith(t, ubuntu), 'programs', /: (?:it|cata).*/), [
+  t.deepEqual(await report(await checksWith(t, ubuntu), 'programs', /: it.*/), [
     'pass: crun 0.17',
-    'warn: not installed',
     'warn: conmon 2.0.25 has a known bug',
     'warn: nftables 1.0.2 has a known bug',
     'warn: tpm2-tools 5.2 is too old for unlocking a manager with a TPM',
   ])
-  const newer = { catatonit: '', nft: 'nftables v1.0.10', tpm2_unseal: 'version="5.4"' }
+  const newer = { nft: 'nftables v1.0.10', tpm2_unseal: 'version="5.4"' }
   const patched = await checksWith(t, {
     ...ubuntu,
     ...newer,

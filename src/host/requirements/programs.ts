@@ -115,8 +115,8 @@ export const PROGRAMS = {
   },
   init: {
     name: 'catatonit, tini or docker-init',
-    purpose: 'containers and services with --init',
-    need: 'recommended',
+    purpose: '--init, in place of the built-in init',
+    need: 'optional',
     files: [
       'tini-static',
       'docker-init',

@@ -37,8 +37,7 @@ export async function adaptSpec(
   spec: OciSpec,
   plan: TaskPlan,
 ): Promise<OciSpec> {
-  // The cast is safe because `buildOciSpec` wrote this section.
-  const mounts = spec['mounts'] as readonly OciMount[]
+  const mounts = spec.mounts
   assertSupported({
     ...hostKernelRequests(plan),
     ...impossibleRequests(plan),

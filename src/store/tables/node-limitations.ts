@@ -9,7 +9,6 @@ export type ServiceNeed =
   | 'tasks'
   | 'published-ports'
   | 'overlay-networks'
-  | 'init'
   | 'memory-limit'
   | 'swap-limit'
   | 'swappiness'
