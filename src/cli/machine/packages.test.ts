@@ -7,7 +7,12 @@ import { missingPrograms, packageNames } from '../../host/requirements/programs.
 import { temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { installPackages } from './packages.ts'
 
-/** Returns the calls of the package manager and the warnings. It fails to install `unavailable`. */
+const SELINUX = '/sys/fs/selinux/enforce'
+
+/**
+ * Returns the calls of the package manager and the warnings, on a host with SELinux. The package
+ * manager fails to install `unavailable`.
+ */
 async function install(programs: readonly string[], unavailable: string): Promise<string[]> {
   await using directory = await temporaryDirectory()
   const log = join(directory.path, 'log')
@@ -16,10 +21,14 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
   for (const name of programs) {
     writeFileSync(join(directory.path, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 })
   }
-  const attempt = (script: string) => {
+  const selinux = join(directory.path, 'enforce')
+  writeFileSync(selinux, '1')
+  const attempt = (original: string) => {
+    const script = original.replaceAll(SELINUX, selinux)
     const options = { env: { PATH: directory.path }, encoding: 'utf8' } as const
     const { status, stdout, stderr } = spawnSync('/bin/sh', ['-ec', script], options)
-    return Promise.resolve({ exitCode: status ?? 1, output: stdout, errors: stderr.trim() })
+    const output = stdout.replaceAll(selinux, SELINUX)
+    return Promise.resolve({ exitCode: status ?? 1, output, errors: stderr.trim() })
   }
   const run = async (_action: string, script: string) => (await attempt(script)).output
   const warnings: string[] = []
@@ -29,10 +38,7 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
 }
 
 test("zypper gets SUSE's names, and a recommended package may be unavailable", async (t) => {
-  const lines = await install(
-    ['zypper', 'runc', 'ip', 'gzip', '/sys/fs/selinux/enforce'],
-    'container-selinux',
-  )
+  const lines = await install(['zypper', 'runc', 'ip', 'gzip'], 'container-selinux')
   t.is(lines[0], 'zypper --quiet --non-interactive install conmon nftables util-linux shadow')
   t.true(
     lines.includes(
@@ -46,8 +52,7 @@ test('container-selinux is installed only on a host with SELinux that has such a
     const programs = missingPrograms((file) => files.includes(file), 'recommended')
     return packageNames(programs, 'dnf')
   }
-  const selinux = '/sys/fs/selinux/enforce'
-  t.deepEqual(recommended('dnf', selinux), ['container-selinux'])
+  t.deepEqual(recommended('dnf', SELINUX), ['container-selinux'])
   t.deepEqual(recommended('dnf'), [])
-  t.deepEqual(recommended('apt-get', selinux), [])
+  t.deepEqual(recommended('apt-get', SELINUX), [])
 })
