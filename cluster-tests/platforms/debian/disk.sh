@@ -8,7 +8,7 @@ shift
 
 build_base() {
   local packages=systemd,systemd-sysv,udev,dbus,apparmor,kmod,procps,curl,jq,busybox-static,ipvsadm
-  packages+=,crun,conmon,iproute2,nftables,catatonit,buildah,passwd,libstdc++6
+  packages+=,crun,conmon,iproute2,nftables,catatonit,buildah,mount,passwd,libstdc++6
   install_missing mmdebstrap debian-archive-keyring e2fsprogs
   # mmdebstrap does not read this machine's settings for its mirror and proxy.
   apt-config dump | grep -E '^Acquire::(Check-|https?::)' >apt.conf || true
