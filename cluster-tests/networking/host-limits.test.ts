@@ -53,9 +53,20 @@ testRequiring('namespaces', 'nftables', 'iptables').serial(
     const port = [at(hosts.names, 1), at(hosts.addresses, 0), 8080] as const
     await until('the port to answer', async () => (await attempt(port)) === 'allowed')
     await untilWarnings(node, (text) => !text.includes('FORWARD'))
-    t.regex(hosts.run(0, 'iptables-nft', '-S'), /-j DOCKER\n-A FORWARD -i sk\+ -j ACCEPT/)
+
+    const iptables = (line: string): string => hosts.run(0, 'iptables-nft', ...line.split(' '))
+    const untilRules = (pattern: RegExp): Promise<boolean> =>
+      until(`rules like ${pattern}`, () => Promise.resolve(pattern.test(iptables('-S FORWARD'))))
+    await untilRules(/-j DOCKER\n-A FORWARD -i sk\+ -o docker0 .*RETURN\n[^]*-o sv\+ .*ACCEPT\n$/)
+    // The exception moves behind an administrator's rule, and gives way to ufw.
+    iptables('-A FORWARD -i sk+ -d 192.0.2.9 -j DROP')
+    await untilRules(/-j DOCKER\n.*-j DROP\n(?:.*comment skein.*\n){6}$/)
+    for (const line of ['-N ufw-forward', '-A FORWARD -j ufw-forward']) iptables(line)
+    await untilRules(/-j DOCKER\n.*-j DROP\n.*ufw-forward\n$/)
+    iptables('-D FORWARD -j ufw-forward')
+    await untilRules(/comment skein/)
     await skeinOk(node, 'swarm', 'leave', '--force')
-    t.notRegex(hosts.run(0, 'iptables-nft', '-S'), /s[kv]\+/)
+    t.regex(iptables('-S FORWARD'), /-j DOCKER\n.*-j DROP\n$/)
   },
 )
 

@@ -3,26 +3,30 @@
  * sets it because it enables forwarding, and not because an administrator chose it, so this is the
  * one case in which Skein adds rules to another program's chain.
  *
- * The rules go at the end of the chain, where they override only the policy. Docker's isolation and
- * the administrator's rules in DOCKER-USER still apply. With ufw, the policy is ufw's, and stays.
+ * The rules stay at the end of the chain, where they override only the policy. Docker's own rules
+ * and the administrator's still apply. With ufw, the policy is ufw's, and the rules are removed.
  */
-import { isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
 
-const RULES = ['-i sk+', '-o sk+', '-i sv+', '-o sv+'].map((match) => `FORWARD ${match} -j ACCEPT`)
 const PROGRAMS = ['iptables', 'ip6tables'] as const
+const DEVICES = ['sk+', 'sv+'] as const
+/** Tells our rules from the same ones that an administrator has added. */
+const MARK = '-m comment --comment skein'
 
-/** Adds the rules where they are needed, and returns whether any were. @throws RUNTIME_FAILED */
-export async function addDockerException(): Promise<boolean> {
+/** Adds, moves or removes the rules, and returns whether it had to. @throws RUNTIME_FAILED */
+export async function syncDockerException(): Promise<boolean> {
   let hasChanged = false
   for (const program of PROGRAMS) {
     const chain = await listChain(program)
-    const jumpsTo = (prefix: string): boolean => chain.some((line) => line.includes(`-j ${prefix}`))
-    if (!chain.includes('-P FORWARD DROP') || !jumpsTo('DOCKER') || jumpsTo('ufw')) continue
-    for (const rule of RULES.filter((text) => !chain.includes(`-A ${text}`))) {
-      await runTool([program, '-w', '-A', ...rule.split(' ')])
-      hasChanged = true
-    }
+    const desired = desiredRules(chain)
+    const present = chain.filter(isOurs)
+    const isAtEnd = chain.slice(chain.length - present.length).every(isOurs)
+    if (isAtEnd && present.join() === desired.join()) continue
+    // Adding comes first, so that traffic keeps flowing. `-D` deletes the first of two equal rules.
+    for (const rule of desired) await runTool([program, '-w', ...rule.split(' ')])
+    await deleteRules(program, present)
+    hasChanged = true
   }
   return hasChanged
 }
@@ -30,18 +34,37 @@ export async function addDockerException(): Promise<boolean> {
 /** @throws RUNTIME_FAILED */
 export async function removeDockerException(): Promise<void> {
   for (const program of PROGRAMS) {
-    const chain = await listChain(program)
-    for (const rule of RULES.filter((text) => chain.includes(`-A ${text}`))) {
-      await runTool([program, '-w', '-D', ...rule.split(' ')])
-    }
+    await deleteRules(program, (await listChain(program)).filter(isOurs))
   }
+}
+
+function desiredRules(chain: readonly string[]): string[] {
+  const jumpsTo = (prefix: string): boolean => chain.some((line) => line.includes(`-j ${prefix}`))
+  if (!chain.includes('-P FORWARD DROP') || !jumpsTo('DOCKER') || jumpsTo('ufw')) return []
+  // Before Docker 28, only the policy protects the unpublished ports of Docker's containers.
+  const bridges = chain.flatMap((line) => /^-A FORWARD -o (\S+) -j DOCKER$/.exec(line)?.[1] ?? [])
+  const toDocker = bridges.flatMap((bridge) => DEVICES.map((ours) => `-i ${ours} -o ${bridge}`))
+  const others = DEVICES.flatMap((ours) => [`-i ${ours}`, `-o ${ours}`])
+  return [
+    ...toDocker.map((match) => `-A FORWARD ${match} ${MARK} -j RETURN`),
+    ...others.map((match) => `-A FORWARD ${match} ${MARK} -j ACCEPT`),
+  ]
+}
+
+function isOurs(rule: string): boolean {
+  return rule.includes(` ${MARK} -j `)
+}
+
+async function deleteRules(program: string, rules: readonly string[]): Promise<void> {
+  for (const rule of rules) await runTool([program, '-w', '-D', ...rule.split(' ').slice(1)])
 }
 
 /** Returns nothing if the program is missing or the kernel lacks its address family. */
 async function listChain(program: string): Promise<readonly string[]> {
   try {
     const { code, stdout } = await runCommand([program, '-w', '-S', 'FORWARD'])
-    return code === 0 ? stdout.split('\n') : []
+    if (code === undefined) throw new SwarmError('RUNTIME_FAILED', `${program}: was killed`)
+    return code === 0 ? stdout.trimEnd().split('\n') : []
   } catch (error) {
     if (isSwarmError(error, 'UNAVAILABLE')) return []
     throw error

@@ -9,7 +9,7 @@ import type { Limitation, LimitationReporter } from '../../store/tables/node-lim
 import { NetlinkSocket } from '../netlink/socket.ts'
 import type { KernelEvent } from '../repair/kernel-events.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
-import { addDockerException, removeDockerException } from './docker-exception.ts'
+import { removeDockerException, syncDockerException } from './docker-exception.ts'
 import { HostRules } from './host-rules.ts'
 import type { ContainerBridge, Port } from './host-rules.ts'
 
@@ -78,7 +78,7 @@ export class FirewallWatch {
     return isRelevant
   }
 
-  /** Returns whether rules had to be added. */
+  /** Returns whether rules had to be changed. */
   async #check(): Promise<boolean> {
     const hasBridges = this.#bridges().length > 0
     if (!this.#isStale && hasBridges === this.#hadBridges) {
@@ -87,12 +87,21 @@ export class FirewallWatch {
     }
     this.#isStale = false
     this.#hadBridges = hasBridges
+    try {
+      return await this.#readAndSync(hasBridges)
+    } catch (error) {
+      this.#isStale = true
+      throw error
+    }
+  }
+
+  async #readAndSync(hasBridges: boolean): Promise<boolean> {
     let rules = await this.#read()
     try {
       const mayHaveDocker = hasBridges && (rules.hasDocker || (await hasLegacyFilter()))
-      const hasAdded = mayHaveDocker && (await addDockerException())
-      if (hasAdded) rules = await this.#read()
-      return hasAdded
+      const hasChanged = mayHaveDocker && (await syncDockerException())
+      if (hasChanged) rules = await this.#read()
+      return hasChanged
     } finally {
       this.#rules = rules
       this.#report(rules)

@@ -91,9 +91,9 @@ export class HostRules {
     return this.#chains.length === 0
   }
 
-  /** Whether Docker has made iptables drop forwarded packets by default. */
+  /** Whether Docker has added its chains to iptables. */
   get hasDocker(): boolean {
-    return this.#chains.some(isDockerPolicy)
+    return this.#chains.some(({ rules }) => rules.hasChain('DOCKER'))
   }
 
   /** Returns the rules without the chains that `docker-exception.ts` will take care of. */

@@ -25,7 +25,8 @@ export interface Packet {
 }
 
 /** Devices that lead to the host itself, to containers or into a VPN. */
-const INNER_DEVICE = /^(?:lo$|s[kv]|docker|br-|virbr|veth|podman|cni|tailscale|wg|tun|zt)/
+const INNER_DEVICE =
+  /^(?:lo$|s[kv]|docker|br-[\da-f]{12}$|virbr|veth|podman|cni|tailscale|wg|tun|zt)/
 const MULTICAST_OR_BROADCAST = /^(?:22[4-9]|23\d|255)\.|^ff/
 
 const SUBJECTS = [
@@ -46,6 +47,8 @@ export function matchRule(conditions: string, packet: Packet): Match {
   if (/^xt match "?conntrack"?$/.test(conditions)) return 'no'
   const headers = [packet.family === 'ipv4' ? 'ip' : 'ip6', packet.protocol]
   if ([...conditions.matchAll(HEADER)].some(([, name = '']) => !headers.includes(name))) return 'no'
+  // The parts of a concatenation cannot be compared one at a time.
+  if (conditions.includes(' . ')) return 'maybe'
   const isForPort = conditions.includes(' dport ')
   const matches = [...conditions.matchAll(CONDITION)].map(([, subject = '', not, text = '']) => {
     const values = text.match(/[^\s,{}"]+/g) ?? []
