@@ -32,7 +32,8 @@ export async function explainStartFailure(
   files: ContainerFiles,
 ): Promise<string> {
   const text = toDockerWording(reason)
-  if (startFailureExitCode(text) !== undefined) return text
+  // Docker passes on "not a directory" too, although its clients have no exit code for it.
+  if (startFailureExitCode(text) !== undefined || text.includes('not a directory')) return text
   const problem = await findCommandProblem(process, files)
   return problem === undefined ? text : `${problem} (${text})`
 }
