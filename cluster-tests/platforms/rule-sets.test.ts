@@ -1,9 +1,12 @@
-/** Loads examples of the generated rule sets with the `nft` of another Debian suite. */
+/** Loads an example of every generated rule set with the `nft` of another Debian suite. */
 import { spawnSync } from 'node:child_process'
-import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { globSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import test from 'ava'
+import { ROOT } from '../../scripts/daemon-process.ts'
 import { kernelNames } from '../../src/host/kernel-names.ts'
+import { forwardingRules } from '../../src/network/forwarding-filter.ts'
 import { markRules } from '../../src/network/ipvs/mark-rules.ts'
 import { localRules } from '../../src/network/local/rules.ts'
 import { balancerRules } from '../../src/network/nftables/base-ruleset.ts'
@@ -12,6 +15,7 @@ import type { DesiredDataPlane } from '../../src/network/plane/desired-plane.ts'
 import { buildGuardRuleset } from '../../src/network/plane/firewall/port-guard.ts'
 import { buildPolicyRuleset, toKernelRules } from '../../src/network/policy/ruleset.ts'
 import { wireguardRules } from '../../src/network/wireguard/rules.ts'
+import { masqueradeScript } from '../../src/runtime/bridge-task-networks.ts'
 import { debianTest } from './debian/debian-test.ts'
 import { SUITE, prepare } from './debian/hardware.ts'
 
@@ -72,8 +76,11 @@ const DATA_PLANE: DesiredDataPlane = {
   notes: [],
 }
 
-/** The scripts, by the source file that generates them. */
+/** The scripts of each source file that generates a table. */
 const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
+  'network/forwarding-filter.ts': FAMILIES.map((family) =>
+    forwardingRules(family).script(() => '"eth0"'),
+  ),
   'network/ipvs/mark-rules.ts': [true, false].map((delaysFin) =>
     markRules('marks', delaysFin).script(noElements),
   ),
@@ -89,6 +96,7 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
     buildPolicyRuleset(NAMES, family, POLICY).script(noElements),
   ),
   'network/wireguard/rules.ts': [wireguardRules(DATA_PLANE).script],
+  'runtime/bridge-task-networks.ts': [masqueradeScript('sk0', '10.32.1.1/24', ['10.32.0.0/12'])],
 }
 
 for (const [source, scripts] of Object.entries(SCRIPTS)) {
@@ -108,3 +116,17 @@ for (const [source, scripts] of Object.entries(SCRIPTS)) {
     }
   })
 }
+
+test('every source file that generates a table has an example here', (t) => {
+  const cwd = join(ROOT, 'src')
+  const sources = globSync('**/*.ts', {
+    cwd,
+    exclude: ['**/*.test.ts', '**/testing/**', '**/table-rules.ts'],
+  })
+  const generators = sources.filter((source) =>
+    /(?:return|script:) (?:tableScript|buildTypedRules)\b|^table ip/m.test(
+      readFileSync(join(cwd, source), 'utf8'),
+    ),
+  )
+  t.deepEqual(generators.toSorted(), Object.keys(SCRIPTS))
+})

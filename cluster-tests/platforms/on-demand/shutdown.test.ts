@@ -19,7 +19,7 @@ const CREATE_DATABASE = `cp '${ENTRYPOINT}' /srv/start
   skein service create --detach --name db --mount src=db,dst=/data "\${binds[@]}" \\
     --env PGDATA=/data/pgdata --env POSTGRES_PASSWORD=secret --publish 15432:5432 \\
     --restart-condition none --stop-signal SIGINT --stop-grace-period 60s \\
-    hello:1 /usr/bin/dash /srv/start postgres
+    hello:1 /usr/bin/dash /srv/start postgres -k /run/postgresql
   eventually ${PSQL} -c 'create table numbers as select generate_series(1, 1000) as n'`
 
 /**
