@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { testRequiring } from '../base/testing/needs.ts'
-import { skein } from '../cli/testing/skein.ts'
+import { runSkein, skein } from '../cli/testing/skein.ts'
 import { sha256 } from '../image/oci/digest.ts'
 import { dockerArchive, buildTar, temporaryDirectory } from '../image/testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, open } from '../image/testing/store-helpers.ts'
@@ -355,7 +355,11 @@ withDocker('docker save and skein save write the same loadable archive', async (
   t.deepEqual(await docker(fixture, 'save', '-o', first, 'web:1', 'web:2'), silentSuccess)
   t.deepEqual(await skein(fixture, 'image', 'save', '-o', second, 'web:1', 'web:2'), silentSuccess)
   t.deepEqual(await readFile(first), await readFile(second))
-  t.is((await skein(fixture, 'save', 'web:1', 'web:2')).out, await readFile(first, 'utf8'))
+  const environment = { SKEIN_HOST: `unix://${fixture.socketPath}` }
+  t.is(
+    (await runSkein({ args: ['save', 'web:1', 'web:2'], environment })).out,
+    await readFile(first, 'utf8'),
+  )
   const platform = ['save', '--platform', 'linux/riscv64', '-o', first, 'web:1']
   // Debian's docker CLI 26 does not have this flag.
   const client = (await docker(fixture, 'save', '--help')).out.includes('--platform')
