@@ -23,7 +23,6 @@ import { loadNative } from '../host/addon.ts'
 import { readMembership } from '../cluster/membership-file.ts'
 import { LOCK_FILE, lockDataDirectory, lockHolder } from './data-directory/data-lock.ts'
 import { unlinkDockerSocket } from './system/docker-socket.ts'
-import { removeShutdownUnit } from './system/shutdown-unit.ts'
 import { HostKernel } from './adapters/network/host-kernel.ts'
 import { stopKeeper } from '../host/keeper/keeper.ts'
 import { purgeLocalNetworks } from './adapters/network/local-networks.ts'
@@ -64,6 +63,7 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
   await stopKeeper(dataDirectory)
   // The lock is deleted last, so that the directory is recognised if the purge has to be repeated.
   await lockDataDirectory(dataDirectory)
+  const { removeShutdownUnit } = await import('./system/shutdown-unit.ts')
   await removeShutdownUnit(dataDirectory)
   await removeHostResources(components, options)
   await assertNothingMounted(dataDirectory)

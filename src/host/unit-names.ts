@@ -1,5 +1,7 @@
 /** The names of the systemd units that several parts of Skein refer to. */
 
+export const DAEMON_UNIT = 'skein.service'
+
 /** The default parent slice of tasks. Limits on this unit apply to all of them together. */
 export const TASK_SLICE = 'skein.slice'
 

@@ -1,8 +1,9 @@
 /** The systemd unit and the groups, which `skein daemon --install` and the Debian package share. */
+import { DAEMON_UNIT } from '../../host/unit-names.ts'
 import { DATA_DIRECTORY_DEFAULT } from '../options.ts'
 import { SETTINGS_PATH } from './paths.ts'
 
-export const UNIT_NAME = 'skein.service'
+export const UNIT_NAME = DAEMON_UNIT
 
 /** The groups that control access to the API. See docs/reference/access.md. */
 export const GROUPS = ['skein', 'skein-readers'] as const

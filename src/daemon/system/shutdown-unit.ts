@@ -63,10 +63,9 @@ OOMScoreAdjust=-500
 `
 }
 
-/** Does nothing unless this process is `skein.service`. A failure is only logged. */
+/** For the daemon that runs as `skein.service`. A failure is only logged. */
 export async function startShutdownUnit(log: Logger, dataDirectory: string): Promise<void> {
-  const cgroups = (await readTextFile('/proc/self/cgroup')) ?? ''
-  if (!cgroups.includes(`.slice/${UNIT_NAME}\n`) || !existsSync(UNITS)) return
+  if (!existsSync(UNITS)) return
   try {
     await writeUnit(
       shutdownUnit({ ...(await thisProgram()), dataDirectory: resolve(dataDirectory) }),

@@ -13,7 +13,7 @@ import { lockDataDirectory } from '../data-directory/data-lock.ts'
 import { adoptDataDirectory } from '../data-directory/data-version.ts'
 import { assertFreeSpace } from '../data-directory/free-space.ts'
 import { hostAddresses } from '../system/describe.ts'
-import { startShutdownUnit } from '../system/shutdown-unit.ts'
+import { isServiceUnit } from '../system/service-unit.ts'
 import type { Startup } from './startup.ts'
 
 export interface Host {
@@ -36,7 +36,10 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   const lock = await lockDataDirectory(dataDirectory)
   started.defer(() => lock.release())
   await adoptDataDirectory(dataDirectory, { isOnTrial: wasStartedOnTrial() })
-  await startShutdownUnit(base.log, dataDirectory)
+  if (await isServiceUnit()) {
+    const { startShutdownUnit } = await import('../system/shutdown-unit.ts')
+    await startShutdownUnit(base.log, dataDirectory)
+  }
   await assertFreeSpace(dataDirectory)
 
   if (process.geteuid?.() === 0) await declareUnmanagedDevices(base.log)
