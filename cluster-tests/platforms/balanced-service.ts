@@ -47,5 +47,8 @@ export async function measure(network: GuestNetwork, guest: DebianGuest): Promis
     )
   const before = await countConnections()
   const requestsPerReplica = await request(network, guest)
-  return { requestsPerReplica, isCountedByIpvs: (await countConnections()) - before >= REQUESTS }
+  const isCounted = async (): Promise<boolean> => (await countConnections()) - before >= REQUESTS
+  // The kernel updates the counters of IPVS only every two seconds.
+  await until(isCounted, 'IPVS to count the requests')
+  return { requestsPerReplica, isCountedByIpvs: await isCounted() }
 }
