@@ -52,6 +52,12 @@ const CI_TESTS: readonly ExtendedTest[] = [
     summary: 'IPVS, WireGuard, and NFS and CIFS volumes work on guest kernels that support them',
     command: `${RUN_PARALLEL}/guests.config.js`,
   },
+  {
+    name: 'platforms',
+    minutes: 6,
+    summary: 'the package works on Debian 13 with systemd, cgroup v2, AppArmor and IPVS',
+    command: `${RUN_PARALLEL}/platforms.config.js`,
+  },
 ]
 
 const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
@@ -123,12 +129,6 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     minutes: 25,
     summary: 'complete daemons run under load on a kernel with IPVS and nftables, in QEMU',
     command: `${RUN_PARALLEL}/emulated.config.js`,
-  },
-  {
-    name: 'platforms',
-    minutes: 6,
-    summary: 'the package works on Debian 13 with systemd, cgroup v2, AppArmor and IPVS',
-    command: `${RUN_PARALLEL}/platforms.config.js`,
   },
   {
     name: 'testing',
