@@ -15,7 +15,7 @@ modules=/usr/lib/uml/modules/$release
 
 mount -t tmpfs -o size=75% memory /mnt || give_up 'no tmpfs'
 mkdir /mnt/changes /mnt/work /mnt/root
-insmod "$modules/kernel/fs/overlayfs/overlay.ko" || give_up 'no overlayfs'
+[ ! -d "$modules" ] || insmod "$modules/kernel/fs/overlayfs/overlay.ko" || give_up 'no overlayfs'
 mount -t overlay -o lowerdir=/,upperdir=/mnt/changes,workdir=/mnt/work root /mnt/root || give_up 'no overlay'
 cd /mnt/root || give_up 'no root'
 

@@ -25,14 +25,17 @@ export function umlUnavailableReason(): string | undefined {
 }
 
 /**
- * Runs a command in a new User Mode Linux guest.
+ * Runs a command in a new User Mode Linux guest. `kernel` is its program and extra parameters.
  * @throws GuestError
  */
-export async function runInUml(run: GuestRun): Promise<GuestResult> {
+export async function runInUml(
+  run: GuestRun,
+  kernel: readonly string[] = [KERNEL],
+): Promise<GuestResult> {
   using control = new ControlFolder(run, ['uml-init.sh', 'session.sh'])
   const { timeoutMs = TIMEOUT_MS } = run
   const { isTimedOut, output, pipes } = await runMachine({
-    command: [KERNEL, ...kernelArguments(run, control)],
+    command: [...kernel, ...kernelArguments(run, control)],
     environment: { PATH: '/usr/bin:/bin', HOME: '/root', TERM: 'dumb' },
     pipes: 3,
     timeoutMs,
