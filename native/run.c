@@ -22,7 +22,7 @@
  * Maximum number of bytes kept per output; the rest is discarded. src/host/run-command.ts has the
  * same limit.
  */
-#define OUTPUT_BYTES_MAX (256u << 10)
+#define OUTPUT_BYTES_MAX (16u << 20)
 /*
  * The program's descriptors: stdin, stdout, stderr, and the reply and input of a detached program.
  */

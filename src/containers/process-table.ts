@@ -1,5 +1,5 @@
 /** Lists a container's processes using the host's ps(1), unless its runtime does that. */
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
 import type { ProcessTable, StatsCapability } from '../runtime/capabilities.ts'
 
@@ -43,6 +43,7 @@ async function runPs(fields: readonly string[]): ReturnType<typeof runCommand> {
   try {
     return await runCommand(['ps', ...fields])
   } catch (cause) {
+    if (!isSwarmError(cause, 'UNAVAILABLE')) throw cause
     const message = 'top: ps is not installed on this node; install the procps package'
     throw new SwarmError('UNAVAILABLE', message, { cause })
   }

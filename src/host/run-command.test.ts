@@ -29,10 +29,15 @@ for (const [method, signal] of Object.entries(METHODS)) {
     t.deepEqual(result, { code: 0, stdout: '|a b|$HOME|"|', stderr: '' })
   })
 
-  test(`${method} truncates excessive output and kills a program that times out`, async (t) => {
-    const flood = await runCommand(['head', '-c', '1000000', '/dev/zero'], { signal })
-    t.is(flood.code, 0)
-    t.is(flood.stdout.length, COMMAND_OUTPUT_BYTES_MAX)
+  test(`${method} returns large output whole, and fails if it has to cut it off`, async (t) => {
+    const print = (bytes: number) => runCommand(['head', '-c', `${bytes}`, '/dev/zero'], { signal })
+    t.is((await print(1_000_000)).stdout.length, 1_000_000)
+    await t.throwsAsync(print(COMMAND_OUTPUT_BYTES_MAX + 1), {
+      message: 'head printed more than the limit of 16 MiB',
+    })
+  })
+
+  test(`${method} kills a program that times out`, async (t) => {
     const slow = await runCommand(['sleep', '60'], { timeoutMs: 100, signal })
     t.is(slow.code, undefined)
   })

@@ -1,6 +1,6 @@
 /**
  * Runs a host tool (`ip`, `nft`, `crun` …) to completion and returns its output. Arguments never
- * pass through a shell, and excessive output is truncated.
+ * pass through a shell.
  */
 import { spawn } from 'node:child_process'
 import type { SpawnOptions } from 'node:child_process'
@@ -11,7 +11,7 @@ import { maybeRunProgram } from './run-program.ts'
 const COMMAND_TIMEOUT_MS = 20_000
 
 /** Maximum number of bytes kept per output stream. `native/run.c` has the same limit. */
-export const COMMAND_OUTPUT_BYTES_MAX = 256 * 1024
+export const COMMAND_OUTPUT_BYTES_MAX = 16 * 1024 * 1024
 
 /** The search path for host tools. */
 export const TOOL_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
@@ -44,7 +44,7 @@ export function toolEnvironment(): Record<string, string> {
 
 /**
  * Runs `argv` and resolves to its result, even if the exit code is not 0.
- * @throws UNAVAILABLE if it cannot be started; ABORTED
+ * @throws UNAVAILABLE if it cannot be started; RUNTIME_FAILED if its output was cut off; ABORTED
  */
 export async function runCommand(
   argv: readonly string[],
@@ -54,9 +54,14 @@ export async function runCommand(
   const environment = toolEnvironment()
   const request = { argv, environment, input, cwd, timeoutMs }
   const canUseAddon = signal === undefined && options.descriptors === undefined
-  const result = canUseAddon ? await maybeRunProgram(request) : undefined
-  if (result === undefined) return spawnCommand(argv, options)
-  return { code: result.code, stdout: result.output, stderr: result.errors }
+  const native = canUseAddon ? await maybeRunProgram(request) : undefined
+  const result =
+    native === undefined
+      ? await spawnCommand(argv, options)
+      : { code: native.code, stdout: native.output, stderr: native.errors }
+  if (Buffer.byteLength(result.stdout) < COMMAND_OUTPUT_BYTES_MAX) return result
+  const limit = `${COMMAND_OUTPUT_BYTES_MAX / 2 ** 20} MiB`
+  throw new SwarmError('RUNTIME_FAILED', `${argv[0]} printed more than the limit of ${limit}`)
 }
 
 /**
