@@ -80,7 +80,7 @@ async function stopRun(
   const task = record.task.id
   const { startedMs } = await readRun(directory)
   const options = startedMs === undefined ? { signalName: 'KILL', graceMs: 0 } : stopOptions(record)
-  using limit = deadline(clock, Math.max(options.graceMs, 0) + KILL_TIMEOUT_MS, `task ${task}`)
+  using limit = deadline(clock, options.graceMs + KILL_TIMEOUT_MS, `task ${task}`)
   const executor = await rejectOnAbort(limit.signal, runtimes.of(directory))
   // Opening a runtime takes a while, in which a job may have finished its work.
   if (!(await isRunAlive(directory))) return

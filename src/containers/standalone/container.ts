@@ -29,6 +29,7 @@ import { observe } from '../../agent/observations.ts'
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import { bootId } from '../../host/process-identity.ts'
+import { toGracePeriod } from '../../runtime/shared/stop-process.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import { clearRun, readRun } from '../../runtime/task-runs.ts'
 import { TaskRunner } from '../../agent/task-runner.ts'
@@ -225,7 +226,7 @@ export class StandaloneContainer {
       const stopSpec = {
         ...container,
         ...(signalName === undefined ? {} : { StopSignal: signalName }),
-        ...(graceMs === undefined ? {} : { StopGracePeriod: graceMs * NANOSECONDS_PER_MS }),
+        ...(graceMs === undefined ? {} : { StopGracePeriod: toGracePeriod(graceMs) }),
       }
       const spec = { ...task.spec, ContainerSpec: stopSpec }
       runner.update({ ...task, spec, desiredState: 'shutdown' })

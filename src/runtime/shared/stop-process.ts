@@ -12,9 +12,15 @@ const SIGKILL = 9
 const GRACE_MS_DEFAULT = 10_000
 const NANOSECONDS_PER_MS = 1e6
 
-/** Returns the time that a service gives its tasks to exit. */
+/** Returns the time that a task has to exit. As in Docker, a negative period means no limit. */
 export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number {
-  return graceNs === undefined ? GRACE_MS_DEFAULT : graceNs / NANOSECONDS_PER_MS
+  if (graceNs === undefined) return GRACE_MS_DEFAULT
+  return graceNs < 0 ? Infinity : graceNs / NANOSECONDS_PER_MS
+}
+
+/** The inverse of `stopGraceMs`. A task's record is JSON, which cannot hold `Infinity`. */
+export function toGracePeriod(graceMs: number): number {
+  return (graceMs === Infinity ? -1_000 : graceMs) * NANOSECONDS_PER_MS
 }
 
 /** `send` delivers a signal and returns whether the process still existed. */

@@ -111,7 +111,7 @@ export function inScope(
   const properties = [
     'Delegate=yes',
     'TasksMax=infinity',
-    `TimeoutStopSec=${Math.max(1, Math.round(graceMs))}ms`,
+    `TimeoutStopSec=${graceMs === Infinity ? 'infinity' : `${Math.max(1, Math.round(graceMs))}ms`}`,
     // systemd stops units in the reverse of their start order.
     'Before=skein.service',
     `RequiresMountsFor=${JSON.stringify(directory)}`,
