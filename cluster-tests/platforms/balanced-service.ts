@@ -52,3 +52,9 @@ export async function measure(network: GuestNetwork, guest: DebianGuest): Promis
   await until(isCounted, 'IPVS to count the requests')
   return { requestsPerReplica, isCountedByIpvs: await isCounted() }
 }
+
+/** networkd removes the routes and rules that it does not know when it configures a link. */
+export async function restartNetworkd(guest: DebianGuest): Promise<void> {
+  await guest.run(`systemctl restart systemd-networkd
+    /usr/lib/systemd/systemd-networkd-wait-online --any`)
+}

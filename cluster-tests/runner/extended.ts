@@ -138,9 +138,21 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'debian',
-    minutes: 5,
-    summary: 'the longer tests in Debian 13 guests',
+    minutes: 25,
+    summary: 'the longer tests on Debian 13, such as three nodes with IPVS through a reboot',
     command: 'ava --config cluster-tests/platforms-on-demand.config.js',
+  },
+  {
+    name: 'cgroup-v2',
+    minutes: 90,
+    summary: 'the daemons suite passes on a kernel with cgroup v2, IPVS and nftables',
+    command: 'node cluster-tests/platforms/daemon-tests.ts',
+  },
+  {
+    name: 'arm64',
+    minutes: 8,
+    summary: 'containers and a service run on an emulated arm64 board with 16 KiB pages',
+    command: 'cluster-tests/platforms/arm64/run.sh',
   },
 ]
 
