@@ -10,4 +10,5 @@ skein service create --detach --name interrupted --mode replicated-job --stop-si
   --mount type=bind,source=/srv/shutdown,target=/notes hello:1 sh /notes/main
 eventually test -s /srv/shutdown/log
 systemctl restart skein
+is "$(systemctl restart skein-tasks 2>&1)" '*Operation refused*'
 is "$(</srv/shutdown/log)" start

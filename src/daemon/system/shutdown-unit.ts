@@ -29,7 +29,7 @@ const SLICE_CGROUP = join('/sys/fs/cgroup', TASK_SLICE)
 const TASK_SCOPES = 'skein-.scope'
 const DROP_IN_NAME = 'skein-tasks.conf'
 
-/** `Wants=` starts the unit again with the next task after an operator has stopped it. */
+/** `Wants=` starts the unit again with the next task after an operator has stopped the slice. */
 const DROP_IN = `[Unit]
 Wants=${SHUTDOWN_UNIT}
 Before=${SHUTDOWN_UNIT}
@@ -42,7 +42,10 @@ interface UnitOptions {
   readonly searchPath?: string | undefined
 }
 
-/** The command limits its own time, which depends on the tasks' grace periods. */
+/**
+ * The command limits its own time, which depends on the tasks' grace periods. The unit cannot be
+ * stopped or restarted by name, because nobody would expect that to stop every container.
+ */
 export function shutdownUnit({ executable, dataDirectory, searchPath }: UnitOptions): string {
   const path = searchPath === undefined ? '' : `Environment=${quote(`PATH=${searchPath}`)}\n`
   return `[Unit]
@@ -53,6 +56,7 @@ After=network.target network-online.target remote-fs.target containerd.service $
 PartOf=${TASK_SLICE}
 RequiresMountsFor=${quote(dataDirectory)} ${quote(executable)}
 IgnoreOnIsolate=yes
+RefuseManualStop=yes
 
 [Service]
 Type=oneshot
