@@ -6,11 +6,14 @@ import { SKEIN, api, run, skein, skeinOk, until } from '../../scripts/daemon-pro
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { namespaceName } from '../../src/host/kernel-names.ts'
+import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { attempt } from '../harness/policy-swarm.ts'
 import { IMAGE } from '../harness/swarm.ts'
 
 const kernelTest = testRequiring('namespaces', 'nftables').serial
+const iptablesTest = testRequiring('namespaces', 'nftables', 'iptables').serial
+const DOCKER_RULES = ['-N DOCKER', '-A FORWARD -o docker0 -j DOCKER', '-P FORWARD DROP']
 const CREATE = 'service create -d --no-healthcheck --stop-signal KILL'
 
 /** Waits until the warnings of `info` satisfy `isExpected`. */
@@ -40,35 +43,99 @@ kernelTest('a blocking firewall is a problem until the advice is followed', asyn
   await t.notThrowsAsync(untilWarnings(node, (text) => !text.includes('table inet host')))
 })
 
-testRequiring('namespaces', 'nftables', 'iptables').serial(
-  "published ports work despite Docker's FORWARD policy",
+iptablesTest("published ports work despite Docker's FORWARD policy", async (t) => {
+  using hosts = new TestHosts('skthl', '172.31.158', 2)
+  await using swarm = await HostSwarm.formed(hosts, 1)
+  const node = swarm.node(0)
+  await skeinOk(node, ...`${CREATE} --name web -p 8080:80 ${IMAGE}`.split(' '))
+  await swarm.untilRunning(node, 1)
+  for (const line of DOCKER_RULES) hosts.run(0, 'iptables-nft', ...line.split(' '))
+  const port = [at(hosts.names, 1), at(hosts.addresses, 0), 8080] as const
+  await until('the port to answer', async () => (await attempt(port)) === 'allowed')
+  await untilWarnings(node, (text) => !text.includes('FORWARD'))
+
+  const iptables = (line: string): string => hosts.run(0, 'iptables-nft', ...line.split(' '))
+  const untilRules = (pattern: RegExp): Promise<boolean> =>
+    until(`rules like ${pattern}`, () => Promise.resolve(pattern.test(iptables('-S FORWARD'))))
+  await untilRules(/-j DOCKER\n-A FORWARD -i sk\+ -o docker0 .*RETURN\n[^]*-o sv\+ .*ACCEPT\n$/)
+  // The exception moves behind an administrator's rule, and gives way to ufw.
+  iptables('-A FORWARD -i sk+ -d 192.0.2.9 -j DROP')
+  await untilRules(/-j DOCKER\n.*-j DROP\n(?:.*comment skein.*\n){6}$/)
+  for (const line of ['-N ufw-forward', '-A FORWARD -j ufw-forward']) iptables(line)
+  await untilRules(/-j DOCKER\n.*-j DROP\n.*ufw-forward\n$/)
+  iptables('-D FORWARD -j ufw-forward')
+  await untilRules(/comment skein/)
+  await skeinOk(node, 'swarm', 'leave', '--force')
+  t.regex(iptables('-S FORWARD'), /-j DOCKER\n.*-j DROP\n$/)
+})
+
+iptablesTest(
+  'tasks without a data plane keep their outside access, even after a restart',
   async (t) => {
     using hosts = new TestHosts('skthl', '172.31.158', 2)
-    await using swarm = await HostSwarm.formed(hosts, 1)
+    const program = { command: [SKEIN], flags: ['--isolation', 'copy', '--balancer', 'userspace'] }
+    await using swarm = new HostSwarm(hosts, 1, [{ program }])
     const node = swarm.node(0)
-    await skeinOk(node, ...`${CREATE} --name web -p 8080:80 ${IMAGE}`.split(' '))
+    const shell = (script: string): string => hosts.run(0, 'sh', '-ec', script)
+    const docker = DOCKER_RULES.map((rule) => `iptables-nft ${rule}`).join('; ')
+    shell(docker)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage(node)
+    await skeinOk(node, ...`${CREATE} --name web ${IMAGE}`.split(' '))
     await swarm.untilRunning(node, 1)
-    const docker = ['-N DOCKER', '-A FORWARD -o docker0 -j DOCKER', '-P FORWARD DROP']
-    for (const line of docker) hosts.run(0, 'iptables-nft', ...line.split(' '))
-    const port = [at(hosts.names, 1), at(hosts.addresses, 0), 8080] as const
-    await until('the port to answer', async () => (await attempt(port)) === 'allowed')
-    await untilWarnings(node, (text) => !text.includes('FORWARD'))
+    const namespace = namespaceName(at(await swarm.tasks(node), 0).ID)
+    const ping = ['busybox', 'ping', '-c1', '-W1', at(hosts.addresses, 1)]
+    const untilReachable = (): Promise<string> =>
+      until('the task to reach another host', async () => runInside(namespace, ...ping))
+    await untilReachable()
 
-    const iptables = (line: string): string => hosts.run(0, 'iptables-nft', ...line.split(' '))
-    const untilRules = (pattern: RegExp): Promise<boolean> =>
-      until(`rules like ${pattern}`, () => Promise.resolve(pattern.test(iptables('-S FORWARD'))))
-    await untilRules(/-j DOCKER\n-A FORWARD -i sk\+ -o docker0 .*RETURN\n[^]*-o sv\+ .*ACCEPT\n$/)
-    // The exception moves behind an administrator's rule, and gives way to ufw.
-    iptables('-A FORWARD -i sk+ -d 192.0.2.9 -j DROP')
-    await untilRules(/-j DOCKER\n.*-j DROP\n(?:.*comment skein.*\n){6}$/)
-    for (const line of ['-N ufw-forward', '-A FORWARD -j ufw-forward']) iptables(line)
-    await untilRules(/-j DOCKER\n.*-j DROP\n.*ufw-forward\n$/)
-    iptables('-D FORWARD -j ufw-forward')
-    await untilRules(/comment skein/)
+    await node.kill('SIGTERM')
+    shell('nft flush ruleset')
+    await node.start()
+    await untilReachable()
+    for (const change of [`nft flush ruleset; ${docker}`, 'sysctl -w net.ipv4.ip_forward=0']) {
+      shell(change)
+      await untilReachable()
+    }
+    shell('iptables-nft -I FORWARD -j DROP')
+    await untilWarnings(node, (text) => text.includes('containers cannot reach other machines'))
     await skeinOk(node, 'swarm', 'leave', '--force')
-    t.regex(iptables('-S FORWARD'), /-j DOCKER\n.*-j DROP\n$/)
+    t.notRegex(shell('iptables-nft -S; nft list tables; ip link'), /skein|: sk[0-9a-z]{8}:/)
   },
 )
+
+iptablesTest('a user-named bridge is exempted, reported and repaired', async (t) => {
+  using hosts = new TestHosts('skthl', '172.31.158', 2)
+  await using swarm = await HostSwarm.formed(hosts, 1)
+  const node = swarm.node(0)
+  const shell = (script: string): string => hosts.run(0, 'sh', '-ec', script)
+  for (const command of [
+    'network create -d bridge -o com.docker.network.bridge.name=shop0 shop',
+    `run -d --stop-signal KILL --network shop -p 8081:80 ${IMAGE}`,
+  ]) {
+    await skeinOk(node, ...command.split(' '))
+  }
+  const port = [at(hosts.names, 1), at(hosts.addresses, 0), 8081] as const
+  for (const change of [
+    'ip link delete shop0',
+    'ip link set shop0 down',
+    'ip address flush dev shop0',
+    'ip link set $(ip -br link | grep -o "^skc[0-9a-z]*") nomaster',
+    // A legacy table causes no event, but Docker's bridge does.
+    `${DOCKER_RULES.map((rule) => `iptables-legacy ${rule}; `).join('')} ip link add docker0 type bridge`,
+  ]) {
+    shell(change)
+    await until(`an answer after: ${change}`, async () => (await attempt(port)) === 'allowed')
+  }
+  t.regex(shell('iptables-legacy -S'), /-o shop0 .*ACCEPT/)
+
+  shell('iptables-legacy -I FORWARD -i shop0 -j DROP; ip link set docker0 up')
+  const advice = /node-local networks cannot .* FORWARD of iptables-legacy .* sk\*, sv\*, shop0/
+  await untilWarnings(node, (text) => advice.test(text))
+  const { stderr } = await skein(node, ...`${CREATE} --name web ${IMAGE}`.split(' '))
+  t.notRegex(stderr, /iptables-legacy/, 'services do not use that bridge')
+})
 
 /** Behaves like nft 1.0.2, which cannot put a random number into the key of a map. */
 const OLD_NFT = `#!/bin/sh

@@ -47,6 +47,11 @@ export const DEVICE_PATTERNS = [
   `sk[bcnv]${'?'.repeat(TASK_ID_DIGITS)}`,
 ] as const
 
+/** Returns iptables' patterns for all devices, followed by the bridges that they do not match. */
+export function firewallDevices(bridges: readonly string[]): string[] {
+  return ['sk+', 'sv+', ...new Set(bridges.filter((name) => !/^s[kv]/.test(name)).toSorted())]
+}
+
 /** Names of the kernel objects that one node owns. */
 export interface KernelNames {
   readonly bridge: string
@@ -126,9 +131,11 @@ export function localBridgeName({ bridges }: LocalKernelNames, networkId: string
   return `${bridges}${networkId.slice(0, NODE_ID_DIGITS)}`
 }
 
+export const LOCAL_VETH_PREFIX = 'skc'
+
 /** Returns the name of the host end of the veth pair that joins a container to a local network. */
 export function localVethName(containerId: string, networkId: string): string {
-  return `skc${sha256Hex(`${containerId} ${networkId}`).slice(0, TASK_ID_DIGITS)}`
+  return `${LOCAL_VETH_PREFIX}${sha256Hex(`${containerId} ${networkId}`).slice(0, TASK_ID_DIGITS)}`
 }
 
 /** Returns the MAC address of the devices that connect a node to other nodes. */

@@ -23,6 +23,7 @@ import {
   vethName,
 } from '../host/kernel-names.ts'
 import type { NamespaceMaker } from '../host/kernel-names.ts'
+import { hasDevice } from '../host/network-devices.ts'
 import type { Logger } from '../base/log.ts'
 import { runCommand, runTool } from '../host/run-command.ts'
 import { readNft, runNft } from '../host/run-nft.ts'
@@ -50,21 +51,37 @@ interface BridgeTaskNetworksOptions {
   readonly enableForwarding?: () => Promise<void>
 }
 
+interface Bridge {
+  readonly name: string
+  /** The bridge's `address/prefix`. */
+  readonly gatewayCidr: string
+}
+
 /** Creates and removes the bridge, the firewall table and the tasks' network namespaces. */
 export class BridgeTaskNetworks implements TaskNetworks {
   readonly #log: Logger
   readonly #options: BridgeTaskNetworksOptions
   /**
-   * The current bridge and its `address/prefix`. Tasks that start concurrently wait for the same
-   * `ready` promise.
+   * The current bridge. Tasks that start concurrently wait for the same `ready` promise, which an
+   * adopted bridge lacks.
    */
-  #bridge:
-    | { readonly name: string; readonly gatewayCidr: string; readonly ready: Promise<void> }
-    | undefined
+  #bridge: (Bridge & { readonly ready?: Promise<void> }) | undefined
 
   constructor(components: { readonly log: Logger }, options: BridgeTaskNetworksOptions) {
     this.#log = components.log
     this.#options = options
+  }
+
+  /** Undefined until a task has been connected, or the bridge has been adopted. */
+  get bridge(): Bridge | undefined {
+    return this.#bridge
+  }
+
+  /** Takes over a bridge that an earlier daemon left, and returns whether there is one. */
+  async adopt(bridge: Bridge): Promise<boolean> {
+    if (!(await hasDevice(bridge.name))) return false
+    this.#bridge ??= bridge
+    return true
   }
 
   /**
@@ -137,7 +154,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     const tables = (await readNft(['list', 'tables', 'ip'])).split('\n')
     const exists = tables.includes(`table ip ${kernelNames(bridge.name).table}`)
     if (exists || this.#bridge !== bridge) return false
-    await this.#createTable(bridge.name, bridge.gatewayCidr)
+    await runNft(masqueradeScript(bridge.name, bridge.gatewayCidr, this.#options.addressPools()))
     return true
   }
 
@@ -156,7 +173,8 @@ export class BridgeTaskNetworks implements TaskNetworks {
   }
 
   async #ensureBridge(bridge: string, gatewayCidr: string): Promise<void> {
-    if (this.#bridge?.gatewayCidr !== gatewayCidr || this.#bridge.name !== bridge) {
+    const isCurrent = this.#bridge?.gatewayCidr === gatewayCidr && this.#bridge.name === bridge
+    if (!isCurrent || this.#bridge?.ready === undefined) {
       const ready = this.#createBridge(bridge, gatewayCidr)
       const entry = { name: bridge, gatewayCidr, ready }
       this.#bridge = entry
@@ -235,8 +253,7 @@ async function runDeletions(lines: readonly string[], subject: string): Promise<
 
 /** Whether the task's namespace or veth exists. Checking is far cheaper than running `ip`. */
 async function hasTaskNetwork(taskId: string): Promise<boolean> {
-  if (existsSync(networkNamespacePath(taskId))) return true
-  return (await readFile('/proc/net/dev', 'utf8')).includes(`${vethName(taskId)}:`)
+  return existsSync(networkNamespacePath(taskId)) || (await hasDevice(vethName(taskId)))
 }
 
 /**

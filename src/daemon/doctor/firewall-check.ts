@@ -1,8 +1,8 @@
 /** Checks for host firewall rules that would block the traffic of containers or other nodes. */
 import { loadNative } from '../../host/addon.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
-import { hasLegacyFilter } from '../../network/host-firewall/firewall-watch.ts'
 import { HostRules } from '../../network/host-firewall/host-rules.ts'
+import { legacyPrograms } from '../../network/host-firewall/legacy-filter.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
 import { pass, warn } from './finding.ts'
 import type { Finding } from './finding.ts'
@@ -36,9 +36,16 @@ export async function checkHostFirewall(
     return [warn(CHECK, `could not check: ${load.reason}`, advice)]
   }
   await using socket = await NetlinkSocket.open(load.native, { protocol: 'netfilter', netns })
-  const rules = await HostRules.read({ socket, netns })
+  const rules = await HostRules.read({ socket, netns }, proc)
   const { bridge: name, vxlan: tunnel } = kernelNames(nodeId)
-  const bridge = { name, tunnel, address: EXAMPLE_ADDRESS, hasIpv6: true, usesInput: true }
+  const bridge = {
+    kind: 'overlay',
+    name,
+    tunnel,
+    address: EXAMPLE_ADDRESS,
+    hasIpv6: true,
+    usesInput: true,
+  } as const
   const ports = [
     { protocol: 'tcp', port: meshPort },
     { protocol: 'udp', port: tunnelPort },
@@ -47,7 +54,7 @@ export async function checkHostFirewall(
   const containers = nodeId === '' ? rules.withoutDockerPolicy() : rules
   const blocked = [...containers.blockedContainers([bridge]), ...rules.blockedPorts(ports, 'node')]
   const findings = blocked.map(({ message, advice }) => warn(CHECK, message, advice))
-  if (await hasLegacyFilter(proc)) {
+  if (!rules.hasLegacy && (await legacyPrograms(proc)).length > 0) {
     const advice =
       'run iptables-legacy -S and check that FORWARD and INPUT accept interfaces sk+ and sv+'
     findings.push(warn(CHECK, 'iptables-legacy has rules that the doctor cannot check', advice))

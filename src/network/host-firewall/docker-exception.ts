@@ -7,20 +7,22 @@
  * and the administrator's still apply. With ufw, the policy is ufw's, and the rules are removed.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { firewallDevices } from '../../host/kernel-names.ts'
+import { hasDevice } from '../../host/network-devices.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
+import { legacyPrograms } from './legacy-filter.ts'
 
-const PROGRAMS = ['iptables', 'ip6tables'] as const
-const DEVICES = ['sk+', 'sv+'] as const
 /** Tells our rules from the same ones that an administrator has added. */
 const MARK = '-m comment --comment skein'
 
 /** Adds, moves or removes the rules, and returns whether it had to. @throws RUNTIME_FAILED */
-export async function syncDockerException(): Promise<boolean> {
+export async function syncDockerException(bridges: readonly string[]): Promise<boolean> {
   let hasChanged = false
-  for (const program of PROGRAMS) {
+  for (const program of await listPrograms()) {
     const chain = await listChain(program)
-    const desired = desiredRules(chain)
     const present = chain.filter(isOurs)
+    const devices = firewallDevices([...bridges, ...(await remainingBridges(present))])
+    const desired = desiredRules(chain, devices)
     const isAtEnd = chain.slice(chain.length - present.length).every(isOurs)
     if (isAtEnd && present.join() === desired.join()) continue
     // Adding comes first, so that traffic keeps flowing. `-D` deletes the first of two equal rules.
@@ -33,18 +35,33 @@ export async function syncDockerException(): Promise<boolean> {
 
 /** @throws RUNTIME_FAILED */
 export async function removeDockerException(): Promise<void> {
-  for (const program of PROGRAMS) {
+  for (const program of await listPrograms()) {
     await deleteRules(program, (await listChain(program)).filter(isOurs))
   }
 }
 
-function desiredRules(chain: readonly string[]): string[] {
+/** Docker may use the legacy backend although the host's `iptables` does not, as in a snap. */
+async function listPrograms(): Promise<string[]> {
+  return ['iptables', 'ip6tables', ...(await legacyPrograms()).map(({ program }) => program)]
+}
+
+/**
+ * Returns the user-named bridges in our rules that still exist. They keep their rules while the
+ * daemon starts or stops, when it knows only some of its bridges.
+ */
+async function remainingBridges(rules: readonly string[]): Promise<string[]> {
+  const names = rules.flatMap((rule) => /^-A FORWARD -o ([^\s+]+) /.exec(rule)?.[1] ?? [])
+  const exists = await Promise.all(names.map((name) => hasDevice(name)))
+  return names.filter((_, index) => exists[index])
+}
+
+function desiredRules(chain: readonly string[], devices: readonly string[]): string[] {
   const jumpsTo = (prefix: string): boolean => chain.some((line) => line.includes(`-j ${prefix}`))
   if (!chain.includes('-P FORWARD DROP') || !jumpsTo('DOCKER') || jumpsTo('ufw')) return []
   // Before Docker 28, only the policy protects the unpublished ports of Docker's containers.
   const bridges = chain.flatMap((line) => /^-A FORWARD -o (\S+) -j DOCKER$/.exec(line)?.[1] ?? [])
-  const toDocker = bridges.flatMap((bridge) => DEVICES.map((ours) => `-i ${ours} -o ${bridge}`))
-  const others = DEVICES.flatMap((ours) => [`-i ${ours}`, `-o ${ours}`])
+  const toDocker = bridges.flatMap((bridge) => devices.map((ours) => `-i ${ours} -o ${bridge}`))
+  const others = devices.flatMap((ours) => [`-i ${ours}`, `-o ${ours}`])
   return [
     ...toDocker.map((match) => `-A FORWARD ${match} ${MARK} -j RETURN`),
     ...others.map((match) => `-A FORWARD ${match} ${MARK} -j ACCEPT`),

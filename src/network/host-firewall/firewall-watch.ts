@@ -1,9 +1,9 @@
 /**
  * Reports the traffic that the host's firewall blocks, for as long as it does. The rules are read
- * again whenever another program changes them.
+ * again whenever another program changes them. Those of `iptables-legacy` change without an event,
+ * so they are polled.
  */
-import { readFile } from 'node:fs/promises'
-import { hasErrno } from '../../base/json-file.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { Native } from '../../host/addon.ts'
 import type { Limitation, LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
@@ -12,6 +12,8 @@ import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { removeDockerException, syncDockerException } from './docker-exception.ts'
 import { HostRules } from './host-rules.ts'
 import type { ContainerBridge, Port } from './host-rules.ts'
+
+const LEGACY_POLL_MS = 15_000
 
 /** The traffic that a component depends on. */
 export interface FirewallNeeds {
@@ -22,6 +24,7 @@ export interface FirewallNeeds {
 
 interface FirewallComponents {
   readonly native: Native
+  readonly clock: Clock
   readonly repairs: KernelRepairs
   readonly limitations?: LimitationReporter | undefined
 }
@@ -34,8 +37,10 @@ export class FirewallWatch {
   #rules: HostRules | undefined
   /** Whether the rules must be read again. */
   #isStale = true
-  /** Whether there were bridges at that time. Without any, Docker's chain is left alone. */
-  #hadBridges = false
+  /** The monotonic time at which they were read. */
+  #readAtMs = 0
+  /** The names of the bridges at that time. Until there is one, Docker's chain is left alone. */
+  #bridgeNames = ''
   #reportedCount = 0
 
   constructor(components: FirewallComponents) {
@@ -46,7 +51,11 @@ export class FirewallWatch {
   async add(needs: FirewallNeeds): Promise<void> {
     this.#needs.add(needs)
     this.#started ??= this.#components.repairs.watch(
-      { subject: "Skein's rules in iptables' FORWARD chain", repair: () => this.#check() },
+      {
+        subject: "Skein's rules in iptables' FORWARD chain",
+        repair: () => this.#check(),
+        pollMs: () => (this.#rules?.hasLegacy === true ? LEGACY_POLL_MS : undefined),
+      },
       { sockets: {}, isAffectedBy: (event) => this.#onEvent(event) },
     )
     this.#watch = await this.#started
@@ -59,13 +68,14 @@ export class FirewallWatch {
   }
 
   onNeedsChanged(): void {
-    if (this.#rules?.isEmpty !== true || !this.#hadBridges) this.#watch?.request()
+    if (this.#rules?.isEmpty !== true || this.#bridgeNames === '') this.#watch?.request()
   }
 
   /** Removes our rules from Docker's chain, unless a bridge needs them. @throws SwarmError */
-  async cleanUp(): Promise<void> {
-    if (this.#bridges().length === 0 && (await mayHaveIptables(await this.#read())))
-      await removeDockerException()
+  async cleanUp({ hasNftables }: { readonly hasNftables: boolean }): Promise<void> {
+    if (this.#bridges().length > 0) return
+    const rules = hasNftables ? await this.#read() : this.#rules
+    if (rules?.isEmpty === false) await removeDockerException()
   }
 
   #onEvent(event: KernelEvent): boolean {
@@ -80,26 +90,29 @@ export class FirewallWatch {
 
   /** Returns whether rules had to be changed. */
   async #check(): Promise<boolean> {
-    const hasBridges = this.#bridges().length > 0
-    if (!this.#isStale && hasBridges === this.#hadBridges) {
+    const names = this.#bridges().map(({ name }) => name)
+    const nowMs = this.#components.clock.monotonicMs()
+    const isDue = this.#rules?.hasLegacy === true && nowMs - this.#readAtMs >= LEGACY_POLL_MS
+    if (!this.#isStale && !isDue && names.join() === this.#bridgeNames) {
       if (this.#rules !== undefined) this.#report(this.#rules)
       return false
     }
     this.#isStale = false
-    this.#hadBridges = hasBridges
+    this.#readAtMs = nowMs
+    this.#bridgeNames = names.join()
     try {
-      return await this.#readAndSync(hasBridges)
+      return await this.#readAndSync(names)
     } catch (error) {
       this.#isStale = true
       throw error
     }
   }
 
-  async #readAndSync(hasBridges: boolean): Promise<boolean> {
+  async #readAndSync(bridges: readonly string[]): Promise<boolean> {
     let rules = await this.#read()
     try {
-      const mayHaveDocker = hasBridges && (rules.hasDocker || (await hasLegacyFilter()))
-      const hasChanged = mayHaveDocker && (await syncDockerException())
+      const hasChanged =
+        bridges.length > 0 && rules.hasDocker && (await syncDockerException(bridges))
       if (hasChanged) rules = await this.#read()
       return hasChanged
     } finally {
@@ -122,9 +135,10 @@ export class FirewallWatch {
   #report(rules: HostRules): void {
     const ports = rules.isEmpty ? [] : [...this.#needs].flatMap((needs) => needs.ports?.() ?? [])
     const found: Limitation[] = [
-      ...rules
-        .blockedContainers(this.#bridges())
-        .map((blockage) => ({ ...blockage, affects: ['tasks'] as const })),
+      ...rules.blockedContainers(this.#bridges()).map(({ affectsTasks, ...blockage }) => ({
+        ...blockage,
+        affects: affectsTasks ? (['tasks'] as const) : [],
+      })),
       ...rules
         .blockedPorts(ports, 'client')
         .map((blockage) => ({ ...blockage, affects: ['published-ports'] as const })),
@@ -133,19 +147,5 @@ export class FirewallWatch {
       this.#components.limitations?.set(`firewall ${index}`, found[index])
     }
     this.#reportedCount = found.length
-  }
-}
-
-async function mayHaveIptables(rules: HostRules): Promise<boolean> {
-  return !rules.isEmpty || (await hasLegacyFilter())
-}
-
-/** Whether `iptables-legacy` has a filter table. */
-export async function hasLegacyFilter(proc = '/proc'): Promise<boolean> {
-  try {
-    return (await readFile(`${proc}/net/ip_tables_names`, 'utf8')).split('\n').includes('filter')
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'EACCES')) return false
-    throw error
   }
 }

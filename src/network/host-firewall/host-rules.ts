@@ -1,14 +1,16 @@
 /**
  * Finds the traffic of Skein that the host's firewall blocks, and the commands that would allow it.
  * Our own rules cannot override a firewall, because a packet must pass every chain on its hook.
- * The rules of `iptables-legacy` are not visible here.
  */
+import { at } from '../../base/assert.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
+import { firewallDevices } from '../../host/kernel-names.ts'
 import { readNft } from '../../host/run-nft.ts'
 import { decodeBaseChain, dumpChains } from '../netlink/netfilter/nft-chain-reader.ts'
 import type { BaseChain } from '../netlink/netfilter/nft-chain-reader.ts'
 import type { NftTarget } from '../nft/kernel-rules.ts'
 import { formatTable } from '../nft/table-rules.ts'
+import { readLegacyFilters } from './legacy-filter.ts'
 import { ListedTable } from './listed-table.ts'
 import { OUTSIDE } from './rule-match.ts'
 import type { Packet } from './rule-match.ts'
@@ -17,6 +19,11 @@ export type Port = Pick<Packet, 'protocol' | 'port'>
 
 /** A bridge with containers. */
 export interface ContainerBridge {
+  /**
+   * `simple` is for the tasks of a node without a data plane, and has neither a resolver nor
+   * redirected ports. `local` is for a node-local network, which has no tasks.
+   */
+  readonly kind: 'overlay' | 'simple' | 'local'
   readonly name: string
   /** An IPv4 address in the bridge's subnet. */
   readonly address: string
@@ -32,27 +39,24 @@ export interface Blockage {
   readonly advice: string
 }
 
+interface ContainerBlockage extends Blockage {
+  readonly affectsTasks: boolean
+}
+
 interface HostChain extends BaseChain {
   readonly rules: ListedTable
   readonly owner: 'ufw' | 'firewalld' | undefined
+  /** Set if the chain is not in nftables. */
+  readonly legacyProgram?: string
 }
 
 /** A message names at most this many ports. */
 const PORTS_NAMED_MAX = 8
 
 const EFFECTS = {
-  forward: 'containers cannot reach other machines or be reached from them',
-  input: 'containers cannot resolve names or reach services',
-} as const
-
-const ALLOW_DEVICES = {
-  ufw:
-    'run: for i in sk+ sv+; do ufw allow in on $i; ' +
-    'ufw route allow in on $i; ufw route allow out on $i; done',
-  firewalld:
-    'run: firewall-cmd --permanent --zone=trusted --add-interface=sk+ --add-interface=sv+ && firewall-cmd --reload',
-  forward: 'accept forwarded traffic from and to sk* and sv*',
-  input: 'accept input from sk* and sv*',
+  forward: 'cannot reach other machines or be reached from them',
+  input: 'cannot resolve names or reach services',
+  both: 'have no working network',
 } as const
 
 /** The host's input and forward chains at one moment. */
@@ -65,26 +69,17 @@ export class HostRules {
     this.#chains = chains
   }
 
-  /** @throws NetlinkError, UNAVAILABLE, RUNTIME_FAILED */
-  static async read({ socket, netns }: NftTarget): Promise<HostRules> {
-    const all = (await socket.dump(dumpChains())).flatMap((entry) => decodeBaseChain(entry) ?? [])
-    const tables = new Map<string, ListedTable>()
-    const chains: HostChain[] = []
-    for (const chain of all.filter(({ hook }) => hook === 'input' || hook === 'forward')) {
-      const { family, name } = chain.table
-      if (
-        name.startsWith('skein_') ||
-        (family !== 'inet' && family !== 'ipv4' && family !== 'ipv6')
-      )
-        continue
-      const table = formatTable({ family, name })
-      const rules =
-        tables.get(table) ??
-        new ListedTable(await readNft(['--terse', `list table ${table}`], netns))
-      tables.set(table, rules)
-      chains.push({ ...chain, rules, owner: ownerOf(name, rules) })
-    }
-    return new HostRules(chains)
+  /** Without `nftables`, this reads only iptables-legacy. @throws NetlinkError, SwarmError */
+  static async read(nftables: NftTarget | undefined, proc?: string): Promise<HostRules> {
+    const legacy = (await readLegacyFilters(proc)).flatMap(({ program, rules, chains }) =>
+      chains.map((chain) => ({ ...chain, rules, legacyProgram: program })),
+    )
+    const chains = [...(nftables === undefined ? [] : await readNftChains(nftables)), ...legacy]
+    return new HostRules(chains.map((chain) => ({ ...chain, owner: ownerOf(chain) })))
+  }
+
+  get hasLegacy(): boolean {
+    return this.#chains.some(({ legacyProgram }) => legacyProgram !== undefined)
   }
 
   get isEmpty(): boolean {
@@ -101,14 +96,23 @@ export class HostRules {
     return new HostRules(this.#chains.filter((chain) => !isDockerPolicy(chain)))
   }
 
-  blockedContainers(bridges: readonly ContainerBridge[]): Blockage[] {
-    const packets = bridges.flatMap((bridge) => containerPackets(bridge))
-    const chains = this.#chains.filter((chain) => packets.some((packet) => blocks(chain, packet)))
-    return [...Map.groupBy(chains, describe)].map(([firewall, [chain]]) => {
-      const hook = chain?.hook === 'input' ? 'input' : 'forward'
-      const effect = chain?.owner === undefined ? EFFECTS[hook] : 'container networks do not work'
-      const message = `${effect}, because ${firewall} blocks their traffic`
-      return { message, advice: ALLOW_DEVICES[chain?.owner ?? hook] }
+  blockedContainers(bridges: readonly ContainerBridge[]): ContainerBlockage[] {
+    const found = this.#chains.flatMap((chain) =>
+      bridges
+        .filter((bridge) => containerPackets(bridge).some((packet) => blocks(chain, packet)))
+        .map((bridge) => ({ chain, bridge })),
+    )
+    return [...Map.groupBy(found, ({ chain }) => describe(chain))].map(([firewall, group]) => {
+      const { chain } = at(group, 0)
+      const affectsTasks = group.some(({ bridge }) => bridge.kind !== 'local')
+      const subject = affectsTasks ? 'containers' : 'containers on node-local networks'
+      const hook = chain.hook === 'input' ? 'input' : 'forward'
+      const effect = EFFECTS[chain.owner === undefined ? hook : 'both']
+      return {
+        message: `${subject} ${effect}, because ${firewall} blocks their traffic`,
+        advice: allowDevices(chain, firewallDevices(group.map(({ bridge }) => bridge.name))),
+        affectsTasks,
+      }
     })
   }
 
@@ -138,8 +142,25 @@ export class HostRules {
   }
 }
 
-function ownerOf(table: string, rules: ListedTable): HostChain['owner'] {
-  if (table === 'firewalld') return 'firewalld'
+async function readNftChains({ socket, netns }: NftTarget): Promise<Omit<HostChain, 'owner'>[]> {
+  const all = (await socket.dump(dumpChains())).flatMap((entry) => decodeBaseChain(entry) ?? [])
+  const tables = new Map<string, ListedTable>()
+  const chains = []
+  for (const chain of all.filter(({ hook }) => hook === 'input' || hook === 'forward')) {
+    const { family, name } = chain.table
+    if (name.startsWith('skein_') || (family !== 'inet' && family !== 'ipv4' && family !== 'ipv6'))
+      continue
+    const table = formatTable({ family, name })
+    const rules =
+      tables.get(table) ?? new ListedTable(await readNft(['--terse', `list table ${table}`], netns))
+    tables.set(table, rules)
+    chains.push({ ...chain, rules })
+  }
+  return chains
+}
+
+function ownerOf({ table, rules }: Omit<HostChain, 'owner'>): HostChain['owner'] {
+  if (table.name === 'firewalld') return 'firewalld'
   return rules.hasChain('ufw-user-input') || rules.hasChain('ufw6-user-input') ? 'ufw' : undefined
 }
 
@@ -152,9 +173,23 @@ function blocks(chain: HostChain, packet: Packet): boolean {
   return isSeen && chain.rules.blocks(chain, packet)
 }
 
-function describe({ owner, name, table }: HostChain): string {
+function describe({ owner, name, table, legacyProgram }: HostChain): string {
+  if (legacyProgram !== undefined) return owner ?? `chain ${name} of ${legacyProgram}`
   const family = table.family.replace('v4', '').replace('v6', '6')
   return owner ?? `chain ${name} of the host's table ${family} ${table.name}`
+}
+
+function allowDevices({ owner, hook }: HostChain, devices: readonly string[]): string {
+  if (owner === 'ufw') {
+    const commands = 'ufw allow in on $i; ufw route allow in on $i; ufw route allow out on $i'
+    return `run: for i in ${devices.join(' ')}; do ${commands}; done`
+  }
+  if (owner === 'firewalld') {
+    const options = devices.map((device) => `--add-interface=${device}`).join(' ')
+    return `run: firewall-cmd --permanent --zone=trusted ${options} && firewall-cmd --reload`
+  }
+  const traffic = hook === 'input' ? 'input from' : 'forwarded traffic from and to'
+  return `accept ${traffic} ${devices.join(', ').replaceAll('+', '*')}`
 }
 
 function allowPorts({ owner }: HostChain, ports: readonly string[]): string {
@@ -166,7 +201,7 @@ function allowPorts({ owner }: HostChain, ports: readonly string[]): string {
 
 /** Returns a packet for each path that a bridge's containers depend on. */
 function containerPackets(bridge: ContainerBridge): Packet[] {
-  const { name, tunnel, usesInput = false } = bridge
+  const { kind, name, tunnel, usesInput = false } = bridge
   const fromContainer = { source: { address: bridge.address }, protocol: 'tcp', port: 0 } as const
   const redirected = { ...fromContainer, source: 'client', isRedirected: true } as const
   const devices = tunnel === undefined ? [name] : [name, tunnel]
@@ -174,17 +209,18 @@ function containerPackets(bridge: ContainerBridge): Packet[] {
     { ...fromContainer, inDevice: name, outDevice: OUTSIDE },
     ...devices.map((outDevice) => ({ ...fromContainer, inDevice: name, outDevice })),
     ...(tunnel === undefined ? [] : [{ ...fromContainer, inDevice: tunnel, outDevice: name }]),
-    ...(usesInput
+    ...(usesInput || kind === 'simple'
       ? []
       : devices.map((outDevice) => ({ ...redirected, inDevice: OUTSIDE, outDevice }))),
   ]
   const families = bridge.hasIpv6 ? (['ipv4', 'ipv6'] as const) : (['ipv4'] as const)
   const input = { ...fromContainer, hook: 'input', family: 'ipv4', inDevice: name } as const
+  const query = { ...input, protocol: 'udp', port: RESOLVER_PORT, isRedirected: true } as const
   return [
     ...families.flatMap((family) =>
       forwarded.map((packet): Packet => ({ ...packet, hook: 'forward', family })),
     ),
-    { ...input, protocol: 'udp', port: RESOLVER_PORT, isRedirected: true },
+    ...(kind === 'simple' ? [] : [query]),
     ...(usesInput ? [input] : []),
   ]
 }

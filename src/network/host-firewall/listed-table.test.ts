@@ -1,4 +1,5 @@
 import test from 'ava'
+import { parseFilter } from './legacy-filter.ts'
 import { ListedTable } from './listed-table.ts'
 import { OUTSIDE } from './rule-match.ts'
 import type { Packet } from './rule-match.ts'
@@ -89,4 +90,36 @@ test("a container's packet is matched by its device, address and redirection", (
     t.false(blocks({ base: `${rule} accept` }, QUERY), rule)
   for (const rule of ['iifname "sk87654321"', 'ip saddr 192.168.0.0/16', 'udp dport 53'])
     t.true(blocks({ base: `${rule} accept` }, QUERY), rule)
+})
+
+test('the rules of iptables-legacy are followed like those of nftables', (t) => {
+  const isClosed = (rule: string): boolean => {
+    const listing = `-P INPUT DROP\n-N open\n-N empty\n-A INPUT ${rule}\n-A open -j ACCEPT\n`
+    const { rules, chains } = parseFilter(listing, 'ipv4')
+    return chains.some((chain) => chain.hook === 'input' && rules.blocks(chain, TO_PORT))
+  }
+  for (const rule of [
+    '-i lo -j ACCEPT',
+    '-i sk+ -j ACCEPT',
+    '-s 198.51.100.2/32 -j ACCEPT',
+    '-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT',
+    '-p icmp -m icmp --icmp-type 8 -j ACCEPT',
+    '-p udp -m udp --dport 8080 -j ACCEPT',
+    '-p tcp -m tcp ! --dport 8080 -j ACCEPT',
+    '-p tcp -m multiport --dports 22,8081:8090 -j open',
+    '-m addrtype --dst-type BROADCAST -j ACCEPT',
+    '-m comment --comment "not -j ACCEPT" -j LOG --log-prefix "dropped "',
+    '-j empty',
+  ]) {
+    t.true(isClosed(rule), rule)
+  }
+  for (const rule of [
+    '-p tcp -m tcp --dport 8080 -m comment --comment "the -j DROP test" -j ACCEPT',
+    '-p tcp -m multiport --dports 22,8000:8090 -m state --state NEW -j open',
+    '-s 192.168.0.0/16 -g open',
+    '! -i lo -j ACCEPT',
+    '-m set --match-set friends src -j ACCEPT',
+  ]) {
+    t.false(isClosed(rule), rule)
+  }
 })

@@ -39,12 +39,18 @@ const IPV6_NETWORK_PREFIX_MIN = 16
 /** The MTU to use if the host has no default route. */
 const MTU_DEFAULT = 1_500
 
-interface DesiredBridge {
+export interface DesiredBridge {
   readonly name: string
   /** The bridge's addresses, such as `172.18.0.1/16`. */
   readonly cidrs: readonly string[]
   /** Defaults to the MTU of the host's default route. */
   readonly mtu?: number | undefined
+}
+
+interface BridgePorts {
+  /** The host ends of the containers' veth pairs. */
+  readonly names: readonly string[]
+  readonly isIsolated: boolean
 }
 
 /** The veth pair that connects a container to a bridge. */
@@ -145,6 +151,36 @@ export class LocalLinks implements AsyncDisposable {
       await this.#socket.request(setAddress({ link: link.index, prefix }))
   }
 
+  /**
+   * Restores a bridge and its ports, and returns whether anything had to change. Its MTU is kept,
+   * because the containers have the same one. @throws as {@link ensureBridge}
+   */
+  async repairBridge(desired: DesiredBridge, ports: BridgePorts): Promise<boolean> {
+    const found = await findLink(this.#socket, desired.name)
+    const addresses = found === undefined ? [] : await this.#socket.dump(dumpAddresses(found.index))
+    const prefixes = addresses.map((message) => decodeAddress(message).prefix)
+    const isIntact = found?.isUp === true && desired.cidrs.every((cidr) => prefixes.includes(cidr))
+    if (!isIntact) await this.ensureBridge({ ...desired, mtu: found?.mtu ?? desired.mtu })
+    return (await this.#reattachPorts(desired.name, ports)) || !isIntact
+  }
+
+  async #reattachPorts(bridge: string, { names, isIsolated }: BridgePorts): Promise<boolean> {
+    const master = (await findLink(this.#socket, bridge))?.index ?? 0
+    const requests = []
+    for (const name of names) {
+      const port = await findLink(this.#socket, name)
+      if (port === undefined || port.master !== undefined || !port.isUp) continue
+      // The port stays down until it is isolated.
+      requests.push(
+        setLink(port.index, { master, up: false }),
+        setBridgePort(port.index, portFlags(isIsolated)),
+        setLink(port.index, { up: true }),
+      )
+    }
+    for (const request of requests) await this.#socket.request(request)
+    return requests.length > 0
+  }
+
   get socket(): Pick<NetlinkSocket, 'portId'> {
     return this.#socket
   }
@@ -208,14 +244,9 @@ export class LocalLinks implements AsyncDisposable {
       closeSync(netnsFd)
     }
     await disableLinkLocal(this.#socket, name)
-    // If bridged traffic is filtered, a container needs hairpin mode to reach its own published
-    // port.
     const port = await findLink(this.#socket, name)
-    if (port !== undefined) {
-      await this.#socket.request(
-        setBridgePort(port.index, { hairpin: true, ...(isIsolated && { isolated: true }) }),
-      )
-    }
+    if (port !== undefined)
+      await this.#socket.request(setBridgePort(port.index, portFlags(isIsolated)))
     await this.#socket.request(setLink(name, { up: true }))
     await this.#configureContainerEnd(containerId, veth)
   }
@@ -307,6 +338,11 @@ export class LocalLinks implements AsyncDisposable {
     const mtu = links.find(({ index }) => index === route.link)?.mtu ?? MTU_DEFAULT
     return Math.min(mtu, MTU_DEFAULT)
   }
+}
+
+/** If bridged traffic is filtered, a container needs hairpin mode to reach its published port. */
+function portFlags(isIsolated: boolean): Parameters<typeof setBridgePort>[1] {
+  return { hairpin: true, ...(isIsolated && { isolated: true }) }
 }
 
 function hasIpv6(cidrs: readonly string[]): boolean {

@@ -3,7 +3,12 @@
  * per IP version (`rules.ts`), and IP forwarding. This state is created when the first container
  * needs it, and stays in place when the daemon exits.
  */
-import { FORWARDING_TABLE, localBridgeName } from '../../host/kernel-names.ts'
+import {
+  FORWARDING_TABLE,
+  LOCAL_VETH_PREFIX,
+  localBridgeName,
+  localVethName,
+} from '../../host/kernel-names.ts'
 import type { LocalKernelNames } from '../../host/kernel-names.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { ipBlock } from '../../base/ip-block.ts'
@@ -22,8 +27,10 @@ import type { KernelEvent } from '../repair/kernel-events.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { subnetsOf } from './addresses.ts'
 import type { TakenRange } from './addresses.ts'
+import { bridgeSettings } from './bridge-options.ts'
 import { LocalLinks } from './links.ts'
-import type { LocalLinksOptions } from './links.ts'
+import type { DesiredBridge, LocalLinksOptions } from './links.ts'
+import type { ConnectedContainer } from './network-files.ts'
 import { localRules } from './rules.ts'
 
 /** Error codes meaning that this process lacks permission or the kernel lacks support. */
@@ -54,14 +61,17 @@ export class LocalKernel {
   readonly #netfilter: NetlinkSocket
   /** The networks whose bridge has been set up, by ID. */
   readonly #configured = new Map<string, LocalNetwork>()
-  /** The number of tables, routing rules and settings that have been written. */
+  /** The number of bridges, tables, routing rules and settings that have been written. */
   #changeCount = 0
   /** Why containers have no external connectivity, or undefined if they do. */
   #problem: string | undefined
+  /** The bridges that the last repair could not restore. */
+  #bridgeProblems: readonly string[] = []
   #watch: RepairWatch | undefined
   readonly #firewallNeeds: FirewallNeeds = {
     bridges: () =>
       [...this.#configured.values()].map((network) => ({
+        kind: 'local',
         name: this.bridgeOf(network),
         address: network.gateway,
         hasIpv6: network.hasIpv6 === true,
@@ -98,7 +108,7 @@ export class LocalKernel {
 
   /** Human-readable descriptions of the current problems. */
   get problems(): readonly string[] {
-    return this.#problem === undefined ? [] : [this.#problem]
+    return [...this.#bridgeProblems, ...(this.#problem === undefined ? [] : [this.#problem])]
   }
 
   /** Calls `repair` after each change by another program. Only the first call has an effect. */
@@ -107,11 +117,17 @@ export class LocalKernel {
     const isAffectedBy = (event: KernelEvent): boolean =>
       event.type === 'deletion' ||
       (event.type === 'setting' && event.link === 'all') ||
-      (event.type === 'table' && tables.includes(event.name))
+      (event.type === 'table' && tables.includes(event.name)) ||
+      (event.type === 'device' && this.#isAffectedByDevice(event))
     this.#watch ??= await this.#components.repairs?.watch(
-      { subject: 'the rules of node-local networks', repair },
+      { subject: 'the devices or rules of node-local networks', repair },
       { sockets: { netfilter: this.#netfilter, route: this.links.socket }, isAffectedBy },
     )
+  }
+
+  #isAffectedByDevice({ name, isUnattached }: KernelEvent & { type: 'device' }): boolean {
+    if (name.startsWith(LOCAL_VETH_PREFIX) && isUnattached) return true
+    return this.#configured.values().some((network) => this.bridgeOf(network) === name)
   }
 
   /** Returns the name of a network's bridge. */
@@ -141,13 +157,17 @@ export class LocalKernel {
     await this.#components.firewall?.add(this.#firewallNeeds)
   }
 
+  #desiredBridge(network: LocalNetwork): DesiredBridge {
+    return {
+      name: this.bridgeOf(network),
+      cidrs: network.subnets.map(({ subnet, gateway }) => `${gateway}/${ipBlock(subnet).prefix}`),
+      mtu: parseMtu(network.name, network.options),
+    }
+  }
+
   async #ensureBridge(network: LocalNetwork): Promise<void> {
     try {
-      await this.links.ensureBridge({
-        name: this.bridgeOf(network),
-        cidrs: network.subnets.map(({ subnet, gateway }) => `${gateway}/${ipBlock(subnet).prefix}`),
-        mtu: parseMtu(network.name, network.options),
-      })
+      await this.links.ensureBridge(this.#desiredBridge(network))
     } catch (error) {
       if (network.hasIpv6 !== true || !isNetlinkError(error, 'EOPNOTSUPP', 'EINVAL')) {
         throw toUnavailable(error) ?? error
@@ -167,11 +187,26 @@ export class LocalKernel {
   }
 
   /**
-   * Reconciles the rules and host settings, and returns whether anything had to change. Does
-   * nothing until a network has been set up.
+   * Reconciles the devices, rules and host settings, and returns whether anything had to change.
+   * Does nothing until a network has been set up.
    */
-  async repair(): Promise<boolean> {
+  async repair(containers: ReadonlyMap<string, ConnectedContainer>): Promise<boolean> {
     const before = this.#changeCount
+    const problems = []
+    for (const network of this.#configured.values()) {
+      const names = [...containers.values()]
+        .filter(({ places }) => places.some((place) => place.network === network.id))
+        .map(({ id }) => localVethName(id, network.id))
+      const ports = { names, isIsolated: !bridgeSettings(network).allowsPeers }
+      try {
+        if (await this.links.repairBridge(this.#desiredBridge(network), ports))
+          this.#changeCount += 1
+      } catch (error) {
+        if (!isSwarmError(error)) throw error
+        problems.push(`network ${network.name}: cannot restore its bridge: ${errorText(error)}`)
+      }
+    }
+    this.#bridgeProblems = problems
     await this.#reconcile([...this.#configured.values()])
     return this.#changeCount > before
   }

@@ -263,7 +263,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
    */
   repair(): Promise<boolean> {
     return this.#enqueue(async () => {
-      const wasRepaired = typeof this.#drivers !== 'string' && (await this.#drivers.kernel.repair())
+      if (typeof this.#drivers === 'string') return false
+      const wasRepaired = await this.#drivers.kernel.repair(this.#containers)
       await this.#syncResolvers()
       return wasRepaired
     })
@@ -317,8 +318,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         this.#containers.delete(id)
         await this.#files.dropContainer(id)
       }
-      const used = this.list().filter(({ id }) => this.endpointsOf(id).size > 0)
-      await kernel.ensure(used)
+      await kernel.ensure(this.list().filter(({ id }) => this.endpointsOf(id).size > 0))
+      await kernel.repair(this.#containers)
       await ports.restore(
         [...this.#containers.values()].map((container) => ({
           container: toPublishingContainer(container),

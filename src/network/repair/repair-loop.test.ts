@@ -3,7 +3,14 @@ import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
-import { QUIET_MS, REPAIRS_TOLERATED, RepairLoop, SETTLE_MS, SPACING } from './repair-loop.ts'
+import {
+  QUIET_MS,
+  REPAIRS_TOLERATED,
+  RETRY,
+  RepairLoop,
+  SETTLE_MS,
+  SPACING,
+} from './repair-loop.ts'
 
 class Fixture {
   readonly clock = new ManualClock()
@@ -55,6 +62,19 @@ test('a conflict slows the repairs down, and is reported until it ends', async (
   t.deepEqual(fixture.messages, [])
   fixture.loop.request()
   t.is(await fixture.checksDuring(SETTLE_MS), 1)
+})
+
+test('a failed check is repeated without an event, ever more slowly, until it succeeds', async (t) => {
+  let isBroken = true
+  const fixture = new Fixture(() => {
+    if (isBroken) throw new SwarmError('RUNTIME_FAILED', 'nft: was killed')
+    return false
+  })
+  t.is(await fixture.checksDuring(2 * RETRY.minMs), 2)
+  await fixture.clock.advance(2 * RETRY.maxMs)
+  t.is(await fixture.checksDuring(5 * (RETRY.maxMs + SETTLE_MS)), 5)
+  isBroken = false
+  t.is(await fixture.checksDuring(5 * RETRY.maxMs), 1)
 })
 
 test('checks that change nothing or fail are not a conflict', async (t) => {

@@ -23,6 +23,9 @@ export const REPAIRS_TOLERATED = 8
 /** Repairs count as consecutive unless this much time passes between them. */
 export const QUIET_MS = 60_000
 
+/** Delay before a failed check is repeated. */
+export const RETRY = { minMs: 1_000, maxMs: 60_000 } as const
+
 export interface RepairComponents {
   readonly clock: Clock
   readonly log: Logger
@@ -34,6 +37,8 @@ export interface Repairable {
   readonly subject: string
   /** Compares the kernel with the desired state, and returns whether anything had to change. */
   repair(): Promise<boolean>
+  /** Returns the time until the next check, while the state can change without an event. */
+  pollMs?(): number | undefined
 }
 
 export class RepairLoop {
@@ -44,6 +49,10 @@ export class RepairLoop {
   #isRequested = false
   #timer: Timer | undefined
   #quietTimer: Timer | undefined
+  /** Requests a check that no event asks for. */
+  #recheckTimer: Timer | undefined
+  /** The number of consecutive failed checks. */
+  #failures = 0
   /** The number of consecutive repairs. */
   #repairs = 0
   /** The monotonic time before which no check starts. */
@@ -68,12 +77,14 @@ export class RepairLoop {
     this.#status = 'stopped'
     this.#timer?.cancel()
     this.#quietTimer?.cancel()
+    this.#recheckTimer?.cancel()
     this.#endConflict()
   }
 
   async #check(): Promise<void> {
     this.#status = 'checking'
     this.#isRequested = false
+    this.#recheckTimer?.cancel()
     this.#onChecked(await this.#tryRepair())
   }
 
@@ -84,16 +95,29 @@ export class RepairLoop {
     this.#earliestMs = this.#components.clock.monotonicMs() + spacingMs
     this.#status = 'idle'
     if (this.#isRequested) this.request()
+    else this.#scheduleRecheck()
   }
 
-  /** After a failure, the next event or the owner's periodic check tries again. */
+  #scheduleRecheck(): void {
+    const delayMs =
+      this.#failures > 0 ? backoffMs(this.#failures - 1, RETRY) : this.#target.pollMs?.()
+    if (delayMs === undefined) return
+    this.#recheckTimer = this.#components.clock.after(delayMs, () => this.request())
+  }
+
+  /** Logs only the first of consecutive failures, because their cause may be permanent. */
   async #tryRepair(): Promise<boolean> {
     try {
-      return await this.#target.repair()
+      const wasRepaired = await this.#target.repair()
+      this.#failures = 0
+      return wasRepaired
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      const fields = { subject: this.#target.subject, err: errorText(error) }
-      if (this.#status !== 'stopped') this.#components.log.warn(fields, 'cannot repair the network')
+      this.#failures += 1
+      if (this.#failures === 1 && this.#status !== 'stopped') {
+        const fields = { subject: this.#target.subject, err: errorText(error) }
+        this.#components.log.warn(fields, 'cannot repair the network; retrying')
+      }
       return false
     }
   }

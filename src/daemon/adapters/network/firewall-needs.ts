@@ -4,22 +4,30 @@ import { kernelNames } from '../../../host/kernel-names.ts'
 import type { FirewallNeeds } from '../../../network/host-firewall/firewall-watch.ts'
 import { kernelPart } from '../../../network/layered-balancer.ts'
 import type { NetworkReconciler } from '../../../network/network.ts'
-import type { DesiredDataPlane } from '../../../network/plane/desired-plane.ts'
+import type { DataPlaneReconciler } from '../../../network/plane/plane-reconciler.ts'
 import type { VirtualServer } from '../../../network/ports.ts'
 import { isLoopbackAddress } from '../../../store/port-addresses.ts'
+import type { HostKernel } from './host-kernel.ts'
 
+/** `plane` is undefined if the node uses the userspace balancer. */
 export function memberFirewallNeeds(
   network: Pick<NetworkReconciler, 'servers' | 'status'>,
-  desiredPlane: () => DesiredDataPlane | undefined,
+  plane: Pick<DataPlaneReconciler, 'desired'> | undefined,
+  host: Pick<HostKernel, 'simpleBridge'>,
 ): FirewallNeeds {
   return {
     bridges() {
-      const desired = desiredPlane()
+      if (host.simpleBridge !== undefined && plane === undefined) {
+        const { name, gatewayCidr } = host.simpleBridge
+        const [address = ''] = gatewayCidr.split('/')
+        return [{ kind: 'simple', name, address, hasIpv6: false }]
+      }
+      const desired = plane?.desired
       if (desired === undefined) return []
       const { bridge: name, vxlan: tunnel } = kernelNames(desired.nodeId)
       const usesInput = network.status().driver === 'ipvs'
       const hasIpv6 = desired.ipv6Prefix !== undefined
-      return [{ name, tunnel, address: desired.gateway, hasIpv6, usesInput }]
+      return [{ kind: 'overlay', name, tunnel, address: desired.gateway, hasIpv6, usesInput }]
     },
     ports() {
       // Only the nftables balancer redirects packets before they reach the input hook.

@@ -12,6 +12,7 @@ import { BridgeTaskNetworks } from '../../../runtime/bridge-task-networks.ts'
 import type { TaskNetworks } from '../../../runtime/executor.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { gatewayOf } from '../../../base/ipv4.ts'
 import type { Logger } from '../../../base/log.ts'
 import { PacketCarrier } from '../../../network/carrier/packet-carrier.ts'
 import type { CarrierComponents } from '../../../network/carrier/packet-carrier.ts'
@@ -40,6 +41,7 @@ import type { EchoSocket, EchoReply } from '../../../network/paths/echo-socket.t
 import { FirewallWatch } from '../../../network/host-firewall/firewall-watch.ts'
 import { removeBalancerTables } from '../../../network/nftables/kernel-table.ts'
 import { KernelRepairs } from '../../../network/repair/kernel-repairs.ts'
+import type { RepairWatch } from '../../../network/repair/kernel-repairs.ts'
 import type { LimitationReporter } from '../../../store/tables/node-limitations.ts'
 import { watchSimpleBridge } from './simple-bridge-watch.ts'
 import { hostRecordFile } from './host-record.ts'
@@ -86,6 +88,8 @@ interface ProbedHost {
   readonly planeAccess: Native | undefined
   /** Connects tasks when there is no data plane. */
   readonly simple: BridgeTaskNetworks
+  /** Starts watching the simple bridge, unless that has been done. */
+  readonly watchSimple: () => Promise<RepairWatch | undefined>
   readonly kernel?: { readonly native: Native; readonly networks: PlaneTaskNetworks }
 }
 
@@ -152,6 +156,20 @@ export class HostKernel {
     return this.networks ?? this.#host.simple
   }
 
+  /** The bridge that tasks use instead of a data plane, if it exists. */
+  get simpleBridge(): BridgeTaskNetworks['bridge'] {
+    return this.#host.simple.bridge
+  }
+
+  /** Resumes repairs for the tasks that an earlier daemon connected to the simple bridge. */
+  async adoptSimpleBridge(nodeId: string, subnet: string): Promise<void> {
+    const { simple, watchSimple } = this.#host
+    const gatewayCidr = `${gatewayOf(subnet)}/${subnet.split('/')[1]}`
+    if (!(await simple.adopt({ name: kernelNames(nodeId).bridge, gatewayCidr }))) return
+    const watch = await watchSimple()
+    watch?.request()
+  }
+
   /**
    * Enables IP forwarding until {@link leave}, and returns whether any setting had to change.
    * @throws NetlinkError, STORAGE_FULL
@@ -174,10 +192,13 @@ export class HostKernel {
     const access = load.type === 'absent' ? procSettings() : nativeSettings(load.native)
     const settings = new HostSettings(access, hostRecordFile(options.dataDirectory))
     const { repairs, firewall } = createWatches(components, load)
-    let simpleWatch: Promise<void> | undefined
+    let simpleWatch: Promise<RepairWatch> | undefined
+    const watchSimple = async (): Promise<RepairWatch | undefined> =>
+      await (simpleWatch ??= repairs && watchSimpleBridge({ repairs, simple, settings }))
     const enableForwarding = async (): Promise<void> => {
       await settings.forward('ipv4')
-      await (simpleWatch ??= repairs && watchSimpleBridge({ repairs, simple, settings, swarm }))
+      await watchSimple()
+      firewall?.onNeedsChanged()
     }
     const simple: BridgeTaskNetworks = new BridgeTaskNetworks(
       { log },
@@ -191,6 +212,7 @@ export class HostKernel {
       ...(await selectDriver(load, options)),
       settings,
       simple,
+      watchSimple,
       repairs,
       firewall,
     }
@@ -272,7 +294,7 @@ export class HostKernel {
    * @throws RUNTIME_FAILED listing what could not be removed
    */
   async leave(): Promise<void> {
-    const { planeAccess: native, settings } = this.#host
+    const { planeAccess: native, settings, simple } = this.#host
     const nodeId = this.#components.swarm.nodeId() || (await settings.claimedNodeId())
     const errors: string[] = []
     const attempt = async (step: () => Promise<unknown>): Promise<void> => {
@@ -283,12 +305,14 @@ export class HostKernel {
         errors.push(errorText(error))
       }
     }
+    // Otherwise its watch would undo what follows.
+    if (simple.bridge !== undefined) await attempt(() => simple.dispose())
     if (native !== undefined && nodeId !== undefined) {
       await attempt(() => this.#removeBalancers(native, nodeId))
       await using plane = await DataPlane.open(native, { nodeId, settings })
       errors.push(...(await plane.remove()))
     }
-    if (native !== undefined) await attempt(async () => await this.firewall?.cleanUp())
+    await attempt(async () => await this.firewall?.cleanUp({ hasNftables: native !== undefined }))
     await attempt(() => settings.restore())
     await attempt(async () => await this.#components.onRestored?.())
     if (errors.length === 0) return

@@ -126,7 +126,7 @@ export class MembershipNetwork {
       { ...shared, balancer: this.#balancer, links, onApplied },
       { ...options, routed },
     )
-    this.#firewallNeeds = memberFirewallNeeds(this.#network, () => kernel?.reconciler.desired)
+    this.#firewallNeeds = memberFirewallNeeds(this.#network, kernel?.reconciler, host)
     this.#dns = kernel === undefined ? undefined : this.#createDns(kernel)
   }
 
@@ -139,10 +139,12 @@ export class MembershipNetwork {
     const network = new MembershipNetwork(components, options, kernel)
     if (kernel !== undefined)
       network.#watches = await watchKernel(components.kernel, kernel, options)
-    // Nothing on a loopback address is reachable from outside, with or without a firewall.
+    const subnet = components.store.get('nodes', options.nodeId)?.subnet
+    if (kernel === undefined && subnet !== undefined)
+      await components.kernel.adoptSimpleBridge(options.nodeId, subnet)
+    // Nodes on loopback addresses share their host, as in a demo, and leave its firewall alone.
     if (!isLoopbackAddress(options.listenAddress))
       await components.kernel.firewall?.add(network.#firewallNeeds)
-    const subnet = components.store.get('nodes', options.nodeId)?.subnet
     if (subnet !== undefined) await network.#dns?.prepare(gatewayOf(subnet))
     return network
   }
