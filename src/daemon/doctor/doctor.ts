@@ -66,7 +66,9 @@ async function runCheck(check: Check, clock: Clock): Promise<readonly Finding[]>
       const found = await check.run()
       return Array.isArray(found) ? (found as readonly Finding[]) : [found as Finding]
     } catch (error) {
-      return [warn(check.name, `could not check: ${errorText(error)}`, 'run skein doctor as root')]
+      const advice =
+        process.getuid?.() === 0 ? 'check this yourself on the host' : 'run skein doctor as root'
+      return [warn(check.name, `could not check: ${errorText(error)}`, advice)]
     }
   }
   try {
