@@ -7,9 +7,9 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
-import { testRequiring } from '../../src/base/testing/needs.ts'
+import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { netnsHost } from '../../src/network/testing/netns-sockets.ts'
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'
@@ -112,8 +112,14 @@ kernelTest('traffic on an encrypted network is unreadable between hosts', async 
       sendText(task, addressOf(other), MARKERS.safe) &&
         sendText(other, addressOf(task), MARKERS.safe),
     )
+  const hasWireguard = firstMissing('wireguard') === undefined
+  for (const { socket } of hasWireguard ? [first, second] : []) {
+    await until('WireGuard to carry the traffic', async () =>
+      JSON.stringify(await api(socket, 'GET', '/skein/links')).includes('wireguard'),
+    )
+  }
   await second.kill('SIGTERM')
-  t.false(await isConnected(), 'no traffic may pass while the daemon is down')
+  t.is(await isConnected(), hasWireguard, 'only WireGuard works while the daemon is down')
   await second.start()
   await until('the tasks to reach each other again', isConnected)
   hosts.setLink(1, 'down')

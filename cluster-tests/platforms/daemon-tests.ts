@@ -23,7 +23,7 @@ nftables. The first run compiles that kernel. Tests tagged as long are left out.
 
 const PASSED = join(ROOT, 'build/passed-in-guest')
 const COMPILE_CACHE = join(ROOT, 'node_modules/.cache/compiled-in-guest')
-const REPLACE_PROGRAMS = join(import.meta.dirname, 'uml-programs.sh')
+const ADAPT_GUEST = join(import.meta.dirname, 'adapt-guest.sh')
 const TIMEOUT_MS = 900_000
 /** The tests' files are in the guest's memory too. */
 const MEMORY_MIB = 4_096
@@ -34,7 +34,7 @@ async function passes(file: string, kernel: string): Promise<boolean> {
   const { status, stdout, stderr } = await runInUml(
     {
       tier: 'uml',
-      command: [REPLACE_PROGRAMS, ...SANDBOX, ...ava, '--match', '!* (long)*', file],
+      command: [ADAPT_GUEST, ...SANDBOX, ...ava, '--match', '!* (long)*', file],
       cwd: ROOT,
       timeoutMs: TIMEOUT_MS,
       memoryMib: MEMORY_MIB,
@@ -42,8 +42,6 @@ async function passes(file: string, kernel: string): Promise<boolean> {
       environment: {
         NODE_COMPILE_CACHE: COMPILE_CACHE,
         PATH: `${ROOT}/node_modules/.bin:${dirname(process.execPath)}:${SYSTEM_PATH}`,
-        // Containers cannot use the guest's other files, which are on an overlay file system.
-        TMPDIR: '/run/tmp',
         SKEIN_TEST_PATIENCE: '4',
         SKEIN_TEST_PROGRAM: join(BUILD_FOLDER, 'package/usr/bin/skein'),
       },

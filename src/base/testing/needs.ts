@@ -62,6 +62,7 @@ const PROBES = {
   overlays: probeOverlay,
   namespaces: () => commandError('unshare', '--net', 'ip', 'link', 'set', 'lo', 'up'),
   nftables: () => commandError('unshare', '--net', 'nft', 'add table inet skein_test'),
+  wireguard: () => commandError('unshare', '--net', 'ip', 'link', 'add', 'type', 'wireguard'),
   iptables: () => commandError('unshare', '--net', 'iptables-nft', '-S'),
 } as const satisfies Readonly<Record<string, () => string | undefined>>
 

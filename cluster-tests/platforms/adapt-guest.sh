@@ -1,6 +1,13 @@
 #!/bin/sh
-# Runs a command in a User Mode Linux guest, after replacing the guest's copies of programs that do not work there.
+# Runs a command in a User Mode Linux guest, after adapting the guest to the daemon tests.
 set -e
+
+# Containers cannot use the guest's other files, which are on an overlay file system.
+truncate --size 8G /disk
+mkfs.ext4 -q /disk
+mount -o loop,discard /disk /mnt
+chmod 1777 /mnt
+export TMPDIR=/mnt
 
 # procps 4.0.2 fails unless /proc/cpuinfo ends with an empty line. Only ps may see the mount, because a covered /proc
 # cannot be mounted again in a user namespace.
