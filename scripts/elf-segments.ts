@@ -26,7 +26,7 @@ export interface Segment {
   readonly flags: number
   readonly offset: number
   readonly address: number
-  /** In the file. */
+  /** Position in the file. */
   readonly size: number
   readonly memorySize: number
 }

@@ -115,8 +115,10 @@ compare(
     await checkEffect(engine, 'custom', 'stop')
     await runScript(engine, 'chosen', `trap "exit 7" USR2; ${IDLE}`, { StopTimeout: 1 })
     await checkEffect(engine, 'chosen', 'stop?signal=USR2')
-    await runScript(engine, 'patient', `trap "sleep 1; exit 8" TERM; ${IDLE}`, { StopTimeout: -1 })
-    await checkEffect(engine, 'patient', 'stop')
+    await runScript(engine, 'unlimited', `trap "sleep 1; exit 8" TERM; ${IDLE}`, {
+      StopTimeout: -1,
+    })
+    await checkEffect(engine, 'unlimited', 'stop')
     await checkStatus(engine, 'POST', '/containers/chosen/start?checkpoint=saved')
     await checkStatus(engine, 'POST', '/containers/chosen/start', { Privileged: true })
     for (const [name, path] of Object.entries({ first: 'stop?t=0', second: 'kill' })) {

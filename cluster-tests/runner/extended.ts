@@ -1,6 +1,6 @@
 /**
  * Runs the extended tests, which take too long for the other tiers, one after another. Each has an
- * estimate of its duration on two slow (2 GHz) cores, which the summary shows beside the real one.
+ * estimate of its duration on two slow (2 GHz) cores, which the summary shows next to the real one.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -5,7 +5,7 @@
 import { matchesGlob } from 'node:path'
 
 const REAL_TIMEOUTS =
-  'Nodes detect failures in real time, so one that gets no CPU for a few seconds counts as dead.'
+  'Nodes detect failures in real time, so one that is starved of CPU for a few seconds counts as dead.'
 
 /** Reasons by path or pattern, relative to the project root. */
 export const RETRIED_FILES: Readonly<Record<string, string>> = {
@@ -17,7 +17,7 @@ export const RETRIED_FILES: Readonly<Record<string, string>> = {
     REAL_TIMEOUTS,
   'cluster-tests/{upgrade,workloads}/*.test.ts': REAL_TIMEOUTS,
   'cluster-tests/{guest,ipvs,ipvs-daemons,platforms,shares,wireguard}/*.test.ts':
-    'Node occasionally crashes under emulation, and a guest’s clock runs on while it gets no CPU.',
+    'Node occasionally crashes under emulation, and a guest’s clock runs on while it is starved of CPU.',
 }
 
 /** Whether this file is retried after a failure. */

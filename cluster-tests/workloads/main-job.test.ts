@@ -1,4 +1,4 @@
-/** Skein's main job, with three real daemons. It needs no privileges. */
+/** Skein's main job, with three real daemons. It runs without privileges. */
 import test from 'ava'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'

@@ -23,7 +23,7 @@ export function toDockerWording(reason: string): string {
   )
 }
 
-/** Says in Docker's words that a program does not exist. */
+/** Returns Docker's error message for a program that does not exist. */
 export function notFoundText(program: string): string {
   const problem = program.includes('/')
     ? `stat ${program}: no such file or directory`

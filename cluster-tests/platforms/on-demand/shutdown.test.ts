@@ -33,24 +33,27 @@ const CONNECT_CLIENT = `pid=$(api /tasks | jq '.[0].Status.ContainerStatus.PID')
   is_connected() { ${PSQL} -c 'select wait_event from pg_stat_activity' | grep -x PgSleep; }
   eventually is_connected`
 
-debianTest('PostgreSQL shuts down cleanly at a poweroff, and needs no recovery', async (t) => {
-  using network = await GuestNetwork.create()
-  await using guest = await DebianGuest.start(network, OPTIONS)
-  await guest.run('systemctl disable --now postgresql')
-  await guest.installSkein()
-  await guest.run(`api /swarm/init -d '{}'\n${CREATE_DATABASE}\n${CONNECT_CLIENT}`)
+debianTest(
+  'PostgreSQL shuts down cleanly at a poweroff, and starts without recovery',
+  async (t) => {
+    using network = await GuestNetwork.create()
+    await using guest = await DebianGuest.start(network, OPTIONS)
+    await guest.run('systemctl disable --now postgresql')
+    await guest.installSkein()
+    await guest.run(`api /swarm/init -d '{}'\n${CREATE_DATABASE}\n${CONNECT_CLIENT}`)
 
-  await guest.reboot()
-  const count = `${PSQL} -c 'select count(*) from numbers'`
-  t.is(await guest.run(`eventually ${count}; ${count}`), '1000\n')
-  t.regex(await guest.run('cat /srv/client.log'), /terminating connection due to administrator/)
-  const log = await guest.run('skein service logs --raw db 2>&1')
-  t.log(log.replaceAll(/^(?!.*(?:LOG|FATAL):).*\n/gm, ''))
-  t.regex(log, /received fast shutdown request/)
-  t.regex(log, /database system is shut down/)
-  t.regex(log, /database system was shut down at/)
-  t.notRegex(log, /smart shutdown|was interrupted|not properly shut down|redo starts/)
-})
+    await guest.reboot()
+    const count = `${PSQL} -c 'select count(*) from numbers'`
+    t.is(await guest.run(`eventually ${count}; ${count}`), '1000\n')
+    t.regex(await guest.run('cat /srv/client.log'), /terminating connection due to administrator/)
+    const log = await guest.run('skein service logs --raw db 2>&1')
+    t.log(log.replaceAll(/^(?!.*(?:LOG|FATAL):).*\n/gm, ''))
+    t.regex(log, /received fast shutdown request/)
+    t.regex(log, /database system is shut down/)
+    t.regex(log, /database system was shut down at/)
+    t.notRegex(log, /smart shutdown|was interrupted|not properly shut down|redo starts/)
+  },
+)
 
 const NAMES = ['crun', 'containerd', 'paused']
 

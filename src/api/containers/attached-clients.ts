@@ -15,7 +15,7 @@ interface Session {
 /** The attach sessions of one API server. */
 export class AttachedClients {
   readonly #sessions = new Set<Session>()
-  /** The waits in progress, each with the first failure of a session that has ended meanwhile. */
+  /** The waits in progress, each with the first failure of a session that ended during it. */
   readonly #waits = new Set<{ readonly containerId: string; failure?: string | undefined }>()
 
   /**

@@ -12,7 +12,7 @@ import { overlaysOf } from './network-warnings.ts'
 const NAMES_MAX = 5
 
 export interface ServiceNeeds {
-  /** What the service needs from the nodes that run its tasks. */
+  /** The service's requirements for the nodes that run its tasks. */
   readonly ofOwnNodes: readonly ServiceNeed[]
   /** What it needs from every node, because each one serves the ports of the routing mesh. */
   readonly ofAllNodes: readonly ServiceNeed[]

@@ -90,7 +90,7 @@ test('missing features are reported on a bare host', async (t) => {
   t.like(await run(bare, 'name servers'), { level: 'pass', message: '192.0.2.1' })
 })
 
-/** Returns the checks of a host whose only programs are scripts that print the given texts. */
+/** Returns the checks of a host whose only programs are scripts that print the given output. */
 async function checksWith(t: ExecutionContext, outputs: Readonly<Record<string, string>>) {
   const root = await createTempDirectory(t)
   for (const [name, text] of Object.entries(outputs)) {

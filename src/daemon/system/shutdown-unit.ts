@@ -44,7 +44,7 @@ interface UnitOptions {
 
 /**
  * The command limits its own time, which depends on the tasks' grace periods. The unit cannot be
- * stopped or restarted by name, because nobody would expect that to stop every container.
+ * stopped or restarted by name, because an operator would not expect that to stop every container.
  */
 export function shutdownUnit({ executable, dataDirectory, searchPath }: UnitOptions): string {
   const path = searchPath === undefined ? '' : `Environment=${quote(`PATH=${searchPath}`)}\n`
@@ -67,7 +67,7 @@ OOMScoreAdjust=-500
 `
 }
 
-/** For the daemon that runs as `skein.service`. A failure is only logged. */
+/** Starts the unit for a daemon that runs as `skein.service`. A failure is only logged. */
 export async function startShutdownUnit(log: Logger, dataDirectory: string): Promise<void> {
   if (!existsSync(UNITS)) return
   try {

@@ -73,7 +73,7 @@ export const pooledCalls: FileCalls = {
 
 /**
  * Returns the calls for a client's own files. Without `/proc`, links still cannot lead out of the
- * root, unless another local program replaces a directory meanwhile. The daemon must not use this.
+ * root, unless another local program replaces a directory concurrently. Not for the daemon.
  */
 export function clientCalls(): FileCalls {
   return fs.existsSync('/proc/self/fd') ? pooledCalls : { ...pooledCalls, descriptors: undefined }

@@ -45,7 +45,7 @@ const CONTROLLERS: readonly Controller[] = [
   },
 ]
 
-/** Its firmware adds `cgroup_disable=memory`, and only its kernel has a way to override that. */
+/** A Pi's firmware adds `cgroup_disable=memory`, which only a Pi's kernel can override. */
 const RASPBERRY_PI_ADVICE =
   'on Raspberry Pi OS, add cgroup_enable=memory to /boot/firmware/cmdline.txt and reboot'
 

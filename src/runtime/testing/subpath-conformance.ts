@@ -42,7 +42,7 @@ export function subpathConformance(
   })
 
   test(`${name}: a mount below a read-only bind is read-only too`, async (t) => {
-    // Linux hosts have a writable file system at /dev/shm, which needs no privileges to set up.
+    // Linux hosts have a writable file system at /dev/shm, which is usable without privileges.
     const file = `shm/skein-${newIdentifier(systemRandom)}`
     await writeFile(join('/dev', file), 'host\n')
     t.teardown(() => rm(join('/dev', file)))

@@ -20,7 +20,7 @@ export interface Limitation {
   readonly affects: readonly ServiceNeed[]
   /** The effect and its cause. It is replicated, so it must not hold counters or times. */
   readonly message: string
-  /** How to fix it on the node. */
+  /** Instructions for fixing it on the node. */
   readonly advice: string
   /**
    * Set if the operator chose this, or if no host could do better. Deployments still get a warning,
