@@ -26,7 +26,7 @@ export interface Segment {
   readonly flags: number
   readonly offset: number
   readonly address: number
-  /** Position in the file. */
+  /** Size in the file. */
   readonly size: number
   readonly memorySize: number
 }

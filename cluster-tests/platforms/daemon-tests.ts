@@ -24,6 +24,8 @@ nftables. The first run compiles that kernel. Tests tagged as long are left out.
 const PASSED = join(ROOT, 'build/passed-in-guest')
 const COMPILE_CACHE = join(ROOT, 'node_modules/.cache/compiled-in-guest')
 const ADAPT_GUEST = join(import.meta.dirname, 'adapt-guest.sh')
+/** mount(8) keeps a loop device open for writing while it mounts it. */
+const KERNEL_PARAMETERS = ['lsm=capability', 'bdev_allow_write_mounted=1']
 const TIMEOUT_MS = 900_000
 /** The tests' files are in the guest's memory too. */
 const MEMORY_MIB = 4_096
@@ -46,7 +48,7 @@ async function passes(file: string, kernel: string): Promise<boolean> {
         SKEIN_TEST_PROGRAM: join(BUILD_FOLDER, 'package/usr/bin/skein'),
       },
     },
-    [kernel, ...UML_PARAMETERS, 'lsm=capability'],
+    [kernel, ...UML_PARAMETERS, ...KERNEL_PARAMETERS],
   ).catch((error: unknown) => {
     if (!(error instanceof GuestError)) throw error
     return { status: 1, stdout: '', stderr: error.message }
