@@ -52,6 +52,7 @@ export function openFlows(
 interface FlowReport {
   readonly sent: number
   readonly lost: number
+  readonly mostLostByOneFlow: number
   readonly gapMs: number
 }
 
@@ -61,25 +62,28 @@ export function pollFlows(
   waitMs: number,
 ): { report(): Promise<FlowReport> } {
   const stopped = new AbortController()
-  let [sent, lost, gapMs] = [0, 0, 0]
+  let [sent, gapMs] = [0, 0]
   const loops = flows.map(async (flow) => {
     let lastResponseMs = performance.now()
+    let lostByFlow = 0
     while (!stopped.signal.aborted) {
       const response = await flow.query(waitMs)
       sent += 1
-      if (response === undefined) lost += 1
+      if (response === undefined) lostByFlow += 1
       else {
         gapMs = Math.max(gapMs, Math.round(performance.now() - lastResponseMs))
         lastResponseMs = performance.now()
       }
       await sleep(20)
     }
+    return lostByFlow
   })
   return {
     async report() {
       stopped.abort()
-      await Promise.all(loops)
-      return { sent, lost, gapMs }
+      const losses = await Promise.all(loops)
+      const lost = losses.reduce((sum, count) => sum + count, 0)
+      return { sent, lost, mostLostByOneFlow: Math.max(...losses), gapMs }
     },
   }
 }

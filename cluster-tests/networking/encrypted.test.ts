@@ -115,7 +115,7 @@ kernelTest('traffic on an encrypted network is unreadable between hosts', async 
   const hasWireguard = firstMissing('wireguard') === undefined
   for (const { socket } of hasWireguard ? [first, second] : []) {
     await until('WireGuard to carry the traffic', async () =>
-      JSON.stringify(await api(socket, 'GET', '/skein/links')).includes('wireguard'),
+      JSON.stringify(await api(socket, 'GET', '/skein/links')).includes('WireGuard'),
     )
   }
   await second.kill('SIGTERM')

@@ -238,9 +238,11 @@ for (const family of ['ipv4', 'ipv6'] as const) {
       await skeinOk(swarm.node(0), 'service', 'scale', '--detach', 'web=3')
       await until('three replicas', async () => (await tasksOf('web')).length === 3, 60_000)
       await sleep(1_000)
-      const { sent, lost } = await polling.report()
+      const { sent, lost, mostLostByOneFlow } = await polling.report()
       t.log(`scaled down: ${lost} of ${sent} datagrams unanswered`)
-      t.is(lost, 0, 'flows must move before their replica stops')
+      // IPVS drops a datagram that arrives after its replica's removal and before the conntrack flush.
+      const usesIpvs = /Balancer: ipvs/.test(await skeinOk(swarm.node(0), 'info'))
+      t.true(mostLostByOneFlow <= (usesIpvs ? 1 : 0), 'flows must move before their replica stops')
       await untilServed(flows, 'web')
 
       const [victim] = await tasksOf('web')
