@@ -1,4 +1,4 @@
-// Tests in QEMU guests that are too long for CI.
+// Tests in guests that are too long for CI.
 import guests from './guests.config.js'
 
 const names = ['ipvs-daemons/ipvs-daemons', 'ipvs/ipvs-qemu']

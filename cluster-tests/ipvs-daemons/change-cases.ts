@@ -9,6 +9,7 @@ import { until } from '../../scripts/daemon-process.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { summarize, clusterCase, untilSpread } from './cluster-case.ts'
 import { Stream, startLoad } from './requests.ts'
+import type { RequestResults } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
 import { HOSTS, RUNNING_TIMEOUT_MS, progress } from './test-cluster.ts'
 import type { TestCluster } from './test-cluster.ts'
@@ -90,18 +91,19 @@ async function underLoad(
 ): Promise<void> {
   const hosts = Array.from({ length: HOSTS }, (_, host) => host)
   const loads = hosts.map((host) => startLoad(cluster.client, cluster.published(host)))
+  let results: readonly RequestResults[]
   try {
     await change()
     await sleep(TRAILING_LOAD_MS)
   } finally {
-    const results = await Promise.all(loads.map((generator) => generator.stop()))
+    results = await Promise.all(loads.map((generator) => generator.stop()))
     for (const [host, result] of results.entries()) {
       note(`host ${host + 1} under load: ${summarize(result)}`)
     }
-    for (const { sent, failed } of results) {
-      assert.ok(sent > REQUESTS_MIN)
-      assert.equal(failed, 0, 'no request may fail')
-    }
+  }
+  for (const { sent, failed } of results) {
+    assert.ok(sent > REQUESTS_MIN)
+    assert.equal(failed, 0, 'no request may fail')
   }
 }
 

@@ -1,6 +1,7 @@
 /** Helpers for the cases that share the guest's swarm. */
 import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
+import { rejectAfter } from '../ipvs/run.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import { sendRequests } from './requests.ts'
 import type { RequestResults } from './requests.ts'
@@ -8,10 +9,15 @@ import { REPLICAS, sharedCluster } from './shared-cluster.ts'
 import { HOSTS, progress } from './test-cluster.ts'
 import type { TestCluster } from './test-cluster.ts'
 
+/**
+ * Limits the setup and each case, because a request to a daemon has no timeout. It is longer than
+ * any wait, whose error says more, and much shorter than the guest's limit, which loses all results.
+ */
+export const STEP_TIMEOUT_MS = 480_000
 const FAILURES_SHOWN = 5
 const COUNTER_TIMEOUT_MS = 5_000
 
-/** Defines a case that prints the state of each host's kernel and daemon if it fails. */
+/** Defines a case that prints the state of each host's kernel and daemon if it fails or hangs. */
 export function clusterCase(
   title: string,
   run: (cluster: TestCluster, note: (text: string) => void) => Promise<void>,
@@ -21,10 +27,11 @@ export function clusterCase(
     run: async ({ note }) => {
       const cluster = await sharedCluster()
       try {
-        await run(cluster, (text) => {
+        const running = run(cluster, (text) => {
           note(text)
           progress(text)
         })
+        await Promise.race([running, rejectAfter(STEP_TIMEOUT_MS)])
       } catch (error) {
         for (let host = 0; host < HOSTS; host += 1) {
           progress(`host ${host + 1}:\n${cluster.dumpState(host)}`)

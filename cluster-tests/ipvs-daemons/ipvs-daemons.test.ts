@@ -1,15 +1,22 @@
 /**
- * Runs real daemons and containers on a kernel with IPVS and nftables: one QEMU guest with three
- * hosts and an external client. Each case is reported as a test, and the first test waits for all
- * of them. This is too slow for CI under emulation; run it with `npm run test:extended --
- * emulated`.
+ * Runs real daemons and containers on a kernel with IPVS and nftables: one User Mode Linux guest
+ * with three hosts and an external client. Each case is reported as a test, and the first test
+ * waits for all of them. The first run compiles that kernel, so this is not part of CI; run it with
+ * `npm run test:extended -- emulated`.
  */
 import { join } from 'node:path'
-import { DAEMON_GUEST_TIMEOUT_MS, runWithDaemons } from '../guest/daemon-guest.ts'
-import { retryOnCrash } from '../guest/emulation-crash.ts'
-import { guestTest } from '../guest/guest-test.ts'
+import { runInUml } from '../guest/uml.ts'
+import { debianTest } from '../platforms/debian/debian-test.ts'
+import { UML_PARAMETERS, prepare } from '../platforms/debian/hardware.ts'
+import { BUILD_FOLDER, buildPackage } from '../platforms/debian/skein-package.ts'
 import { DAEMON_CASES } from './cases.ts'
 import type { CaseResult } from '../ipvs/run.ts'
+
+const GUEST_TIMEOUT_MS = 1_800_000
+/** Includes compiling the kernel. */
+const TEST_TIMEOUT_MS = 2 * GUEST_TIMEOUT_MS
+/** Enough for three daemons, their containers' files and the kernel, which are all in memory. */
+const MEMORY_MIB = 3_072
 
 interface GuestReport {
   readonly results: ReadonlyMap<string, CaseResult>
@@ -19,11 +26,24 @@ interface GuestReport {
 
 /** Boots the guest and runs all cases in sequence. */
 async function runCases(): Promise<GuestReport> {
-  const { stdout, stderr, status } = await runWithDaemons([
-    join(import.meta.dirname, 'run-daemons.ts'),
-  ])
+  const [kernel] = await Promise.all([prepare('kernel', 'built-uml'), buildPackage()])
+  const { stdout, stderr, status } = await runInUml(
+    {
+      tier: 'uml',
+      command: [process.execPath, join(import.meta.dirname, 'run-daemons.ts')],
+      timeoutMs: GUEST_TIMEOUT_MS,
+      memoryMib: MEMORY_MIB,
+      environment: {
+        // Containers cannot use the guest's other files, which are on an overlay file system.
+        TMPDIR: '/run',
+        SKEIN_TEST_PATIENCE: '4',
+        SKEIN_TEST_PROGRAM: join(BUILD_FOLDER, 'package/usr/bin/skein'),
+      },
+    },
+    [join(kernel, 'linux'), ...UML_PARAMETERS, 'lsm=capability'],
+  )
   const lines = stdout.split('\n').filter((line) => line.startsWith('{'))
-  if (lines.length === 0) throw new Error(`qemu guest: status ${status}\n${stdout}\n${stderr}`)
+  if (lines.length === 0) throw new Error(`uml guest: status ${status}\n${stdout}\n${stderr}`)
   const results = lines.map((line) => JSON.parse(line) as CaseResult)
   return {
     results: new Map(results.map((result) => [result.title, result])),
@@ -31,12 +51,11 @@ async function runCases(): Promise<GuestReport> {
   }
 }
 
-const daemonTest = guestTest('qemu')
 let running: Promise<GuestReport> | undefined
 for (const { title } of DAEMON_CASES) {
-  daemonTest(title, async (t) => {
-    t.timeout(DAEMON_GUEST_TIMEOUT_MS)
-    running ??= retryOnCrash('qemu', runCases)
+  debianTest(title, async (t) => {
+    t.timeout(TEST_TIMEOUT_MS)
+    running ??= runCases()
     const { results, output } = await running
     const result = results.get(title)
     if (result === undefined) {

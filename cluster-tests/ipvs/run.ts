@@ -58,7 +58,7 @@ export async function runCases(
 }
 
 /** Rejects after the timeout. */
-async function rejectAfter(timeoutMs: number): Promise<never> {
+export async function rejectAfter(timeoutMs: number): Promise<never> {
   await setTimeout(timeoutMs, undefined, { ref: false })
   throw new Error(`timed out after ${timeoutMs} ms`)
 }
