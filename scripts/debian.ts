@@ -6,6 +6,7 @@ import { gzipSync } from 'node:zlib'
 import { OPTION_FLAGS } from '../src/cli/daemon.ts'
 import { completionScript } from '../src/cli/parser/completion.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from '../src/daemon/install/paths.ts'
+import { INSTALL_MODULE, REMOVE_MODULE } from '../src/daemon/install/selinux-module.ts'
 import { settingsTemplate } from '../src/daemon/install/settings-file.ts'
 import { GROUPS, UNIT_MARKER, systemdUnit } from '../src/daemon/install/unit.ts'
 import { ALL_PROGRAMS } from '../src/host/requirements/programs.ts'
@@ -37,6 +38,7 @@ if [ "$1" = configure ]; then
   if [ -e ${LOCAL_PATHS.executable} ]; then
     echo 'skein: ${LOCAL_PATHS.executable} hides the command of this package; remove it' >&2
   fi
+${INSTALL_MODULE}
   if deb-systemd-helper --quiet was-enabled skein.service; then
     deb-systemd-helper enable skein.service >/dev/null
   fi
@@ -83,6 +85,7 @@ if [ "$1" = purge ]; then
   for group in ${GROUPS.join(' ')}; do
     ! getent group $group >/dev/null || groupdel $group || true
   done
+${REMOVE_MODULE}
   deb-systemd-helper purge skein.service >/dev/null
 fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi

@@ -12,7 +12,8 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { PlainImage } from '../image/build-images.ts'
 import { choosePlatform, formatPlatform } from '../image/oci/platform.ts'
 import type { Platform } from '../image/oci/platform.ts'
-import type { Confinement } from '../runtime/capabilities.ts'
+import type { Confinement } from '../runtime/confinement.ts'
+import { relabel } from '../runtime/oci/security/selinux.ts'
 import { BaseImages, copyToBuildah, warn } from './base-images.ts'
 import type { BaseImage, ImageSources } from './base-images.ts'
 import { runSteps } from './build-admission.ts'
@@ -182,6 +183,10 @@ export class Build {
     const args = [...plan.args].filter(
       ([name]) => this.#request.buildArgs.has(name) || dockerfile.includes(name),
     )
+    // Buildah does not label the context for the steps that mount it. Its parent is private.
+    if (confinement.labels !== undefined && dockerfile.includes('--mount')) {
+      await relabel(confinement.labels.files, [context.directory])
+    }
     const security = await securityOptions(confinement, workDirectory)
     const log = new BuildLog({ plan, bases, onOutput, onCacheHit: (id) => this.used.add(id) })
     try {

@@ -5,6 +5,7 @@
  */
 import type { StackFile } from './schema.ts'
 import type { Service } from './service-schema.ts'
+import { hasIgnoredSecurityOption } from './specs/security-options.ts'
 
 /** Options that are ignored and need no action from the user. */
 const DEPRECATED: Readonly<Record<string, string>> = {
@@ -36,7 +37,6 @@ const UNSUPPORTED: readonly string[] = [
   'post_start',
   'pre_stop',
   'pull_policy',
-  'security_opt',
   'shm_size',
   'storage_opt',
   'tmpfs',
@@ -74,6 +74,7 @@ export const FORBIDDEN: Readonly<Record<string, string>> = {
  * reports whether a service uses the option.
  */
 const UNSUPPORTED_NESTED: readonly (readonly [string, (service: Service) => boolean])[] = [
+  ['security_opt', hasIgnoredSecurityOption],
   ['deploy.resources.reservations.devices', hasDevices],
   ['networks: addresses and priorities', (service) => hasAddresses(service)],
   [

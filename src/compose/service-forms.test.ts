@@ -3,6 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test from 'ava'
+import { relabellingOf } from '../store/specs/relabel-options.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { loadStack } from './load.ts'
 import { localFiles } from './local-files.ts'
@@ -183,4 +184,25 @@ test('an invalid device or a contradicting label is refused with its location', 
 test('userns_mode becomes a label', (t) => {
   t.is(convert('userns_mode: Remap').spec.Labels?.['skein.userns'], 'remap')
   t.throws(() => convert('userns_mode: keep-id'), { message: /must be "remap" or "host"/ })
+})
+
+test('the options z and Z of bind mounts reach the task, and leave the mounts unchanged', (t) => {
+  const long = '{type: bind, source: /c, target: "/c,d/", bind: {selinux: z}}'
+  const { container } = convert(`volumes: ["/a:/a:ro,Z", "/b:/b:z,rslave", ${long}]`)
+  t.deepEqual(relabellingOf(container), { '/a': 'Z', '/b': 'z', '/c,d': 'z' })
+  t.deepEqual(
+    container.Mounts?.map((mount) => mount.BindOptions),
+    [undefined, { Propagation: 'rslave' }, undefined],
+  )
+})
+
+test('only the label entries of security_opt apply, and the others are reported', (t) => {
+  const { container, notices } = convert('security_opt: ["label=type:spc_t", "label:level:s0:c1"]')
+  t.deepEqual(container.Privileges?.SELinuxContext, { Type: 'spc_t', Level: 's0:c1' })
+  t.deepEqual(notices, [])
+  for (const value of ['[no-new-privileges, seccomp=unconfined]', '[label=nested]', '{a: b}']) {
+    const other = convert(`security_opt: ${value}`)
+    t.deepEqual(other.container.Privileges, { NoNewPrivileges: false })
+    t.deepEqual(other.notices, ['Ignoring unsupported options: security_opt (web)'])
+  }
 })

@@ -2,6 +2,7 @@
  * Parses the short syntax for ports and mounts. Source: compose-spec `05-services.md`; the
  * behaviour follows docker/cli `cli/compose/loader/volume.go` and `opts/port.go`.
  */
+import { findRelabelMode } from '../store/specs/relabel-options.ts'
 import { ParseError } from './fields.ts'
 
 export interface Port {
@@ -82,6 +83,7 @@ export interface Mount {
     readonly propagation?: string
     readonly create_host_path?: boolean
     readonly recursive?: (typeof RECURSION_MODES)[number]
+    readonly selinux?: string
   }
   readonly volume?: {
     readonly nocopy?: boolean
@@ -103,7 +105,10 @@ export function parseMount(text: string): Mount[] {
   }
   if (second === undefined) return [{ type: 'volume', target: first }]
   const type = /^[./~]/.test(first) ? 'bind' : 'volume'
-  return [{ type, source: first, target: second, ...parseMountOptions(options ?? '', text) }]
+  const mount = { type, source: first, target: second, ...parseMountOptions(options ?? '', text) }
+  // The long syntax has no such option for volumes, which all containers can use.
+  const selinux = type === 'bind' ? findRelabelMode(options?.split(',') ?? []) : undefined
+  return [selinux === undefined ? mount : { ...mount, bind: { ...mount.bind, selinux } }]
 }
 
 function parseMountOptions(options: string, entry: string): Mount {

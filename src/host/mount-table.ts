@@ -11,6 +11,11 @@ export interface MountEntry {
   readonly source: string
   /** The options of this mount, such as `ro` and `nosuid`, without those of its file system. */
   readonly options: readonly string[]
+  readonly fileSystemOptions: readonly string[]
+  /** Identifies the file system, as `major:minor`. */
+  readonly device: string
+  /** The directory in the file system that is mounted. */
+  readonly root: string
   /** Whether mounts below this one propagate to and from its peers. */
   readonly isShared: boolean
   /** Whether this mount receives mounts from a master. A mount can be both shared and a slave. */
@@ -35,6 +40,9 @@ export function parseMountTable(text: string): readonly MountEntry[] {
         fileSystem: fields[separator + 1] ?? '',
         source: unescapeField(fields[separator + 2] ?? ''),
         options: (fields[5] ?? '').split(','),
+        fileSystemOptions: (fields[separator + 3] ?? '').split(','),
+        device: fields[2] ?? '',
+        root: unescapeField(fields[3] ?? ''),
         isShared: tags.some((tag) => tag.startsWith('shared:')),
         isSlave: tags.some((tag) => tag.startsWith('master:')),
       }
@@ -42,7 +50,7 @@ export function parseMountTable(text: string): readonly MountEntry[] {
 }
 
 /** Finds the mount that holds `path`, which must not contain symbolic links. */
-function findMount(table: readonly MountEntry[], path: string): MountEntry | undefined {
+export function findMount(table: readonly MountEntry[], path: string): MountEntry | undefined {
   // The sort is stable, so of several mounts at one point, the topmost stays last.
   return table
     .filter(({ point }) => isAtOrBelow(path, point))

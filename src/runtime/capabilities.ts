@@ -2,6 +2,7 @@
  * The optional parts of an executor. `Runtimes.require` reports a missing one to the user. Unless
  * noted otherwise, methods throw FAILED_PRECONDITION if the task is not running.
  */
+import type { Confinement } from './confinement.ts'
 import type { CheckResult, InjectedFile, TaskLimits, TaskPlan, TaskSecurity } from './task-plan.ts'
 import type {
   ContainerUsage,
@@ -115,12 +116,6 @@ export interface ReloadRequest {
 export interface ReloadCapability {
   /** Replaces the files that are mounted into a task, and notifies it. */
   reload(directory: string, request: ReloadRequest): Promise<void>
-}
-
-/** The AppArmor profile and SELinux labels that a runtime's containers have by default. */
-export interface Confinement {
-  readonly appArmorProfile?: string | undefined
-  readonly labels?: { readonly process: string; readonly files: string } | undefined
 }
 
 export interface SecurityCapability {

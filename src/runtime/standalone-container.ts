@@ -4,6 +4,8 @@
  * support, and they are never written to the replicated store.
  */
 import { SwarmError } from '../base/errors.ts'
+import type { Confinement } from './confinement.ts'
+import type { Relabelling } from '../store/specs/relabel-options.ts'
 import type { ReadyImage } from '../image/ports.ts'
 import type {
   AttachedContainer,
@@ -87,6 +89,8 @@ export interface StandaloneSettings {
   readonly maskedPaths?: readonly string[] | undefined
   readonly readonlyPaths?: readonly string[] | undefined
   readonly annotations?: Readonly<Record<string, string>> | undefined
+  /** Not stored: it is read from the request's `Binds` at each start. */
+  readonly relabel?: Relabelling | undefined
 }
 
 /** A container's network mode. */
@@ -263,6 +267,8 @@ export interface CreateOptions {
 export interface ContainerLifecycle {
   /** The limits that this node can enforce. Containers run without the others. */
   readonly enforcedLimits: ReadonlySet<LimitKind>
+  /** The security modules that confine this node's containers. */
+  readonly confinement: Confinement
   /**
    * @returns the container's ID
    * @throws NOT_FOUND if the image does not exist, ALREADY_EXISTS, INVALID_ARGUMENT

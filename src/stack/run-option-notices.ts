@@ -3,18 +3,19 @@
  * these keys, so a stack file may have had them for years without any effect.
  */
 import { deviceOptions } from '../store/specs/device-options.ts'
+import { relabellingOf } from '../store/specs/relabel-options.ts'
 import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
-import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
+import type { ContainerSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 
 export function runOptionNotices(next: ServiceSpec, current: ServiceSpec | undefined): string[] {
-  const before = new Set(grants(current?.Labels))
-  return grants(next.Labels)
+  const before = new Set(current && grants(current))
+  return grants(next)
     .filter((grant) => !before.has(grant))
     .map((grant) => `Service ${next.Name} will ${grant}`)
 }
 
-function grants(labels: Labels = {}): string[] {
+function grants({ Labels: labels = {}, TaskTemplate: template }: ServiceSpec): string[] {
   const { isPrivileged = false, devices = [], deviceRules = [] } = deviceOptions(labels)
   const runtime = labels[RUNTIME_LABEL]
   return [
@@ -23,6 +24,16 @@ function grants(labels: Labels = {}): string[] {
     ...deviceRules.map((rule) => `be allowed to use the devices that match "${rule}"`),
     ...(runtime === undefined ? [] : [runtimeGrant(runtime)]),
     ...(labels[USERNS_LABEL] === 'host' ? ['run without a user namespace on every node'] : []),
+    ...selinuxGrants(template.ContainerSpec).map((grant) => `${grant} on nodes that use SELinux`),
+  ]
+}
+
+function selinuxGrants(container: ContainerSpec): string[] {
+  const { Disable: isDisabled, Type: type } = container.Privileges?.SELinuxContext ?? {}
+  return [
+    ...(isDisabled === true ? ['run unconfined'] : []),
+    ...(type ? [`run with the type ${type}`] : []),
+    ...Object.keys(relabellingOf(container)).map((path) => `relabel the files mounted at ${path}`),
   ]
 }
 

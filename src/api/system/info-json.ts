@@ -184,7 +184,7 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
     ContainerdCommit: { ID: '' },
     RuncCommit: { ID: '' },
     InitCommit: { ID: '' },
-    SecurityOptions: securityOptions(components.describe()),
+    SecurityOptions: securityOptions(components),
   }
 }
 
@@ -227,16 +227,15 @@ function registryConfig(
   }
 }
 
-const APPARMOR_ENABLED_PATH = '/sys/module/apparmor/parameters/enabled'
-
 /** Lists the security features that confine containers. Other isolation levels have none. */
-function securityOptions({ executor, remapsByDefault }: NodeDescription): readonly string[] {
+function securityOptions(components: ApiComponents): readonly string[] {
+  const { executor, remapsByDefault } = components.describe()
   if (executor.isolation !== 'container') return []
-  const hasAppArmor =
-    existsSync(APPARMOR_ENABLED_PATH) && readFileSync(APPARMOR_ENABLED_PATH, 'utf8').startsWith('Y')
+  const { appArmorProfile, labels } = components.lifecycle?.confinement ?? {}
   return [
-    ...(hasAppArmor ? ['name=apparmor'] : []),
+    ...(appArmorProfile === undefined ? [] : ['name=apparmor']),
     'name=seccomp,profile=default',
+    ...(labels === undefined ? [] : ['name=selinux']),
     ...(remapsByDefault === true ? ['name=userns'] : []),
   ]
 }

@@ -1,7 +1,7 @@
 /** Confines RUN steps like this node's containers. */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Confinement } from '../../runtime/capabilities.ts'
+import type { Confinement } from '../../runtime/confinement.ts'
 import { seccompFilter } from '../../runtime/oci/security/seccomp.ts'
 
 /** Docker's defaults without NET_RAW, since RUN steps share the node's network, and MKNOD. */

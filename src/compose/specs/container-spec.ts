@@ -4,6 +4,7 @@ import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
 import { configReferences, resolveSecretOrConfig, secretReferences } from '../file-references.ts'
 import type { StackContext } from '../file-references.ts'
 import { buildMountSpec } from './mount-spec.ts'
+import { relabelLabels, selinuxPrivileges } from './security-options.ts'
 import { PathError } from '../errors.ts'
 import type { Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
@@ -19,7 +20,7 @@ export function buildContainerSpec(
   const environment = Object.entries(service.environment ?? {})
   return {
     Image: taggedImage(service.image ?? ''),
-    Labels: stackLabels(context.name, service.labels),
+    Labels: stackLabels(context.name, { ...relabelLabels(service), ...service.labels }),
     ...withoutEmpty({
       ...commandLine(service),
       Env: environment
@@ -41,7 +42,11 @@ export function buildContainerSpec(
       Healthcheck: buildHealthcheck(service),
       DNSConfig: dnsConfig(service),
     }),
-    Privileges: { NoNewPrivileges: false, ...credentialSpec(service, context, path) },
+    Privileges: {
+      NoNewPrivileges: false,
+      ...selinuxPrivileges(service),
+      ...credentialSpec(service, context, path),
+    },
   }
 }
 

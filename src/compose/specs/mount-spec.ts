@@ -99,7 +99,9 @@ function typeOptions({
   bind,
   tmpfs,
 }: Mount): Pick<MountSpec, 'BindOptions' | 'TmpfsOptions'> {
-  if (type === 'bind' && bind !== undefined) {
+  // The SELinux option becomes a container label.
+  const isOnlyRelabelled = Object.keys(bind ?? {}).join() === 'selinux'
+  if (type === 'bind' && bind !== undefined && !isOnlyRelabelled) {
     const creation = bind.create_host_path === true ? { CreateMountpoint: true } : {}
     return {
       BindOptions: {

@@ -3,6 +3,7 @@
  * service's settings, but not in those of a standalone container.
  */
 import { hostname } from 'node:os'
+import { relabellingOfBinds } from '../../store/specs/relabel-options.ts'
 import type { AttachedContainer } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { ContainerNetworkMode } from '../../runtime/standalone-container.ts'
@@ -64,7 +65,7 @@ export function containerPlan(definition: ContainerDefinition, context: RunConte
     env: [...env, ...(container.Env ?? [])],
     networking,
     namespaces,
-    local: request.local,
+    local: { ...request.local, relabel: relabellingOfBinds(request.asked.hostConfig['Binds']) },
     readiness: readinessCondition({ spec: request.spec, ports: [] }, image.config),
   }
 }

@@ -57,6 +57,7 @@ import { StandaloneContainer } from './container.ts'
 import type { ContainerComponents } from './container.ts'
 import { buildFileAccessPlan } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
+import { withSharedLabel } from './shared-label.ts'
 import { withRuntime } from './container-runtime.ts'
 import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
@@ -210,10 +211,9 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   }
 
   async #create(request: ContainerCreateRequest, options: CreateOptions): Promise<string> {
-    const { clock, images, random, volumes } = this.#components
-    const { ContainerSpec: container } = request.spec
+    const { clock, images, random, runtimes, volumes } = this.#components
     this.#assertCanRunContainers()
-    const { runtimes } = this.#components
+    const container = withSharedLabel(runtimes, request, (reference) => this.#find(reference))
     const runtime = await withRuntime(runtimes, await withUserNamespace(runtimes, request))
     const { id: image, image: ready } = await prepareImage(images, request.spec, options)
     const { config } = ready
@@ -311,6 +311,10 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     )
     await this.#networks.rename(container.definition)
     container.events.emit('rename', { oldName })
+  }
+
+  get confinement(): ContainerLifecycle['confinement'] {
+    return this.#components.runtimes.builtin.capabilities.security?.confinement ?? {}
   }
 
   get enforcedLimits(): ContainerLifecycle['enforcedLimits'] {

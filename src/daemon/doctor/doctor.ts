@@ -15,6 +15,7 @@ import { kernelOptionsCheck } from './kernel-options-check.ts'
 import { networkChecks } from './network-checks.ts'
 import type { NetworkOptions } from './network-checks.ts'
 import { programChecks } from './program-checks.ts'
+import { selinuxCheck } from './selinux-check.ts'
 import { storageChecks } from './storage-checks.ts'
 import { tpmCheck } from './tpm-check.ts'
 import type { TpmCheckOptions } from './tpm-check.ts'
@@ -37,6 +38,7 @@ export async function runDoctorChecks(
     ...hostChecks({ clock }),
     kernelOptionsCheck(),
     ...programChecks(),
+    selinuxCheck,
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
     keeperCheck(options.dataDirectory),

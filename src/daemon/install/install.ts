@@ -14,6 +14,7 @@ import { readLaunch } from '../../release/installation/launch.ts'
 import { LAUNCHER } from '../../release/installation/launcher.ts'
 import { exists, isSameFile, isTrialRunning } from '../../release/installation/trial-files.ts'
 import { trialFiles } from '../../release/installation/trial-files.ts'
+import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT } from '../options.ts'
 import type { DaemonOptions } from '../options.ts'
@@ -22,10 +23,14 @@ import { assertNoDaemonByHand, assertNoOptionsInUnit, assertPackages } from './p
 import { assertOwnDirectory, isDebianPackageInstalled, preconditionError } from './prerequisites.ts'
 import { chooseProgram, copyThisExecutable, holdsThisExecutable } from './program.ts'
 import type { UnitProgram } from './program.ts'
+import { INSTALL_MODULE } from './selinux-module.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
 import { parseSettings } from './settings-file.ts'
 import type { Settings } from './settings-file.ts'
 import { GROUPS, UNIT_MARKER, UNIT_NAME, systemdUnit } from './unit.ts'
+
+/** Changing a module compiles the whole SELinux policy. */
+const MODULE_TIMEOUT_MS = 600_000
 
 /** Prints one line of progress. */
 export type Report = (line: string) => void
@@ -58,10 +63,12 @@ export async function install(request: InstallRequest, report: Report): Promise<
     report(`Installed ${executable}`)
   }
   const isUnitNew = !keepsUnit && (await writeUnit(program, options, report))
+  const hasNewModule = await changeModule(INSTALL_MODULE, report)
   await systemctl('daemon-reload')
   await systemctl('enable', '--force', UNIT_NAME)
 
-  const isCurrent = !isUnitNew && (await isRunning(executable, parseSettings(settingsText)))
+  const isCurrent =
+    !isUnitNew && !hasNewModule && (await isRunning(executable, parseSettings(settingsText)))
   if (!isCurrent) report('Starting the daemon')
   await startUnit(isCurrent ? 'start' : 'restart')
   report(`Skein ${packageVersion()} is running as ${UNIT_NAME}`)
@@ -112,6 +119,14 @@ async function addGroups(report: Report): Promise<void> {
     await runTool(['groupadd', '--system', group])
     report(`Created the group ${group}`)
   }
+}
+
+/** Runs a script from `selinux-module.ts`. Returns whether it has changed the policy. */
+export async function changeModule(script: string, report: Report): Promise<boolean> {
+  if (!hasSelinux()) return false
+  const output = await runTool(['sh', '-ec', script], { timeoutMs: MODULE_TIMEOUT_MS })
+  if (output !== '') report(output.trim())
+  return output !== ''
 }
 
 /** Keeps the mode of an existing file, and follows a symbolic link. */

@@ -7,7 +7,7 @@ import { open, rm } from 'node:fs/promises'
 import { readTextFile } from '../../base/json-file.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { exists, trialFiles } from '../../release/installation/trial-files.ts'
-import { backUpHandWrittenUnit } from './install.ts'
+import { backUpHandWrittenUnit, changeModule } from './install.ts'
 import type { Report } from './install.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import {
@@ -16,6 +16,7 @@ import {
   preconditionError,
 } from './prerequisites.ts'
 import { chooseProgram } from './program.ts'
+import { REMOVE_MODULE } from './selinux-module.ts'
 import { systemctl } from './service.ts'
 import { GROUPS, UNIT_NAME, executableOf } from './unit.ts'
 
@@ -55,6 +56,7 @@ export async function uninstall(request: UninstallRequest, report: Report): Prom
   await systemctl('stop', 'skein.slice')
   report(`Removed the containers and ${dataDirectory}`)
   await removeGroups(report)
+  await changeModule(REMOVE_MODULE, report)
   await remove(SETTINGS_PATH, report)
   if (await isSingleExecutable(executable)) await remove(executable, report)
   else if (await exists(executable)) report(`Kept ${executable}, which belongs to npm or git`)

@@ -1,5 +1,6 @@
 /** The systemd unit and the groups, which `skein daemon --install` and the Debian package share. */
 import { DAEMON_UNIT } from '../../host/unit-names.ts'
+import { DAEMON_LABEL } from '../../runtime/oci/security/selinux-policy.ts'
 import { DATA_DIRECTORY_DEFAULT } from '../options.ts'
 import { SETTINGS_PATH } from './paths.ts'
 
@@ -25,7 +26,8 @@ interface UnitOptions {
  * Tasks run in their own units, and `KillMode=process` lets the daemon's other child processes
  * outlive it. The unit does not wait for the network to be online, because a disconnected machine
  * must still run its tasks. `After=` has no effect if containerd is not being started. There is no
- * limit on restarts, because a rollback takes one more start.
+ * limit on restarts, because a rollback takes one more start. systemd ignores `SELinuxContext=`
+ * unless the module in `selinux-module.ts` is installed.
  */
 export function systemdUnit(options: UnitOptions): string {
   const { launcher, dataDirectory = DATA_DIRECTORY_DEFAULT, searchPath } = options
@@ -52,6 +54,7 @@ RestartSec=2
 TimeoutStartSec=5min
 LimitNOFILE=1048576
 OOMScoreAdjust=-500
+SELinuxContext=-${DAEMON_LABEL}
 
 [Install]
 WantedBy=multi-user.target

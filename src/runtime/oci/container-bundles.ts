@@ -8,7 +8,8 @@ import { isAbsolute, join } from 'node:path'
 import { writeJsonFile } from '../../base/json-file.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
-import type { Confinement, SecurityCapability } from '../capabilities.ts'
+import type { SecurityCapability } from '../capabilities.ts'
+import type { Confinement } from '../confinement.ts'
 import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 import { ID_MAPPING_FILE, networkNamespaceMaker } from '../shared/id-mapping.ts'
@@ -29,11 +30,11 @@ import { initMount } from './init.ts'
 import { createRoot } from './overlay.ts'
 import type { RootComponents } from './overlay.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
-import { containerLabels, relabel } from './security/selinux.ts'
+import { relabel } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import { appArmorProfileOf, buildOciSpec, restrictedPathsOf } from './spec.ts'
 import type { OciSpec, SpecInputs } from './spec.ts'
-import { settingsOf } from './standalone-spec.ts'
+import { labelsOf, relabelModesOf, settingsOf } from './standalone-spec.ts'
 import { SubpathMounts } from './subpath-mounts.ts'
 
 /** The host's facilities, as detected by `probe.ts`. */
@@ -133,10 +134,15 @@ export class ContainerBundles implements SecurityCapability {
     }
   }
 
-  #labels({ task }: Pick<TaskPlan, 'task'>): SelinuxLabels | undefined {
+  #labels(plan: Pick<TaskPlan, 'task' | 'local'>): SelinuxLabels | undefined {
     const { labels } = this.components.confinement
-    const context = task.spec.ContainerSpec.Privileges?.SELinuxContext
-    return labels === undefined ? undefined : containerLabels(task.id, labels, context)
+    return labels && labelsOf(plan, labels)
+  }
+
+  #mountLabels(plan: TaskPlan): MountContext['labels'] {
+    const { labels } = this.components.confinement
+    const modes = relabelModesOf(plan)
+    return labels && { shared: labels.files, private: labelsOf(plan, labels).files, modes }
   }
 
   async #attach(plan: TaskPlan): Promise<string | undefined> {
@@ -159,7 +165,7 @@ export class ContainerBundles implements SecurityCapability {
       queues: this.#volumes,
       taskDirectory: plan.directory,
       root: join(plan.directory, 'rootfs'),
-      label: this.components.confinement.labels?.files,
+      labels: this.#mountLabels(plan),
     }
     const [user, devices, etcFiles, injected, requested] = await Promise.all([
       lookUpUser(plan),

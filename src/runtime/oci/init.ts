@@ -3,7 +3,7 @@
  * signals. The binary is statically linked, so it works in any image. The host's is preferred, and
  * otherwise the task gets a copy of the keeper, which can act as one (`native/keeper/init.c`).
  */
-import { chmod, writeFile } from 'node:fs/promises'
+import { chmod, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { keeperProgram } from '../../host/keeper/keeper-launch.ts'
@@ -25,11 +25,18 @@ const PT_INTERP = 3
  */
 export async function initMount(taskDirectory: string, label?: string): Promise<OciMount> {
   const installed = PROGRAMS.init.files.map(findFile).find((path) => path !== undefined)
-  const source = installed ?? (await writeOwnInit(taskDirectory, label))
+  // SELinux may not let a container start with a program of the host, so it gets a labelled copy.
+  const isShared = installed !== undefined && label === undefined
+  const source = isShared ? installed : join(taskDirectory, 'init')
+  if (!isShared) {
+    await writeFile(source, installed === undefined ? ownInit() : await readFile(installed))
+    await chmod(source, 0o755)
+  }
+  if (label !== undefined) await relabel(label, [source])
   return { destination: INIT_PATH, type: 'bind', source, options: ['bind', 'ro', 'rprivate'] }
 }
 
-async function writeOwnInit(taskDirectory: string, label: string | undefined): Promise<string> {
+function ownInit(): Buffer {
   let program: Buffer
   try {
     program = Buffer.from(keeperProgram())
@@ -37,11 +44,7 @@ async function writeOwnInit(taskDirectory: string, label: string | undefined): P
     throw noInitError(cause)
   }
   if (!isStatic(program)) throw noInitError()
-  const path = join(taskDirectory, 'init')
-  await writeFile(path, program)
-  await chmod(path, 0o755)
-  if (label !== undefined) await relabel(label, [path])
-  return path
+  return program
 }
 
 /** Reads the program headers of a 64-bit little-endian executable. Source: elf(5). */

@@ -65,6 +65,7 @@ interface OciOptions {
   readonly reason: string
   /** Whether each task runs in its own systemd scope. */
   readonly hasScopes: boolean
+  readonly limitations?: Executor['limitations']
 }
 
 export class OciExecutor implements Executor {
@@ -74,6 +75,7 @@ export class OciExecutor implements Executor {
   readonly supportsLeases: boolean
   readonly enforcedLimits: Executor['enforcedLimits']
   readonly reason: string
+  readonly limitations: Executor['limitations']
   readonly logs: TaskLogs
   readonly capabilities: Executor['capabilities']
   readonly bundles: ContainerBundles
@@ -92,6 +94,7 @@ export class OciExecutor implements Executor {
     this.isolation = sandbox === undefined ? 'container' : 'sandbox'
     this.name = `${name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
+    this.limitations = options.limitations
     this.supportsLeases = monitor.name === 'conmon' && sandbox?.supportsLeases !== false
     const limits = cgroups.limits.difference(new Set(sandbox?.unenforcedLimits))
     this.enforcedLimits = runtime.isNested ? undefined : limits

@@ -16,10 +16,10 @@ import type { Random } from '../../base/random.ts'
 import type { LayerCopier } from '../../image/ports.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
-import type { Confinement } from '../capabilities.ts'
+import type { Confinement } from '../confinement.ts'
 import type { TaskNetworks } from '../executor.ts'
 import { openMounter } from '../../host/mount.ts'
-import { loadAppArmorProfile } from './security/apparmor.ts'
+import { findConfinement, withoutModules } from './security/confinement.ts'
 import { ConmonMonitor } from './conmon.ts'
 import { readHostLimits } from './host-limits.ts'
 import type { Monitor } from './monitor.ts'
@@ -36,7 +36,7 @@ import type { CgroupInfo } from './cgroup-info.ts'
 import type { OciRuntime } from './runtime.ts'
 import { seccompFilter } from './security/seccomp.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
-import { readSelinuxLabels } from './security/selinux.ts'
+import { NO_MODULE } from './security/selinux-policy.ts'
 import { ShOciMonitor } from './sh-oci-monitor.ts'
 
 /** Directory for runtime state. It is on tmpfs on every distribution. */
@@ -123,21 +123,28 @@ async function probeCandidates(
   const { clock } = components
   const rejections = [...(options.limitations ?? [])]
   const shared = await createSharedComponents(components, options.dataDirectory)
-  const confinement = await findConfinement(rejections)
+  const modules = await findConfinement()
+  rejections.push(...modules.limitations.map(({ message, advice }) => `${message} (${advice})`))
+  // Every candidate would fail, some only after a timeout.
+  if (modules.limitations.includes(NO_MODULE)) return { executor: undefined, rejections }
+  const failures = new Map<RuntimeCandidate, string>()
   const candidates = options.candidates ?? candidatesFor(shared.cgroups)
-  for (const { candidate, isConfined } of attemptOrder(candidates, confinement)) {
+  for (const { candidate, isConfined } of attemptOrder(candidates, modules.confinement)) {
     const label = candidateLabel(candidate) + (isConfined ? '' : UNCONFINED)
     const found = findComponents(candidate, { ...shared, clock })
     if (typeof found === 'string') {
       rejections.push(`${label}: ${found}`)
       continue
     }
-    const confined = { ...shared, confinement: isConfined ? confinement : {} }
-    const bundles = new ContainerBundles(confined, bundleOptions(options))
+    const { confinement, limitations } = isConfined
+      ? modules
+      : withoutModules(modules, failures.get(candidate) ?? '')
+    const bundles = new ContainerBundles({ ...shared, confinement }, bundleOptions(options))
     const executor = new OciExecutor(
       { ...found, clock, bundles, logs: new TaskLogs(clock) },
       {
         hasScopes: options.hasScopes ?? false,
+        limitations,
         reason: [`${label} ran a test container`, ...rejections].join('; '),
       },
     )
@@ -145,6 +152,7 @@ async function probeCandidates(
       await runProbe(executor, components.random, options.dataDirectory)
       return { executor, rejections }
     } catch (error) {
+      failures.set(candidate, formatProbeError(error))
       rejections.push(`${label}: ${formatProbeError(error)}`)
       components.log.debug({ err: error, candidate: label }, 'container runtime does not work')
     }
@@ -158,29 +166,16 @@ export async function openBundles(
   options: ProbeOptions,
 ): Promise<ContainerBundles> {
   const shared = await createSharedComponents(components, options.dataDirectory)
-  const problems: string[] = []
-  const confinement = await findConfinement(problems)
-  for (const problem of problems) components.log.warn({ problem }, 'containers are not confined')
+  const { confinement, limitations } = await findConfinement()
+  for (const { message: problem } of limitations) {
+    components.log.warn({ problem }, 'containers are not confined')
+  }
   return new ContainerBundles({ ...shared, confinement }, bundleOptions(options))
 }
 
 function bundleOptions(options: ProbeOptions): BundleOptions {
   const { dataDirectory, apiSocket, noNewPrivileges = false } = options
   return { volumesDirectory: join(dataDirectory, 'volumes'), apiSocket, noNewPrivileges }
-}
-
-/**
- * Detects AppArmor and SELinux support. If the profile fails to load, the reason is added to
- * `rejections`.
- */
-async function findConfinement(rejections: string[]): Promise<Confinement> {
-  const labels = await readSelinuxLabels()
-  try {
-    return { labels, appArmorProfile: await loadAppArmorProfile() }
-  } catch (error) {
-    rejections.push(`containers have no AppArmor profile: ${formatProbeError(error)}`)
-    return { labels }
-  }
 }
 
 /**

@@ -16,6 +16,7 @@ import { seccompFilter } from './security/seccomp.ts'
 import { containerLabels, readSelinuxLabels } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import { buildOciSpec } from './spec.ts'
+import { labelsOf } from './standalone-spec.ts'
 import { resolveUser } from '../shared/user.ts'
 
 const ALL = new Set(ALL_CAPABILITIES)
@@ -187,6 +188,25 @@ test('SELinux: each container has its own categories unless overridden', async (
     files: 'u:object_r:files_t:s0:c7',
   })
   t.is(containerLabels('one', host, { Disable: true }).process, undefined)
+})
+
+test("SELinux: the host's namespaces remove the label, and Z gives a service one label", async (t) => {
+  const root = await mkdtemp(join(tmpdir(), 'skein-agent-'))
+  t.teardown(() => rm(root, { recursive: true }))
+  const host = { process: 'u:r:container_t:s0', files: 'u:object_r:files_t:s0' }
+  const { task } = await testPlan({ dataDirectory: root, rootfs: '/none' }, {})
+  const ContainerSpec = { Image: 'web', Privileges: { SELinuxContext: { Level: 's0:c7' } } }
+  const labelled = { ...task, spec: { ContainerSpec } }
+  for (const local of [{ isPrivileged: true }, { processes: 'host' }, { ipc: 'host' }] as const) {
+    t.is(labelsOf({ task, local }, host).process, undefined)
+    t.is(labelsOf({ task: labelled, local }, host).process, 'u:r:container_t:s0:c7')
+  }
+  const labelCount = (mode: 'z' | 'Z'): number => {
+    const spec = { ContainerSpec: { Image: 'web', Labels: { 'skein.relabel': `/data:${mode}` } } }
+    const tasks = ['one', 'two'].map((id) => ({ ...task, id, serviceId: 'web', spec }))
+    return new Set(tasks.map((item) => labelsOf({ task: item }, host).files)).size
+  }
+  t.deepEqual([labelCount('Z'), labelCount('z')], [1, 2])
 })
 
 test('users are found by name and number in the image’s own files', (t) => {

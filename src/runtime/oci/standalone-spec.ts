@@ -1,11 +1,38 @@
 /** The parts of `config.json` that Docker's service API has no fields for. */
+import { relabellingOf } from '../../store/specs/relabel-options.ts'
+import type { Relabelling } from '../../store/specs/relabel-options.ts'
 import type { StandaloneSettings } from '../standalone-container.ts'
 import type { SharedNamespaces, TaskPlan } from '../executor.ts'
 import type { OciMount } from '../shared/mounts.ts'
+import { containerLabels } from './security/selinux.ts'
+import type { SelinuxLabels } from './security/selinux.ts'
 
 /** Returns a standalone container's settings, or those of them that a service can have too. */
 export function settingsOf({ task, local }: Pick<TaskPlan, 'task' | 'local'>): StandaloneSettings {
   return local ?? task.spec.RunOptions ?? {}
+}
+
+/** A standalone container's labels are not consulted, because it inherits those of its image. */
+export function relabelModesOf({ task, local }: Pick<TaskPlan, 'task' | 'local'>): Relabelling {
+  return local === undefined ? relabellingOf(task.spec.ContainerSpec) : (local.relabel ?? {})
+}
+
+/**
+ * Returns a container's SELinux labels. As in Docker, its processes have none if it is privileged
+ * or in the host's PID or IPC namespace, unless it asks for a label.
+ */
+export function labelsOf(
+  plan: Pick<TaskPlan, 'task' | 'local'>,
+  host: Required<SelinuxLabels>,
+): SelinuxLabels {
+  const { id, serviceId, spec } = plan.task
+  const { isPrivileged = false, processes, ipc } = settingsOf(plan)
+  const requested = spec.ContainerSpec.Privileges?.SELinuxContext ?? {}
+  const isExempt = isPrivileged || processes === 'host' || ipc === 'host'
+  const overrides = Object.values(requested).some(Boolean) ? requested : { Disable: isExempt }
+  // With categories of its own, each task would lock the others out of a mount with `Z`.
+  const hasPrivateMount = Object.values(relabelModesOf(plan)).includes('Z')
+  return containerLabels((hasPrivateMount && serviceId) || id, host, overrides)
 }
 
 /**

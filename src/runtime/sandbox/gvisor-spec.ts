@@ -41,7 +41,7 @@ export async function adaptSpec(
   assertSupported({
     ...hostKernelRequests(plan),
     ...impossibleRequests(plan),
-    ...confinementRequests(plan),
+    ...confinementRequests(plan, spec),
     ...disabledRequests(runtime, mounts, plan),
   })
   // The host's security modules and seccomp filter never see the program's system calls.
@@ -66,13 +66,16 @@ function impossibleRequests({ task, image }: TaskPlan): Requests {
   }
 }
 
-function confinementRequests({ task, local = {} }: TaskPlan): Requests {
+function confinementRequests({ task, local = {} }: TaskPlan, spec: OciSpec): Requests {
   const { SELinuxContext: selinux = {}, Seccomp: seccomp } =
     task.spec.ContainerSpec.Privileges ?? {}
   const { maskedPaths = [], readonlyPaths = [] } = local
   return {
     'custom seccomp profiles': seccomp?.Mode?.toLowerCase() === 'custom',
-    'SELinux labels': [selinux.User, selinux.Role, selinux.Type, selinux.Level].some(Boolean),
+    // On a host without SELinux, no runtime applies a label.
+    'SELinux labels':
+      spec.process['selinuxLabel'] !== undefined &&
+      [selinux.User, selinux.Role, selinux.Type, selinux.Level].some(Boolean),
     'masked or read-only paths': maskedPaths.length + readonlyPaths.length > 0,
   }
 }

@@ -12,6 +12,8 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
 import type { CgroupInfo } from '../oci/cgroup-info.ts'
+import { labelMount } from './mount-labels.ts'
+import type { MountLabels } from './mount-labels.ts'
 import { bindPropagation } from './propagation.ts'
 import { subpathOf, ensureVolumeDirectory } from './volumes.ts'
 import type { VolumeContext } from './volumes.ts'
@@ -23,6 +25,8 @@ export interface MountContext extends VolumeContext {
    * Docker, that socket is mounted in place of Docker's.
    */
   readonly apiSocket?: (() => Promise<string>) | undefined
+  /** Undefined on hosts without SELinux. */
+  readonly labels?: MountLabels | undefined
 }
 
 /** A mount in OCI form. */
@@ -138,12 +142,14 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
   const problem = mountOptionProblem(mount)
   if (problem !== undefined) throw invalidMount(mount, problem)
   if (mount.Type === 'tmpfs') return tmpfsMount(mount, destination)
+  const locate = mount.Type === 'bind' ? resolveBindSource : ensureVolumeDirectory
+  const source = await locate(mount, context)
+  const { labels } = context
+  if (labels !== undefined) await labelMount(mount, source, { ...context, labels })
   if (mount.Type === 'bind') {
-    const source = await resolveBindSource(mount, context)
     const propagation = bindPropagation(mount, { ...context, source })
     return bindMount(mount, { source, destination }, propagation)
   }
-  const source = await ensureVolumeDirectory(mount, context)
   const volumeMount = bindMount(mount, { source, destination }, 'rprivate')
   const subpath = subpathOf(mount)
   return subpath === undefined ? volumeMount : { ...volumeMount, subpath }

@@ -17,7 +17,6 @@ import type { Directory } from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import { relabel } from '../oci/security/selinux.ts'
 import { seedPrivateDirectory, seedSharedVolume } from './volume-seed.ts'
 
 /** The directories and settings for creating a task's volumes. */
@@ -31,8 +30,6 @@ export interface VolumeContext {
    * empty.
    */
   readonly root?: string | undefined
-  /** SELinux label for files that containers share. */
-  readonly label?: string | undefined
   /** One queue per volume name, so that two tasks never populate the same volume concurrently. */
   readonly queues: SerialQueues
 }
@@ -54,7 +51,6 @@ export async function ensureVolumeDirectory(
     const directory = join(context.taskDirectory, 'volumes', encodeURIComponent(mount.Target))
     await mkdir(directory, { recursive: true, mode: 0o755 })
     if (source !== undefined) await seedPrivateDirectory(source, directory)
-    if (context.label !== undefined) await relabel(context.label, [directory])
     return directory
   }
   if (!VOLUME_NAME.test(name)) {
@@ -94,7 +90,7 @@ export async function openSubpath(directory: string, subpath: string): Promise<D
 async function initialiseVolume(
   directory: string,
   source: Directory | undefined,
-  { volumesDirectory, taskDirectory, label }: VolumeContext,
+  { volumesDirectory, taskDirectory }: VolumeContext,
 ): Promise<void> {
   const markers = join(volumesDirectory, '.unfinished')
   const marker = join(markers, basename(directory))
@@ -110,5 +106,4 @@ async function initialiseVolume(
   } else if (source !== undefined) {
     await seedSharedVolume(source, directory, taskDirectory)
   }
-  if (label !== undefined) await relabel(label, [directory])
 }

@@ -14,6 +14,7 @@ import {
 import { SCHEDULE_LABELS, SCHEDULE_OFF, cronExpression, cronLabel } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
+import { RELABEL_LABEL, relabelWarnings } from './relabel-options.ts'
 import { IDENTITY_LABEL, RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 import { USERNS_LABEL, USERNS_MODES } from './user-namespace.ts'
@@ -186,9 +187,12 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
     return SERVICE_LABELS.has(label) && serviceLabels[label] === undefined
   })
   return [
-    ...unknown.map(
-      (label) => `label ${label} is unknown and has no effect; supported labels: ${supported}`,
+    ...unknown.map((label) =>
+      label === RELABEL_LABEL
+        ? `label ${label} has no effect on the service; set it with --container-label`
+        : `label ${label} is unknown and has no effect; supported labels: ${supported}`,
     ),
+    ...relabelWarnings(spec.TaskTemplate.ContainerSpec),
     ...misplaced.map(
       (label) =>
         `container label ${label} has no effect; set it on the service (--label, or deploy.labels in a stack file)`,

@@ -15,7 +15,12 @@ test('docker run options are converted to a task spec, or rejected with a reason
         Binds: ['data:/data:ro', '/etc/x:/x:z,rshared'],
         Tmpfs: { '/run': 'rw,exec,size=64k,mode=755' },
         ExtraHosts: ['db:10.0.0.5', 'six=[fd00::1]'],
-        SecurityOpt: ['no-new-privileges', 'seccomp=unconfined', 'label=type:spc_t'],
+        SecurityOpt: [
+          'no-new-privileges',
+          'seccomp=unconfined',
+          'label=type:spc_t',
+          'label=level:s0',
+        ],
         PortBindings: { '80/tcp': [{ HostPort: '8000-8010' }], '53/udp': null },
         NetworkMode: 'default',
         Memory: 64e6,
@@ -33,7 +38,7 @@ test('docker run options are converted to a task spec, or rejected with a reason
   t.deepEqual(container.Privileges, {
     NoNewPrivileges: true,
     Seccomp: { Mode: 'unconfined' },
-    SELinuxContext: { Type: 'spc_t' },
+    SELinuxContext: { Type: 'spc_t', Level: 's0' },
   })
   t.deepEqual(container.Mounts, [
     { Type: 'volume', Source: 'data', Target: '/data', ReadOnly: true },

@@ -11,9 +11,8 @@ import { isEmpty } from './container-validation.ts'
 
 const PROPAGATION = /^r?(?:private|shared|slave)$/
 /**
- * Mount modes that have no effect here: the default `rw`, the modes for files shared with a virtual
- * machine, and `z` and `Z`, because every mount is relabelled anyway where SELinux labels are in
- * use.
+ * Modes that a mount's spec does not hold: the default `rw`, the modes for files shared with a
+ * virtual machine, and `z` and `Z`, which are read from the stored request at each start.
  */
 const IGNORED_MODES = /^(?:rw|consistent|cached|delegated|[zZ])$/
 

@@ -2,7 +2,8 @@
 import { SwarmError } from '../../../base/errors.ts'
 import { assertValidHealthcheck } from '../../../control/commands/healthcheck.ts'
 import type { ContainerRestartPolicy } from '../../../runtime/standalone-container.ts'
-import type { ContainerSpec } from '../../../store/specs/spec.ts'
+import { mergePrivileges, parseSecurityOption } from '../../../store/specs/security-options.ts'
+import type { Privileges } from '../../../store/specs/security-options.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 
 /** `HostConfig` fields that must be absent, empty or 0, with the error message for each. */
@@ -91,33 +92,14 @@ export function parseRestartPolicy({
   return { name: (name || 'no') as ContainerRestartPolicy['name'], attemptsMax }
 }
 
-type Privileges = NonNullable<ContainerSpec['Privileges']>
-
 /** Parses `--security-opt`. @throws INVALID_ARGUMENT */
 export function parseSecurityOptions({
   SecurityOpt: options = [],
 }: HostConfig): Privileges | undefined {
-  const privileges = Object.assign({}, ...options.map(parseSecurityOption)) as Privileges
-  return options.length === 0 ? undefined : privileges
-}
-
-function parseSecurityOption(option: string): Privileges {
-  const [, key = option, value = ''] = /^([a-z-]+)[=:]([\s\S]*)$/.exec(option) ?? []
-  if (key === 'no-new-privileges') return { NoNewPrivileges: value !== 'false' }
-  if (key === 'apparmor' && value === 'unconfined') return { AppArmor: { Mode: 'disabled' } }
-  if (key === 'label' && value === 'disable') return { SELinuxContext: { Disable: true } }
-  const [, kind, name = ''] = /^(user|role|type|level):(.+)$/.exec(value) ?? []
-  if (key === 'label' && kind !== undefined) {
-    const field = kind.replace(/^./, (first) => first.toUpperCase())
-    return { SELinuxContext: { [field]: name } }
-  }
-  if (key === 'seccomp') return { Seccomp: parseSeccomp(value) }
-  throw new SwarmError('INVALID_ARGUMENT', `invalid --security-opt: ${JSON.stringify(option)}`)
-}
-
-/** `value` is a keyword or the profile itself, which the client has read from a file. */
-function parseSeccomp(value: string): NonNullable<Privileges['Seccomp']> {
-  if (value === 'unconfined') return { Mode: 'unconfined' }
-  if (value === 'builtin') return { Mode: 'default' }
-  return { Mode: 'custom', Profile: Buffer.from(value).toString('base64') }
+  const parsed = options.map((option) => {
+    const privileges = parseSecurityOption(option)
+    if (privileges !== undefined) return privileges
+    throw new SwarmError('INVALID_ARGUMENT', `invalid --security-opt: ${JSON.stringify(option)}`)
+  })
+  return options.length === 0 ? undefined : mergePrivileges(parsed)
 }

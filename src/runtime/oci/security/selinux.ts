@@ -17,10 +17,17 @@ export interface SelinuxLabels {
   readonly files: string
 }
 
+type LabelOverrides = NonNullable<NonNullable<ContainerSpec['Privileges']>['SELinuxContext']>
+
 /** Number of categories in the policy (`c0` to `c1023`). */
 const CATEGORIES = 1024
-/** Timeout for chcon(1), which visits every file in a volume. */
+/** Timeout for relabelling, which visits every file in a volume. */
 const RELABEL_TIMEOUT_MS = 60 * 60_000
+
+/** Whether the kernel has loaded an SELinux policy. */
+export function hasSelinux(): boolean {
+  return existsSync('/sys/fs/selinux/enforce')
+}
 
 /**
  * Reads the policy's container labels. Returns undefined if the host has no SELinux or no container
@@ -37,17 +44,40 @@ export async function readSelinuxLabels(root = '/'): Promise<Required<SelinuxLab
   return process === undefined || files === undefined ? undefined : { process, files }
 }
 
-/** Returns a container's labels, with its service's overrides applied. */
+/** Returns a container's labels, with its overrides applied. `ownerId` decides the categories. */
 export function containerLabels(
-  taskId: string,
+  ownerId: string,
   host: Required<SelinuxLabels>,
-  overrides: NonNullable<ContainerSpec['Privileges']>['SELinuxContext'] = {},
+  overrides: LabelOverrides = {},
 ): SelinuxLabels {
   const { User: user, Role: role, Type: type } = overrides
-  const level = overrides.Level || deriveLevel(taskId)
+  const level = overrides.Level || deriveLevel(ownerId)
   const files = withParts(host.files, { user, level })
   if (overrides.Disable === true) return { files }
   return { process: withParts(host.process, { user, role, type, level }), files }
+}
+
+/**
+ * Applies the label to the files at or below `path` that have another type or level, except for
+ * those at or below `skipped`. A running container may be changing the tree, so no link is
+ * followed, and chcon runs in each file's own directory.
+ * @throws RUNTIME_FAILED
+ */
+export async function correctLabels(
+  label: string,
+  path: string,
+  skipped: readonly string[],
+): Promise<void> {
+  const pruned = skipped.flatMap((item) => [
+    '-path',
+    item.replaceAll(/[*?[\\]/g, '\\$&'),
+    '-prune',
+    '-o',
+  ])
+  const mislabelled = ['!', '-context', label.replace(/^[^:]*/, '*')]
+  const change = ['-execdir', 'chcon', '--no-dereference', label, '{}', '+']
+  const argv = ['find', path, '-ignore_readdir_race', ...pruned, ...mislabelled, ...change]
+  await runTool(argv, { timeoutMs: RELABEL_TIMEOUT_MS })
 }
 
 /**
@@ -63,15 +93,15 @@ export async function relabel(label: string, paths: readonly string[]): Promise<
  * @throws RUNTIME_FAILED
  */
 export async function copyLabel(from: string, path: string): Promise<void> {
-  if (existsSync('/sys/fs/selinux/enforce')) await runTool(['chcon', '--reference', from, path])
+  if (hasSelinux()) await runTool(['chcon', '--reference', from, path])
 }
 
 /**
- * Derives an SELinux level (one of 523,776 category pairs) from the task ID, so that the level is
+ * Derives an SELinux level (one of 523,776 category pairs) from an ID, so that the level is
  * stable across restarts.
  */
-function deriveLevel(taskId: string): string {
-  const hash = createHash('sha256').update(taskId).digest()
+function deriveLevel(id: string): string {
+  const hash = createHash('sha256').update(id).digest()
   const first = hash.readUInt32BE(0) % CATEGORIES
   const second = (first + 1 + (hash.readUInt32BE(4) % (CATEGORIES - 1))) % CATEGORIES
   return `s0:c${Math.min(first, second)},c${Math.max(first, second)}`

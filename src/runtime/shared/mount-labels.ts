@@ -1,0 +1,91 @@
+/**
+ * Gives volumes, and bind mounts with the option `z` or `Z`, an SELinux label that the container
+ * may use. As in Docker, this happens at every start, because files also arrive from copies,
+ * backups and the host's administrator. Only files with another label are changed, so that a start
+ * normally writes nothing.
+ */
+import { readdir, realpath } from 'node:fs/promises'
+import { dirname, resolve } from 'node:path'
+import { SwarmError } from '../../base/errors.ts'
+import { findMount, isAtOrBelow, readMountTable } from '../../host/mount-table.ts'
+import type { MountEntry } from '../../host/mount-table.ts'
+import { relabelKey } from '../../store/specs/relabel-options.ts'
+import type { Relabelling } from '../../store/specs/relabel-options.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
+import { correctLabels } from '../oci/security/selinux.ts'
+
+/** The labels for the files that a container mounts. */
+export interface MountLabels {
+  /** Every container can use files with this label. */
+  readonly shared: string
+  readonly private: string
+  readonly modes: Relabelling
+}
+
+/** The host would stop working if these were relabelled. Docker refuses much the same list. */
+const SYSTEM_PATHS: ReadonlySet<string> = new Set(
+  (
+    '/ /bin /boot /dev /etc /etc/passwd /etc/pki /etc/shadow /etc/ssh /home /lib /lib64 /media ' +
+    '/mnt /opt /proc /root /run /sbin /srv /sys /tmp /usr /usr/bin /usr/lib /usr/lib64 /usr/local ' +
+    '/usr/sbin /usr/share /var /var/lib /var/log /var/tmp'
+  ).split(' '),
+)
+
+/** The labels on a file server belong to the server, even if the protocol can change them. */
+const NETWORK_FILE_SYSTEM = /^(?:nfs4?|cifs|smb3)$/
+
+/**
+ * Labels the files of a bind mount or a volume, which are at `source` on the host.
+ * @throws INVALID_ARGUMENT if that is a system directory, RUNTIME_FAILED
+ */
+export async function labelMount(
+  { Type: type, Target: target }: MountSpec,
+  source: string,
+  { labels, volumesDirectory }: { readonly labels: MountLabels; readonly volumesDirectory: string },
+): Promise<void> {
+  const mode = labels.modes[relabelKey(target)]
+  if (type === 'bind' && mode === undefined) return
+  const [path, table] = await Promise.all([realpath(source), readMountTable()])
+  const origins = bindOrigins(table, path)
+  if (mode !== undefined) {
+    const dataDirectory = await realpath(dirname(volumesDirectory))
+    assertNotSystemPath([resolve(source), path, ...origins], dataDirectory)
+  }
+  const mount = findMount(table, path)
+  if (mount === undefined || !canLabel(mount)) return
+  // A volume with the option `bind` holds the host's own files, like a bind mount.
+  if (mode === undefined && origins.length > 0 && (await readdir(path)).length > 0) return
+  const skipped = table
+    .filter((entry) => entry.point !== path && isAtOrBelow(entry.point, path) && !canLabel(entry))
+    .map(({ point }) => point)
+  await correctLabels(mode === 'Z' ? labels.private : labels.shared, path, skipped)
+}
+
+function assertNotSystemPath(paths: readonly string[], dataDirectory: string): void {
+  const refused = paths.find((path) => SYSTEM_PATHS.has(path) || isAtOrBelow(dataDirectory, path))
+  if (refused === undefined) return
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    `SELinux relabeling of ${refused} is not allowed, because the host depends on its labels; ` +
+      'remove the option z or Z, and use the security option label=disable instead',
+  )
+}
+
+/** The kernel lists `seclabel` for a file system in which each file has its own label. */
+export function canLabel(mount: MountEntry): boolean {
+  const { fileSystem } = mount
+  const options = [...mount.options, ...mount.fileSystemOptions]
+  const isWritable = !options.includes('ro')
+  return isWritable && options.includes('seclabel') && !NETWORK_FILE_SYSTEM.test(fileSystem)
+}
+
+/** If `path` is the mount point of a bind mount, returns the other paths of its directory. */
+export function bindOrigins(table: readonly MountEntry[], path: string): string[] {
+  const mount = table.findLast(({ point }) => point === path)
+  if (mount === undefined) return []
+  return table
+    .filter(({ point, device, root }) => {
+      return point !== path && device === mount.device && isAtOrBelow(mount.root, root)
+    })
+    .map(({ point, root }) => resolve(`${point}/${mount.root.slice(root.length)}`))
+}
