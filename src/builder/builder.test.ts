@@ -139,7 +139,7 @@ test("a step's text changes only with the arguments and mounted files that it de
   }
   t.deepEqual(await changed({ V: '1' }, ''), ['ENV A=$V'])
   t.deepEqual(await changed({ OTHER: '1' }, 'edited'), [
-    'RUN --mount=type=bind,target=/m,source=. true',
+    'RUN --mount=type=bind,source=.,target=/m true',
   ])
   t.regex(
     await rewrite('FROM a\nVOLUME ["/$V"]\nENV A=$V$'),

@@ -7,6 +7,7 @@ import { keyedArguments, withCacheKey } from './cache-keys.ts'
 import { dockerfileError, formatDockerfile } from './instructions.ts'
 import type { Instruction } from './instructions.ts'
 import { formatMount } from './mounts.ts'
+import type { Mount } from './mounts.ts'
 import { mayDownload } from './stages.ts'
 import type { BuildPlan, Source, Stage, Step, StepInput } from './stages.ts'
 
@@ -41,14 +42,13 @@ export async function rewriteDockerfile(plan: BuildPlan, inputs: RewriteInputs):
       if (path === undefined) {
         throw dockerfileError(line, `cannot mount "${written}": not found in the build context`)
       }
-      const flag = formatMount(options.set('source', path), line)
-      return withCacheKey(flag, await inputs.hashContext(path))
+      return keyedMount(options.set('source', path), line, await inputs.hashContext(path))
     }
     // The files of a stage are not known yet, so the key covers all that can affect them.
     const earlier = formatDockerfile({ escape: plan.escape, instructions })
     const downloads = mayDownload(instructions) ? inputs.buildId : ''
     const key = [earlier, downloads, [...plan.args], await inputs.hashContext('.')]
-    return withCacheKey(formatMount(options, line), key)
+    return keyedMount(options, line, key)
   }
   for (const stage of plan.stages) {
     instructions.push({
@@ -59,6 +59,13 @@ export async function rewriteDockerfile(plan: BuildPlan, inputs: RewriteInputs):
     for (const step of stage.steps) instructions.push(await rewriteStep(step, rewriteInput))
   }
   return formatDockerfile({ escape: plan.escape, instructions })
+}
+
+/** The key follows the target, because Buildah 1.39 reads `source` and `from` unexpanded. */
+function keyedMount(mount: Mount, line: number, inputs: unknown): string {
+  const others = [...mount].filter(([name]) => name !== 'target')
+  const ordered = new Map([...others, ['target', mount.get('target') ?? '']])
+  return withCacheKey(formatMount(ordered, line), inputs)
 }
 
 async function rewriteStep(
