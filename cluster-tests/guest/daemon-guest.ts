@@ -6,7 +6,7 @@ import { ROOT } from '../../scripts/daemon-process.ts'
 import type { GuestResult } from './guest-run.ts'
 import { runInGuest } from './run-in-guest.ts'
 
-/** The IPVS cases can take half an hour on a slow machine. */
+/** A run can take half an hour on a slow machine. */
 const TIMEOUT_MS = 3_600_000
 /** Enough for three daemons, their containers' files and the kernel, which are all in memory. */
 const MEMORY_MIB = 3_072

@@ -126,7 +126,7 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'emulated',
-    minutes: 25,
+    minutes: 6,
     summary: 'complete daemons run under load on a kernel with IPVS and nftables',
     command: `${RUN_PARALLEL}/emulated.config.js`,
   },

@@ -1,6 +1,7 @@
 /** Builds this checkout's Debian package and the demo image for guests. */
 import { execFile } from 'node:child_process'
-import { join } from 'node:path'
+import { mkdir } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { ROOT } from '../../../scripts/daemon-process.ts'
 
@@ -20,6 +21,7 @@ const BUILD = `
 
 /** Does nothing if no source file has changed since the last build. */
 export async function buildPackage(): Promise<void> {
+  await mkdir(dirname(BUILD_FOLDER), { recursive: true })
   const locked = [`${BUILD_FOLDER}.lock`, 'sh', '-ec', BUILD, BUILD_FOLDER]
   await promisify(execFile)('flock', locked, { cwd: ROOT })
 }
