@@ -103,10 +103,14 @@ export class NodeContainerOperations implements ContainerOperations {
     if (container.local !== undefined) lifecycle.onSignal(container.id, signalName)
     await runtimes.signal(directory, signal)
     this.#emit(container, 'kill', { signal: String(signal) })
-    // A frozen process only handles signals once it is thawed, so thaw it to make KILL take effect
-    // immediately.
-    if (signal === signalNumber('KILL') && (await runtimes.isFrozen(directory))) {
+    if (signal !== signalNumber('KILL')) return
+    // With cgroup v1, a frozen process dies only once it is thawed. With v2 it dies immediately, and
+    // its cgroup can disappear during the thaw.
+    try {
+      if (!(await runtimes.isFrozen(directory))) return
       await (await this.#require(container, 'pause')).setFrozen(directory, false)
+    } catch (error) {
+      if (await runtimes.isFrozen(directory)) throw error
     }
   }
 

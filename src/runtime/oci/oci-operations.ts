@@ -121,7 +121,9 @@ export class OciOperations
   async isFrozen(directory: string): Promise<boolean> {
     const files = new TaskFiles(directory)
     const identity = await files.readProcess()
-    return identity !== undefined && (await this.#components.access.isFrozen(files, identity.pid))
+    // With cgroup v2, a cgroup stays frozen after its processes have been killed.
+    if (identity === undefined || !isAlive(identity)) return false
+    return this.#components.access.isFrozen(files, identity.pid)
   }
 
   async processes(directory: string): Promise<readonly number[]> {
