@@ -474,6 +474,8 @@ NAPI_MODULE_INIT() {
   struct addon *addon = calloc(1, sizeof *addon);
   if (addon == NULL) return throw_errno(env, ENOMEM, "load");
   addon->references = 1;
+  /* This covers the programs that child_process starts. */
+  (void)pthread_atfork(NULL, NULL, hide_descriptors);
   const napi_property_descriptor functions[] = {
       {"open", NULL, js_open, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openTap", NULL, js_open_tap, NULL, NULL, NULL, napi_enumerable, NULL},

@@ -167,6 +167,7 @@ uint8_t *read_bytes(napi_env env, napi_value value, size_t *bytes, int *error);
 
 /* run.c */
 napi_value js_run(napi_env env, napi_callback_info info);
+void hide_descriptors(void);
 
 /* replace.c */
 napi_value js_replace_mount(napi_env env, napi_callback_info info);

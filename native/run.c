@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
@@ -130,6 +131,15 @@ static int open_descriptors(struct program *program, int theirs[DESCRIPTORS], in
 }
 
 /*
+ * Keeps a child from inheriting files that were opened without O_CLOEXEC, as LevelDB's are. A task
+ * could write to them, and a monitor would keep their space in use. This needs Linux 5.11.
+ */
+void hide_descriptors(void) {
+  enum { CLOSE_RANGE_CALL = 436, MARK_CLOSE_ON_EXEC = 4 }; /* the same on all architectures */
+  (void)syscall(CLOSE_RANGE_CALL, STDERR_FILENO + 1, ~0u, MARK_CLOSE_ON_EXEC);
+}
+
+/*
  * Runs in the child, which shares our memory until the exec, so it may only make system calls.
  * Returns only on failure.
  */
@@ -137,6 +147,7 @@ static void exec_child(const struct program *program, const int theirs[DESCRIPTO
   struct sigaction default_action = {.sa_handler = SIG_DFL};
   for (int number = 1; number < NSIG; number++) (void)sigaction(number, &default_action, NULL);
   if (program->log != NULL) (void)setsid();
+  hide_descriptors();
   for (int fd = 0; fd < DESCRIPTORS; fd++)
     if (theirs[fd] >= 0 && dup2(theirs[fd], fd) < 0) return;
   if (program->directory != NULL && chdir(program->directory) < 0) return;

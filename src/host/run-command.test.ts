@@ -2,6 +2,7 @@ import test from 'ava'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Level } from 'level'
 import { errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'
 import { COMMAND_OUTPUT_BYTES_MAX, runCommand, toolEnvironment } from './run-command.ts'
@@ -35,6 +36,16 @@ for (const [method, signal] of Object.entries(METHODS)) {
     await t.throwsAsync(print(COMMAND_OUTPUT_BYTES_MAX + 1), {
       message: 'head printed more than the limit of 16 MiB',
     })
+  })
+
+  testUnless(missingAddon)(`${method} keeps LevelDB's files from a program`, async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'skein-run-'))
+    const database = new Level(directory)
+    t.teardown(() => database.close().then(() => rmSync(directory, { recursive: true })))
+    await database.open()
+    const { stdout } = await runCommand(['ls', '-l', '/proc/self/fd/'], { signal })
+    t.regex(stdout, / 1 -> /)
+    t.false(stdout.includes(directory), stdout)
   })
 
   test(`${method} kills a program that times out`, async (t) => {
