@@ -17,7 +17,7 @@ export const ROOT = resolve(import.meta.dirname, '..')
 export const SKEIN = process.env['SKEIN_TEST_PROGRAM'] ?? join(ROOT, 'skein')
 
 /** Slowdown factor of this machine. Everything takes longer under emulation. */
-const SLOWDOWN_FACTOR = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
+export const SLOWDOWN_FACTOR = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
 /**
  * Timeouts are generous, because a busy machine is several times slower and only a failing test
  * waits for the full timeout.

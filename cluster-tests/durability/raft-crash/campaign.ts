@@ -6,6 +6,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { SLOWDOWN_FACTOR } from '../../../scripts/daemon-process.ts'
 import { seededRandom } from '../../../src/base/random.ts'
 import { injectFault, type FaultCounts } from './faults.ts'
 import { History } from './history.ts'
@@ -16,7 +17,7 @@ import type { MemberStatus, Peer } from './protocol.ts'
 
 const MEMBERS = 3
 /** Deadline for the group to recover, allowing for a busy machine. */
-const RECOVERY_TIMEOUT_MS = 30_000
+const RECOVERY_TIMEOUT_MS = 30_000 * SLOWDOWN_FACTOR
 const CHECK_EVERY_ROUNDS = 10
 const POLL_MS = 25
 
